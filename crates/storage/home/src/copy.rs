@@ -1,7 +1,9 @@
-//! Copies a content while writes continue.
+//! Support for copying an engine's database while writes continue, which is how
+//! [`Engine`](crate::Engine) defragments. The copy reads a view, and then catches up on the batches
+//! written since that view.
 //!
 //! ```text
-//!   view ──► Copied ──► the next content ◄── Missed ◄── batches written in the meantime
+//!   view ──► ViewRecords ──► new database ◄── WriteBacklog ◄── batches written in the meantime
 //! ```
 
 use std::collections::VecDeque;
@@ -15,47 +17,47 @@ use parking_lot::{Condvar, Mutex};
 
 /// The size of the records that are read from the view at once, in bytes.
 const CHUNK_BYTES: usize = 1 << 20;
-/// The most bytes of batches that wait for the copy, so that memory is bounded. Under usual load,
-/// half a minute of writes reaches this limit.
+/// The maximum size of the backlog, which bounds memory use. Under typical load, half a minute of
+/// writes reaches it.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
 
-/// From so many bytes of waiting batches, a copy hardly rests, so that it ends before that limit.
+/// The backlog size from which a copy hardly pauses any more, so that it finishes before the limit.
 const URGENT_BYTES: usize = BACKLOG_BYTES_MAX / 8;
 
-/// What happens if more than [`BACKLOG_BYTES_MAX`] wait for a copy.
+/// What to do when the backlog reaches [`BACKLOG_BYTES_MAX`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum OverflowPolicy {
-    /// The copy is cancelled, because no caller requested it.
+    /// Cancel the copy. This is for background copies, which no caller waits for.
     #[default]
     CancelCopy,
-    /// The writer waits for the copy.
+    /// Block the writer until the copy catches up.
     BlockWriter,
 }
 
-/// The batches that were written since a running copy began, and that it has not received yet.
+/// The batches that were written since the running copy started, and that it has not applied yet.
 #[derive(Default)]
 pub(crate) struct WriteBacklog {
     state: Mutex<BacklogState>,
-    /// Notified when batches were taken, and when a copy has ended.
+    /// Notified when the copy takes batches, and when it finishes.
     drained: Condvar,
 }
 
 #[derive(Default)]
 struct BacklogState {
-    /// `None` while no copy is running, and after a running copy was cancelled.
+    /// `None` if no copy is running, or if the running copy was cancelled.
     batches: Option<Vec<Batch>>,
     bytes: usize,
     on_overflow: OverflowPolicy,
 }
 
 impl WriteBacklog {
-    /// Starts to keep batches for a copy.
+    /// Starts to buffer batches for a new copy.
     pub(crate) fn start(&self, on_overflow: OverflowPolicy) {
         *self.state.lock() = BacklogState { batches: Some(Vec::new()), bytes: 0, on_overflow };
     }
 
-    /// Ends the copy and returns the batches that it has not received. Returns `None` if the copy
-    /// was cancelled, because other batches are then lost for it.
+    /// Stops buffering, and returns the remaining batches. Returns `None` if the copy was
+    /// cancelled, in which case batches have been dropped.
     pub(crate) fn finish(&self) -> Option<Vec<Batch>> {
         let state = mem::take(&mut *self.state.lock());
         self.drained.notify_all();
@@ -72,23 +74,23 @@ impl WriteBacklog {
         batches.map(|batches| (batches, bytes))
     }
 
-    /// Waits while too many batches are kept for a copy.
+    /// Blocks while the backlog is full.
     pub(crate) fn wait_for_copy(&self) {
         let is_full = |state: &mut BacklogState| state.bytes >= BACKLOG_BYTES_MAX;
         self.drained.wait_while(&mut self.state.lock(), is_full);
     }
 
-    /// Whether a running copy falls behind the writes.
+    /// Returns whether the running copy is falling behind the writer.
     pub(crate) fn is_urgent(&self) -> bool {
         self.state.lock().bytes >= URGENT_BYTES
     }
 
-    /// Whether the next batch must be kept for a copy.
+    /// Returns whether a copy is running, so that the next batch must be buffered.
     pub(crate) fn is_copy_running(&self) -> bool {
         self.state.lock().batches.is_some()
     }
 
-    /// Keeps a batch that was just written, if a copy is running.
+    /// Buffers a batch that was just written, if a copy is running.
     pub(crate) fn push(&self, batch: Batch) {
         let mut state = self.state.lock();
         let bytes = batch.bytes();
@@ -96,14 +98,14 @@ impl WriteBacklog {
             batches.push(batch);
             state.bytes += bytes;
             if state.bytes >= BACKLOG_BYTES_MAX && state.on_overflow == OverflowPolicy::CancelCopy {
-                // This frees the memory at once. The copy finds no batches and ends.
+                // Free the memory right away. The copy then finds no backlog, and stops.
                 *state = BacklogState::default();
             }
         }
     }
 }
 
-/// All records of a view, in the order that a replacement requires.
+/// An iterator over all records of a view, in the order that [`Records`] requires.
 pub(crate) struct ViewRecords<'a> {
     view: Arc<dyn View>,
     /// The table to read next, or `None` after the last one.
@@ -111,9 +113,9 @@ pub(crate) struct ViewRecords<'a> {
     /// The last key that was read from this table.
     last_key: Option<Vec<u8>>,
     chunk: VecDeque<(Table, Bytes, Bytes)>,
-    /// Whether the copy is cancelled.
+    /// Returns whether the copy has been cancelled.
     is_cancelled: &'a (dyn Fn() -> bool + Sync),
-    /// Receives the size of each record, and may rest.
+    /// Called with the size of each record. It may sleep, to throttle the copy.
     on_record: &'a mut (dyn FnMut(usize) + Send),
 }
 
@@ -133,7 +135,7 @@ impl<'a> ViewRecords<'a> {
         }
     }
 
-    /// Reads the next records of a table.
+    /// Reads the next chunk of records from a table.
     fn read_chunk(&mut self, id: u8) -> Result<(), Fault> {
         let table = Table { id, name: "copied" };
         let low = self.last_key.take();
@@ -155,7 +157,7 @@ impl<'a> ViewRecords<'a> {
             },
         )?;
         if bytes < CHUNK_BYTES {
-            // Only the owner of the data knows which tables exist, so the copy tries all numbers.
+            // This crate does not know which tables exist, so it tries every table ID.
             self.table = id.checked_add(1);
         } else {
             self.last_key = self.chunk.back().map(|(_, key, _)| key.to_vec());

@@ -1,5 +1,5 @@
-//! A background thread that returns the space of deleted records, on request and if it is
-//! worthwhile.
+//! An engine's background defragmentation thread. On request, it measures the live records, and
+//! rewrites the database if that would reclaim enough space.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -14,16 +14,17 @@ use crate::copy::OverflowPolicy;
 use crate::engine::{ContentStore, EngineState};
 use crate::fault::catch_damage;
 
-/// After each run, the thread rests this many times as long as it worked. It reads all records to
-/// measure their size, and it may be asked to run every few seconds.
+/// After each run, the thread pauses for this multiple of the run's duration. A run reads all
+/// records to measure them, and requests can arrive every few seconds.
 const PAUSE_FACTOR: u32 = 10;
-/// A content is copied if it takes more than one and a half times the space of a new copy.
+/// A database is rewritten if it exceeds the size of a fresh copy by more than that size divided by
+/// this number.
 const WASTE_DIVISOR: u64 = 2;
-/// Contents with fewer bytes of records are treated as if they had this many, because small
-/// contents consist mostly of the fixed size of their files.
+/// A database with fewer live bytes is treated as having this many, because the size of a small
+/// database is mostly fixed overhead.
 const LIVE_BYTES_MIN: u64 = 256 << 10;
 
-/// The engine's handle of the thread.
+/// The engine's handle to the thread.
 pub(crate) struct BackgroundDefragmenter {
     signal: Arc<DefragSignal>,
     thread: Option<JoinHandle<()>>,
@@ -42,11 +43,11 @@ struct DefragFlags {
 }
 
 impl BackgroundDefragmenter {
-    /// Starts the thread. It calls `run` after each [`request_run`](Self::request_run).
+    /// Starts the thread, which calls `run` after each [`request_run`](Self::request_run).
     ///
     /// # Errors
     ///
-    /// [`Fault::Io`] if the thread cannot be started.
+    /// Returns [`Fault::Io`] if the thread cannot be started.
     pub(crate) fn new(mut run: Box<dyn FnMut() + Send>) -> Result<Self, Fault> {
         let signal = Arc::new(DefragSignal::default());
         let thread_signal = Arc::clone(&signal);
@@ -70,7 +71,7 @@ impl BackgroundDefragmenter {
         self.signal.changed.notify_all();
     }
 
-    /// Ends the thread and waits for it. A run in progress is completed.
+    /// Stops the thread, and waits for it to finish its current run.
     pub(crate) fn stop(&mut self) {
         self.signal.flags.lock().is_stopped = true;
         self.signal.changed.notify_all();
@@ -81,7 +82,7 @@ impl BackgroundDefragmenter {
 }
 
 impl DefragSignal {
-    /// Waits for a request. Returns `false` once the thread must end.
+    /// Waits for a request. Returns `false` if the thread must exit.
     fn wait_for_request(&self) -> bool {
         let is_idle = |flags: &mut DefragFlags| !flags.is_requested && !flags.is_stopped;
         let mut flags = self.flags.lock();
@@ -96,7 +97,8 @@ impl DefragSignal {
     }
 }
 
-/// The disk space of a content right after it was created, and the size of its records.
+/// The disk usage of a freshly written database, and the size of its records. Their ratio predicts
+/// the size of the next copy.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SizeBaseline {
     disk_bytes: u64,
@@ -104,10 +106,10 @@ pub(crate) struct SizeBaseline {
 }
 
 impl SizeBaseline {
-    /// The assumption before the first copy: records take as much space as they have bytes.
+    /// The assumption before the first copy: records take exactly their own size on disk.
     pub(crate) const UNKNOWN: Self = Self { disk_bytes: 1, live_bytes: 1 };
 
-    /// Whether a content takes much more space than a new one with as many bytes of records.
+    /// Returns whether a database uses much more space than a fresh copy of its live records would.
     fn is_fragmented(self, disk_bytes: u64, live_bytes: u64) -> bool {
         let live_bytes = u128::from(live_bytes.max(LIVE_BYTES_MIN));
         let needed = live_bytes * u128::from(self.disk_bytes) / u128::from(self.live_bytes);
@@ -116,7 +118,7 @@ impl SizeBaseline {
 }
 
 impl<C: ContentStore> EngineState<C> {
-    /// Copies the content if that returns much space.
+    /// Rewrites the database if that would reclaim a lot of space.
     pub(crate) fn defragment_if_needed(&self, baseline: &mut SizeBaseline) {
         let content = self.content();
         let path = content.dir().path();
@@ -131,23 +133,23 @@ impl<C: ContentStore> EngineState<C> {
             Ok(())
         });
         match result {
-            // A later run may find enough room.
+            // A later run may find enough free space.
             Ok(()) | Err(Fault::Full { .. }) => {}
             Err(fault) => self.set_fault(fault),
         }
     }
 
-    /// Returns the total size of all keys and values, in bytes, or `None` if the scan was given up.
+    /// Returns the total size of all keys and values in bytes, or `None` if the scan was cancelled.
     fn live_bytes(&self, view: &dyn View) -> Result<Option<u64>, Fault> {
         let (mut bytes, all) = (0, (Bound::Unbounded, Bound::Unbounded));
         let (mut is_cancelled, mut slice) = (false, TimeSlicer::default());
-        // Only the owner of the data knows which tables exist.
+        // This crate does not know which tables exist, so it tries every table ID.
         for id in 0..=u8::MAX {
             let table = Table { id, name: "measured" };
             view.scan(table, all, Direction::Ascending, Projection::Records, &mut |key, value| {
                 bytes += (key.len() + value.len()) as u64;
                 self.throttle(&mut slice, key.len() + value.len());
-                // The result is kept, because the next copy resets the flag.
+                // Remember a cancellation, because the condition can clear again during the scan.
                 is_cancelled |= self.is_copy_cancelled();
                 if is_cancelled { Step::Stop } else { Step::Next }
             })?;

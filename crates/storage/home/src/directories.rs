@@ -1,4 +1,5 @@
-//! The directory of a content.
+//! Content directories, which each hold one database of a storage component, and functions that
+//! sync and measure directories.
 
 use std::fs::{self, File};
 use std::io;
@@ -8,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::fault::Fault;
 
-/// The directory of a content. If it is retired, it is removed when this value is dropped.
+/// The directory that holds one database. Once it is retired, dropping this value deletes it.
 #[derive(Debug)]
 pub struct ContentDir {
     path: PathBuf,
@@ -16,33 +17,33 @@ pub struct ContentDir {
 }
 
 impl ContentDir {
-    /// The place of a content in its own directory.
+    /// Wraps the path of a content directory.
     #[must_use]
     pub fn new(path: PathBuf) -> Self {
         Self { path, retired: AtomicBool::new(false) }
     }
 
-    /// The directory.
+    /// Returns the directory's path.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Marks the content as unused. The directory is removed when its last user drops the place.
+    /// Marks the directory as obsolete, so that it is deleted when this value is dropped.
     pub fn retire(&self) {
         self.retired.store(true, Ordering::Release);
     }
 
-    /// Keeps the directory, also after [`retire`](Self::retire).
+    /// Undoes [`retire`](Self::retire).
     pub fn keep(&self) {
         self.retired.store(false, Ordering::Release);
     }
 
-    /// Checks that the disk has this many free bytes.
+    /// Checks that the disk has at least this many free bytes.
     ///
     /// # Errors
     ///
-    /// [`Fault::Full`], [`Fault::Io`].
+    /// Returns [`Fault::Full`] if it does not, and [`Fault::Io`] if the check fails.
     pub fn check_free_space(&self, bytes: u64) -> Result<(), Fault> {
         let disk = rustix::fs::statvfs(&self.path)
             .map_err(|error| Fault::io("measuring", &self.path, &error.into()))?;
@@ -52,7 +53,7 @@ impl ContentDir {
         Ok(())
     }
 
-    /// Returns the disk space that the files take, in bytes. Files may be removed meanwhile.
+    /// Returns the disk space that the files use, in bytes. Files may be deleted concurrently.
     #[must_use]
     pub fn disk_bytes(&self) -> u64 {
         disk_usage(&self.path)
@@ -62,13 +63,13 @@ impl ContentDir {
 impl Drop for ContentDir {
     fn drop(&mut self) {
         if self.retired.load(Ordering::Acquire) {
-            // The next opening removes files that are left over.
+            // If this fails, the next open removes the leftovers.
             let _ = fs::remove_dir_all(&self.path);
         }
     }
 }
 
-/// The disk space that the files below a directory take. Files may be removed meanwhile.
+/// Returns the disk space used by all files under a directory. Files may be deleted concurrently.
 #[must_use]
 pub fn disk_usage(path: &Path) -> u64 {
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
@@ -81,7 +82,7 @@ pub fn disk_usage(path: &Path) -> u64 {
         .sum()
 }
 
-/// The disk space that a file takes.
+/// Returns the disk space allocated to a file.
 #[doc(hidden)]
 #[must_use]
 pub fn allocated_bytes(file: &fs::Metadata) -> u64 {
@@ -90,12 +91,12 @@ pub fn allocated_bytes(file: &fs::Metadata) -> u64 {
     file.blocks() * UNIT_BYTES
 }
 
-/// Makes all files below a directory durable, and their names. Ignores files that are removed
-/// meanwhile, because their owner does not need them.
+/// Fsyncs all files and directories under `directory`. Ignores files that are deleted concurrently,
+/// because their owner does not need them.
 ///
 /// # Errors
 ///
-/// [`Fault::Full`], [`Fault::Io`]. It is then unknown which data is durable.
+/// Returns [`Fault::Full`] or [`Fault::Io`]. It is then unknown which data is durable.
 pub fn sync_recursively(directory: &Path) -> Result<(), Fault> {
     let failed = |error: io::Error| Fault::io("syncing", directory, &error);
     for entry in fs::read_dir(directory).map_err(failed)? {
@@ -112,15 +113,15 @@ pub fn sync_recursively(directory: &Path) -> Result<(), Fault> {
     sync_directory(directory)
 }
 
-/// Makes the name of a directory durable, and those of the directories above it in its file system.
-/// Any of them may be new, and the process that has created it may not have synced it.
+/// Fsyncs all ancestors of a directory within its file system, which makes its path durable. Any of
+/// them may have been created recently, by a process that did not sync it.
 ///
 /// # Errors
 ///
-/// As [`fsync_dir`].
+/// Same as [`fsync_dir`].
 pub fn sync_ancestors(directory: &Path) -> io::Result<()> {
     let directory = match Path::new(".").join(directory).canonicalize() {
-        // A process may lack access to the directories above its current one.
+        // A process may lack access to the ancestors of its working directory.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => directory.to_owned(),
         resolved => resolved?,
     };
@@ -135,21 +136,21 @@ pub fn sync_ancestors(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// As [`fsync_dir`], with a fault that names the directory.
+/// Like [`fsync_dir`], but returns a [`Fault`] that names the directory.
 ///
 /// # Errors
 ///
-/// [`Fault::Full`], [`Fault::Io`]. It is then unknown which names are durable.
+/// Returns [`Fault::Full`] or [`Fault::Io`]. It is then unknown which entries are durable.
 pub fn sync_directory(path: &Path) -> Result<(), Fault> {
     fsync_dir(path).map_err(|error| Fault::io("syncing", path, &error))
 }
 
-/// Makes the names in a directory durable, as far as that is possible: some file systems cannot
-/// sync directories and return `EINVAL`, and a directory that may only be written cannot be opened.
+/// Fsyncs a directory, which makes its entries durable. Does nothing where that is impossible: some
+/// file systems return `EINVAL`, and a directory without read permission cannot be opened.
 ///
 /// # Errors
 ///
-/// Any other error of the file system. It is then unknown which names are durable.
+/// Returns any other I/O error. It is then unknown which entries are durable.
 pub fn fsync_dir(path: &Path) -> io::Result<()> {
     // The parent of a relative path with one component is the empty path.
     let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };

@@ -1,5 +1,8 @@
-//! An engine that consists of contents: it has one writer, stops after a fault, and replaces its
-//! content by creating the next one.
+//! A generic storage engine, built on a database that implements [`ContentStore`].
+//!
+//! The engine has a single writer, and rejects all writes after a fault. To replace or defragment
+//! its data, it creates a new database in the next content directory, and switches to it
+//! atomically.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -15,42 +18,42 @@ use crate::defragmenter::{BackgroundDefragmenter, SizeBaseline};
 use crate::directories::ContentDir;
 use crate::home::{Home, HomeKind};
 
-/// The last batches for a copy are written while the writer waits. This is their greatest size in
-/// bytes, which takes some milliseconds.
+/// The backlog size at which a copy stops catching up, and applies the rest with the writer
+/// blocked. Writing this much takes a few milliseconds.
 const FINAL_BACKLOG_BYTES: usize = 256 << 10;
-/// How often a copy tries to get that close to the writer. If the writer is faster than the copy,
-/// it then has to wait longer.
+/// The maximum number of attempts to shrink the backlog to that size. If the writer is faster than
+/// the copy, it is then blocked for longer.
 const CATCH_UP_ROUNDS_MAX: usize = 16;
 
-/// All records of an engine, stored in a place of their own. Views keep the content alive, and with
-/// it the place.
+/// A database that holds all records of an engine, in a content directory of its own. Views keep
+/// the database alive, and with it the directory.
 pub trait ContentStore: Send + Sync + Sized + 'static {
-    /// The options of a content.
+    /// The options for creating and opening the database.
     type Options: Send + Sync;
 
-    /// The owner of the directory, and the names in it.
+    /// Identifies the component that owns the home directory, and the file names in it.
     const KIND: HomeKind;
 
-    /// Creates a content with the given records, which must be in ascending order. It is durable,
-    /// except for the names of its files.
+    /// Creates a database from `records`, which must be in ascending order. Its files are synced,
+    /// but their directory entries need not be.
     ///
     /// # Errors
     ///
-    /// A fault of the source or of the disk.
+    /// Fails if reading `records` or writing to the disk fails.
     fn create(
         dir: ContentDir,
         options: &Self::Options,
         records: &mut dyn Records,
     ) -> Result<Self, Fault>;
 
-    /// Opens an existing content and verifies that no synced batch is missing.
+    /// Opens an existing database, and verifies that no synced batch is missing.
     ///
     /// # Errors
     ///
-    /// A fault.
+    /// Fails if the database is damaged or in use, or on an I/O error.
     fn open(dir: ContentDir, options: &Self::Options) -> Result<Self, crate::Fault>;
 
-    /// The content's directory.
+    /// Returns the database's directory.
     fn dir(&self) -> &ContentDir;
 
     /// Returns a view of everything written so far.
@@ -61,65 +64,67 @@ pub trait ContentStore: Send + Sync + Sized + 'static {
     ///
     /// # Errors
     ///
-    /// A fault. Nothing is written afterwards.
+    /// Fails on a disk or data fault. The engine writes nothing afterwards.
     fn write(&self, batch: Batch) -> Result<(), crate::Fault>;
 
-    /// Checks whether the disk has enough room for a sync.
+    /// Checks that the disk has enough free space for a sync.
     ///
     /// # Errors
     ///
-    /// [`Fault::Full`](crate::Fault::Full) if the room may not suffice.
+    /// Returns [`Fault::Full`](crate::Fault::Full) if the space may not be enough.
     fn check_free_space(&self) -> Result<(), crate::Fault> {
         Ok(())
     }
 
-    /// Makes everything durable that was written before. Runs concurrently with writes.
+    /// Makes all earlier writes durable. May run concurrently with writes.
     ///
     /// # Errors
     ///
-    /// A fault. Nothing is written afterwards.
+    /// Fails on a disk or data fault. The engine writes nothing afterwards.
     fn sync(&self) -> Result<(), crate::Fault>;
 
-    /// Returns the sizes of the content.
+    /// Returns the database's size statistics.
     fn stats(&self) -> Stats;
 }
 
-/// An engine in its own directory, based on a [`ContentStore`].
+/// A storage engine with its own home directory, built on a [`ContentStore`].
 ///
 /// # Invariants
 ///
 /// - After a fault, nothing is written or synced. Reads still work.
-/// - The home names the content in use, except during a replacement.
+/// - The marker file names the content directory in use, except during a replacement.
 pub struct Engine<C: ContentStore> {
     shared: Arc<EngineState<C>>,
     defragmenter: BackgroundDefragmenter,
 }
 
+/// The state that an [`Engine`] shares with its background defragmentation thread.
 pub(crate) struct EngineState<C: ContentStore> {
     options: C::Options,
     content: Mutex<Arc<C>>,
-    /// Locked by every thread that writes, so that a replacement loses no batch. Dropped, and with
-    /// it the directory's lock, when the engine and its background thread have ended.
+    /// Also serves as the writer lock, so that a replacement loses no batch. The directory stays
+    /// locked until both the engine and its background thread are gone.
     home: Mutex<Home>,
-    /// The fault that stopped the engine, if there was one.
+    /// The fault that stopped the engine, if any.
     fault: Mutex<Option<Fault>>,
-    /// Locked while the next content is created, because there is only one name for it. Must be
-    /// locked before `home`.
+    /// Held while the next database is created, because there is only one directory name for it.
+    /// Must be locked before `home`.
     rewrite_lock: Mutex<()>,
-    /// The batches that a running copy still has to receive.
+    /// The batches that a running copy has yet to apply.
     backlog: WriteBacklog,
-    /// The number of `replace` calls that wait for `making`. While there are any, a running copy
-    /// ends early.
+    /// The number of `replace` calls that wait for `rewrite_lock`. Any such call cancels a running
+    /// copy.
     waiting_replacements: AtomicUsize,
     /// Whether the engine is being closed.
     is_closing: AtomicBool,
-    /// Decides when copies rest. Without one, they never do.
+    /// Throttles copies in favor of client requests. Without a pacer, they run at full speed.
     pacer: OnceLock<Arc<dyn Pacer>>,
-    /// The number of `defragment` calls. They also wait for a copy that no caller has requested.
+    /// The number of `defragment` calls in progress. They may be waiting for a background copy,
+    /// which then gets a higher priority.
     running_defragments: AtomicUsize,
 }
 
-/// A source without records, for an empty content.
+/// An empty record source, for creating an empty database.
 struct NoRecordsSource;
 
 impl Records for NoRecordsSource {
@@ -133,9 +138,10 @@ impl<C: ContentStore> Engine<C> {
     ///
     /// # Errors
     ///
-    /// [`Fault::Foreign`] if the directory contains something else, in which case it is not
-    /// changed; [`Fault::Locked`] if it is in use, even if only by a view; [`Fault::Corrupt`] if it
-    /// is damaged or synced batches are missing; [`Fault::Full`]; [`Fault::Io`].
+    /// - [`Fault::Foreign`] if the directory contains something else. It is not modified then.
+    /// - [`Fault::Locked`] if the directory is in use, even if only by a view.
+    /// - [`Fault::Corrupt`] if the data is damaged, or synced batches are missing.
+    /// - [`Fault::Full`] or [`Fault::Io`] on a disk error.
     pub fn open(directory: &Path, options: C::Options) -> Result<Self, Fault> {
         let mut home = Home::open(directory, C::KIND)?;
         let content = match home.current() {
@@ -185,7 +191,7 @@ impl<C: ContentStore> EngineState<C> {
 
     /// Records a fault. Nothing is written afterwards, because the state of the files is unknown.
     fn fail_permanently(&self, fault: crate::Fault) -> Fault {
-        // The caller would take `Full` for a fault after which it can try again.
+        // Callers treat `Full` as retryable, which this fault is not.
         let fault = Fault::from(fault.into_permanent());
         self.set_fault(fault.clone());
         fault
@@ -196,13 +202,13 @@ impl<C: ContentStore> EngineState<C> {
         self.fault.lock().get_or_insert(fault);
     }
 
-    /// Whether a running copy must end before it is complete.
+    /// Returns whether a running copy must stop early, because of a shutdown or a replacement.
     pub(crate) fn is_copy_cancelled(&self) -> bool {
         self.is_closing.load(Ordering::Acquire)
             || self.waiting_replacements.load(Ordering::Acquire) > 0
     }
 
-    /// Counts a record that was copied or measured, and rests if that ends the stretch.
+    /// Accounts for one copied or measured record, and pauses if that uses up the time slice.
     pub(crate) fn throttle(&self, slice: &mut TimeSlicer, bytes: usize) {
         let Some(pacer) = self.pacer.get() else { return };
         slice.account(&**pacer, bytes, || {
@@ -216,23 +222,23 @@ impl<C: ContentStore> EngineState<C> {
         });
     }
 
-    /// Replaces the content with a copy of its current records, which needs no space for deleted
-    /// and superseded ones. Writes continue and wait only briefly at the end. Returns `false` if
-    /// the copy was cancelled.
+    /// Replaces the database with a copy of its live records, which reclaims the space of deleted
+    /// and overwritten ones. Writes continue, and are blocked only briefly at the end. Returns
+    /// `false` if the copy was cancelled.
     pub(crate) fn rewrite(&self, on_overflow: OverflowPolicy) -> Result<bool, Fault> {
         let _rewrite_lock = self.rewrite_lock.lock();
         self.check_not_failed()?;
         let (dir, view) = {
-            // Writers wait for this lock, so each batch is either in the view or kept for the copy.
+            // Writers need this lock, so every batch ends up either in the view or in the backlog.
             let home = self.home.lock();
             let dir = home.create_next()?;
-            // From here on, the place is removed if the copy does not become the content.
+            // From here on, the directory is deleted unless the copy succeeds.
             dir.retire();
             self.backlog.start(on_overflow);
             (dir, self.content().view())
         };
         let copied = self.copy_into(dir, view);
-        // This is necessary after a failure, too, because the writer may wait for the copy.
+        // Do this after a failure too, because the writer may be blocked on the backlog.
         self.backlog.finish();
         copied
     }
@@ -244,8 +250,8 @@ impl<C: ContentStore> EngineState<C> {
         let created =
             C::create(dir, &self.options, &mut ViewRecords::new(view, &is_cancelled, on_record));
         let next = match created {
-            // The copy was cancelled, and only its source reports an error. If `replace` cancelled
-            // it, the new content has no deleted records either.
+            // The error only reports the cancellation. If `replace` caused it, the replacement
+            // reclaims the space anyway.
             Err(_) if is_cancelled() => return Ok(false),
             created => created?,
         };
@@ -258,7 +264,7 @@ impl<C: ContentStore> EngineState<C> {
             }
         }
         let mut home = self.home.lock();
-        // The writer waits for the lock, so these batches are the last ones.
+        // The writer is blocked on the lock, so these are the last batches.
         let Some(batches) = self.backlog.finish() else { return Ok(false) };
         batches.into_iter().try_for_each(|batch| next.write(batch))?;
         next.sync()?;
@@ -266,10 +272,10 @@ impl<C: ContentStore> EngineState<C> {
         Ok(true)
     }
 
-    /// Makes the next content the current one. It must be complete and durable.
+    /// Makes `next` the current database. It must be complete and durable.
     fn switch_to(&self, home: &mut Home, next: C) -> Result<(), Fault> {
-        // The place must be kept before the marker can name it. If a crash prevents that, the next
-        // opening removes it.
+        // Cancel the deletion before the marker can name the directory. If a crash comes before the
+        // marker changes, the next open removes the directory.
         next.dir().keep();
         home.advance().map_err(|fault| self.fail_permanently(fault))?;
         let previous = std::mem::replace(&mut *self.content.lock(), Arc::new(next));
@@ -289,7 +295,7 @@ impl<C: ContentStore> Backend for Engine<C> {
         if batch.is_empty() {
             return Ok(());
         }
-        // The writer waits before it takes the lock, because the copy needs the lock to end.
+        // Wait before taking the lock, because the copy needs the lock to finish.
         shared.backlog.wait_for_copy();
         let _writer = shared.home.lock();
         let buffered = shared.backlog.is_copy_running().then(|| batch.clone());
@@ -303,8 +309,8 @@ impl<C: ContentStore> Backend for Engine<C> {
     fn sync(&self) -> Result<(), Fault> {
         self.shared.check_not_failed()?;
         let content = self.shared.content();
-        // This fault does not stop the engine, because the sync has not begun. The caller may try
-        // again.
+        // A lack of space does not stop the engine, because the sync has not started yet. The
+        // caller may retry.
         content.check_free_space()?;
         content.sync().map_err(|fault| self.shared.fail_permanently(fault))
     }
@@ -312,13 +318,13 @@ impl<C: ContentStore> Backend for Engine<C> {
     fn replace(&self, records: &mut dyn Records) -> Result<(), Fault> {
         let shared = &self.shared;
         shared.check_not_failed()?;
-        // This ends a running copy, which would otherwise hold the lock until it is complete.
+        // This cancels a running copy, which would otherwise hold the lock until it completes.
         shared.waiting_replacements.fetch_add(1, Ordering::AcqRel);
         let guard = shared.rewrite_lock.lock();
         shared.waiting_replacements.fetch_sub(1, Ordering::AcqRel);
         let mut home = shared.home.lock();
         let dir = home.create_next()?;
-        // From here on, the place is removed if this function fails.
+        // From here on, the directory is deleted if this function fails.
         dir.retire();
         let next = C::create(dir, &shared.options, records)?;
         shared.switch_to(&mut home, next)?;

@@ -1,11 +1,12 @@
-//! Errors of the storage crates, with the directory or file that they concern.
+//! The errors of the storage crates, which name the affected file or directory.
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
-/// An error that stops a part. Each contract has its own type for such errors.
+/// A disk or data failure that stops a storage component. The engine and Raft log traits each have
+/// their own fault type, to which this one is converted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     /// The data that was read is not the data that was written.
@@ -24,7 +25,7 @@ pub enum Fault {
         /// Why the directory was rejected.
         what: String,
     },
-    /// The disk has no room.
+    /// The disk is full.
     #[error("{doing}: there is no room on the disk")]
     Full {
         /// The operation that failed, with its path.
@@ -47,12 +48,12 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// A fault for a file with invalid content.
+    /// Creates a fault for a file with invalid content.
     pub fn corrupt(file: &Path, what: impl Display) -> Self {
         Self::Corrupt { file: file.display().to_string(), what: what.to_string() }
     }
 
-    /// A fault for an operation on a file or directory that the operating system failed.
+    /// Creates a fault from an I/O error. `doing` names the operation, such as "reading".
     #[must_use]
     pub fn io(doing: &str, path: &Path, error: &io::Error) -> Self {
         let doing = format!("{doing} {}", path.display());
@@ -62,7 +63,7 @@ impl Fault {
         }
     }
 
-    /// A fault for a failed read of a file that must exist and be complete.
+    /// Creates a fault for a failed read of a file that must exist and be complete.
     #[must_use]
     pub fn reading(file: &Path, error: &io::Error) -> Self {
         match is_damage(error) {
@@ -71,8 +72,8 @@ impl Fault {
         }
     }
 
-    /// Converts [`Full`](Self::Full) into [`Io`](Self::Io), for operations that must not be
-    /// repeated because the state of the files is unknown.
+    /// Converts [`Full`](Self::Full) into [`Io`](Self::Io), for operations that must not be retried
+    /// because the state of the files is unknown.
     #[must_use]
     pub fn into_permanent(self) -> Self {
         match self {
@@ -84,7 +85,7 @@ impl Fault {
     }
 }
 
-/// Converts the fault into one of an engine, and adds advice for the operator.
+/// Converts to an engine fault, and adds advice for the operator.
 impl From<Fault> for backend::Fault {
     fn from(fault: Fault) -> Self {
         match fault {
@@ -103,17 +104,17 @@ impl From<Fault> for backend::Fault {
     }
 }
 
-/// Whether an error concerns the content of a file and not the access to it.
+/// Returns whether an I/O error means missing or invalid data, rather than a failure to access it.
 #[must_use]
 pub fn is_damage(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::NotFound | ErrorKind::UnexpectedEof)
 }
 
-/// Runs a function that may panic because of damaged files.
+/// Runs a function that may panic on damaged files, and converts such a panic into a fault.
 ///
 /// # Errors
 ///
-/// The function's error, or [`Fault::Corrupt`] if it panics.
+/// Returns the function's error, or [`Fault::Corrupt`] if it panics.
 pub fn catch_damage<T, F: From<Fault>>(
     files: &Path,
     run: impl FnOnce() -> Result<T, F>,

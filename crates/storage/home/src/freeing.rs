@@ -1,7 +1,8 @@
-//! Frees the space of removed files in small steps.
+//! Frees the space of deleted files gradually, by truncating them in small steps.
 //!
-//! A file system frees a removed file when its last handle is closed. If it also tells the disk to
-//! discard the blocks, syncs of the raft log wait for that: about a millisecond for each megabyte.
+//! A file system frees a deleted file when its last handle is closed. If it also sends discard
+//! (TRIM) commands to the disk, fsyncs of the Raft log wait for them: about a millisecond per
+//! megabyte.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -13,27 +14,29 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use scheduler::{Pacer, Priority};
 
-/// The bytes of one step. A disk discards them in about the time of a sync.
+/// The number of bytes freed per step. A disk discards that much in about the time of one fsync.
 const STEP_BYTES: u64 = 128 << 10;
-/// How long a step counts as work. The disk discards its blocks only later, during the next sync.
+/// The time charged for one step. It cannot be measured, because the disk discards the blocks only
+/// during the next sync.
 const STEP_COST: Duration = Duration::from_micros(250);
-/// The most files that wait. Each takes a descriptor.
+/// The maximum number of queued files. Each one holds a file descriptor.
 const QUEUED_FILES_MAX: usize = 32;
-/// The most bytes that wait. Further files are freed at once.
+/// The maximum total size of the queued files. Further files are freed immediately.
 const QUEUED_BYTES_MAX: u64 = 256 << 20;
-/// On a disk with less free space, files are freed at once. This is well above the space at which a
-/// member refuses writes.
+/// With less free disk space than this, files are freed immediately. It is well above the level at
+/// which a member rejects writes.
 const FREE_BYTES_MIN: u64 = 2 << 30;
 
-/// The files that wait, with their lengths. `None` if no thread works on them.
+/// The queued files, with their lengths. `None` while the background thread is not running.
 static QUEUE: Mutex<Option<VecDeque<(File, u64)>>> = Mutex::new(None);
 
-/// The schedulers of the members in this process. One thread frees the files of all of them.
+/// The pacers, which throttle background work, of all members in this process. One thread frees the
+/// files of all members.
 static PACERS: Mutex<Vec<Weak<dyn Pacer>>> = Mutex::new(Vec::new());
 
-/// Shows that a file had exactly one name when its owner was about to remove it.
+/// Proof that a file had exactly one hard link just before its owner deleted it.
 ///
-/// A link count of 0 alone proves nothing: some FUSE file systems report it for all files.
+/// A link count of 0 afterwards proves nothing: some FUSE file systems report 0 for all files.
 #[derive(Clone, Copy, Debug)]
 pub struct SoleLink(());
 
@@ -46,12 +49,12 @@ impl SoleLink {
     }
 }
 
-/// Empties a file in the background, if its last name has been removed. The handle must allow
-/// writing, and the caller must not use the file afterwards.
+/// Truncates a deleted file gradually, in the background. Does nothing if the file still has a
+/// link. The handle must be writable, and the caller must not use the file afterwards.
 ///
 /// This cannot fail: after any error, the file is freed as usual when it is closed.
 pub fn free_gradually(file: &File, _: SoleLink) {
-    // The removal may have failed, or another program may have linked the file meanwhile.
+    // The deletion may have failed, or another process may have added a link in the meantime.
     let Some(removed) = file.metadata().ok().filter(|file| file.nlink() == 0) else { return };
     if removed.len() <= STEP_BYTES || !has_ample_space(file) {
         return;
@@ -69,8 +72,8 @@ pub fn free_gradually(file: &File, _: SoleLink) {
     }
 }
 
-/// Lets the freeing of all files in this process yield to the requests of a member, for as long as
-/// its scheduler exists.
+/// Makes the freeing of all files in this process yield to a member's client requests, for as long
+/// as that member's pacer exists.
 pub fn register_freeing_pacer(pacer: &Arc<dyn Pacer>) {
     let mut pacers = PACERS.lock();
     pacers.retain(|pacer| pacer.strong_count() > 0);
@@ -88,7 +91,8 @@ fn free_queued_files() {
     }
 }
 
-/// Waits after a step: for the disk's work, and for the longest rest that a member asks for.
+/// Sleeps after a step, for the step's cost plus the longest pause that any pacer requests. Does
+/// not sleep if no pacer requests a pause.
 fn pause() {
     let pacers: Vec<_> = PACERS.lock().iter().filter_map(Weak::upgrade).collect();
     let pauses = pacers.iter().map(|pacer| pacer.turn(Priority::Background, STEP_COST).rest);
@@ -97,7 +101,7 @@ fn pause() {
     }
 }
 
-/// The next file. If there is none, records that the thread ends.
+/// Takes the next queued file. If there is none, records that the thread is exiting.
 fn next_file() -> Option<(File, u64)> {
     let mut queue = QUEUE.lock();
     queue.take_if(|queue| queue.is_empty());

@@ -1,4 +1,4 @@
-//! The file that shows whether a raft log is stale or missing.
+//! The high-water mark file, which lets a member detect that its Raft log is stale or missing.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -7,8 +7,8 @@ use crate::directories::fsync_dir;
 use crate::fault::Fault;
 use crate::watermark::Watermark;
 
-/// The index of a committed entry that the member's raft log has synced. The file is next to the
-/// engine, so it survives when only the log's disk is lost or rolled back.
+/// The index of a committed entry that the member's Raft log has synced. The file is stored next to
+/// the engine, so it survives if only the log's disk is lost or rolled back.
 #[derive(Clone, Debug)]
 pub struct HighWaterMark {
     directory: PathBuf,
@@ -18,17 +18,17 @@ impl HighWaterMark {
     /// The name of the file.
     pub const FILE: &str = "high-water-mark";
 
-    /// The mark in a member's directory. It need not exist.
+    /// Locates the mark in a member's directory. The file need not exist.
     #[must_use]
     pub fn at(directory: &Path) -> Self {
         Self { directory: directory.into() }
     }
 
-    /// The index, or 0 if the file is missing or was torn when it was created.
+    /// Reads the index. Returns 0 if the file is missing, or was torn while it was being created.
     ///
     /// # Errors
     ///
-    /// [`Fault::Io`].
+    /// Returns [`Fault::Io`] if the file is unreadable.
     pub fn read(&self) -> Result<u64, Fault> {
         match Watermark::read(&self.path()) {
             Err(Fault::Corrupt { .. }) => Ok(0),
@@ -40,7 +40,7 @@ impl HighWaterMark {
     ///
     /// # Errors
     ///
-    /// [`Fault::Full`], [`Fault::Io`].
+    /// Returns [`Fault::Full`] or [`Fault::Io`] if the file cannot be written.
     pub fn raise(&self, index: u64) -> Result<(), Fault> {
         match Watermark::open(&self.path()) {
             Err(Fault::Corrupt { .. }) => {
@@ -52,11 +52,11 @@ impl HighWaterMark {
         }
     }
 
-    /// Durably removes the mark, because the log was replaced on purpose.
+    /// Durably removes the mark. Call this when the log is replaced on purpose.
     ///
     /// # Errors
     ///
-    /// [`Fault::Io`].
+    /// Returns [`Fault::Io`] if the file cannot be removed.
     pub fn reset(&self) -> Result<(), Fault> {
         match fs::remove_file(self.path()) {
             Ok(()) => self.sync_directory(),

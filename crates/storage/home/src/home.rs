@@ -1,4 +1,8 @@
-//! The directory: its owner, its lock, and its current content.
+//! The home directory of a storage engine or a Raft log.
+//!
+//! It contains a lock file, numbered content directories that each hold one database, and a marker
+//! file. The marker names the owning component, the format version, and the current content
+//! directory.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{ErrorKind, Write};
@@ -12,56 +16,58 @@ use crate::lock::LockableFile;
 
 const LOCK_FILE: &str = "lock";
 
-/// The owner of a directory, and the names that are used in it.
+/// Identifies the component that owns a home directory, and the file names that it uses there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HomeKind {
-    /// The part that owns the directory. The marker's first line contains it.
+    /// The name of the owning component, as written in the marker's first line.
     pub owner: &'static str,
-    /// The format that this build writes and reads.
+    /// The format version that this build writes and reads.
     pub format: u64,
-    /// The name of the marker.
+    /// The name of the marker file.
     pub marker: &'static str,
-    /// The name of the contents. It is used in the marker, and with a number for their directories.
+    /// The prefix of the content directories, which are named `PREFIX-NUMBER`. It also labels that
+    /// number in the marker.
     pub content: &'static str,
 }
 
-/// The directory of a part. It is locked until this value is dropped.
+/// The home directory of a storage component. It is locked until this value is dropped.
 ///
 /// # Invariants
 ///
-/// - The marker is created before any content. So a directory with contents but without a marker
-///   belongs to something else.
-/// - The marker changes by a rename, and only to a content that is complete and durable. The number
-///   0 means that there is no content yet.
+/// - The marker is created before any content directory. So a directory that has content but no
+///   marker belongs to something else.
+/// - The marker is replaced by a rename, and only names content that is complete and durable. The
+///   number 0 means that there is no content yet.
 #[derive(Debug)]
 pub struct Home {
     kind: HomeKind,
     path: PathBuf,
     current: u64,
-    /// The number of the last [candidate](Self::create_candidate).
+    /// The number of the most recent [candidate](Self::create_candidate).
     candidate: u64,
     _lock: LockableFile,
 }
 
 impl Home {
-    /// Whether a directory is of this kind and has a content. Changes nothing.
+    /// Returns whether `path` is a home directory of this kind that has content. Modifies nothing.
     ///
     /// # Errors
     ///
-    /// [`Fault::Foreign`] if the directory belongs to something else, [`Fault::Corrupt`] if its
-    /// marker is damaged, [`Fault::Io`].
+    /// Returns [`Fault::Foreign`] if the directory belongs to something else, [`Fault::Corrupt`] if
+    /// its marker is damaged, and [`Fault::Io`] on an I/O error.
     pub fn has_content(path: &Path, kind: HomeKind) -> Result<bool, Fault> {
         let exists = path.try_exists().map_err(|error| Fault::io("looking for", path, &error))?;
         Ok(exists && kind.read_marker(path)?.is_some_and(|content| content > 0))
     }
 
-    /// Opens the directory and creates it if necessary. A directory that belongs to something else
-    /// is not changed.
+    /// Opens and locks the directory, and creates it if necessary. A directory that belongs to
+    /// something else is not modified.
     ///
     /// # Errors
     ///
-    /// [`Fault::Foreign`] if the directory belongs to something else, [`Fault::Locked`] if it is in
-    /// use, [`Fault::Corrupt`] if its marker is damaged, [`Fault::Full`], [`Fault::Io`].
+    /// Returns [`Fault::Foreign`] if the directory belongs to something else, [`Fault::Locked`] if
+    /// it is in use, [`Fault::Corrupt`] if its marker is damaged, and [`Fault::Full`] or
+    /// [`Fault::Io`] on a disk error.
     pub fn open(path: &Path, kind: HomeKind) -> Result<Self, Fault> {
         fs::create_dir_all(path).map_err(|error| Fault::io("creating", path, &error))?;
         // Check the owner before anything is changed. The marker is read again under the lock,
@@ -84,39 +90,39 @@ impl Home {
             _lock: lock,
         };
         if content.is_none() {
-            // This comes first, so that a marker shows that the directory's name is durable.
+            // Sync the path first, so that the existence of a marker implies a durable path.
             sync_ancestors(path).map_err(|error| Fault::io("syncing the path of", path, &error))?;
             this.write_marker(0)?;
         } else {
-            // The last process may have ended before its marker was durable. A power failure would
-            // then return to the former content.
+            // The previous process may have exited before its marker was durable. Without this
+            // sync, a power failure could bring back the previous content.
             sync_directory(path)?;
         }
         this.remove_leftovers()?;
         Ok(this)
     }
 
-    /// The place of the current content, if there is one.
+    /// Returns the current content directory, if there is one.
     #[must_use]
     pub fn current(&self) -> Option<ContentDir> {
         (self.current > 0).then(|| ContentDir::new(self.content_path(self.current)))
     }
 
-    /// Creates an empty directory for the next content.
+    /// Creates the next content directory, which is empty.
     ///
     /// # Errors
     ///
-    /// [`Fault::Full`], [`Fault::Io`].
+    /// Returns [`Fault::Full`] or [`Fault::Io`] on a disk error.
     pub fn create_next(&self) -> Result<ContentDir, Fault> {
         self.create_content_dir(self.current + 1)
     }
 
-    /// Like [`create_next`](Self::create_next), for an owner that may prepare several contents at once.
-    /// Also returns the number for [`advance_to`](Self::advance_to).
+    /// Like [`create_next`](Self::create_next), for a component that may prepare several content
+    /// directories at once. Also returns the number to pass to [`advance_to`](Self::advance_to).
     ///
     /// # Errors
     ///
-    /// [`Fault::Full`], [`Fault::Io`].
+    /// Returns [`Fault::Full`] or [`Fault::Io`] on a disk error.
     pub fn create_candidate(&mut self) -> Result<(u64, ContentDir), Fault> {
         self.candidate = self.candidate.max(self.current) + 1;
         Ok((self.candidate, self.create_content_dir(self.candidate)?))
@@ -133,12 +139,12 @@ impl Home {
         Ok(ContentDir::new(path))
     }
 
-    /// Makes the next content the current one. Everything in it must be durable, except the names
-    /// of its files.
+    /// Makes the next content directory the current one. Its files must already be synced, but
+    /// their directory entries need not be.
     ///
     /// # Errors
     ///
-    /// [`Fault::Full`], [`Fault::Io`]. It is then unknown which content is the current one.
+    /// Returns [`Fault::Full`] or [`Fault::Io`]. It is then unknown which directory is current.
     pub fn advance(&mut self) -> Result<(), Fault> {
         self.advance_to(self.current + 1)
     }
@@ -147,9 +153,9 @@ impl Home {
     ///
     /// # Errors
     ///
-    /// Those of [`advance`](Self::advance).
+    /// Same as [`advance`](Self::advance).
     pub fn advance_to(&mut self, number: u64) -> Result<(), Fault> {
-        // The names must be durable before the marker refers to them.
+        // The directory entries must be durable before the marker refers to them.
         sync_directory(&self.content_path(number))?;
         sync_directory(&self.path)?;
         self.write_marker(number)?;
@@ -174,7 +180,7 @@ impl Home {
         sync_directory(&self.path)
     }
 
-    /// Removes all contents but the current one. They are incomplete or have been replaced.
+    /// Removes all content directories except the current one. They are incomplete or obsolete.
     fn remove_leftovers(&self) -> Result<(), Fault> {
         let prefix = format!("{}-", self.kind.content);
         let content = self.content_path(self.current);
@@ -189,7 +195,7 @@ impl Home {
 }
 
 impl HomeKind {
-    /// The name of the marker while it is written.
+    /// Returns the marker's temporary name while it is being written.
     fn temporary_marker(&self) -> String {
         format!("{}.next", self.marker)
     }
@@ -198,14 +204,14 @@ impl HomeKind {
         format!("etcdd {}\n", self.owner)
     }
 
-    /// The text of the marker.
+    /// Returns the text of a marker that names this content directory.
     fn marker_text(&self, content: u64) -> String {
         let Self { format, content: name, .. } = self;
         with_checksum(&format!("{}format {format}\n{name} {content}\n", self.magic()))
     }
 
-    /// Returns the number of the current content, or `None` if the directory contains no marker and
-    /// no foreign files.
+    /// Returns the number of the current content directory, or `None` if there is no marker and the
+    /// directory contains no foreign files.
     fn read_marker(&self, directory: &Path) -> Result<Option<u64>, Fault> {
         let foreign =
             |what: String| Fault::Foreign { directory: directory.display().to_string(), what };
@@ -213,7 +219,8 @@ impl HomeKind {
         let bytes = match fs::read(&path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                // A crash during the first opening can leave the lock and the unfinished marker.
+                // A crash during the first open can leave the lock file and the temporary marker
+                // behind.
                 let mut entry_names = entry_names(directory)?.into_iter();
                 let other =
                     entry_names.find(|name| name != LOCK_FILE && *name != self.temporary_marker());

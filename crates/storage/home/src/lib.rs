@@ -1,42 +1,46 @@
-//! A directory that one part has to itself. This crate records the directory's owner, locks it,
-//! determines its current content, and records how much of that content is durable. It also
-//! frees removed files [gradually](free_gradually), and [releases locks](LockableFile) when their
-//! owner is dropped.
+//! The on-disk directory handling that the storage engines and Raft logs share.
+//!
+//! Each such component has a *home directory* to itself. Its database is in a numbered *content
+//! directory* inside that, and a *marker file* names the current one. To replace all data
+//! atomically, a component writes the next content directory, and then switches the marker.
+//!
+//! This crate also tracks how much of a database is durable, frees deleted files
+//! [gradually](free_gradually), and provides [file locks](LockableFile) that are released on drop.
 //!
 //! ```text
-//!   member/fjall/ engine       the marker: the directory's owner, its format, the current content
+//!   member/fjall/ engine       the marker: owning component, format version, current content
 //!                 lock         locked for as long as the directory is open
-//!                 content-7/   the current content; the part defines its files
+//!                 content-7/   the current content directory; the component defines its files
 //!                   synced     the number of batches that the last sync covered
-//!                 content-8/   the next content while it is written, or a leftover of a crash
+//!                 content-8/   the next one, while it is being written or after a crash
 //! ```
 //!
-//! A [`HomeKind`] and a path open a [`Home`], which is locked, and each content has a
-//! [`ContentDir`].
+//! [`Home::open`] locks the home directory that a path and a [`HomeKind`] describe, and provides a
+//! [`ContentDir`] for each content directory.
 //!
-//! An engine implements [`ContentStore`]: how a content is created, opened and written to. [`Engine`]
-//! turns that into a [`Backend`](backend::Backend) with one writer, which accepts no writes after a
-//! fault and replaces its content by creating the next one. It also returns the space of deleted
-//! records in this way: it copies the remaining records into the next content while writes
+//! A storage engine implements [`ContentStore`], which creates, opens and writes the database in
+//! one content directory. [`Engine`] builds a single-writer [`Backend`](backend::Backend) on that.
+//! It rejects writes after a fault, and replaces its data by creating the next content directory.
+//! It reclaims the space of deleted records the same way, by copying the live records while writes
 //! continue.
 //!
 //! # Invariants
 //!
-//! - The marker is created before any content. So a directory with contents but without a marker
-//!   belongs to something else, and nothing in it is changed.
-//! - The marker changes by a rename, and only to a content that is complete and durable. So a crash
-//!   leaves the old or the new content, and the next opening removes all others.
-//! - When a directory and its parents are created, their names are durable before anything inside
-//!   them is used.
+//! - The marker is created before any content directory. So a directory that has content but no
+//!   marker belongs to something else, and is never modified.
+//! - The marker is replaced by a rename, and only names content that is complete and durable. So a
+//!   crash leaves either the old or the new content, and the next open removes all others.
+//! - New directories, including their parents, are synced before anything inside them is used.
 //! - A [`Watermark`] never records more batches than were synced.
 //!
 //! # What it does not know
 //!
-//! The files of a content, and which parts exist.
+//! The files inside a content directory, and which components exist.
 //!
 //! # Where to start
 //!
-//! [`Home`], then [`Engine`]. `testing` (feature `testing`) contains tests for parts.
+//! [`Home`], then [`Engine`]. The `testing` module (feature `testing`) has tests that engines
+//! share.
 
 mod batch_counter;
 mod copy;

@@ -1,16 +1,16 @@
-//! Locks on files that end when their owner is dropped.
+//! File locks that are released when their owner is dropped.
 
 use std::fs::{File, TryLockError};
 use std::ops::Deref;
 
 /// An open file that releases its locks when it is dropped.
 ///
-/// Closing a [`File`] is not enough, because a lock belongs to all copies of the descriptor. If
-/// another thread starts a child process, the child has a copy until it executes its program.
+/// Closing a [`File`] is not enough, because a lock is shared by all duplicates of the descriptor.
+/// If another thread spawns a child process, the child holds a duplicate until it calls `exec`.
 #[derive(Debug)]
 pub struct LockableFile(File);
 
-/// Which other locks a lock excludes.
+/// Whether a lock is shared or exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockMode {
     /// Excludes only exclusive locks. The file must be open for reading.
@@ -20,13 +20,14 @@ pub enum LockMode {
 }
 
 impl LockableFile {
-    /// Takes a lock of the open file description, as etcd does for its log. Such a lock does not
-    /// conflict with one of [`File::try_lock`]. If the system has no such locks, this function uses
-    /// `flock` instead.
+    /// Takes an open file description (OFD) lock, as etcd does for its WAL. OFD locks do not
+    /// conflict with those of [`File::try_lock`]. Falls back to `flock` on systems without OFD
+    /// locks.
     ///
     /// # Errors
     ///
-    /// [`TryLockError::WouldBlock`] if another handle has a conflicting lock, also in this process.
+    /// Returns [`TryLockError::WouldBlock`] if another handle has a conflicting lock, even in this
+    /// process.
     pub fn try_lock_ofd(&self, mode: LockMode) -> Result<(), TryLockError> {
         #[cfg(target_os = "linux")]
         {
@@ -36,7 +37,7 @@ impl LockableFile {
             match self.set_lock(if mode == LockMode::Shared { F_RDLCK } else { F_WRLCK }) {
                 Ok(()) => return Ok(()),
                 Err(Errno::EAGAIN | Errno::EACCES) => return Err(TryLockError::WouldBlock),
-                // Some sandboxes lack these locks. etcd uses `flock` in that case, too.
+                // Some sandboxes lack OFD locks. etcd also falls back to `flock` there.
                 Err(Errno::EINVAL) => {}
                 Err(error) => return Err(TryLockError::Error(error.into())),
             }
@@ -76,7 +77,8 @@ impl Deref for LockableFile {
 
 impl Drop for LockableFile {
     fn drop(&mut self) {
-        // After an error, a lock ends when the last copy of the descriptor is closed.
+        // If unlocking fails, the lock is released when the last duplicate of the descriptor is
+        // closed.
         let _best_effort = self.0.unlock();
         #[cfg(target_os = "linux")]
         let _best_effort = self.set_lock(nix::libc::F_UNLCK);

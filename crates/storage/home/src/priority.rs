@@ -1,6 +1,6 @@
-//! The priority of threads that work in the background.
+//! The scheduling priority of background threads.
 
-/// Lowers the priority of the calling thread by this niceness.
+/// Adds `nice` to the niceness of the calling thread. Does nothing except on Linux.
 pub fn lower_priority(nice: i32) {
     // On other systems, this would change the priority of the whole process.
     #[cfg(target_os = "linux")]

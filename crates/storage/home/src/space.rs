@@ -1,57 +1,61 @@
-//! The free space that a member needs on its disk.
+//! Computes the free disk space thresholds of a member: when it rejects writes, when it accepts
+//! them again, and how large its reserve is.
+//!
+//! The *reserve* is a ballast file. A member deletes it when the disk is nearly full, so that it
+//! can still log and apply the requests that free up space. A *merge* is an LSM compaction.
 
-/// The room for the Raft log: the rest of its present segment, and the next one, of 8 MB each.
+/// The space for the Raft log: the rest of its current segment and the next one, at 8 MB each.
 const LOG_BYTES: u64 = 16 << 20;
 
-/// The limits of the room for the entries that are in the log when the disk becomes full. The lower
-/// one holds the log's next segment and a few requests of the largest size.
+/// The bounds on the space for applying the entries that are in the log when the disk fills up. The
+/// minimum covers the log's next segment and a few requests of the maximum size.
 const BACKLOG_BYTES_MIN: u64 = 16 << 20;
 const BACKLOG_BYTES_MAX: u64 = 64 << 20;
 
-/// The most room for merges, which free space only at their end, and rewrite a few files each.
+/// The maximum space for merges. Each rewrites a few files, and frees space only when it finishes.
 const MERGE_BYTES_MAX: u64 = 256 << 20;
 
-/// The most room for writes in flight. The engine slows writes down before they need more.
+/// The maximum space for writes in flight. The engine throttles writes before they need more.
 const WRITES_BYTES_MAX: u64 = 176 << 20;
 
-/// Recent writes need room in the log and in the engine.
+/// Recent writes take space twice: in the log and in the engine.
 const WRITE_COPIES: u64 = 2;
 
-/// On a small disk, each limit is at most the disk's size divided by this number.
+/// On a small disk, each threshold is capped at the disk size divided by one of these numbers.
 const LOW_DIVISOR: u64 = 8;
 const MERGE_DIVISOR: u64 = 16;
 const FULL_DIVISOR: u64 = 32;
 const RESERVE_DIVISOR: u64 = 8;
 
-/// What decides how much room a member needs.
+/// The inputs that determine how much free space a member needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SpaceDemand {
     /// The size of the engine's files.
     pub data_bytes: u64,
-    /// The bytes that have entered the log in about the last second.
+    /// The bytes appended to the log in roughly the last second.
     pub recent_bytes: u64,
 }
 
-/// The limits for the free bytes of one disk.
+/// The free space thresholds for one disk, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SpaceLimits {
-    /// Below this, requests that take space are refused. The rest is for the work that continues:
-    /// flushes, merges and requests that delete.
+    /// Below this, requests that consume space are rejected. The remaining space is for work that
+    /// continues: flushes, merges and deletions.
     pub low: u64,
-    /// From this on, a member that has refused them accepts them again.
+    /// At or above this, a member that was rejecting those requests accepts them again.
     pub resume: u64,
-    /// Below this, the reserve is removed. Without a reserve, nothing enters the log any more.
+    /// Below this, the reserve is deleted. If it is already gone, the log accepts no more entries.
     pub full: u64,
-    /// What merges leave to other writers, because they can wait.
+    /// The free space that merges must leave to other writers, because merges can wait.
     pub merge_headroom: u64,
-    /// The size of the reserve, a file that the member keeps. It is at least `full`, because
-    /// another program may take all other room between two checks.
+    /// The size of the reserve file. It is at least `full`, because another process may use up all
+    /// other free space between two checks.
     pub reserve: u64,
 }
 
 impl SpaceDemand {
-    /// The demand of a member with this much data, and without writes.
+    /// Returns the demand of a member that has this much data, and no recent writes.
     #[must_use]
     pub fn idle(data_bytes: u64) -> Self {
         Self { data_bytes, recent_bytes: 0 }
@@ -59,10 +63,10 @@ impl SpaceDemand {
 }
 
 impl SpaceLimits {
-    /// The limits of a member with this demand, on a disk of this size.
+    /// Computes the thresholds for a member with this demand, on a disk of this size.
     #[must_use]
     pub fn new(total_bytes: u64, demand: SpaceDemand) -> Self {
-        // The reserve is a file, so its size changes only in a few steps.
+        // Round to a power of two, so that the reserve file is rarely resized.
         let backlog =
             demand.data_bytes.clamp(BACKLOG_BYTES_MIN, BACKLOG_BYTES_MAX).next_power_of_two();
         let merges = demand.data_bytes.min(MERGE_BYTES_MAX);
@@ -77,7 +81,7 @@ impl SpaceLimits {
         }
     }
 
-    /// The free bytes that a member without a reserve needs to accept writes.
+    /// Returns the free space that a member needs to create its reserve and accept writes.
     #[must_use]
     pub fn required_to_start(self) -> u64 {
         self.low + self.reserve

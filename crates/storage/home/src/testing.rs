@@ -1,11 +1,11 @@
-//! Tests for parts, in addition to their contracts' suites.
+//! Tests that the storage engines share, in addition to the `backend` contract suite.
 //!
 //! ```text
 //! backend::suite!(Subject::new(open));
-//! home::killed_processes!(open);      processes that are killed while they write and replace
-//! home::full_disks!(open);            disks that are really full
-//! home::power_cuts!(open, may_refuse: false);   a power cut at every sync
-//! home::contents!(open);              contents that are replaced while views read them
+//! home::killed_processes!(open);      kills a process while it writes and replaces data
+//! home::full_disks!(open);            fills up a real file system
+//! home::power_cuts!(open, may_refuse: false);   cuts the power at every sync
+//! home::contents!(open);              replaces the database while views read it
 //! ```
 //!
 //! Each macro takes a function that opens an engine in a directory. A failed test panics.
@@ -36,8 +36,8 @@ pub use killed::{
 pub use power_cuts::{EngineHistory, incompressible_value};
 pub use subject::{OpenEngineFn, Subject};
 
-/// Tests with processes that are killed. They need a module of their own at the top of a test
-/// binary.
+/// Defines tests that kill a process while it uses the engine. Invoke this in a module of its own,
+/// at the top level of a test binary.
 #[macro_export]
 macro_rules! killed_processes {
     ($open:expr) => {
@@ -57,7 +57,7 @@ macro_rules! killed_processes {
     };
 }
 
-/// Tests with full disks, for engines that stop when a write or a sync finds no room.
+/// Defines tests on a full disk, for engines that stop when a write or a sync runs out of space.
 #[macro_export]
 macro_rules! full_disks {
     ($open:expr) => {
@@ -77,8 +77,8 @@ macro_rules! full_disks {
     };
 }
 
-/// A test that cuts the power at the syncs of an engine. `may_refuse` says whether the engine may
-/// report damage afterwards. The calling crate must depend on `powercut`.
+/// Defines a test that simulates a power cut at the engine's syncs. `may_refuse` says whether the
+/// engine may report damage afterwards. The calling crate must depend on `powercut`.
 #[macro_export]
 macro_rules! power_cuts {
     ($open:expr, may_refuse: $may_refuse:expr) => {
@@ -101,7 +101,8 @@ macro_rules! power_cuts {
     };
 }
 
-/// Tests of views that outlive their content, for engines whose views keep the files locked.
+/// Defines tests for views that outlive a replacement or the engine. They are for engines whose
+/// views keep the files locked.
 #[macro_export]
 macro_rules! contents {
     ($open:expr) => {

@@ -1,5 +1,5 @@
-//! The number of durable batches, stored in a file of its own, so that a damaged content cannot
-//! lose it.
+//! A crash-safe counter of durable write batches. It has its own file, so that it survives damage
+//! to the database, and can reveal that synced batches are missing.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -11,13 +11,14 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::fault::Fault;
 
-/// The distance between the two places for numbers. They share no sector, so a write to one cannot
-/// damage the other.
+/// The distance between the two slots. They share no sector, so a torn write to one cannot damage
+/// the other.
 const SLOT_STRIDE: u64 = 4096;
 const NUMBER_BYTES: usize = 8;
 const CHECKSUM_BYTES: usize = 8;
 
-/// A file with two numbers. The greater one is valid.
+/// A number that only increases, stored in a file with two checksummed slots. Writes alternate
+/// between the slots, and the greater valid number is the current one.
 ///
 /// # Invariants
 ///
@@ -37,16 +38,16 @@ struct WrittenSlot {
 }
 
 impl Watermark {
-    /// Creates a watermark with this number. It is durable, except for the name of the file.
+    /// Creates a watermark with this number. The file is synced, but its directory entry is not.
     ///
     /// # Errors
     ///
-    /// [`Fault::Full`], [`Fault::Io`].
+    /// Returns [`Fault::Full`] or [`Fault::Io`] if the file cannot be written.
     pub fn create(path: &Path, number: u64) -> Result<Self, Fault> {
         let failed = |error: io::Error| Fault::io("creating", path, &error);
         let file = File::options().read(true).write(true).create_new(true).open(path);
         let file = file.map_err(failed)?;
-        // `open` reads both places, so both must exist.
+        // `open` reads both slots, so both must exist.
         file.write_all_at(&vec![0; 2 * slot_offset(1)], 0).map_err(failed)?;
         let newest = Mutex::new(WrittenSlot { slot: 1, number: 0 });
         let this = Self { path: path.into(), file, newest };
@@ -58,7 +59,8 @@ impl Watermark {
     ///
     /// # Errors
     ///
-    /// [`Fault::Corrupt`] if the file is missing or both numbers are damaged, [`Fault::Io`].
+    /// Returns [`Fault::Corrupt`] if the file is missing or both slots are damaged, and otherwise
+    /// [`Fault::Io`].
     pub fn open(path: &Path) -> Result<Self, Fault> {
         Self::open_with(path, File::options().read(true).write(true))
     }
@@ -88,23 +90,23 @@ impl Watermark {
         }
     }
 
-    /// The number of batches that are certainly durable.
+    /// Returns the number of batches that are known to be durable.
     #[must_use]
     pub fn number(&self) -> u64 {
         self.newest.lock().number
     }
 
-    /// Returns the number of batches in a content. `last` is the number of its last batch, in eight
-    /// big-endian bytes.
+    /// Checks a database against the watermark, and returns its number of batches. `last` is the
+    /// number of its last batch, as eight big-endian bytes.
     ///
     /// # Errors
     ///
-    /// [`Fault::Corrupt`] if the content has fewer batches than were synced, or if `last` is not a
-    /// number.
+    /// Returns [`Fault::Corrupt`] if the database has fewer batches than were synced. A missing or
+    /// malformed `last` counts as 0.
     pub fn check(&self, files: &Path, last: Option<&[u8]>) -> Result<u64, Fault> {
         let last = match last.map(<[u8; NUMBER_BYTES]>::try_from) {
             Some(Ok(last)) => u64::from_be_bytes(last),
-            // Without a valid number, the content has lost all its batches.
+            // Without a valid number, assume that the database has lost all its batches.
             _ => 0,
         };
         let synced = self.number();
@@ -115,12 +117,12 @@ impl Watermark {
         Ok(last)
     }
 
-    /// Records durably that this many batches are durable. A number that is not greater than the
-    /// current one changes nothing.
+    /// Records that this many batches are durable, and syncs the file. Does nothing unless `number`
+    /// is greater than the current one.
     ///
     /// # Errors
     ///
-    /// [`Fault::Full`], [`Fault::Io`]. The recorded number is then unknown.
+    /// Returns [`Fault::Full`] or [`Fault::Io`]. The recorded number is then unknown.
     pub fn raise(&self, number: u64) -> Result<(), Fault> {
         let mut newest = self.newest.lock();
         if number > newest.number {
@@ -131,16 +133,16 @@ impl Watermark {
         Ok(())
     }
 
-    /// Records that this many batches are durable, without a sync. The record itself becomes
-    /// durable with the next [`raise`](Self::raise), or when the operating system writes it.
+    /// Like [`raise`](Self::raise), but without a sync. The new number becomes durable with the
+    /// next `raise`, or when the operating system writes it back.
     ///
-    /// This is for owners that sync so often that a second sync would be too expensive. The end of
-    /// the process loses nothing. After a power failure, the number may be too low, so the loss of
-    /// some batches may go unnoticed.
+    /// This is for callers that sync so often that a second sync would be too expensive. A process
+    /// crash loses nothing. After a power failure, the number may be too low, so the loss of some
+    /// batches may go undetected.
     ///
     /// # Errors
     ///
-    /// [`Fault::Full`], [`Fault::Io`]. The recorded number is then unknown.
+    /// Returns [`Fault::Full`] or [`Fault::Io`]. The recorded number is then unknown.
     pub fn raise_unsynced(&self, number: u64) -> Result<(), Fault> {
         let mut newest = self.newest.lock();
         if number > newest.number { self.write(&mut newest, number) } else { Ok(()) }

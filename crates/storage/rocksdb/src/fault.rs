@@ -1,21 +1,22 @@
-//! Converts RocksDB's errors into faults. It distinguishes them by their text.
+//! Converts RocksDB errors into faults, by matching on their kind and their message.
 
 use std::path::Path;
 
 use home::Fault;
 use rocksdb::{Error, ErrorKind};
 
-/// The text for a missing file. All files of a database must exist.
+/// The message for a missing file. That counts as damage, because all of a database's files must
+/// exist.
 const NOT_FOUND: &str = "No such file or directory";
-/// The texts for a full disk.
+/// The messages for a full disk.
 const FULL: [&str; 2] = ["No space left on device", "Disk quota exceeded"];
-/// The text for a database that is open in this process.
+/// The message for a database that is already open in this process.
 const LOCKED_HERE: &str = "lock hold by current process";
-/// The text for a failed lock, and the reasons that mean that another process holds the lock.
+/// The message for a failed lock, followed by the causes which mean that another process holds it.
 const LOCK_FAILED: &str = "While lock file";
 const LOCKED_ELSEWHERE: [&str; 2] = ["Resource temporarily unavailable", "Permission denied"];
 
-/// Converts an error of RocksDB about the files in a directory.
+/// Converts a RocksDB error. `doing` names the operation, and `directory` is the database.
 #[must_use]
 pub fn fault(doing: &str, directory: &Path, error: &Error) -> Fault {
     let (kind, text) = (error.kind(), error.to_string());
@@ -41,7 +42,7 @@ pub fn fault(doing: &str, directory: &Path, error: &Error) -> Fault {
 
 #[cfg(test)]
 mod tests {
-    //! The texts must match those of the linked version.
+    //! Checks that the messages above match the linked RocksDB version.
 
     use rocksdb::DB;
 

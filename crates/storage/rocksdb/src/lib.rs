@@ -6,19 +6,18 @@
 //! - Only [`create`] creates a database. [`open()`] never treats a directory whose files are
 //!   missing as an empty database.
 //! - Every file has checksums, and every read verifies them.
-//! - After a crash, RocksDB reads its journal up to the first incomplete record, so a prefix
-//!   survives. It also stops at a damaged record. A crate that must notice missing records keeps a
-//!   [`Watermark`](home::Watermark).
+//! - After a crash, RocksDB replays its write-ahead log (WAL) up to the first incomplete record, so
+//!   a prefix of the writes survives. It also stops at a damaged record. A crate that must detect
+//!   missing records keeps a [`Watermark`](home::Watermark).
 //!
 //! # Known limits
 //!
-//! - RocksDB is written in C++. A build needs a C++ compiler, libclang for its declarations, and
-//!   several minutes. A bug in it can corrupt memory, unlike one in safe Rust.
-//! - By default, a build runs on every processor of its architecture, as Rust programs do. It then
-//!   computes the checksums of its journal (CRC-32C) without the instruction that newer processors
-//!   have for them; `RUSTFLAGS=-Ctarget-cpu=native` changes that. The other files use another
-//!   checksum (XXH3).
-//! - RocksDB describes errors only as text, so this crate distinguishes them by their text.
+//! - RocksDB is written in C++. A build needs a C++ compiler, libclang for the bindings, and
+//!   several minutes. Unlike a bug in safe Rust, a bug in RocksDB can corrupt memory.
+//! - By default, a build runs on every CPU of its architecture, as Rust binaries do. RocksDB then
+//!   computes its WAL checksums (CRC-32C) without the hardware instruction for them.
+//!   `RUSTFLAGS=-Ctarget-cpu=native` enables it. The other files use XXH3 instead.
+//! - RocksDB reports the details of an error only as text, so this crate matches on the message.
 //!
 //! # What it does not know
 //!

@@ -1,4 +1,4 @@
-//! Creates and opens databases, with the options that the log and the engine share.
+//! Creates and opens RocksDB databases, with the options that the Raft log and the engine share.
 
 use std::path::Path;
 
@@ -7,21 +7,20 @@ use rocksdb::{DB, DBRecoveryMode, LogLevel, Options};
 
 use crate::fault::fault;
 
-/// The most files that are open at once. Other files are opened when they are read.
+/// The maximum number of files that RocksDB keeps open. It opens the others on demand.
 const OPEN_FILES_MAX: i32 = 512;
-/// The maximum size of RocksDB's own log, in which it describes its work.
+/// The maximum size of RocksDB's info log (`LOG`).
 const INFO_LOG_BYTES_MAX: usize = 1 << 20;
-/// The number of such logs that are kept, including the current one.
+/// The number of info logs to keep, including the current one.
 const INFO_LOG_FILES: usize = 2;
-/// The size at which the list of files is rewritten.
+/// The size at which the `MANIFEST` is rewritten.
 const MANIFEST_BYTES_MAX: usize = 4 << 20;
-/// The number of threads that write and merge files.
+/// The number of threads for flushes and compactions.
 const BACKGROUND_JOBS: i32 = 2;
-/// Files are written back to the disk after this many bytes, so that a sync has little left to
-/// write.
+/// RocksDB starts writeback after every this many bytes, so that an fsync has little left to write.
 const BYTES_PER_SYNC: u64 = 1 << 20;
 
-/// The options that the log and the engine share.
+/// Returns the options that the Raft log and the engine share.
 #[must_use]
 pub fn options() -> Options {
     let mut options = Options::default();
@@ -42,11 +41,11 @@ pub fn options() -> Options {
     options
 }
 
-/// Creates an empty database where there is none. The names of its files may not be durable yet.
+/// Creates an empty database. Its directory entries may not be durable yet.
 ///
 /// # Errors
 ///
-/// A fault.
+/// Fails if a database already exists, or on a disk error.
 pub fn create(directory: &Path, mut options: Options) -> Result<DB, Fault> {
     options.create_if_missing(true);
     options.set_error_if_exists(true);
@@ -57,8 +56,8 @@ pub fn create(directory: &Path, mut options: Options) -> Result<DB, Fault> {
 ///
 /// # Errors
 ///
-/// [`Fault::Locked`] if it is in use, [`Fault::Corrupt`] if it does not exist or cannot be read,
-/// [`Fault::Full`], [`Fault::Io`].
+/// Returns [`Fault::Locked`] if the database is in use, [`Fault::Corrupt`] if it is missing or
+/// damaged, and [`Fault::Full`] or [`Fault::Io`] on a disk error.
 pub fn open(directory: &Path, options: &Options) -> Result<DB, Fault> {
     DB::open(options, directory).map_err(|error| match fault("opening", directory, &error) {
         // RocksDB also reports this for files that it cannot interpret.

@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::Path;
 
-/// Truncates the journals in a database's directory to this many percent of their length.
+/// Truncates RocksDB's write-ahead logs in `directory` to `percent` of their length.
 ///
 /// # Panics
 ///
-/// If the journals are empty, or if they cannot be written.
+/// Panics if the logs are empty, or cannot be written.
 pub fn truncate_wal_files(directory: &Path, percent: usize) {
     let mut removed_bytes = 0;
     for entry in fs::read_dir(directory).expect("the directory exists") {

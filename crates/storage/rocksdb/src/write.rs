@@ -1,4 +1,4 @@
-//! Writes a batch without waiting for disk space.
+//! Writes a batch to RocksDB without blocking forever on a full disk.
 
 use std::path::Path;
 use std::thread;
@@ -10,18 +10,19 @@ use rocksdb::{DB, ErrorKind, WriteBatch, WriteOptions};
 
 use crate::fault::fault;
 
-/// How often a stopped writer checks whether it may continue. A flush takes much longer.
+/// How often a stalled writer checks whether it may continue. A flush takes much longer.
 const CHECK_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Writes a batch to the database in a directory.
+/// Writes a batch to `database`. `directory` is its path, for error messages.
 ///
-/// RocksDB stops writers while its flushes or merges are behind. If one of these has failed for
-/// lack of space, RocksDB lets them wait until there is space again, which may never happen. This
-/// function does the waiting itself, and fails instead.
+/// RocksDB stalls writers while its flushes or compactions are behind. If one of those has failed
+/// on a full disk, writers stay blocked until there is space again, which may never happen. This
+/// function waits out the stall itself, and fails in that case.
 ///
 /// # Errors
 ///
-/// [`Fault::Full`] if writes are stopped after such a failure, or another fault.
+/// Returns [`Fault::Full`] if writes are stalled after a background error, and another fault if the
+/// write itself fails.
 pub fn write(
     database: &DB,
     directory: &Path,

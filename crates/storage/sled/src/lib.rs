@@ -3,19 +3,19 @@
 //!
 //! # Invariants
 //!
-//! - [`SledDatabase::sync`] hands everything to the disk that was written before, including large values,
-//!   which `sled` itself does not sync.
-//! - A database opens only if its records are those after some batch. Each batch contains a
-//!   checksum of all records, and [`SledDatabase::open`] reads all of them.
-//! - After a [`SledDatabase`] has been dropped, its database can be opened again.
+//! - [`SledDatabase::sync`] makes all earlier writes durable, including large values, which `sled`
+//!   itself does not sync.
+//! - A database opens only if its records match the state after some batch. Each batch includes a
+//!   checksum of all records, and [`SledDatabase::open`] reads them all to verify it.
+//! - Once a [`SledDatabase`] has been dropped, its database can be opened again.
 //!
 //! # Known limits
 //!
-//! On Linux, `sled` only starts to write pages to the disk (`sync_file_range`). This makes neither
-//! the disk's cache durable nor the positions of the pages in the file. `sled` also overwrites
-//! older pages as if the new ones were durable. [`SledDatabase::sync`] makes the current content of the
-//! file durable, but `sled` can write in any order between two syncs. So a power failure can make
-//! the whole database unreadable.
+//! On Linux, `sled` only starts writeback of its pages (`sync_file_range`). That neither flushes
+//! the disk's cache, nor persists the file's block allocation. `sled` also overwrites older pages
+//! as if the new ones were durable. [`SledDatabase::sync`] makes the file's current content
+//! durable, but between two syncs, `sled`'s writes can reach the disk in any order. So a power
+//! failure can make the whole database unreadable.
 //!
 //! # What it does not know
 //!

@@ -1,4 +1,5 @@
-//! An open database, and the conversion of its errors.
+//! A `sled` database with a complete sync and a checksum over all records, and the conversion of
+//! `sled` errors into faults.
 
 use std::collections::{BTreeMap, HashSet};
 use std::ffi::OsString;
@@ -13,13 +14,13 @@ use sled::{Batch, Config, Db, Error, Tree};
 
 use crate::checksum::{self, RecordsChecksum};
 
-/// The file with `sled`'s log. `sled` also locks it.
+/// The file that holds `sled`'s log. `sled` also locks it.
 const LOG: &str = "db";
 /// The directory for values that are too large for the log.
 const BLOBS: &str = "blobs";
-/// The longest time that `sled`'s threads may take to close its files.
+/// How long to wait for `sled`'s threads to close its files.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time between two checks whether they have done so.
+/// The interval between checks of whether the files are closed.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// An open database.
@@ -28,30 +29,31 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 ///
 /// - After this value has been dropped, the database can be opened again.
 pub struct SledDatabase {
-    /// `None` only while this value is dropped.
+    /// `None` only during `drop`.
     database: Option<Db>,
     path: PathBuf,
-    /// The large values that are known to be durable. They never change.
+    /// The names of the blob files that have already been synced. Blobs are immutable.
     synced_blobs: Mutex<HashSet<OsString>>,
     checksum: Mutex<RecordsChecksum>,
 }
 
 impl SledDatabase {
-    /// Opens a database, or creates an empty one if there is none. Its content is then verified and
-    /// durable. `counter_key` is the key of a record that counts the batches.
+    /// Opens a database, or creates an empty one, and then verifies and syncs its content.
+    /// `counter_key` is the key of a record that counts the batches.
     ///
     /// # Errors
     ///
-    /// [`Fault::Locked`] if it is in use, [`Fault::Corrupt`] if it cannot be read, [`Fault::Io`].
+    /// Returns [`Fault::Locked`] if the database is in use, [`Fault::Corrupt`] if it is damaged,
+    /// and [`Fault::Io`] on an I/O error.
     pub fn open(path: &Path, cache_bytes: u64, counter_key: &'static [u8]) -> Result<Self, Fault> {
         let database = catch_damage(path, || {
-            // The option turns off the thread that flushes periodically. Unsynced data may be lost
-            // anyway, and on a full disk a failed flush would stop a database that is only read.
+            // Disable the periodic flush thread. Unsynced data may be lost anyway, and on a full
+            // disk, a failed flush would stop a database that is only being read.
             let config = Config::default().path(path).cache_capacity(cache_bytes);
             let opened = config.flush_every_ms(None).open();
             opened.map_err(|error| fault("opening", path, &error))
         });
-        // A failed opening can leave `sled`'s lock held for a while.
+        // A failed open can leave `sled`'s lock held for a while.
         let database = database.inspect_err(|fault| {
             if !matches!(fault, Fault::Locked { .. }) {
                 wait_until_closed(path);
@@ -61,31 +63,31 @@ impl SledDatabase {
             (Mutex::default(), Mutex::new(RecordsChecksum::new(counter_key)));
         let this = Self { database: Some(database), path: path.into(), synced_blobs, checksum };
         catch_damage(path, || this.verify())?;
-        // The last process may have ended before its sync. And `sled` has replaced its snapshot
-        // without syncing the new name.
+        // The previous process may have exited before it synced. Also, `sled` has just replaced its
+        // snapshot file without syncing the directory.
         this.sync()?;
         sync_directory(path)?;
         Ok(this)
     }
 
-    /// The directory.
+    /// Returns the database's directory.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The database's records. A method may panic if the files are damaged: see [`catch_damage`].
+    /// Returns the tree of records. Its methods may panic on damaged files: see [`catch_damage`].
     #[must_use]
     #[expect(clippy::missing_panics_doc, reason = "the database is open until `drop`")]
     pub fn tree(&self) -> &Tree {
         self.database.as_ref().expect("the database is open until `drop`")
     }
 
-    /// Writes a batch atomically. A key without a value is removed.
+    /// Writes a batch atomically. A value of `None` deletes the key.
     ///
     /// # Errors
     ///
-    /// A fault. It is then unknown what was written.
+    /// Fails on a disk or data fault. It is then unknown what was written.
     pub fn apply(&self, changes: BTreeMap<Vec<u8>, Option<impl AsRef<[u8]>>>) -> Result<(), Fault> {
         let failed = |error| fault("writing", &self.path, &error);
         catch_damage(&self.path, || {
@@ -103,12 +105,12 @@ impl SledDatabase {
         })
     }
 
-    /// Makes everything durable that was written before. `sled`'s own flush only hands data to the
-    /// disk, and omits large values.
+    /// Makes all earlier writes durable. `sled`'s own flush only starts the writeback, and omits
+    /// large values.
     ///
     /// # Errors
     ///
-    /// A fault. It is then unknown which data is durable.
+    /// Fails on a disk or data fault. It is then unknown which data is durable.
     pub fn sync(&self) -> Result<(), Fault> {
         catch_damage(&self.path, || {
             let flushed = self.tree().flush();
@@ -139,13 +141,13 @@ impl SledDatabase {
         let names = fs::read_dir(&blobs).map_err(failed)?;
         let names = names.map(|entry| entry.map(|entry| entry.file_name()));
         let names = names.collect::<Result<HashSet<_>, _>>().map_err(failed)?;
-        // A thread that panicked while it held the lock may have recorded too few names, but not
-        // too many.
+        // If a thread panicked while holding this lock, the set may lack names. That is safe: it
+        // only causes extra syncs.
         let mut synced_blobs = self.synced_blobs.lock();
         for name in names.difference(&synced_blobs) {
             match File::open(blobs.join(name)) {
                 Ok(blob) => blob.sync_all().map_err(failed)?,
-                // `sled` has removed the value in the meantime.
+                // `sled` has deleted the blob in the meantime.
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
                 Err(error) => return Err(failed(error)),
             }
@@ -162,7 +164,7 @@ impl Drop for SledDatabase {
     /// Writes the remaining data, as `sled` does, and waits for its threads.
     fn drop(&mut self) {
         let database = self.database.take();
-        // If this fails, the next opening reports the damage.
+        // If this fails, the next open reports the damage.
         let _reported_later: Result<(), Fault> = catch_damage(&self.path, || {
             drop(database);
             Ok(())
@@ -171,8 +173,8 @@ impl Drop for SledDatabase {
     }
 }
 
-/// Waits until `sled`'s lock has ended. `sled`'s threads can still have the file open, and so can a
-/// child process that is just starting.
+/// Waits until `sled`'s file lock is released. The file can still be open in `sled`'s threads, or
+/// in a child process that has not called `exec` yet.
 fn wait_until_closed(directory: &Path) {
     let started = Instant::now();
     while let Ok(log) = File::open(directory.join(LOG)).map(LockableFile::from) {
@@ -183,7 +185,7 @@ fn wait_until_closed(directory: &Path) {
     }
 }
 
-/// Converts an error of `sled` about the files in a directory.
+/// Converts a `sled` error. `doing` names the operation, and `directory` is the database.
 #[must_use]
 pub fn fault(doing: &str, directory: &Path, error: &Error) -> Fault {
     match error {

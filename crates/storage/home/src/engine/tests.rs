@@ -6,17 +6,17 @@ use super::*;
 
 const TABLE: Table = Table { id: 1, name: "engine-tests" };
 
-/// The number of syncs of a copy that succeed. The second sync of a copy is its last one.
+/// The number of syncs that succeed before the injected fault. A copy's second sync is its last.
 const SUCCESSFUL_SYNCS: u32 = 1;
 
-/// A content in memory.
+/// An in-memory database, whose syncs can be made to fail.
 struct MemoryContentStore {
     engine: Arc<MemBackend>,
     dir: ContentDir,
     faults: FaultInjector,
 }
 
-/// The fault that new contents return from the last sync of a copy.
+/// The fault that a new database returns from the last sync of a copy.
 #[derive(Clone, Default)]
 struct FaultInjector {
     fault: Arc<Mutex<Option<crate::Fault>>>,

@@ -1,4 +1,4 @@
-//! The owner of a directory, recovery after a crash, and the rejection of foreign directories.
+//! Tests for the marker file, for crash recovery, and for rejecting foreign directories.
 
 use tempfile::TempDir;
 
@@ -17,7 +17,7 @@ fn open(path: &Path) -> Home {
     Home::open(path, KIND).expect("it opens")
 }
 
-/// Creates a home that has had this many contents.
+/// Creates a home directory, and advances it through this many content directories.
 fn home_with_contents(contents: u64) -> (TempDir, PathBuf) {
     let (temp_dir, path) = unused_path();
     let mut home = open(&path);

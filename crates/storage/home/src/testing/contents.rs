@@ -1,4 +1,5 @@
-//! Contents that are replaced while views read them, and faults that name the damaged file.
+//! Tests for replacing an engine's database while views read it, and fixtures for testing that a
+//! fault names the damaged file.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,10 +11,10 @@ use tempfile::TempDir;
 use super::OpenEngineFn;
 
 const TABLE: Table = Table { id: 7, name: "contents" };
-/// The number of records in a [`populated_directory`] directory.
+/// The number of records in a [`populated_directory`].
 pub const RECORDS: u32 = 500;
 
-/// Creates a directory with the records of an engine that was closed cleanly.
+/// Creates an engine directory with [`RECORDS`] records, and closes the engine cleanly.
 pub fn populated_directory(open: OpenEngineFn<'_>) -> (TempDir, PathBuf) {
     let temp_dir = tempfile::tempdir().expect("there is room for a directory");
     let directory = temp_dir.path().join("engine");
@@ -28,11 +29,11 @@ pub fn populated_directory(open: OpenEngineFn<'_>) -> (TempDir, PathBuf) {
     (temp_dir, directory)
 }
 
-/// Counts the records that the engine contains.
+/// Counts how many of the fixture's records the engine contains.
 ///
 /// # Errors
 ///
-/// The engine's fault.
+/// Returns the engine's fault if a read fails.
 pub fn count_records(engine: &dyn Backend) -> Result<u32, Fault> {
     let view = engine.view();
     let mut total = 0;
@@ -42,7 +43,8 @@ pub fn count_records(engine: &dyn Backend) -> Result<u32, Fault> {
     Ok(total)
 }
 
-/// Opens the engine, reads everything, and returns the file that the fault names.
+/// Opens the engine, reads all records, and returns the file that it reports as damaged. Panics if
+/// it reports no damage.
 pub fn reported_corrupt_file(open: OpenEngineFn<'_>, directory: &Path) -> PathBuf {
     match open(directory).and_then(|engine| count_records(&*engine)) {
         Err(Fault::Corrupt { file, what }) => {
@@ -66,7 +68,7 @@ fn count_content_dirs(directory: &Path) -> usize {
     entries.filter_map(Result::ok).filter(|entry| entry.path().is_dir()).count()
 }
 
-/// A replaced content exists as long as views read it, and is then removed.
+/// Tests that a replaced database stays on disk while views read it, and is deleted afterwards.
 pub fn a_replaced_content_stays_for_its_views_and_goes_with_them(open: OpenEngineFn<'_>) {
     let (_temp_dir, directory) = populated_directory(open);
     let engine = open(&directory).expect("the engine opens");
@@ -80,7 +82,7 @@ pub fn a_replaced_content_stays_for_its_views_and_goes_with_them(open: OpenEngin
     assert_eq!(count_records(&*open(&directory).expect("the engine opens")), Ok(0));
 }
 
-/// A view keeps the files locked. Otherwise, two engines could write to the same file.
+/// Tests that a view keeps the files locked. Otherwise, two engines could write to the same file.
 pub fn a_view_keeps_the_lock_of_its_files(open: OpenEngineFn<'_>) {
     let (_temp_dir, directory) = populated_directory(open);
     let engine = open(&directory).expect("the engine opens");

@@ -1,13 +1,14 @@
-//! Copies of directories, which simulate the end of a process.
+//! Simulates a process crash, by restoring a copy of a directory that was taken while it was in
+//! use.
 
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Copies a directory, calls `shut_down` to end its users, and then restores the copy.
+/// Copies a directory, calls `shut_down` to close its users, and then restores the copy. This
+/// discards everything that they wrote while shutting down.
 pub fn crash(directory: &Path, shut_down: impl FnOnce()) {
-    // Background threads may write while the files are read. So the files are read until two passes
-    // agree.
+    // Background threads may still be writing, so read the files until two passes agree.
     let files = loop {
         if let (Ok(first), Ok(second)) = (files(directory), files(directory))
             && first == second
@@ -26,8 +27,8 @@ pub fn crash(directory: &Path, shut_down: impl FnOnce()) {
     }
 }
 
-/// Returns all files and directories below a directory, sorted. Fails if one of them is removed
-/// meanwhile.
+/// Returns all files and directories under a directory, sorted. Fails if one of them is deleted
+/// concurrently.
 fn files(directory: &Path) -> io::Result<Vec<(PathBuf, Option<Vec<u8>>)>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory)? {
@@ -44,7 +45,7 @@ fn files(directory: &Path) -> io::Result<Vec<(PathBuf, Option<Vec<u8>>)>> {
     Ok(found)
 }
 
-/// Writes a file without taking space for the zeros at its end.
+/// Writes a file, and leaves its trailing zeros sparse.
 fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     let shut_down = content.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     fs::write(path, &content[..shut_down])?;

@@ -1,5 +1,4 @@
-//! Tests on a disk that is really full. It is a small file system in memory, if the test may mount
-//! one.
+//! Tests on a file system that is actually full. They mount a small tmpfs, which requires root.
 
 use std::ffi::CStr;
 use std::fs::{self, File};
@@ -14,18 +13,18 @@ use super::OpenEngineFn;
 
 const TABLE: Table = Table { id: 4, name: "full-disks" };
 const MOUNT_OPTIONS: &CStr = c"size=48m";
-/// The least size of a file.
+/// The minimum disk space that a file takes.
 const BLOCK_BYTES: usize = 4096;
 /// A number of records that fills several memtables.
 const STORED_RECORDS: u32 = 3000;
-/// Free space in KiB, so that the disk fills at different steps of a copy.
+/// Amounts of free space in KiB, chosen so that the disk fills up at different stages of a copy.
 const FREE_KIB: [u64; 5] = [0, 700, 1500, 5000, 16_000];
 
-/// How often a defragmentation may succeed on a disk that was just filled. A flush or a merge in
-/// the background can free space, but a fresh copy leaves them nothing to do.
+/// The maximum number of attempts to make a defragmentation fail on a full disk. It can succeed if
+/// a background flush or merge frees space, but afterwards those have nothing left to free.
 const ATTEMPTS_MAX: usize = 5;
 
-/// A small file system in memory.
+/// A small in-memory file system.
 pub struct TmpfsDisk(TempDir);
 
 impl TmpfsDisk {
@@ -38,7 +37,7 @@ impl TmpfsDisk {
         this
     }
 
-    /// The directory for an engine.
+    /// Returns the directory for an engine.
     #[must_use]
     pub fn engine_dir(&self) -> PathBuf {
         self.0.path().join("engine")
@@ -61,7 +60,7 @@ impl TmpfsDisk {
         while filler.write_all(&[1; BLOCK_BYTES]).is_ok() {}
     }
 
-    /// Fills the disk, except for some bytes.
+    /// Fills the disk, except for `free_bytes`.
     fn fill_except(&self, free_bytes: u64) {
         self.fill();
         let filler = File::options().write(true).open(self.filler_path()).expect("it is there");
@@ -71,7 +70,8 @@ impl TmpfsDisk {
 
     /// Frees the space that [`fill`](Self::fill) took.
     pub fn free_space(&self) {
-        // A process that another test starts may still share the file, and would keep its space.
+        // Truncate first: a child process of another test may have inherited the descriptor, which
+        // would keep the space allocated.
         File::create(self.filler_path()).expect("it can be emptied");
         fs::remove_file(self.filler_path()).expect("it is there");
     }
@@ -84,7 +84,7 @@ impl Drop for TmpfsDisk {
     }
 }
 
-/// Writes records of a thousand bytes.
+/// Writes one 1000-byte record for each number.
 pub fn put(engine: &dyn Backend, numbers: std::ops::Range<u32>) {
     for number in numbers {
         let mut batch = Batch::new();
@@ -102,8 +102,8 @@ pub fn assert_records_exist(engine: &dyn Backend, count: u32) {
     }
 }
 
-/// After a write without room the engine accepts no more writes, because the state of its files is
-/// unknown.
+/// Tests that the engine accepts no more writes after one has run out of space, because the state
+/// of its files is unknown.
 pub fn a_write_without_room_ends_the_engine(disk: &TmpfsDisk, open: OpenEngineFn<'_>) {
     let engine = disk.open(open);
     put(&*engine, 0..1000);
@@ -122,7 +122,7 @@ pub fn a_write_without_room_ends_the_engine(disk: &TmpfsDisk, open: OpenEngineFn
     assert_records_exist(&*disk.open(open), 1000);
 }
 
-/// A replacement that finds no room leaves the old content unchanged.
+/// Tests that a replacement that runs out of space leaves the old data unchanged.
 pub fn a_replacement_without_room_leaves_the_old_content(disk: &TmpfsDisk, open: OpenEngineFn<'_>) {
     let engine = disk.open(open);
     put(&*engine, 0..STORED_RECORDS);
@@ -139,8 +139,8 @@ pub fn a_replacement_without_room_leaves_the_old_content(disk: &TmpfsDisk, open:
     assert_eq!(engine.view().get(TABLE, &200_u32.to_be_bytes()), Ok(None));
 }
 
-/// A defragmentation needs room for the remaining records. Without it, nothing changes, and a later
-/// call succeeds.
+/// Tests that a defragmentation without space for the live records changes nothing, and that a
+/// later one succeeds.
 pub fn a_defragmentation_without_room_changes_nothing(disk: &TmpfsDisk, open: OpenEngineFn<'_>) {
     let engine = disk.open(open);
     put(&*engine, 0..STORED_RECORDS + 1);
@@ -162,11 +162,11 @@ pub fn a_defragmentation_without_room_changes_nothing(disk: &TmpfsDisk, open: Op
     assert_records_exist(&*disk.open(open), STORED_RECORDS + 100);
 }
 
-/// A source of records of a thousand bytes.
+/// A source of 1000-byte records.
 pub struct RecordSource {
     /// The number of the next record.
     pub next: u32,
-    /// The number after the last record.
+    /// The number at which the source ends, exclusive.
     pub count: u32,
 }
 
@@ -181,8 +181,8 @@ impl backend::Records for RecordSource {
     }
 }
 
-/// An endless source of large values that cannot be compressed. It is faster than a disk, so an
-/// engine that writes in the background makes its writer wait.
+/// An endless source of large, incompressible values. It is faster than a disk, so it triggers
+/// backpressure in an engine that writes in the background.
 struct IncompressibleRecords {
     next: u32,
     value: bytes::Bytes,

@@ -1,4 +1,4 @@
-//! Processes that are killed while they write, sync, merge and replace.
+//! Crash tests that kill a process while its engine writes, syncs, merges or replaces data.
 
 use std::io::{BufRead, BufReader};
 use std::ops::Bound;
@@ -13,13 +13,14 @@ use super::OpenEngineFn;
 const COUNT: Table = Table { id: 1, name: "count" };
 const HISTORY: Table = Table { id: 2, name: "traces" };
 
-/// Each test runs itself as a child, which gets the engine's directory in this variable.
+/// Each test reruns itself as a child process. This environment variable passes the engine's
+/// directory to the child.
 const DIRECTORY_ENV: &str = "ETCDD_CRASH_DIRECTORY";
-/// How often a writing process is killed. Each time, it completes one more sync before.
+/// The number of times that a writing process is killed. Each round completes one more sync first.
 const KILLS: usize = 12;
-/// The same for a process that also defragments, which takes longer.
+/// The number of kills for a process that also defragments, which takes longer.
 const DEFRAGMENTING_KILLS: usize = 6;
-/// The number of records of a replacement.
+/// The number of records in a replacement.
 const REPLACEMENT_RECORDS: u32 = 2000;
 
 fn value(number: u32) -> Bytes {
@@ -51,10 +52,10 @@ fn read_history(view: &dyn View) -> Vec<(u32, Bytes)> {
     found
 }
 
-/// Runs a test of this binary as a process, and kills it after it has reported `lines` syncs.
+/// Runs a test of this binary as a child process, and kills it after it has reported `lines` syncs.
 /// Returns the last reported number.
 fn kill_after(lines: usize, test: &str, directory: &Path) -> u32 {
-    // The binary knows tests by their paths without the crate's name.
+    // The test harness names tests by their path without the crate name.
     let (_binary, test) = test.split_once("::").expect("the path begins with the crate");
     let mut child = Command::new(std::env::current_exe().expect("a test knows its binary"))
         .args(["--exact", test, "--nocapture", "--test-threads=1"])
@@ -73,12 +74,12 @@ fn kill_after(lines: usize, test: &str, directory: &Path) -> u32 {
     last
 }
 
-/// The engine of a process that will be killed, or `None` in the process that kills it.
+/// Opens the engine in the child process. Returns `None` in the parent.
 fn child_engine(open: OpenEngineFn<'_>) -> Option<Box<dyn Backend>> {
     std::env::var_os(DIRECTORY_ENV).map(|directory| open_after_crash(open, Path::new(&directory)))
 }
 
-/// Writes numbered batches, and reports each sync.
+/// Writes numbered batches, and reports each sync on stdout.
 fn write_forever(engine: &dyn Backend) -> ! {
     let mut number = read_number(&*engine.view(), "count");
     loop {
@@ -97,7 +98,7 @@ fn write_forever(engine: &dyn Backend) -> ! {
     }
 }
 
-/// A killed process leaves a prefix of its batches that includes all synced ones.
+/// Tests that a killed process leaves a prefix of its batches that includes all synced ones.
 pub fn a_killed_process_leaves_a_prefix(test: &str, open: OpenEngineFn<'_>) {
     if let Some(engine) = child_engine(open) {
         write_forever(&*engine);
@@ -105,7 +106,7 @@ pub fn a_killed_process_leaves_a_prefix(test: &str, open: OpenEngineFn<'_>) {
     kill_and_check_prefix(test, KILLS, open);
 }
 
-/// The same if the process is killed while it defragments.
+/// Tests that a process killed during a defragmentation also leaves all synced batches.
 pub fn a_killed_defragmentation_loses_nothing(test: &str, open: OpenEngineFn<'_>) {
     if let Some(engine) = child_engine(open) {
         std::thread::scope(|scope| {
@@ -134,7 +135,8 @@ fn kill_and_check_prefix(test: &str, kills: usize, open: OpenEngineFn<'_>) {
     }
 }
 
-/// The records of a replacement: its number, and the number of records returned so far.
+/// The records of a replacement. The fields are the replacement's number, and the number of records
+/// returned so far.
 struct Replacement(u32, u32);
 
 impl Records for Replacement {
@@ -155,7 +157,7 @@ impl Records for Replacement {
     }
 }
 
-/// Replaces the content again and again, and writes a batch after each replacement.
+/// Replaces all data in a loop, and writes a batch after each replacement.
 fn replace_forever(engine: &dyn Backend) -> ! {
     let mut content = read_number(&*engine.view(), "content");
     loop {
@@ -168,7 +170,7 @@ fn replace_forever(engine: &dyn Backend) -> ! {
     }
 }
 
-/// A process that is killed during replacements leaves the old or the new content, and no other.
+/// Tests that a process killed during a replacement leaves either the old or the new data.
 pub fn a_killed_process_leaves_the_old_content_or_the_new(test: &str, open: OpenEngineFn<'_>) {
     if let Some(engine) = child_engine(open) {
         replace_forever(&*engine);

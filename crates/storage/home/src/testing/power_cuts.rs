@@ -1,4 +1,5 @@
-//! The work of an engine whose disk records images, and what each image must contain.
+//! A power failure test for engines. It runs a workload on a disk that records an image at every
+//! sync, and then checks the data that the engine recovers from each image.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -11,25 +12,26 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::OpenEngineFn;
 
 const TABLE: Table = Table { id: 3, name: "power-cuts" };
-/// Each key is overwritten a few times, but a lost batch stays visible for long.
+/// The number of distinct keys. Each is overwritten a few times, but rarely enough that a lost
+/// batch stays detectable for a long time.
 const KEYS: u64 = 400;
-/// The number of batches before most syncs. They fill several small memtables.
+/// The number of batches between most syncs. They fill several small memtables.
 const SMALL_ROUND_BATCHES: u64 = 20;
-/// The same for one sync. These batches fill several segments of `sled`.
+/// The number of batches before one larger sync. They fill several `sled` segments.
 const LARGE_ROUND_BATCHES: u64 = 200;
 
 type ModelState = BTreeMap<Bytes, Bytes>;
 
-/// The contents that an engine has had.
+/// Every state that an engine went through during the workload, and which of them were synced.
 pub struct EngineHistory {
     states: Vec<ModelState>,
-    /// For each acknowledged sync, the disk's number of syncs and the position of the content.
+    /// For each acknowledged engine sync: the disk's sync count, and the index into `states`.
     acknowledged: Vec<(u64, usize)>,
 }
 
 impl EngineHistory {
-    /// Creates an engine, and lets it write, sync, merge, defragment and replace. `disk_syncs`
-    /// returns the number of syncs that the disk has completed.
+    /// Creates an engine, and makes it write, sync, merge, defragment and replace its data.
+    /// `disk_syncs` returns the number of syncs that the disk has completed.
     pub fn record(open: OpenEngineFn<'_>, directory: &Path, disk_syncs: &dyn Fn() -> u64) -> Self {
         let mut this = Self { states: vec![ModelState::new()], acknowledged: vec![(0, 0)] };
         let engine = open(directory).expect("the engine is created");
@@ -49,13 +51,13 @@ impl EngineHistory {
         this
     }
 
-    /// Checks an engine whose disk has lost its power after this number of syncs. The engine must
-    /// have the last acknowledged content or a later one. It must also keep that content and a
-    /// further batch when `crash` ends it with another power cut.
+    /// Checks an engine whose disk lost power after `disk_syncs` syncs. The engine must have the
+    /// last acknowledged state, or a later one. It must also keep that state, plus one more batch,
+    /// when `crash` simulates a second power cut.
     ///
     /// # Errors
     ///
-    /// The engine refuses to open.
+    /// Returns the engine's fault if it fails to open.
     pub fn check(
         &self,
         open: OpenEngineFn<'_>,
@@ -92,8 +94,8 @@ impl EngineHistory {
     }
 }
 
-/// A value that cannot be compressed. Most have up to 2 KiB, and one in 200 has 160 KiB, which some
-/// stores keep in a file of its own.
+/// Returns an incompressible value. Most are up to 2 KiB, but one in 200 is 160 KiB, which some
+/// databases store in a separate file.
 #[must_use]
 pub fn incompressible_value(seed: u64) -> Bytes {
     let words = if seed % 200 == 199 { 20 << 10 } else { 1 + xxh3_64_with_seed(&[], seed) % 256 };

@@ -1,4 +1,4 @@
-//! An engine as the subject of its contract's suite.
+//! Adapts an on-disk engine to the `backend` contract test suite.
 
 use std::path::{Path, PathBuf};
 
@@ -7,10 +7,10 @@ use tempfile::TempDir;
 
 use super::crash;
 
-/// Opens an engine in a directory.
+/// A function that opens an engine in a directory.
 pub type OpenEngineFn<'a> = &'a dyn Fn(&Path) -> Result<Box<dyn Backend>, Fault>;
 
-/// Opens engines in a directory of its own, one after the other.
+/// The engine under test. Each open uses the same temporary directory.
 pub struct Subject {
     _temp_dir: TempDir,
     directory: PathBuf,
@@ -18,7 +18,7 @@ pub struct Subject {
 }
 
 impl Subject {
-    /// Uses a directory that does not exist yet. `open` opens an engine in it.
+    /// Creates a subject whose directory does not exist yet. `open` opens an engine in it.
     #[must_use]
     pub fn new(open: fn(&Path) -> Result<Box<dyn Backend>, Fault>) -> Self {
         let temp_dir = tempfile::tempdir().expect("there is room for a directory");
@@ -32,7 +32,8 @@ impl backend::suite::Subject for Subject {
         (self.open)(&self.directory)
     }
 
-    /// Keeps the files as they are before the engine is dropped, and discards later writes.
+    /// Simulates a crash: keeps the files as they are now, and discards what dropping the engine
+    /// writes.
     fn crash(&self, engine: Box<dyn Backend>) {
         crash(&self.directory, || drop(engine));
     }
