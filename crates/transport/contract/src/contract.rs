@@ -1,4 +1,6 @@
-//! The traits of the contract: [`Transport`] sends, [`Sink`] receives.
+//! The interface between a member and the network: [`Transport`] sends to peers, and [`Sink`]
+//! receives from them. A *frame* is one encoded message, and a [`Lane`] is an ordered channel of
+//! frames to one peer.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -10,116 +12,120 @@ use units::NodeId;
 
 use crate::mixed_cluster::{PeerProgram, Standing};
 
-/// Sends frames, requests and snapshots to other members. All threads that send share it.
+/// Sends frames, RPCs and snapshots to other members. One instance is shared by all sending
+/// threads.
 pub trait Transport: Send + Sync {
-    /// Queues a frame for a peer. Drops it if the lane to the peer is full or the peer is not
-    /// known, and then calls [`Sink::unreachable`]. Never blocks.
+    /// Queues a frame for a peer, without blocking. If the lane is full or the peer is unknown,
+    /// drops the frame and calls [`Sink::unreachable`].
     fn send(&self, to: NodeId, lane: Lane, frame: Bytes);
 
-    /// Sends a request to a peer. [`Sink::called`] gets the result exactly once, at the latest when
-    /// the transport's timeout has passed.
+    /// Sends an RPC request to a peer. The result is passed to [`Sink::called`] exactly once, no
+    /// later than the transport's call timeout.
     fn call(&self, to: NodeId, ticket: CallTicket, request: Bytes);
 
-    /// Sends a snapshot: the header, then everything that the source yields. The rate is bounded,
-    /// and no lane waits for the snapshot. [`Sink::snapshot_sent`] gets the result exactly once.
+    /// Sends a snapshot: the header, then all chunks of `source`. The transfer is rate limited, and
+    /// does not block any lane. The result is passed to [`Sink::snapshot_sent`] exactly once.
     ///
-    /// Each peer is sent one snapshot at a time. While one is being sent, another one fails at
-    /// once.
+    /// Only one snapshot per peer can be in flight. A second one fails immediately.
     fn send_snapshot(&self, to: NodeId, header: Bytes, source: Box<dyn Source>);
 
-    /// Replaces the list of peers. A former peer that is not in the new list counts as removed from
-    /// the cluster, see [`set_removed`](Self::set_removed).
+    /// Replaces the list of peers. A previous peer that is missing from the new list is treated as
+    /// removed from the cluster, as with [`set_removed`](Self::set_removed).
     ///
-    /// A member of the same cluster that is not in the list may still connect. This member may be
-    /// behind and not have applied the change that added it. Answers go to the URLs that the other
-    /// member sends when it connects.
+    /// A member of the same cluster may connect even if it is not in the list, because this member
+    /// may lag behind and not have applied the change that added it. Such a member is reached at
+    /// the URLs that it advertises when it connects.
     fn set_peers(&self, peers: &[Peer]);
 
-    /// Marks members as removed from the cluster, permanently. Connections to them are closed. If
-    /// they connect, they are refused and told the reason, see [`Sink::removed`].
+    /// Marks members as permanently removed from the cluster, and closes the connections to them.
+    /// If one reconnects, it is rejected, and its transport calls [`Sink::removed`].
     fn set_removed(&self, members: &[NodeId]);
 
-    /// For how long the peer has been connected without interruption, or `None` if it is not
-    /// connected.
+    /// Returns how long the peer has been continuously connected, or `None` if it is disconnected.
     fn connected(&self, peer: NodeId) -> Option<Duration>;
 
-    /// Whether this member cannot dial the peer, although the peer has connected to it. Frames may
-    /// still reach the peer, but requests and snapshots do not.
+    /// Returns whether the peer has connected to this member, but cannot be dialed. Frames may
+    /// still reach such a peer, but RPCs and snapshots do not.
     fn is_inbound_only(&self, _peer: NodeId) -> bool {
         false
     }
 
-    /// Whether this transport calls [`Sink::connection_changed`]. If it does not, the member calls
-    /// [`connected`](Self::connected) regularly to find the changes.
+    /// Returns whether this transport calls [`Sink::connection_changed`]. If not, the member
+    /// detects changes by polling [`connected`](Self::connected).
     fn reports_connections(&self) -> bool {
         false
     }
 
-    /// Returns what this member has exchanged with a peer since the transport was created, for
-    /// metrics, or `None` if the peer was never connected.
+    /// Returns the traffic counters for a peer since the transport was created, or `None` if the
+    /// peer has never been connected.
     ///
-    /// The default is for transports that do not count this. Their member has no metrics about it.
+    /// The default implementation returns `None`, so the member exports no peer traffic metrics.
     fn traffic(&self, _peer: NodeId) -> Option<Traffic> {
         None
     }
 
-    /// Whether this transport can connect to members that run etcd. A member of an open cluster
-    /// needs such a transport. All others keep the defaults of the following methods.
+    /// Returns whether this transport can talk to members that run etcd, which a mixed cluster
+    /// requires. A transport that cannot do so keeps the default implementations of the methods
+    /// below.
     fn speaks_etcd(&self) -> bool {
         false
     }
 
-    /// Sets the standing of this member: before the first peers are set, and after each change.
-    /// The transport uses etcd's protocol only while the cluster is open.
+    /// Tells the transport this member's mixed-cluster status. Called before the first
+    /// [`set_peers`](Self::set_peers), and after every change. The transport uses etcd's protocol
+    /// only while the cluster is mixed.
     fn set_standing(&self, _standing: Standing) {}
 
-    /// The program that a peer ran when it last answered. `None` if that is not known, and in a
-    /// closed cluster. A snapshot for etcd must have [its format](crate::ETCD_SNAPSHOT).
+    /// Returns the implementation and version that a peer last reported, or `None` if that is
+    /// unknown or the cluster is etcdd-only. A snapshot for a peer that runs etcd must be in
+    /// [etcd's format](crate::ETCD_SNAPSHOT).
     fn program(&self, _peer: NodeId) -> Option<PeerProgram> {
         None
     }
 
-    /// Like [`call`](Self::call), with the token of the client for which this member asks. etcd
-    /// checks that token before it promotes a learner.
+    /// Like [`call`](Self::call), but forwards the auth token of the client on whose behalf the
+    /// request is made. etcd checks that token before it promotes a learner.
     fn call_with_token(&self, to: NodeId, ticket: CallTicket, request: Bytes, _token: &str) {
         self.call(to, ticket, request);
     }
 }
 
-/// What a member has exchanged with a peer.
+/// Traffic counters for one peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
-    /// The bytes of the frames, requests, answers and snapshots that were sent.
+    /// Bytes sent in frames, requests, responses and snapshots.
     pub sent_bytes: u64,
-    /// The bytes of those that were received.
+    /// Bytes received in frames, requests, responses and snapshots.
     pub received_bytes: u64,
-    /// The frames, requests and snapshots that were not sent, or may have been lost on their way.
+    /// The number of frames, requests and snapshots that were not sent, or may have been lost in
+    /// transit.
     pub send_failures: u64,
-    /// The incoming streams that ended with an error.
+    /// The number of incoming streams that ended with an error.
     pub receive_failures: u64,
-    /// How often the peer was disconnected.
+    /// The number of times that the peer disconnected.
     pub disconnections: u64,
 }
 
-/// Receives what a transport delivers. The transport calls it from its own threads, so its methods
-/// must not block for long.
+/// Receives incoming traffic and delivery results from a transport. The methods run on the
+/// transport's threads, so they must not block for long.
 pub trait Sink: Send + Sync {
     /// Receives a frame from a peer.
     fn frame(&self, from: NodeId, lane: Lane, frame: Bytes);
 
-    /// Receives a request from a peer. The answer may be given later and from another thread. If
-    /// `responder` is dropped, the peer is told that there is no answer.
+    /// Receives an RPC request from a peer. The response may be sent later, from any thread. If
+    /// `responder` is dropped instead, the peer gets [`CallError::NoAnswer`].
     fn call(&self, from: NodeId, request: Bytes, responder: Box<dyn Responder>);
 
-    /// Receives the result of a request that this member sent.
+    /// Receives the result of a [`Transport::call`] that this member made.
     fn called(&self, ticket: CallTicket, result: Result<Bytes, CallError>);
 
-    /// Receives a snapshot from a peer. Reads the source to its end on the calling thread, which
-    /// may block. `Ok` tells the sender that the snapshot arrived whole.
+    /// Receives a snapshot from a peer. The implementation reads `source` to the end on the calling
+    /// thread, and may block. Returning `Ok` tells the sender that the whole snapshot arrived.
     ///
     /// # Errors
     ///
-    /// When the snapshot cannot be read or stored. The sender is told that it did not arrive.
+    /// Returns an error if the snapshot cannot be read or stored. The sender then sees the transfer
+    /// as failed.
     fn snapshot(
         &self,
         from: NodeId,
@@ -127,11 +133,12 @@ pub trait Sink: Send + Sync {
         source: &mut dyn Source,
     ) -> Result<(), UnreadableSnapshot>;
 
-    /// Reports whether a snapshot that this member sent arrived whole.
+    /// Reports whether a snapshot that this member sent arrived completely.
     fn snapshot_sent(&self, to: NodeId, arrived: bool);
 
-    /// Whether the transfer of a snapshot with this header may wait for a new connection after its
-    /// own has broken. A transport that can resume asks on both sides, repeatedly while it waits.
+    /// Returns whether the transfer of the snapshot with this header should be resumed after a lost
+    /// connection. A transport that supports resuming calls this on both the sender and the
+    /// receiver, repeatedly while it waits for a new connection.
     fn resumes_snapshot(&self, _header: &[u8]) -> bool {
         false
     }
@@ -139,53 +146,56 @@ pub trait Sink: Send + Sync {
     /// Reports that frames to the peer were dropped or lost.
     fn unreachable(&self, peer: NodeId);
 
-    /// Reports that the peer `by` refuses this member because it was removed from the cluster.
+    /// Reports that the peer `by` rejected this member as removed from the cluster.
     fn removed(&self, by: NodeId);
 
-    /// Reports that the peer has connected or disconnected. [`Transport::connected`] shows the
-    /// change already.
+    /// Reports that the peer has connected or disconnected. [`Transport::connected`] already
+    /// reflects the change.
     fn connection_changed(&self, _peer: NodeId) {}
 
-    /// Whether the transport should keep trying to connect to the peer. It need not, while another
-    /// transport reaches that peer.
+    /// Returns whether the transport should keep dialing the peer. There is no need to while
+    /// another transport reaches that peer.
     fn wants_connection(&self, _peer: NodeId) -> bool {
         true
     }
 
-    /// Reports that the peer's process has probably ended: the connections in both directions have
-    /// closed, and its URLs refuse new ones. The call follows the peer's last frame, and is made
-    /// at most once for each loss. A transport that cannot find this out never calls it.
+    /// Reports that the peer's process has probably exited: the connections in both directions have
+    /// closed, and its URLs refuse new ones. Called after the peer's last frame, and at most once
+    /// per disconnection. A transport that cannot detect this never calls it.
     fn peer_down(&self, _peer: NodeId) {}
 }
 
-/// Content that may not fit in memory and is read in chunks.
+/// The content of a snapshot, which may not fit in memory and is therefore read in chunks.
 pub trait Source: Send {
-    /// The next chunk, or `None` after the last one. A chunk is small enough to be held in memory.
+    /// Returns the next chunk, or `None` after the last one. Each chunk is small enough to keep in
+    /// memory.
     ///
     /// # Errors
     ///
-    /// When the rest cannot be read. The chunks read so far are then useless.
+    /// Returns an error if the remaining content cannot be read. The chunks read so far must then
+    /// be discarded.
     fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot>;
 
-    /// Whether the cluster cannot commit until this content has arrived. A transport should then
-    /// ignore its rate limit. The result can change between chunks.
+    /// Returns whether the cluster cannot commit until this snapshot has arrived, in which case the
+    /// transport should ignore its rate limit. The result can change between chunks.
     fn is_urgent(&self) -> bool {
         false
     }
 }
 
-/// Answers one request of a peer.
+/// Sends the response to one RPC request from a peer.
 pub trait Responder: Send {
-    /// Sends the answer.
+    /// Sends the response.
     fn give(self: Box<Self>, response: Bytes);
 }
 
-/// The kind of traffic that a frame belongs to. A lane never waits for another lane.
+/// A traffic class. Each lane is a separate ordered channel to a peer, so a blocked lane never
+/// delays the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lane {
-    /// Small and urgent frames: heartbeats, votes and their answers.
+    /// Small, latency-sensitive frames: heartbeats, votes and their responses.
     Heartbeat,
-    /// Entries and their acknowledgements, in order.
+    /// Log entries and their acknowledgements, in order.
     Append,
     /// Large frames that are not urgent: forwarded proposals.
     Bulk,
@@ -196,34 +206,35 @@ impl Lane {
     pub const ALL: [Self; 3] = [Self::Heartbeat, Self::Append, Self::Bulk];
 }
 
-/// A member and the URLs at which it listens for members.
+/// A member's ID and peer URLs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// The member's id.
+    /// The member ID.
     pub id: NodeId,
-    /// The member's URLs, in the order in which they are tried.
+    /// The peer URLs, in the order in which they are tried.
     pub urls: Vec<String>,
 }
 
-/// Identifies a request of this member until its result has arrived.
+/// An ID, chosen by the caller, that matches the result in [`Sink::called`] to its
+/// [`Transport::call`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CallTicket(pub u64);
 
-/// Why a request has no answer.
+/// Why a peer RPC got no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// The peer received the request and gave no answer.
+    /// The call ended without a response, for example because the peer dropped its [`Responder`].
     #[error("the peer gave no answer")]
     NoAnswer,
-    /// The peer did not answer in time. It may have acted on the request.
+    /// The peer did not respond in time. It may have executed the request.
     #[error("the peer did not answer in time")]
     TimedOut,
-    /// The peer could not be reached, or is not known.
+    /// The peer is unreachable or unknown.
     #[error("the peer cannot be reached")]
     Unreachable,
 }
 
-/// Why a snapshot could not be read to its end or stored.
+/// An error reading or storing a snapshot, with a description of the cause.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct UnreadableSnapshot(pub String);

@@ -1,32 +1,34 @@
-//! The contract for carrying frames between members.
+//! The [`Transport`] trait, which carries Raft messages, peer RPCs and snapshots between members.
 //!
 //! ```text
-//!   send(to, lane, frame) ──────►  Sink::frame       dropped if the lane is full or the peer away
+//!   send(to, lane, frame) ──────►  Sink::frame       dropped if the lane is full or the peer down
 //!   call(to, ticket, request) ──►  Sink::call        result: Sink::called at the caller
 //!   send_snapshot(to, …) ───────►  Sink::snapshot    result: Sink::snapshot_sent at the sender
 //! ```
 //!
-//! A member passes frames to the [`Transport`], each with the id of the receiver. The receiver's
-//! [`Sink`] gets them. No method blocks: a frame that cannot be queued is dropped and reported as
-//! dropped, and results arrive in the sender's own sink.
+//! A *frame* is one encoded message. A member passes it to its [`Transport`] with the receiver's ID
+//! and a [`Lane`], which is one of three independent, ordered channels to that peer. The receiver's
+//! transport delivers the frame to its [`Sink`]. No method blocks: a frame that cannot be queued is
+//! dropped and the peer is reported as unreachable, and results are delivered to the sender's own
+//! sink.
 //!
 //! # Invariants
 //!
-//! - While a connection lasts, frames on one lane to one peer arrive in the order in which they
-//!   were sent. Some may be missing.
-//! - A lane never waits for another lane.
+//! - Within one connection, the frames of a lane arrive in the order in which they were sent,
+//!   though some may be lost.
+//! - A blocked lane never delays another lane.
 //! - Every queue is bounded.
-//! - Frames from another cluster, frames for another member and frames from removed members never
-//!   reach the sink.
+//! - Frames from another cluster, frames addressed to another member and frames from removed
+//!   members never reach the sink.
 //!
 //! # What it does not know
 //!
-//! The contents of frames, requests and snapshots, and which parts implement the contract.
+//! The contents of frames, requests and snapshots, and which crates implement the trait.
 //!
 //! # Where to start
 //!
-//! [`Transport`] and [`Sink`]. The feature `memory` adds the simplest part, a network inside the
-//! process. The feature `suite` adds the tests that every part must pass.
+//! [`Transport`] and [`Sink`]. The `memory` feature adds the simplest implementation, an in-process
+//! network. The `suite` feature adds the tests that every implementation must pass.
 
 #![no_std]
 

@@ -1,6 +1,6 @@
-//! A network inside the process, for tests. A test can cut connections and lose frames.
+//! An in-process network for tests, which can partition members and drop frames.
 //!
-//! It connects members of one process only. Nothing is durable or encrypted.
+//! It only connects members within one process. Nothing is durable or encrypted.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -20,13 +20,14 @@ use crate::{
     CallError, CallTicket, Lane, Peer, Responder, Sink, Source, Transport, UnreadableSnapshot,
 };
 
-/// The most frames that wait in one lane of one member. Small, so that tests reach the limit.
+/// The capacity of each of a member's receive queues, one per lane. It is small so that tests can
+/// fill it.
 const LANE_FRAMES_MAX: usize = 128;
 
-/// How long a request waits for its answer by default.
+/// The default timeout of an RPC.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A network. Clones share its members and faults.
+/// An in-process network. Clones share the same members and injected faults.
 #[derive(Clone, Default)]
 pub struct Network {
     state: Arc<AssertUnwindSafe<Mutex<NetworkState>>>,
@@ -39,8 +40,8 @@ pub struct Memory {
     join_id: JoinId,
 }
 
-/// Counts joins, so that the [`Memory`] of a member that has left does not act for a member that
-/// joined later with the same id.
+/// Distinguishes successive joins with the same member ID, so that the [`Memory`] of a member that
+/// has left cannot act for its successor.
 type JoinId = u64;
 
 #[derive(Default)]
@@ -59,26 +60,26 @@ struct NetworkMember {
     joined_at: Instant,
     lanes: [SyncSender<(NodeId, Bytes)>; Lane::ALL.len()],
     sink: Arc<dyn Sink>,
-    /// The peers of the last [`Transport::set_peers`].
+    /// The peers passed to the last [`Transport::set_peers`].
     listed: BTreeSet<NodeId>,
-    /// Members outside this list that have sent something. This member can answer them, because a
-    /// new member may learn of them only later.
+    /// Members that have sent something, but are not in `listed`. They are reachable too, because a
+    /// new member may learn about its peers only later.
     unlisted: BTreeSet<NodeId>,
     removed: BTreeSet<NodeId>,
 }
 
 /// Whether one member can reach another.
 enum RouteState {
-    /// Frames arrive.
+    /// Frames are delivered.
     Reachable,
-    /// Frames are lost, and the sender is told.
+    /// Frames are dropped, and the peer is reported as unreachable.
     Unreachable,
-    /// The receiver refuses the sender as a removed member.
+    /// The receiver rejects the sender as a removed member.
     Removed,
 }
 
 impl Network {
-    /// Adds a member. Its sink is called from threads of the network.
+    /// Adds a member, and returns its transport. The sink is called from the network's threads.
     #[must_use]
     pub fn join(&self, cluster: ClusterId, id: NodeId, sink: Arc<dyn Sink>) -> Memory {
         let lanes = Lane::ALL.map(|lane| {
@@ -106,18 +107,18 @@ impl Network {
         Memory { network: self.clone(), id, join_id }
     }
 
-    /// Sets how long later requests wait for their answers. The default is one second.
+    /// Sets the timeout of subsequent RPCs. The default is one second.
     pub fn set_call_timeout(&self, timeout: Duration) {
         self.lock().call_timeout = Some(timeout);
     }
 
-    /// Removes a member, as if its process had ended.
+    /// Removes a member, as if its process had exited.
     pub fn leave(&self, id: NodeId) {
         self.lock().members.remove(&id);
     }
 
-    /// Reports to the member `to` that `peer` is [down](Sink::peer_down), whether that is true or
-    /// not. The report can overtake frames that wait in a lane.
+    /// Tells the member `to` that `peer` is [down](Sink::peer_down), whether or not it is. The
+    /// report can overtake queued frames.
     pub fn report_down(&self, peer: NodeId, to: NodeId) {
         let sink = self.lock().members.get(&to).map(|member| Arc::clone(&member.sink));
         if let Some(sink) = sink {
@@ -125,19 +126,19 @@ impl Network {
         }
     }
 
-    /// Cuts the route from one member to another, in this direction only.
+    /// Blocks all traffic from one member to another, in that direction only.
     pub fn cut(&self, from: NodeId, to: NodeId) {
         self.lock().cut_routes.insert((from, to));
     }
 
-    /// Restores all routes and stops losing frames.
+    /// Heals all partitions, and stops dropping frames.
     pub fn mend(&self) {
         let mut state = self.lock();
         state.cut_routes.clear();
         state.frames_to_drop.clear();
     }
 
-    /// Loses the next `frames` frames from one member to another. The sender is not told.
+    /// Silently drops the next `frames` frames from one member to another.
     pub fn lose(&self, from: NodeId, to: NodeId, frames: usize) {
         self.lock().frames_to_drop.insert((from, to), frames);
     }
@@ -170,7 +171,7 @@ impl NetworkState {
         if receiver.removed.contains(&from) { RouteState::Removed } else { RouteState::Reachable }
     }
 
-    /// Lets the receiver answer the sender, even if the sender is not among its peers.
+    /// Lets the receiver send to `from`, even if `from` is not in the receiver's peer list.
     fn register_sender(&mut self, from: NodeId, to: NodeId) {
         if let Some(receiver) = self.members.get_mut(&to)
             && !receiver.listed.contains(&from)
@@ -202,8 +203,8 @@ impl Transport for Memory {
         let mut state = self.network.lock();
         let route = state.route(self.id, to);
         let sent = match route {
-            // A lost frame counts as sent, because the sender in a real network does not notice the
-            // loss.
+            // A dropped frame counts as sent, because a sender on a real network would not notice
+            // the loss either.
             RouteState::Reachable if state.should_drop_frame(self.id, to) => true,
             RouteState::Reachable => {
                 state.register_sender(self.id, to);
@@ -264,8 +265,8 @@ impl Transport for Memory {
         thread::spawn(move || {
             let mut source = PartitionableSource { network: &network, route, source };
             let arrived = receiver.snapshot(route.0, header, &mut source).is_ok();
-            // This precedes the report, because the sink may send the next snapshot when it gets
-            // the report.
+            // Free the slot before reporting the result, because the sink may react by sending the
+            // next snapshot.
             network.lock().snapshots_in_flight.remove(&route);
             sender.snapshot_sent(to, arrived);
         });
@@ -318,7 +319,7 @@ impl Responder for ChannelResponder {
     }
 }
 
-/// A source that fails once the route is cut.
+/// A snapshot source that fails as soon as its route is cut.
 struct PartitionableSource<'a> {
     network: &'a Network,
     route: (NodeId, NodeId),

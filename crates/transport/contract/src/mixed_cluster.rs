@@ -1,47 +1,54 @@
-//! What a transport must know to serve an open cluster: one in which etcd may be a member.
+//! The types that a transport needs in a mixed cluster, where some members may run etcd instead of
+//! etcdd. The released names call a mixed cluster "open", and an etcdd-only cluster "closed".
 
 use core::fmt;
 
 use units::Index;
 
-/// The first bytes of the header of a snapshot in etcd's format. A `raftpb.Message` follows them,
-/// and the content is a database file of etcd without a checksum. No frame begins with them.
+/// The prefix that marks the header of a snapshot in etcd's format. The rest of the header is a
+/// `raftpb.Message`, and the content is an etcd database file without a checksum. No frame starts
+/// with these bytes.
 pub const ETCD_SNAPSHOT: &[u8] = b"\0etcd";
 
-/// What a member's state says about the programs that its peers may run. The default is that of a
-/// closed cluster without a level.
+/// A member's mixed-cluster status, which determines whether its peers may run etcd. The default
+/// describes an etcdd-only cluster at command level 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Standing {
-    /// If the cluster is open, the three numbers of the version that the member reports to etcd.
+    /// In a mixed cluster, the `[major, minor, patch]` version that the member reports to etcd.
+    /// `None` in an etcdd-only cluster.
     pub open_at: Option<[u16; 3]>,
-    /// The command level that the member has applied.
+    /// The command level that the member has applied, which selects the enabled replicated
+    /// features.
     pub level: u16,
-    /// Whether that level includes the commands that close and open a cluster.
+    /// Whether that level includes the commands that switch a cluster between mixed and etcdd-only.
     pub can_reopen: bool,
-    /// Entries up to this index must not be sent to etcd.
+    /// Entries up to this index must not be sent to etcd. A peer that lacks them needs a snapshot.
     pub floor: Index,
 }
 
 impl Standing {
-    /// Whether a member of an open cluster may exchange entries with a member that has this
-    /// standing. If the cluster of such a member is closed, it was closed by an entry of their
-    /// common log. Any other member applies the entries of etcd by other rules.
+    /// Returns whether a member of a mixed cluster may exchange entries with a member that has this
+    /// status.
+    ///
+    /// It may if that member also considers the cluster mixed, or if it has `can_reopen` set: then
+    /// it became etcdd-only through an entry of the log that both share. Any other member would
+    /// apply etcd's entries by different rules.
     #[must_use]
     pub fn suits_open_cluster(self) -> bool {
         self.open_at.is_some() || self.can_reopen
     }
 }
 
-/// The program that a peer runs.
+/// The server implementation and version that a peer runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PeerProgram {
-    /// etcd, with the three numbers of its version.
+    /// etcd, with its `[major, minor, patch]` version.
     Etcd([u16; 3]),
-    /// A version of etcdd that knows open clusters.
+    /// An etcdd release that supports mixed clusters, with the peer's status.
     Etcdd(Standing),
-    /// A version or a build of etcdd that does not know them.
+    /// An etcdd release or build without support for mixed clusters.
     EtcddWithoutOpenClusters,
 }
 

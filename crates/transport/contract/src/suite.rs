@@ -1,7 +1,7 @@
-//! The tests that every transport must pass.
+//! The conformance tests that every [`Transport`] must pass.
 //!
-//! To run them, a part implements [`World`], which gives members addresses and starts and stops
-//! them, and calls [`run`] from a test.
+//! To run them, implement [`World`], which assigns addresses to members and starts and stops them,
+//! and call [`run`] from a test.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -23,34 +23,34 @@ use crate::{
     CallError, CallTicket, Lane, Peer, Responder, Sink, Source, Transport, UnreadableSnapshot,
 };
 
-/// How long something that must happen may take: long enough for a busy machine.
+/// The timeout for anything that must eventually happen. It is long enough for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long to wait before a frame that may have been lost is sent again.
+/// The delay before resending a frame that may have been lost.
 const RESEND_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Starts and stops the members of one case.
+/// The environment of one test case, which starts and stops members with the transport under test.
 pub trait World {
-    /// The member's address. Each call returns the same one.
+    /// Returns the member's address, which must be the same on every call.
     fn peer(&mut self, id: NodeId) -> Peer;
 
     /// Starts a member at its address.
     fn start(&mut self, cluster: ClusterId, id: NodeId, sink: Arc<dyn Sink>) -> Arc<dyn Transport>;
 
-    /// Stops everything that belongs to the member, as if its process had ended.
+    /// Stops everything that belongs to the member, as if its process had exited.
     fn stop(&mut self, id: NodeId);
 
-    /// Gives members that start later timeouts of a few seconds for calls and for connecting. Only
-    /// cases that wait for a timeout call this. Other members can have timeouts that no case
-    /// reaches, so that the speed of the machine does not matter.
+    /// Gives members that start after this call a call timeout and a connect timeout of a few
+    /// seconds. Only test cases that wait for a timeout call this. All other members can have
+    /// effectively infinite timeouts, so that the tests pass on a machine of any speed.
     fn shorten_timeouts(&mut self) {}
 }
 
-/// Runs every case in a world of its own.
+/// Runs every test case in a fresh [`World`].
 ///
 /// # Panics
 ///
-/// When a case fails.
+/// Panics if a test case fails.
 pub fn run(world: &mut dyn FnMut() -> Box<dyn World>) {
     for (name, case) in CASES {
         eprintln!("transport suite: {name}");
@@ -96,41 +96,42 @@ pub struct Recorder {
     peers_down: Mutex<Vec<NodeId>>,
 }
 
-/// Everything that a [`Recorder`] received, oldest first.
+/// The events that a [`Recorder`] has received, oldest first.
 #[derive(Debug, Default)]
 pub struct Heard {
     /// Frames, each with its sender and its lane.
     pub frames: Vec<(NodeId, Lane, Bytes)>,
-    /// Results of calls.
+    /// The results of RPCs that this member sent.
     pub called: Vec<(CallTicket, Result<Bytes, CallError>)>,
-    /// Snapshots, each with its sender, its header, and its content or why that was not readable.
+    /// Incoming snapshots, each with its sender, its header, and its content or read error.
     pub snapshots: Vec<(NodeId, Bytes, Result<Bytes, UnreadableSnapshot>)>,
-    /// Results of snapshots sent.
+    /// The results of outgoing snapshots: the receiver, and whether the snapshot arrived.
     pub sent: Vec<(NodeId, bool)>,
     /// Peers that were reported as unreachable.
     pub unreachable: Vec<NodeId>,
-    /// Peers that refused this member as removed.
+    /// Peers that rejected this member as removed.
     pub removed: Vec<NodeId>,
 }
 
-/// What a sink does with requests.
+/// How a [`Recorder`] handles incoming RPC requests.
 #[derive(Default)]
 enum CallBehavior {
-    /// Answers with the request, from another thread.
+    /// Echoes the request, from another thread.
     #[default]
     Echo,
-    /// Answers with the result of this function, or drops the [`Responder`] if there is none.
+    /// Responds with the result of this function, or drops the [`Responder`] if it returns `None`.
     Compute(fn(Bytes) -> Option<Bytes>),
-    /// Keeps the [`Responder`] and never gives one.
+    /// Stores the [`Responder`] without ever using it.
     NeverRespond(Vec<Box<dyn Responder>>),
 }
 
-// The released type has these traits, and its locks do not.
+// These auto traits are part of the released API, but the `parking_lot` locks inside do not
+// implement them.
 impl core::panic::RefUnwindSafe for Recorder {}
 impl core::panic::UnwindSafe for Recorder {}
 
 impl Recorder {
-    /// A sink that has received nothing, and answers each request with the request.
+    /// Creates an empty recorder that echoes every RPC request.
     #[must_use]
     pub fn new() -> Arc<Self> {
         Arc::new(Self {
@@ -144,27 +145,29 @@ impl Recorder {
         })
     }
 
-    /// Answers later requests with the result of this function, if it has one.
+    /// Responds to subsequent requests with the result of `compute`, or not at all if it returns
+    /// `None`.
     pub fn answer_with(&self, compute: fn(Bytes) -> Option<Bytes>) {
         self.on_call(CallBehavior::Compute(compute));
     }
 
-    /// Everything that was received so far. The transport waits until the result is dropped.
+    /// Returns the events received so far. The transport blocks until the guard is dropped.
     pub fn received(&self) -> impl DerefMut<Target = Heard> {
         self.events()
     }
 
-    /// The peers that were reported as down, once for each report.
+    /// Returns the peers that were reported as down, with one entry per report.
     #[must_use]
     pub fn peers_down(&self) -> Vec<NodeId> {
         self.peers_down.lock().clone()
     }
 
-    /// Waits until the condition holds for everything that was received. `what` describes it.
+    /// Waits until the received events satisfy `condition`. `what` describes the condition in the
+    /// panic message.
     ///
     /// # Panics
     ///
-    /// When the condition does not hold in time.
+    /// Panics if the condition is not satisfied in time.
     pub fn wait_until(&self, what: &str, condition: impl Fn(&Heard) -> bool) {
         assert!(
             self.wait_for(TIMEOUT, &condition),
@@ -173,7 +176,7 @@ impl Recorder {
         );
     }
 
-    /// Whether the condition holds before `timeout` has passed.
+    /// Waits up to `timeout` for the condition, and returns whether it was satisfied.
     fn wait_for(&self, timeout: Duration, condition: &dyn Fn(&Heard) -> bool) -> bool {
         let deadline = Instant::now() + timeout;
         let mut events = self.events();
@@ -200,8 +203,8 @@ impl Recorder {
         *self.on_call.lock() = behavior;
     }
 
-    /// Blocks the transport's thread when it delivers a frame of this lane, until the next call of
-    /// this function.
+    /// Makes the transport's thread block when it delivers a frame on this lane, until this
+    /// function is called again. `None` unblocks all lanes.
     fn block_lane(&self, lane: Option<Lane>) {
         *self.blocked_lane.lock() = lane;
         self.unblocked.notify_all();
@@ -271,7 +274,7 @@ impl Sink for Recorder {
     }
 }
 
-/// A member and what it received.
+/// A running member, and the sink that records its events.
 struct RunningTransport {
     transport: Arc<dyn Transport>,
     recorder: Arc<Recorder>,
@@ -282,7 +285,7 @@ fn start(world: &mut dyn World, cluster: ClusterId, id: NodeId) -> RunningTransp
     RunningTransport { transport: world.start(cluster, id, recorder.clone()), recorder }
 }
 
-/// Two members that know each other.
+/// Starts two members that have each other as peers.
 fn pair(world: &mut dyn World) -> (RunningTransport, RunningTransport) {
     let one = start(world, CLUSTER, ONE);
     let two = start(world, CLUSTER, TWO);
@@ -291,7 +294,7 @@ fn pair(world: &mut dyn World) -> (RunningTransport, RunningTransport) {
     (one, two)
 }
 
-/// Sends frames until the condition holds for what the listener received.
+/// Keeps sending frames until the events in `recorder` satisfy the condition.
 fn send_until(
     sender: &RunningTransport,
     to: NodeId,
@@ -305,7 +308,7 @@ fn send_until(
     });
 }
 
-/// Repeats an attempt until it returns true.
+/// Retries `attempt` until it returns true.
 fn retry_until(what: &str, mut attempt: impl FnMut() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     while !attempt() {
@@ -385,7 +388,7 @@ fn an_absent_peer_is_unreachable(world: &mut dyn World) {
     one.recorder.wait_until("an unknown peer is reported", |events| {
         events.unreachable == [TWO] && events.sent == [(TWO, false)] && events.called.len() == 1
     });
-    // The peer is known from here on, but it is not running.
+    // From here on the peer is in the list, but it is not running.
     one.transport.set_peers(&[world.peer(TWO)]);
     one.transport.send(TWO, Lane::Append, Bytes::from_static(b"away"));
     one.transport.call(TWO, CallTicket(2), Bytes::new());
@@ -395,7 +398,7 @@ fn an_absent_peer_is_unreachable(world: &mut dyn World) {
     });
     let events = one.recorder.events();
     assert_eq!(events.called[0], (CallTicket(1), Err(CallError::Unreachable)));
-    // A transport may not be able to tell an absent peer from a slow one.
+    // A transport may be unable to distinguish a stopped peer from a slow one.
     let expected = [Err(CallError::Unreachable), Err(CallError::TimedOut)];
     assert!(expected.contains(&events.called[1].1), "{:?}", events.called[1]);
     assert_eq!(events.sent[1], (TWO, false));
@@ -439,7 +442,7 @@ fn an_unlisted_sender_is_reachable(world: &mut dyn World) {
     let two = start(world, CLUSTER, TWO);
     one.transport.set_peers(&[world.peer(TWO)]);
     send_until(&one, TWO, &two.recorder, "a frame arrives", &|events| !events.frames.is_empty());
-    // A list without the sender does not remove it, because it was in no earlier list.
+    // Omitting the sender from this list does not remove it, because it was never listed.
     two.transport.set_peers(&[]);
     send_until(&two, ONE, &one.recorder, "an answer arrives", &|events| !events.frames.is_empty());
     assert!(one.recorder.events().removed.is_empty());
@@ -464,7 +467,7 @@ fn frames_from_another_cluster_are_rejected(world: &mut dyn World) {
 fn frames_for_another_member_are_rejected(world: &mut dyn World) {
     let one = start(world, CLUSTER, ONE);
     let two = start(world, CLUSTER, TWO);
-    // The second member's address with the id of a member that does not run.
+    // Pair the second member's address with the ID of a member that is not running.
     let absent = NodeId(0x303);
     one.transport.set_peers(&[Peer { id: absent, urls: world.peer(TWO).urls }]);
     send_until(&one, absent, &one.recorder, "it is refused", &|events| {
@@ -479,7 +482,7 @@ fn a_peer_dropped_from_the_list_is_notified(world: &mut dyn World) {
     two.transport.set_peers(&[]);
     send_until(&one, TWO, &one.recorder, "ONE is told", &|events| !events.removed.is_empty());
     assert_eq!(one.recorder.events().removed[0], TWO);
-    // Frames that were accepted before the removal may still arrive, so later ones are marked.
+    // Frames accepted before the removal may still arrive, so give later ones a distinct payload.
     let late = Bytes::from_static(b"late");
     let unreachable = one.recorder.events().unreachable.len();
     retry_until("it is refused", || {
@@ -525,7 +528,7 @@ fn a_call_fails_if_its_responder_is_dropped(world: &mut dyn World) {
 }
 
 fn a_call_without_a_response_times_out(world: &mut dyn World) {
-    // Only the caller has short timeouts, so that its peer does not give up first.
+    // Only the caller gets short timeouts, so that its peer does not time out first.
     let two = start(world, CLUSTER, TWO);
     two.recorder.on_call(CallBehavior::NeverRespond(Vec::new()));
     world.shorten_timeouts();
@@ -556,7 +559,7 @@ fn a_snapshot_arrives_intact(world: &mut dyn World) {
     assert_eq!((*from, &header[..]), (ONE, &b"header"[..]));
     assert!(*content == format!("one {large} three"), "contents differ");
     drop(events);
-    // And again, without content.
+    // Send a second snapshot, this time an empty one.
     one.transport.send_snapshot(TWO, Bytes::new(), Box::new(ChunkSource::new(&[])));
     one.recorder
         .wait_until("the snapshot arrives", |events| events.sent == [(TWO, true), (TWO, true)]);
@@ -584,11 +587,11 @@ fn a_concurrent_snapshot_fails_immediately(world: &mut dyn World) {
         .wait_until("the first arrives", |events| events.sent == [(TWO, false), (TWO, true)]);
 }
 
-/// A snapshot in chunks.
+/// A snapshot source that yields fixed chunks.
 struct ChunkSource {
     remaining: std::collections::VecDeque<Bytes>,
     fails_at_end: bool,
-    /// The first chunk waits until this is called.
+    /// If set, reading the first chunk blocks until this `Once` has completed.
     gate: Option<Arc<Once>>,
 }
 

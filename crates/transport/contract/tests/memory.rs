@@ -1,4 +1,4 @@
-//! Tests of the network inside the process.
+//! Tests of the in-process network.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! An outgoing HTTP/1.1 connection to a peer.
+//! An outgoing HTTP/1.1 connection to a peer, for requests in etcd's peer protocol.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -12,14 +12,14 @@ use tls::{ConnectError, ConnectErrorKind, Connector, Settings, http1, innermost}
 use tower_service::Service;
 use urls::{EndpointTarget, Url};
 
-/// The longest answer that is read whole. The longest ones list the members of a cluster.
+/// The size limit for a buffered response body. The largest responses are member lists.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-/// The most bytes of an answer that are shown in a message. etcd's errors have one short line.
+/// How much of a response body is quoted in an error message. etcd's errors are one short line.
 const ERROR_TEXT_BYTES_MAX: usize = 256;
 
-/// A connector for etcd's protocol. It does not offer HTTP/2, because that leads to the client API
-/// on the peer port of etcd 3.4 and 3.5.
+/// Creates a connector for etcd's peer protocol. It does not offer HTTP/2, because etcd 3.4 and 3.5
+/// route HTTP/2 on the peer port to the client API.
 pub(crate) fn connector(
     security: &Settings,
     timeout: Duration,
@@ -30,13 +30,13 @@ pub(crate) fn connector(
         .with_local_address(local_address)
 }
 
-/// Why there is no connection.
+/// Why a connection could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DialError {
-    /// No server has accepted the connection in time.
+    /// No server accepted the connection in time.
     #[error("{0}")]
     Unreachable(String),
-    /// A server has accepted the connection, but the handshake failed.
+    /// A server accepted the connection, but the handshake failed.
     #[error("{0}")]
     Handshake(String),
 }
@@ -61,12 +61,12 @@ impl Http1Connection {
         Ok(Self { sender: sender.map_err(|error| DialError::Handshake(innermost(&error)))?, host })
     }
 
-    /// Waits until the connection can take a request. Returns `false` if it is closed.
+    /// Waits until the connection is ready for a request. Returns `false` if it is closed.
     pub(crate) async fn is_usable(&mut self) -> bool {
         self.sender.ready().await.is_ok()
     }
 
-    /// Sends a request, and waits for the head of the response.
+    /// Sends a request, and waits for the response headers.
     pub(crate) async fn send(
         &mut self,
         request: Builder,
@@ -90,20 +90,20 @@ impl Http1Connection {
     }
 }
 
-/// The connector and the URI for a peer's URL.
+/// Returns the connector and the URI with which to dial a peer URL.
 fn resolve_target(connector: &Connector, url: &str) -> Result<(Connector, Uri), LinkError> {
     let EndpointTarget { uri, socket } =
         EndpointTarget::parse(url, false).map_err(LinkError::invalid_url)?;
     let mut connector = connector.clone();
     if let Some(path) = socket {
-        // The path in the URL may contain escapes.
+        // The socket path in the URL may contain escape sequences.
         let path = url.parse::<Url>().map_or(path, |url| url.host().to_owned());
         connector = connector.with_unix_socket(path);
     }
     Ok((connector, uri.parse::<Uri>().map_err(LinkError::invalid_url)?))
 }
 
-/// A whole response.
+/// An HTTP response with a fully buffered body.
 #[derive(Debug)]
 pub(crate) struct HttpReply {
     pub(crate) status: StatusCode,
@@ -117,13 +117,13 @@ impl HttpReply {
         Ok(Self { status, body: body.map_err(LinkError::broken)? })
     }
 
-    /// The beginning of the body as text, without the line feed that ends etcd's errors.
+    /// Returns the start of the body as text, without the newline that etcd appends to errors.
     pub(crate) fn text(&self) -> String {
         let prefix = &self.body[..self.body.len().min(ERROR_TEXT_BYTES_MAX)];
         String::from_utf8_lossy(prefix).trim_end().to_owned()
     }
 
-    /// Describes a response that the request did not expect.
+    /// Formats this response as an "unexpected status" error message.
     pub(crate) fn describe_unexpected(&self) -> String {
         format!("unexpected http status {}: {:?}", self.status, self.text())
     }

@@ -1,4 +1,4 @@
-//! [`EtcdTransport`], the transport.
+//! [`EtcdTransport`], the [`Transport`] that talks to peers in etcd's HTTP protocol.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,16 +19,17 @@ use crate::routes::EtcdEndpoints;
 use crate::stream::StreamKind;
 use crate::{connection, receiving, rpc, sending, snapshot, wire};
 
-/// Sends frames in etcd's protocol while the cluster is open. Its tasks run on the given Tokio
-/// runtime, and end when it and its routers are dropped.
+/// A transport that uses etcd's peer protocol. It only carries traffic while the cluster is mixed,
+/// that is, while etcd members are allowed. Its tasks run on the given Tokio runtime, and stop once
+/// the transport and all its routers are dropped.
 pub struct EtcdTransport {
     peers: Arc<EtcdPeers>,
     routes: Arc<EtcdEndpoints>,
 }
 
 impl EtcdTransport {
-    /// A transport without peers, in a closed cluster. Connections to peers with `https` URLs use
-    /// the TLS settings in `security`.
+    /// Creates a transport that has no peers, and treats the cluster as etcdd-only. Connections to
+    /// `https` URLs use the TLS settings in `security`.
     #[must_use]
     pub fn new(
         options: Options,
@@ -46,19 +47,21 @@ impl EtcdTransport {
         Self { routes: Arc::new(EtcdEndpoints::new(Arc::clone(&peers))), peers }
     }
 
-    /// The paths for raft messages, snapshots and leases, and the page with this member's standing.
-    /// The owner of the peer port must serve them over HTTP/1.1. The router has no fallback.
+    /// Returns the endpoints for Raft messages, snapshots, leases and this member's mixed-cluster
+    /// status. The caller must serve them on the peer port over HTTP/1.1. The router has no
+    /// fallback.
     pub fn router(&self) -> Router {
         Arc::clone(&self.routes).router()
     }
 
-    /// Sets the peers that run etcd. This member reads their streams, and those of strangers. Other
-    /// peers are admitted if they call.
+    /// Sets which peers run etcd. This member opens streams to those peers and to unlisted ones. It
+    /// does not dial other peers' streams, but still accepts their requests.
     pub fn set_etcd_peers(&self, peers: &[NodeId]) {
         self.routing().send_modify(|routing| routing.etcd_peers = peers.iter().copied().collect());
     }
 
-    /// Whether this member is not among the peers, and has called in etcd's protocol.
+    /// Returns whether the member `id` has connected in etcd's protocol, but is not in the peer
+    /// list.
     #[must_use]
     pub fn is_unlisted_peer(&self, id: NodeId) -> bool {
         let has_connected = self.routing().borrow().unlisted.contains(&id);
@@ -74,8 +77,9 @@ impl EtcdTransport {
         self.peers.call(to, ticket, request, send);
     }
 
-    /// The program of a trusted peer that has called: an etcd that reads this member's messages, or
-    /// an etcdd that has sent a probe since the last call of this method.
+    /// Identifies a peer's implementation from its incoming connections, if their source is
+    /// trusted: either etcd that is reading this member's message stream, or etcdd that has sent a
+    /// probe since the last call of this method.
     pub(crate) async fn inbound_server_kind(&self, id: NodeId) -> Option<PeerProgram> {
         let link = Arc::clone(&self.peers.get(id)?.link);
         let is_reading = link.connection_state().writer(StreamKind::Messages).is_some();
@@ -88,7 +92,8 @@ impl EtcdTransport {
         source.is_trusted_for(&link.peer.urls).await.then_some(server)
     }
 
-    /// The headers with which this member's probes tell a peer its standing.
+    /// Returns the headers that identify this member and carry its status in outgoing probes, or
+    /// `None` unless the cluster is mixed.
     pub(crate) fn probe_headers(&self) -> Option<HeaderMap> {
         let local = self.peers.local();
         let status = local.dialer.status()?;
@@ -119,7 +124,8 @@ impl Transport for EtcdTransport {
         let local_id = self.peers.local().options.id;
         let ids: BTreeSet<NodeId> =
             peers.iter().map(|peer| peer.id).filter(|id| *id != local_id).collect();
-        // This comes first, so that a new peer that calls in between does not count as a stranger.
+        // Update the routing first, so that a new peer that connects in between is not recorded as
+        // unlisted.
         self.routing().send_modify(|routing| {
             routing.unlisted.retain(|id| !ids.contains(id));
             routing.peers = ids;
@@ -167,7 +173,8 @@ impl Transport for EtcdTransport {
     }
 }
 
-/// Serves a peer until the task is dropped. It only waits while the cluster has never been open.
+/// Runs the send and receive loops for a peer until the task is dropped. They start when the
+/// cluster first becomes mixed.
 async fn serve_peer(link: Arc<EtcdLink>) {
     link.local.dialer.wait_until(|routing| routing.is_mixed()).await;
     Box::pin(run_streams(&link)).await;

@@ -1,4 +1,4 @@
-//! The parsers of this crate, for fuzzing.
+//! Entry points for fuzzing this crate's parsers.
 
 use axum::http::StatusCode;
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use crate::connection::HttpReply;
 use crate::stream::{StreamDecoder, StreamKind};
 use crate::{message, rpc};
 
-/// The frames before the first error, for each kind of stream that could consist of these chunks.
+/// Decodes the chunks once as each kind of stream, and returns the frames up to the first error.
 pub fn decode_frames(
     chunks: &[&[u8]],
     from: NodeId,
@@ -29,7 +29,7 @@ pub fn decode_frames(
     })
 }
 
-/// The answer in the body of etcd's response, if that has either succeeded or failed.
+/// Decodes `body` as etcd's response to `rpc`, first with status 200 and then with status 404.
 pub fn decode_response(rpc: PeerRequest, body: &Bytes) -> Option<PeerResponse> {
     let mut statuses = [StatusCode::OK, StatusCode::NOT_FOUND].into_iter();
     statuses.find_map(|status| rpc::decode_response(rpc, &HttpReply { status, body: body.clone() }))

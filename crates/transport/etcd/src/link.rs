@@ -1,4 +1,5 @@
-//! The state that all directions share: which peers are served, and the connections to each.
+//! State shared by the sending and receiving sides of the etcd transport: which peers use etcd's
+//! protocol, and the HTTP connections to each of them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,22 +20,22 @@ use crate::connection::{Http1Connection, HttpReply};
 use crate::stream::StreamKind;
 use crate::wire;
 
-/// The most requests to one peer that are sent at the same time. Each needs a connection of its
-/// own. With a round trip of 10 ms, they renew 6,400 leases a second.
+/// The maximum number of concurrent RPCs to one peer, each of which needs its own connection. With
+/// a 10 ms round trip, this allows 6,400 lease renewals per second.
 const CONNECTIONS_MAX: usize = 64;
 
-/// How long an idle connection is used again. etcd closes it after five seconds, and a request
-/// that is sent at that moment is lost.
+/// How long an idle connection may be reused. etcd closes it after five seconds, and a request sent
+/// at that moment would be lost.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Why nothing is sent in a closed cluster.
+/// The error for an attempt to use etcd's protocol in an etcdd-only cluster.
 pub(crate) const NOT_MIXED: &str = "the cluster is closed for etcd";
 
 pub(crate) type EtcdLocal = links::LocalMember<EtcdDialer>;
 pub(crate) type EtcdLink = links::PeerLink<EtcdDialer>;
 pub(crate) type EtcdPeers = links::PeerTable<EtcdDialer>;
 
-/// Connects to peers, and knows which of them are to be connected.
+/// The connector for outgoing connections, and the routing state that says which peers to dial.
 pub(crate) struct EtcdDialer {
     pub(crate) connector: Connector,
     pub(crate) routing: watch::Sender<EtcdRouting>,
@@ -45,33 +46,33 @@ impl links::Dialer for EtcdDialer {
 }
 
 impl EtcdDialer {
-    /// `None` until the member has started.
+    /// Returns this member's mixed-cluster status, or `None` until the member has started.
     pub(crate) fn status(&self) -> Option<Standing> {
         self.routing.borrow().status
     }
 
-    /// The version that this member reports, if the cluster is open.
+    /// Returns the version that this member reports to etcd, or `None` unless the cluster is mixed.
     pub(crate) fn mixed_version(&self) -> Option<[u16; 3]> {
         self.status()?.open_at
     }
 
-    /// Waits until the condition holds.
+    /// Waits until the routing state satisfies the condition.
     pub(crate) async fn wait_until(&self, condition: impl FnMut(&EtcdRouting) -> bool + Send) {
         let mut routing = self.routing.subscribe();
-        // This fails only without a sender, and `self` is one.
+        // This fails only if the sender is dropped, and `self` owns the sender.
         drop(routing.wait_for(condition).await);
     }
 }
 
-/// With which members this member speaks etcd's protocol.
+/// Determines with which members this member uses etcd's protocol.
 #[derive(Default)]
 pub(crate) struct EtcdRouting {
     pub(crate) status: Option<Standing>,
-    /// All peers, whichever program they run.
+    /// All peers, whether they run etcd or etcdd.
     pub(crate) peers: BTreeSet<NodeId>,
     /// The peers that run etcd.
     pub(crate) etcd_peers: BTreeSet<NodeId>,
-    /// The admitted callers that are not among the peers.
+    /// Members whose requests were accepted, although they are not in the peer list.
     pub(crate) unlisted: BTreeSet<NodeId>,
 }
 
@@ -80,12 +81,12 @@ impl EtcdRouting {
         self.status.is_some_and(|status| status.open_at.is_some())
     }
 
-    /// Whether this member reads the streams of the other one.
+    /// Returns whether this member should open and read the streams of the member `id`.
     pub(crate) fn should_dial(&self, id: NodeId) -> bool {
         self.is_mixed() && (self.etcd_peers.contains(&id) || self.unlisted.contains(&id))
     }
 
-    /// Whether this is another member that has not been removed.
+    /// Returns whether `id` is another member, listed or not, that has not been removed.
     pub(crate) fn is_known(&self, id: NodeId) -> bool {
         self.peers.contains(&id) || self.unlisted.contains(&id)
     }
@@ -93,13 +94,14 @@ impl EtcdRouting {
 
 /// The connections on which this member writes to one peer.
 pub(crate) struct PeerConnections {
-    /// The streams that the peer has opened, by `StreamKind as usize`.
+    /// The streams that the peer has opened, indexed by `StreamKind as usize`.
     writers: Mutex<[Option<mpsc::Sender<Bytes>>; StreamKind::ALL.len()]>,
-    /// Where the peer's newest stream or probe has come from, and the program that it has named.
+    /// The source of the peer's latest stream request or probe, and the implementation that the
+    /// peer reported in it.
     pub(crate) last_inbound: Mutex<Option<(links::ConnectionSource, transport::PeerProgram)>>,
-    /// Connections for further requests, each with the end of its latest one.
+    /// The pool of idle connections, each with the time at which it became idle.
     idle: Mutex<Vec<(Instant, Http1Connection)>>,
-    /// A permit for each question. Messages need none, so that they never wait for questions.
+    /// Limits concurrent RPCs. Raft messages need no permit, so that they never wait for RPCs.
     pub(crate) rpc_permits: Semaphore,
 }
 
@@ -116,7 +118,7 @@ impl Default for PeerConnections {
 }
 
 impl PeerConnections {
-    /// Uses a new stream. The former one of its kind ends.
+    /// Registers a new stream, which ends the previous stream of the same kind.
     pub(crate) fn attach(&self, kind: StreamKind, writer: mpsc::Sender<Bytes>) {
         self.writers.lock()[kind as usize] = Some(writer);
     }
@@ -126,7 +128,7 @@ impl PeerConnections {
         self.writers.lock()[kind as usize].take_if(|current| current.same_channel(writer));
     }
 
-    /// The stream of this kind, if the peer reads one.
+    /// Returns the stream of this kind, if the peer is reading one.
     pub(crate) fn writer(&self, kind: StreamKind) -> Option<mpsc::Sender<Bytes>> {
         self.writers.lock()[kind as usize].clone().filter(|writer| !writer.is_closed())
     }
@@ -145,13 +147,13 @@ impl PeerConnections {
     }
 }
 
-/// Why a request has no response.
+/// Why an HTTP request got no response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ExchangeError {
-    /// The peer has not received the request.
+    /// The peer did not receive the request.
     #[error("{0}")]
     NotSent(LinkError),
-    /// The peer may have acted on the request.
+    /// The peer may have executed the request.
     #[error("{0}")]
     NoResponse(LinkError),
 }
@@ -167,8 +169,8 @@ async fn dial_current_url(link: &EtcdLink) -> Result<Http1Connection, LinkError>
     connection.map_err(|error| LinkError::Connect(url.to_owned(), error.to_string()))
 }
 
-/// Sends a request on an idle connection or on a new one. It is never sent twice, because a
-/// proposal would then be applied twice.
+/// Sends a request on an idle connection or a new one, and reads the response. The request is never
+/// retried, because a proposal could then be applied twice.
 pub(crate) async fn exchange(
     link: &EtcdLink,
     request: Builder,
@@ -189,13 +191,13 @@ pub(crate) async fn exchange(
     Ok(reply)
 }
 
-/// Adds this member's introduction to a request. Fails in a closed cluster.
+/// Adds the headers that identify this member to a request. Fails unless the cluster is mixed.
 pub(crate) fn with_hello(link: &EtcdLink, request: Builder) -> Result<Builder, LinkError> {
     let version = link.local.dialer.mixed_version().ok_or(LinkError::Protocol(NOT_MIXED))?;
     Ok(wire::add_hello_headers(request, &link.local.options, version))
 }
 
-/// Whether the peer has accepted a message or a snapshot that was posted.
+/// Checks that the peer accepted a posted message or snapshot.
 pub(crate) fn check_accepted(link: &EtcdLink, reply: &HttpReply) -> Result<(), LinkError> {
     if reply.status == StatusCode::NO_CONTENT {
         Ok(())
@@ -204,10 +206,11 @@ pub(crate) fn check_accepted(link: &EtcdLink, reply: &HttpReply) -> Result<(), L
     }
 }
 
-/// Why the peer has rejected a stream, a message or a snapshot. If the reason is that this member
-/// was removed, reports that to the sink.
+/// Describes why the peer rejected a stream, message or snapshot. If it did so because this member
+/// was removed, also notifies the sink.
 pub(crate) fn handle_rejection(link: &EtcdLink, reply: &HttpReply) -> String {
-    // etcd also answers 403 to a message for another member, and a proxy can answer 403, too.
+    // Status 403 alone does not prove a removal: etcd also returns it for a message addressed to
+    // another member, and so might a proxy.
     let is_forbidden = reply.status == StatusCode::FORBIDDEN;
     if reply.status == StatusCode::GONE || (is_forbidden && reply.text().contains("removed")) {
         link.local.sink.removed(link.peer.id);

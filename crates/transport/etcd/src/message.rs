@@ -1,4 +1,6 @@
-//! Translates between frames and etcd's messages. A frame is a version byte and a message.
+//! Converts between etcd's Raft messages and etcdd's frames. A frame is a version byte followed by
+//! a `raftpb.Message`. Each message type travels on one lane, which is an ordered channel to a
+//! peer.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -10,18 +12,18 @@ use units::Index;
 /// The first byte of a frame.
 const FRAME_VERSION: u8 = 1;
 
-/// The most entries in a message. etcd sends up to 1 MiB of them, and each takes at least six
-/// bytes. A decoded entry takes far more memory than that.
+/// The maximum number of entries in a message. etcd sends up to 1 MiB of entries, each at least six
+/// bytes long. A decoded entry takes far more memory than that.
 pub(crate) const ENTRIES_MAX: usize = 1 << 18;
 
-/// The most bytes of the field `snapshot` in a message of a lane. Up to 3.5, etcd writes an empty
-/// snapshot of about a dozen bytes into every message.
+/// The size limit for the `snapshot` field of an ordinary message. Up to version 3.5, etcd writes
+/// an empty snapshot of about a dozen bytes into every message.
 const EMPTY_SNAPSHOT_BYTES_MAX: usize = 64;
 
-/// The length of a read request's id, and of the context of etcd's heartbeats.
+/// The length of a read request ID, and therefore of the context in etcd's heartbeats.
 const READ_ID_BYTES: usize = 8;
 
-/// The fields of a message that hold other messages.
+/// The protobuf field numbers of the nested messages in a `raftpb.Message`.
 const ENTRIES_FIELD: u32 = 7;
 const SNAPSHOT_FIELD: u32 = 9;
 const RESPONSES_FIELD: u32 = 14;
@@ -30,7 +32,7 @@ const MALFORMED: &str = "the bytes are not a raft message";
 const UNEXPECTED_KIND: &str =
     "members do not send this kind of message in a stream or the pipeline";
 
-/// The first fields of a message. Decoding them reserves no memory for the others.
+/// The leading fields of a `raftpb.Message`. Decoding only these allocates nothing for the rest.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(crate) struct MessageHead {
     #[prost(int32, tag = "1")]
@@ -41,13 +43,13 @@ pub(crate) struct MessageHead {
     pub(crate) from: u64,
 }
 
-/// Decodes a message of a stream or of the pipeline.
+/// Decodes a message received on a stream or through the pipeline (`POST /raft`).
 pub(crate) fn decode(bytes: Bytes) -> Result<Message, &'static str> {
     check_nested_sizes(&bytes)?;
     Message::decode(bytes).map_err(|_| MALFORMED)
 }
 
-/// The frame for a message of etcd, and its lane.
+/// Converts a message from etcd to a frame, and returns it with its lane.
 pub(crate) fn to_frame(mut message: Message) -> Result<(Lane, Bytes), &'static str> {
     let lane = lane_of(message.r#type()).ok_or(UNEXPECTED_KIND)?;
     message.snapshot = None;
@@ -58,7 +60,8 @@ pub(crate) fn to_frame(mut message: Message) -> Result<(Lane, Bytes), &'static s
     Ok((lane, frame.into()))
 }
 
-/// The kind and the bytes of the message in a frame, or why etcd must not get it.
+/// Returns the type and encoding of the message in a frame. Fails if etcd must not receive that
+/// message.
 pub(crate) fn from_frame(
     frame: &Bytes,
     floor: Index,
@@ -90,9 +93,9 @@ pub(crate) fn from_frame(
     }
 }
 
-/// Clears `reject_hint` in a received append or heartbeat. By that field a leader asks its
-/// followers for frames of version 2, which this protocol cannot carry. A sender leaves the field,
-/// because etcd reads it only in the answer to an append.
+/// Clears `reject_hint` in a received append or heartbeat. An etcdd leader sets that field to ask
+/// its followers for version 2 frames, which etcd's protocol cannot carry. Outgoing messages keep
+/// the field, because etcd only reads it in an append response.
 fn strip_v2_offer(message: &mut Message) {
     if matches!(message.r#type(), MessageType::MsgApp | MessageType::MsgHeartbeat) {
         message.reject_hint.take_if(|hint| *hint != 0);
@@ -117,7 +120,7 @@ fn lane_of(kind: MessageType) -> Option<Lane> {
     }
 }
 
-/// Checks the nested messages before they are decoded, because they can take far more memory than
+/// Limits the nested messages before they are decoded, because they can take far more memory than
 /// their encoding.
 fn check_nested_sizes(mut rest: &[u8]) -> Result<(), &'static str> {
     let (mut entries, mut snapshot_bytes) = (0, 0);

@@ -1,8 +1,8 @@
-//! [`MixedTransport`], the transport that chooses a protocol for each peer.
+//! [`MixedTransport`], which chooses for each peer between etcd's protocol and etcdd's native one.
 //!
-//! In a closed cluster, everything goes to the native transport. In an open one, a task probes each
-//! peer (`probing.rs`) and stores its route (`routes.rs`). The routes decide which transport sends,
-//! and which events reach the sink (`filter.rs`).
+//! In an etcdd-only cluster, all traffic uses the native transport. In a mixed cluster, where peers
+//! may run etcd, a task probes each peer (`probing.rs`) and records its route (`routes.rs`). The
+//! routes determine which transport sends, and which incoming events reach the sink (`filter.rs`).
 
 mod filter;
 mod probing;
@@ -29,8 +29,9 @@ use self::probing::TransportPair;
 use self::routes::{PeerRoute, RouteKind, RouteTable};
 use crate::{EtcdTransport, ExpectedCluster, Prober};
 
-/// Uses etcd's protocol for peers that run etcd, and a native transport for all others. The cluster
-/// counts as closed until [`Transport::set_standing`] opens it. Its tasks end when it is dropped.
+/// A transport that uses etcd's protocol for peers that run etcd, and a native transport for all
+/// others. It treats the cluster as etcdd-only until [`Transport::set_standing`] says otherwise.
+/// Its tasks stop when it is dropped.
 pub struct MixedTransport {
     id: NodeId,
     runtime: Handle,
@@ -38,18 +39,18 @@ pub struct MixedTransport {
     state: Mutex<MixedState>,
 }
 
-/// What the member has set, and the tasks that follow from it.
+/// The status and peer list that the member has set, and the probe tasks derived from them.
 #[derive(Default)]
 struct MixedState {
     status: Standing,
     peers: Vec<Peer>,
-    /// The task that probes each peer. Empty while the cluster is closed.
+    /// The probe task of each peer. Empty in an etcdd-only cluster.
     probes: BTreeMap<NodeId, JoinSet<()>>,
 }
 
 impl MixedTransport {
-    /// A transport without peers. `native` creates the native transport, which must deliver to the
-    /// sink that it is given.
+    /// Creates a transport without peers. The `native` closure creates the native transport, which
+    /// must deliver to the sink passed to the closure.
     #[must_use]
     pub fn new(
         options: Options,
@@ -73,13 +74,13 @@ impl MixedTransport {
         Self { id, runtime, transports, state: Mutex::default() }
     }
 
-    /// The paths of etcd's protocol, for the peer port.
+    /// Returns the endpoints of etcd's protocol, to be served on the peer port.
     pub fn router(&self) -> Router {
         self.transports.etcd.router()
     }
 
-    /// Gives each peer a route and a task if the cluster is open, and removes all others. A peer
-    /// without a route starts with `initial`.
+    /// In a mixed cluster, ensures that every peer has a route and a probe task. Removes all other
+    /// routes and tasks. A peer that had no route starts with `initial`.
     fn update_routes(&self, state: &mut MixedState, initial: RouteKind) {
         let MixedState { status, peers, probes } = state;
         let routes = &self.transports.routes;
@@ -88,7 +89,8 @@ impl MixedTransport {
             let route = match routes.get(peer.id) {
                 Some(route) if route.peer == *peer => route,
                 previous => {
-                    // The connections to the former URLs stay until the new ones answer.
+                    // Keep the previous route, because the connections to the old URLs stay in use
+                    // until the new URLs respond.
                     let server = previous.as_ref().and_then(|previous| previous.server_kind());
                     let route = previous.map_or(initial, |previous| previous.route());
                     let route = Arc::new(PeerRoute::new(peer.clone(), route, server));
@@ -135,7 +137,8 @@ impl Transport for MixedTransport {
         match (self.transports.route(to), header.starts_with(ETCD_SNAPSHOT)) {
             (RouteKind::Etcd, true) => self.transports.etcd.send_snapshot(to, header, source),
             (RouteKind::Native, false) => self.transports.native.send_snapshot(to, header, source),
-            // The peer may have changed its program since the member chose the format.
+            // The peer may have switched between etcd and etcdd since the member chose the snapshot
+            // format.
             _ => self.transports.sink.snapshot_sent(to, false),
         }
     }
@@ -143,7 +146,7 @@ impl Transport for MixedTransport {
     fn set_peers(&self, peers: &[Peer]) {
         let mut state = self.state.lock();
         state.peers = peers.iter().filter(|peer| peer.id != self.id).cloned().collect();
-        // Each transport gets all peers, because it takes a missing one for removed.
+        // Both transports get the full list, because each treats a missing peer as removed.
         self.transports.native.set_peers(peers);
         self.transports.etcd.set_peers(peers);
         self.update_routes(&mut state, RouteKind::Unknown);
@@ -191,13 +194,13 @@ impl Transport for MixedTransport {
         if previous.open_at.is_some() == status.open_at.is_some() {
             return;
         }
-        // All members of a cluster that can be reopened know open clusters, so their connections
-        // continue while they are probed.
+        // If the cluster could be switched back to mixed, all its members support mixed clusters.
+        // Their native connections therefore stay in use while they are probed.
         let initial = if previous.can_reopen { RouteKind::Native } else { RouteKind::Unknown };
         self.update_routes(&mut state, initial);
         let peers: Vec<NodeId> = state.peers.iter().map(|peer| peer.id).collect();
         let sink = Arc::clone(&self.transports.sink);
-        // A task reports the change, because the caller may hold a lock that the sink needs.
+        // Report the change from a task, because the caller may hold a lock that the sink needs.
         self.runtime.spawn(async move {
             for peer in peers {
                 sink.connection_changed(peer);

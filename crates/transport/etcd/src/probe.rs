@@ -1,4 +1,4 @@
-//! Finds out which program a peer runs.
+//! Detects whether a peer runs etcd or etcdd, by querying HTTP endpoints on its peer port.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use units::{ClusterId, NodeId};
 use crate::connection::{self, DialError, Http1Connection, HttpReply};
 use crate::wire::{self, MEMBERS_PATH, PROBING_PATH, STATUS_PATH, VERSION_PATH};
 
-/// Asks peers which program they run.
+/// Probes peers for their implementation and version.
 #[derive(Clone, Debug)]
 pub struct Prober {
     connector: Connector,
@@ -22,68 +22,71 @@ pub struct Prober {
     expected: ExpectedCluster,
 }
 
-/// The cluster to which a peer must belong. Another cluster may have taken over the peer's address.
+/// The cluster to which a probed peer must belong. A member of another cluster may have taken over
+/// the peer's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ExpectedCluster {
     /// Any cluster.
     Any,
-    /// The cluster with this id.
+    /// The cluster with this ID.
     Id(ClusterId),
     /// A cluster that has at least one of these members.
     WithAnyMember(Vec<NodeId>),
 }
 
-/// What a probe has found.
+/// The result of a successful probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProbeResult {
-    /// The program that the peer runs.
+    /// The implementation and version that the peer runs.
     pub server: PeerProgram,
     /// The version of the peer's cluster, or `None` if it is not decided yet.
     pub cluster_version: Option<[u16; 3]>,
 }
 
-/// Why a probe has found no program.
+/// Why a probe failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProbeError {
-    /// No member runs there: no server accepts the connection in time, the member has not
-    /// started yet, or the server belongs to another cluster.
+    /// No member is running at this address: no server accepted the connection in time, the member
+    /// has not started yet, or the server belongs to another cluster.
     #[error("{0}")]
     Absent(String),
-    /// A server accepts the connection, but TLS or HTTP fails, or no answer comes in time.
+    /// A server accepted the connection, but TLS or HTTP failed, or the response timed out.
     #[error("{0}")]
     Failed(String),
-    /// The server answers `/version` with the status 503 and this text.
+    /// The server responded to `/version` with status 503 and this text.
     #[error("{0}")]
     Unavailable(String),
 }
 
 impl Prober {
-    /// A prober that waits up to `timeout` for each connection, and as long for its answers.
-    /// Connections to `https` URLs use the TLS settings in `security`.
+    /// Creates a prober that waits up to `timeout` for each connection, and as long again for its
+    /// responses. Connections to `https` URLs use the TLS settings in `security`.
     #[must_use]
     pub fn new(security: &Settings, timeout: Duration, local_address: Option<IpAddr>) -> Self {
         let connector = connection::connector(security, timeout, local_address);
         Self { connector, timeout, expected: ExpectedCluster::Any }
     }
 
-    /// Treats a peer as absent if it shows that it belongs to another cluster.
+    /// Makes the prober treat a peer as absent if it reports a cluster other than `expected`.
     #[must_use]
     pub fn expecting(self, expected: ExpectedCluster) -> Self {
         Self { expected, ..self }
     }
 
-    /// Tries a peer's URLs in turn, until a member answers at one of them.
+    /// Tries a peer's URLs in order, until a member responds at one of them.
     ///
     /// # Errors
     ///
-    /// When no member answers. The error is [`ProbeError::Absent`] only if that is so for all URLs.
+    /// Fails if no member responds. The error is [`ProbeError::Absent`] only if the peer is absent
+    /// at every URL.
     pub async fn probe(&self, urls: &[String]) -> Result<ProbeResult, ProbeError> {
         self.probe_with_headers(urls, &HeaderMap::new()).await
     }
 
-    /// Like [`probe`](Self::probe), but introduces this member, in case the peer cannot dial it.
+    /// Like [`probe`](Self::probe), but sends `headers` that identify this member, in case the peer
+    /// cannot dial it.
     pub(crate) async fn probe_with_headers(
         &self,
         urls: &[String],
@@ -107,7 +110,8 @@ impl Prober {
             Err(DialError::Unreachable(reason)) => return Err(ProbeError::Absent(reason)),
             Err(DialError::Handshake(reason)) => return Err(ProbeError::Failed(reason)),
         };
-        // A member that is busy or frozen must not pass for one that has stopped.
+        // A timeout is not `Absent`: a busy or frozen member must not be mistaken for a stopped
+        // one.
         let timed_out = || ProbeError::Failed(format!("no answer within {:?}", self.timeout));
         time::timeout(self.timeout, identify(connection, &self.expected, headers))
             .await
@@ -115,7 +119,11 @@ impl Prober {
     }
 }
 
-/// Uses one connection, so that all answers come from the same process.
+/// Identifies the server on a connection. All requests share that connection, so that all responses
+/// come from the same process.
+///
+/// Only etcdd serves the status endpoint. Among servers that lack it, only etcd serves
+/// `/raft/probing`.
 async fn identify(
     mut connection: Http1Connection,
     expected: &ExpectedCluster,
@@ -155,8 +163,8 @@ async fn identify(
     Ok(ProbeResult { server, cluster_version: versions.cluster })
 }
 
-/// Fails if the peer's list of members shows another cluster. A member that has not joined its
-/// cluster yet has an empty list.
+/// Fails if the peer's member list shows that it belongs to another cluster. An empty list passes,
+/// because it means that the peer has not joined its cluster yet.
 async fn check_cluster(
     connection: &mut Http1Connection,
     expected: &ExpectedCluster,

@@ -1,4 +1,5 @@
-//! Reads the streams of a peer, and passes messages to the sink.
+//! The receiving side of etcd's peer protocol: opens the two long-lived HTTP streams of a peer, and
+//! delivers the Raft messages in them to the sink.
 
 use std::time::Instant;
 
@@ -17,10 +18,11 @@ use crate::message;
 use crate::stream::{STREAM_TIMEOUT, StreamDecoder, StreamKind};
 use crate::wire::{RAFT_TO, STREAM_PREFIX};
 
-/// Why a message for another member is rejected. etcd's text.
+/// etcd's error message for a Raft message that is addressed to another member.
 pub(crate) const TO_MISMATCH: &str = "to field mismatch";
 
-/// Reads a stream whenever the peer is to be dialed, until the task is dropped.
+/// Keeps one of the peer's streams open whenever the routing says to dial that peer. Runs until the
+/// task is dropped.
 pub(crate) async fn run(link: &EtcdLink, kind: StreamKind) {
     let (dialer, id) = (&link.local.dialer, link.peer.id);
     loop {
@@ -34,7 +36,7 @@ pub(crate) async fn run(link: &EtcdLink, kind: StreamKind) {
     }
 }
 
-/// Passes a message that `peer` has sent to the sink.
+/// Delivers a message received from `peer` to the sink.
 pub(crate) fn deliver(
     local: &EtcdLocal,
     peer: NodeId,
@@ -43,7 +45,7 @@ pub(crate) fn deliver(
     if message.to() != local.options.id.0 {
         return Err(TO_MISMATCH);
     }
-    // A follower passes these on with their first sender, and the answer goes to that member.
+    // A follower forwards these messages with their original sender, which must get the response.
     let is_forwarded = matches!(message.r#type(), MessageType::MsgProp | MessageType::MsgReadIndex);
     let from = if is_forwarded { NodeId(message.from()) } else { peer };
     if from != peer && !local.dialer.routing.borrow().is_known(from) {
@@ -59,12 +61,12 @@ async fn reconnect_loop(link: &EtcdLink, kind: StreamKind) {
     let mut last_error = String::new();
     loop {
         let reason = connect_and_read(link, kind).await;
-        // The stream was connected since the last warning, so the same reason is logged again.
+        // The stream was connected since the last warning, so log even a repeated error.
         if link.is_lane_dialed(kind.lane()) {
             last_error.clear();
         }
         link.set_lane_dialed(kind.lane(), None);
-        // Each reason is logged once, because a peer that is away would fill the log.
+        // Log only when the error changes, so that a peer that is down does not flood the log.
         if reason != last_error {
             warn!(
                 "stream-reader-type" = kind.name(),
@@ -79,7 +81,7 @@ async fn reconnect_loop(link: &EtcdLink, kind: StreamKind) {
     }
 }
 
-/// Opens the stream and reads it to its end. Returns why it ended.
+/// Opens the stream and reads it to the end. Returns the reason why it ended.
 async fn connect_and_read(link: &EtcdLink, kind: StreamKind) -> String {
     let mut connection = match link::dial(link).await {
         Ok(connection) => connection,

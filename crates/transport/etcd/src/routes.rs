@@ -1,4 +1,6 @@
-//! Serves etcd's paths on the peer port.
+//! The HTTP endpoints of etcd's peer protocol: Raft streams, single posted messages (which etcd
+//! calls the pipeline), snapshots, leases and probes. They return 404 in an etcdd-only cluster,
+//! except for the status endpoint that etcdd adds.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,24 +32,25 @@ use crate::wire::{
 };
 use crate::{message, rpc, sending, snapshot};
 
-/// The longest request about a lease. It has an id and a flag, which take 15 bytes.
+/// The size limit for a lease request. It holds an ID and a flag, which take 15 bytes.
 const LEASE_REQUEST_BYTES_MAX: usize = 1 << 10;
 
-/// The most callers that are logged because the cluster is closed: more than a cluster has members.
+/// How many distinct callers are logged as rejected because the cluster is etcdd-only. This exceeds
+/// the size of any cluster.
 const LOGGED_CALLERS_MAX: usize = 64;
 
-/// The sender of requests about leases, because etcd does not introduce itself in them.
+/// The sender ID for lease requests, in which etcd does not identify itself.
 const ANONYMOUS: NodeId = NodeId(0);
 
-/// The state of the routes.
+/// The state shared by the endpoint handlers.
 pub(crate) struct EtcdEndpoints {
     peers: Arc<EtcdPeers>,
     snapshots: IncomingSnapshots<EtcdDialer>,
-    /// The members that have called while the cluster was closed.
+    /// The members already logged for connecting while the cluster was etcdd-only.
     logged_callers: Mutex<BTreeSet<NodeId>>,
 }
 
-/// The status and the text of a request that fails.
+/// An HTTP error response: the status and the message.
 struct HttpRejection(StatusCode, String);
 
 impl HttpRejection {
@@ -93,7 +96,8 @@ impl EtcdEndpoints {
             .with_state(self)
     }
 
-    /// The version that this member reports. Fails in a closed cluster.
+    /// Returns the version that this member reports to etcd. Fails with 404 unless the cluster is
+    /// mixed.
     fn mixed_version(&self, headers: &HeaderMap) -> Result<[u16; 3], HttpRejection> {
         let Some(status) = self.peers.local().dialer.status() else {
             return Err(HttpRejection::not_found());
@@ -122,7 +126,8 @@ impl EtcdEndpoints {
         }
     }
 
-    /// Admits a caller and returns its id. A removed member gets the status `removed_status`.
+    /// Validates the headers that identify a caller, and returns its member ID. A removed member is
+    /// rejected with `removed_status`.
     fn admit(
         &self,
         headers: &HeaderMap,
@@ -170,7 +175,7 @@ impl EtcdEndpoints {
     async fn receive_message(&self, from: NodeId, body: Body) -> Result<(), HttpRejection> {
         let local = self.peers.local();
         let bytes = self.read_body(body, local.options.frame_bytes_max).await?;
-        // The member may have been removed while its request arrived.
+        // The member may have been removed while the body was being read.
         if self.peers.is_removed(from) {
             return Err(HttpRejection::new(StatusCode::FORBIDDEN, HelloRejection::Removed));
         }
@@ -179,7 +184,7 @@ impl EtcdEndpoints {
         receiving::deliver(local, from, message).map_err(HttpRejection::bad_request)
     }
 
-    /// Returns when the sink has taken the snapshot, however long that takes.
+    /// Receives a snapshot. Returns once the sink has stored it, however long that takes.
     async fn receive_snapshot(&self, from: NodeId, body: Body) -> Result<(), HttpRejection> {
         let upload = snapshot::read_snapshot_header(body, from, self.peers.local().options.id);
         let upload = upload.await.map_err(HttpRejection::bad_request)?;
@@ -246,7 +251,8 @@ async fn handle_lease(
 ) -> Result<Response, HttpRejection> {
     let (head, body) = request.into_parts();
     let local = endpoints.peers.local();
-    // etcd would take 404 for the end of the lease, and the cluster may turn out to be open.
+    // Do not return 404 yet: etcd would take it to mean that the lease has expired, and the cluster
+    // may turn out to be mixed.
     if local.dialer.status().is_none() {
         return Err(HttpRejection::not_started());
     }

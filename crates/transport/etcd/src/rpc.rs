@@ -1,5 +1,5 @@
-//! Translates the questions between members to etcd's requests, and etcd's requests about leases
-//! to questions.
+//! Translates peer RPCs to and from etcd's HTTP endpoints. Outgoing RPCs become HTTP requests to
+//! etcd, and etcd's incoming lease requests become RPCs for this member.
 
 use std::sync::Arc;
 
@@ -27,12 +27,14 @@ use crate::wire::{
     VERSION_PATH,
 };
 
-/// Texts of etcd's errors that clients never get, so [`Reason`] does not have them.
+/// Error messages that etcd only sends to peers. Clients never see them, so [`Reason`] has no
+/// variants for them.
 const LEASE_NOT_FOUND: &str = "lease not found";
 const MEMBER_NOT_FOUND: &str = "membership: ID not found";
 const MEMBER_NOT_LEARNER: &str = "membership: can only promote a learner member";
 
-/// Asks etcd a question. `token` is that of the client for which this member asks.
+/// Sends a peer RPC to etcd, and returns the encoded response. `token` is the auth token of the
+/// client on whose behalf the request is made.
 pub(crate) async fn send_rpc(
     link: Arc<EtcdLink>,
     rpc: Bytes,
@@ -62,7 +64,7 @@ pub(crate) async fn send_rpc(
     Ok(response.into_wire())
 }
 
-/// The request and its body, or `None` if etcd does not know the question.
+/// Returns the HTTP request and body for an RPC, or `None` if etcd has no equivalent.
 fn encode_request(rpc: PeerRequest, token: Option<&str>) -> Option<(Builder, Bytes)> {
     let protobuf = |path: &str, body: Vec<u8>| {
         (Request::post(path).header(header::CONTENT_TYPE, PROTOBUF), Bytes::from(body))
@@ -92,7 +94,7 @@ fn encode_request(rpc: PeerRequest, token: Option<&str>) -> Option<(Builder, Byt
     })
 }
 
-/// The answer in etcd's response, or `None` if the response has none.
+/// Converts etcd's HTTP response to an RPC response. Returns `None` if it is not recognized.
 pub(crate) fn decode_response(rpc: PeerRequest, reply: &HttpReply) -> Option<PeerResponse> {
     if reply.status != StatusCode::OK {
         return decode_error(rpc, reply);
@@ -122,7 +124,7 @@ pub(crate) fn decode_response(rpc: PeerRequest, reply: &HttpReply) -> Option<Pee
 fn decode_error(rpc: PeerRequest, reply: &HttpReply) -> Option<PeerResponse> {
     let text = reply.text();
     let error = match rpc {
-        // The status does not suffice, because a server without this path answers 404, too.
+        // Match on the text, because a server without this endpoint also returns 404.
         PeerRequest::KeepAlive(_) if text == LEASE_NOT_FOUND => {
             return Some(PeerResponse::Renewed(0));
         }
@@ -140,7 +142,7 @@ fn decode_error(rpc: PeerRequest, reply: &HttpReply) -> Option<PeerResponse> {
 }
 
 fn parse_error_text(text: &str) -> Option<RequestError> {
-    // The errors of etcd's storage get this prefix only on their way to a client.
+    // etcd adds this prefix to storage errors only when it returns them to a client.
     let client_text = format!("etcdserver: {}", text.trim_start_matches("etcdserver: "));
     Some(match (text, Reason::of(&client_text)) {
         (MEMBER_NOT_FOUND, _) | (_, Reason::MemberNotFound) => Refusal::MemberNotFound.into(),
@@ -159,11 +161,11 @@ fn parse_error_text(text: &str) -> Option<RequestError> {
 
 fn parse_hash(json: &[u8], requested_revision: i64) -> Option<Hashed> {
     let json: Value = serde_json::from_slice(json).ok()?;
-    // Go's JSON library leaves out numbers that are 0.
+    // Go's JSON encoder omits fields that are 0.
     let field = |name: &str| json.get(name).map_or(Some(0), Value::as_i64);
     let newest = json.get("header")?.get("revision")?.as_i64()?;
     let revision = match field("hash_revision")? {
-        // Older versions of etcd do not report it.
+        // Older etcd versions do not report `hash_revision`.
         0 if requested_revision > 0 => requested_revision,
         0 => newest,
         reported => reported,
@@ -172,7 +174,7 @@ fn parse_hash(json: &[u8], requested_revision: i64) -> Option<Hashed> {
     Some(Hashed { hash, revision, compacted: field("compact_revision")?, newest })
 }
 
-/// The question in a request to one of the two paths for leases.
+/// Decodes an incoming request to one of the two lease endpoints.
 pub(crate) fn decode_lease_request(path: &str, body: Bytes) -> Option<PeerRequest> {
     if path == KEEP_ALIVE_PATH {
         return Some(PeerRequest::KeepAlive(LeaseKeepAliveRequest::decode(body).ok()?.id));
@@ -181,8 +183,8 @@ pub(crate) fn decode_lease_request(path: &str, body: Bytes) -> Option<PeerReques
     Some(PeerRequest::TimeToLive(LeaseTtlQuery { id: query.id, keys: query.keys }))
 }
 
-/// The body of the response to a question about a lease, or the status and text of its failure.
-/// etcd tells its client that the lease has ended if the status is 404, and otherwise retries.
+/// Returns the HTTP response body for a lease request, or the status and text of the error. On
+/// status 404, etcd tells its client that the lease has expired. On any other error, it retries.
 pub(crate) fn encode_lease_response(
     rpc: PeerRequest,
     response: PeerResponse,
@@ -200,7 +202,7 @@ pub(crate) fn encode_lease_response(
         }
         (PeerRequest::TimeToLive(query), Ok(PeerResponse::TimeToLive(ttl_reply))) => {
             let lease_time_to_live_response = Some(LeaseTimeToLiveResponse {
-                // The member that has asked fills it in.
+                // The requesting member fills in the header.
                 header: Some(ResponseHeader::default()),
                 id: query.id,
                 ttl: ttl_reply.remaining_s,

@@ -1,4 +1,6 @@
-//! Sends messages: into the streams that the peer has opened, or else through the pipeline.
+//! The sending side of etcd's peer protocol. A Raft message is written to one of the HTTP streams
+//! that the peer has opened. If there is none, it is sent with `POST /raft`, which etcd calls the
+//! pipeline.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -22,14 +24,15 @@ use crate::message;
 use crate::stream::{STREAM_TIMEOUT, StreamKind};
 use crate::wire::{PIPELINE_PATH, PROTOBUF};
 
-/// How many records wait for a stream's connection: enough to fill one write with small ones.
-/// Further messages wait in their lanes, which also limit the bytes.
+/// How many records are buffered for a stream's connection: enough to fill one write with small
+/// messages. Further messages wait in the lane queues, which also limit the total bytes.
 const BUFFERED_RECORDS_MAX: usize = 16;
 
-/// How long a stream is idle before it carries a keep-alive: a third of [`STREAM_TIMEOUT`], as in etcd.
+/// How long a stream may be idle before a keep-alive is sent: a third of [`STREAM_TIMEOUT`], as in
+/// etcd.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(1666);
 
-/// Sends the frames of a lane in their order, until the task is dropped.
+/// Sends the queued frames of one lane in order, until the task is dropped.
 pub(crate) async fn run(link: &EtcdLink, lane: Lane) {
     let queue = &link.queues[lane as usize];
     let mut batches = queue.new_reader();
@@ -45,7 +48,7 @@ pub(crate) async fn run(link: &EtcdLink, lane: Lane) {
                 }
             };
             if let Err(reason) = transmit(link, kind, message).await {
-                // Waiting frames would be outdated when the next attempt succeeds.
+                // Drop the queued frames, which would be stale by the time a retry succeeds.
                 queue.clear();
                 report_loss(link, lane, &reason.to_string(), &mut last_error);
                 break;
@@ -55,7 +58,8 @@ pub(crate) async fn run(link: &EtcdLink, lane: Lane) {
     }
 }
 
-/// Logs each reason once, because a peer that is away would fill the log.
+/// Reports the peer as unreachable. Logs only when the error changes, so that a peer that is down
+/// does not flood the log.
 fn report_loss(link: &EtcdLink, lane: Lane, reason: &str, last_error: &mut String) {
     link.local.sink.unreachable(link.peer.id);
     if last_error.as_str() != reason {
@@ -100,20 +104,22 @@ async fn post(link: &EtcdLink, message: Bytes) -> Result<(), LinkError> {
     }
 }
 
-/// The body of a stream that the peer has requested. It ends when the peer requests another one of
-/// its kind, when the peer is removed, and when the cluster is closed.
+/// Creates the response body for a stream that the peer has requested. The stream ends when the
+/// peer requests another one of the same kind, when the peer is removed, or when the cluster
+/// becomes etcdd-only.
 pub(crate) fn open_stream(link: &EtcdLink, kind: StreamKind) -> Body {
     let (writer, records) = mpsc::channel(BUFFERED_RECORDS_MAX);
     link.connection_state().attach(kind, writer);
-    // Messages in the new stream can overtake those in the pipeline or in the former stream.
+    // Report a possible loss, because messages on the new stream can overtake those in the pipeline
+    // or on the previous stream.
     link.local.sink.unreachable(link.peer.id);
     let body_source =
         StreamWriter { local: Arc::clone(&link.local), to: link.peer.id, kind, records };
     Body::from_stream(stream::unfold(body_source, next_record))
 }
 
-/// The source of a stream's body. It does not hold the [`EtcdLink`], so that the stream ends with
-/// the link.
+/// Produces the body of a stream. It does not own the [`EtcdLink`], so that dropping the link ends
+/// the stream.
 struct StreamWriter {
     local: Arc<EtcdLocal>,
     to: NodeId,

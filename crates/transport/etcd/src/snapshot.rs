@@ -1,4 +1,5 @@
-//! Carries snapshots: the length of a message, the message, and a file up to the end of the body.
+//! Snapshot transfer in etcd's protocol. The body of `POST /raft/snapshot` is a length-prefixed
+//! `MsgSnap` message, followed by the database file.
 
 use std::io;
 use std::sync::Arc;
@@ -24,17 +25,17 @@ use crate::message::MessageHead;
 use crate::stream::{StreamKind, U64_BYTES, checked_length};
 use crate::wire::SNAPSHOT_PATH;
 
-/// The longest message of a snapshot. etcd's value.
+/// The size limit for the `MsgSnap` message, as in etcd.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
-/// How long the peer may take for one piece, or for its answer. etcd syncs the whole file at once
-/// before it answers, so it needs longer than a member of etcdd.
+/// How long the peer may take to accept one chunk, or to respond. etcd fsyncs the whole file at
+/// once before it responds, so it needs longer than etcdd does.
 const PROGRESS_TIMEOUT: Duration = STALL_TIMEOUT.saturating_mul(2);
 
 const INCOMPLETE: &str = "the snapshot could not be read to its end";
 
-/// Sends a snapshot on a connection of its own and waits for the peer's verdict. Returns the length
-/// of the content.
+/// Sends a snapshot on a dedicated connection, and waits for the peer's response. Returns the
+/// content length.
 pub(crate) async fn transmit(
     link: Arc<EtcdLink>,
     snapshot: OutgoingSnapshot,
@@ -42,7 +43,8 @@ pub(crate) async fn transmit(
     snapshot.send_with(&link.local, |messages| try_upload(&link, messages)).await
 }
 
-/// Reports every failure as a rejection, so that an error of the source takes precedence.
+/// Runs [`upload`], and reports every failure as a rejection, so that a read error of the snapshot
+/// source takes precedence.
 async fn try_upload(
     link: &EtcdLink,
     messages: mpsc::Receiver<SnapshotMessage>,
@@ -63,7 +65,8 @@ async fn upload(
     check_snap_message(message, link.local.options.id, link.peer.id)
         .map_err(LinkError::Protocol)?;
     let prefix = StreamKind::Messages.encode_record(message);
-    // The source may take long for its first chunk, and etcd ends an upload that pauses.
+    // Wait for the first chunk before connecting: the source may be slow to produce it, and etcd
+    // aborts an upload that stalls.
     let Some(SnapshotMessage::Content(first)) = messages.recv().await else {
         return Err(LinkError::Protocol(INCOMPLETE));
     };
@@ -85,7 +88,7 @@ async fn upload(
     }
 }
 
-/// The remaining pieces of an upload, and the signal that the connection has taken one.
+/// The remaining messages of an upload, and a signal that fires whenever the connection takes one.
 type UploadState = (mpsc::Receiver<SnapshotMessage>, Arc<Notify>);
 
 async fn next_chunk(
@@ -96,18 +99,19 @@ async fn next_chunk(
     match next {
         Some(SnapshotMessage::Content(content)) => Ok(Some((content, (messages, progress)))),
         Some(SnapshotMessage::End { .. }) => Ok(None),
-        // The error breaks the connection. If the body ended, etcd would load a truncated file.
+        // Return an error to abort the connection. If the body just ended, etcd would load a
+        // truncated file.
         Some(SnapshotMessage::Header(_)) | None => Err(io::Error::other(INCOMPLETE)),
     }
 }
 
-/// A snapshot whose message has arrived.
+/// An incoming snapshot whose `MsgSnap` message has been read, but whose content has not.
 pub(crate) struct SnapshotUpload {
     pub(crate) header: Bytes,
     pub(crate) content: BoxStream<'static, Result<Bytes, UnreadableSnapshot>>,
 }
 
-/// Reads the message at the beginning of a request's body.
+/// Reads and validates the `MsgSnap` message at the start of a request body.
 pub(crate) async fn read_snapshot_header(
     body: Body,
     from: NodeId,
@@ -119,7 +123,7 @@ pub(crate) async fn read_snapshot_header(
     let length = checked_length(buffer.get_u64(), MESSAGE_BYTES_MAX);
     let length =
         length.ok_or(LinkError::Protocol("the snapshot's message exceeds the size limit"))?;
-    // The file has at least one byte.
+    // Read one extra byte, because the database file must not be empty.
     fill_buffer(&mut buffer, &mut chunks, length + 1).await?;
     let message = buffer.split_to(length);
     check_snap_message(&message, from, to).map_err(LinkError::Protocol)?;
@@ -150,7 +154,7 @@ async fn fill_buffer(
     Ok(())
 }
 
-/// Checks that a message announces a snapshot from one member to the other.
+/// Checks that `message` is a `MsgSnap` with the expected sender and receiver.
 fn check_snap_message(message: &[u8], from: NodeId, to: NodeId) -> Result<(), &'static str> {
     let expected = MessageHead { kind: MessageType::MsgSnap as i32, to: to.0, from: from.0 };
     if MessageHead::decode(message).is_ok_and(|envelope| envelope == expected) {

@@ -1,7 +1,8 @@
-//! The formats of etcd's two streams. All lengths and numbers have eight bytes, big-endian.
+//! The wire formats of etcd's two Raft streams. All lengths and other integers are big-endian
+//! `u64`s.
 //!
-//! The stream `message` is a sequence of lengths, each followed by a message. In `msgapp`, each
-//! record begins with a byte that tells its form.
+//! The `message` stream is a sequence of length-prefixed messages. In the `msgapp` stream, each
+//! record starts with a type byte.
 
 use std::time::Duration;
 
@@ -13,19 +14,19 @@ use units::NodeId;
 
 use crate::message::{self, ENTRIES_MAX};
 
-/// How long one read or write of a stream may take. etcd's value.
+/// The timeout for a single read or write on a stream, as in etcd.
 pub(crate) const STREAM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The length of a number.
+/// The encoded size of a length or other integer.
 pub(crate) const U64_BYTES: usize = 8;
 
-/// The forms of records in `msgapp`: a keep-alive, entries that continue the previous append, and
-/// a whole append.
+/// The record types of `msgapp`: a keep-alive, entries that continue the previous append, and a
+/// complete append message.
 const KEEP_ALIVE: u8 = 0;
 const CONTINUATION: u8 = 1;
 const FULL_APPEND: u8 = 2;
 
-/// The keep-alive of `message`: a heartbeat whose receiver and sender are 0.
+/// The keep-alive of the `message` stream: a heartbeat whose receiver and sender are both 0.
 const LINK_HEARTBEAT: &[u8] = b"\x08\x08\x10\x00\x18\x00";
 
 const TOO_LONG: &str = "the message exceeds the size limit";
@@ -42,7 +43,7 @@ pub(crate) enum StreamKind {
 impl StreamKind {
     pub(crate) const ALL: [Self; 2] = [Self::Appends, Self::Messages];
 
-    /// The name in the stream's path.
+    /// Returns the stream's name in the URL path.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Appends => "msgapp",
@@ -50,7 +51,7 @@ impl StreamKind {
         }
     }
 
-    /// The lane that counts as connected while this stream is read.
+    /// Returns the lane that counts as connected while this stream is being read.
     pub(crate) fn lane(self) -> Lane {
         match self {
             Self::Appends => Lane::Append,
@@ -58,7 +59,7 @@ impl StreamKind {
         }
     }
 
-    /// The record for an encoded message.
+    /// Wraps an encoded message in a record for this stream.
     pub(crate) fn encode_record(self, message: &[u8]) -> Bytes {
         let mut record = BytesMut::with_capacity(1 + U64_BYTES + message.len());
         if self == Self::Appends {
@@ -69,7 +70,7 @@ impl StreamKind {
         record.freeze()
     }
 
-    /// The record that only shows that the writer is alive.
+    /// Returns this stream's keep-alive record.
     pub(crate) fn keep_alive(self) -> Bytes {
         match self {
             Self::Appends => Bytes::from_static(&[KEEP_ALIVE]),
@@ -78,29 +79,30 @@ impl StreamKind {
     }
 }
 
-/// Decodes one stream, in chunks of any size. After an error the stream must be closed.
+/// An incremental decoder for one stream, which accepts chunks of any size. After an error, the
+/// stream must be closed.
 pub(crate) struct StreamDecoder {
     kind: StreamKind,
     from: NodeId,
     to: NodeId,
     bytes_max: usize,
     buffer: BytesMut,
-    /// The term of the latest append, and the index at which it ended.
+    /// The term and the last index of the latest append, from which a continuation record proceeds.
     term: u64,
     index: u64,
     continuation: Option<PartialAppend>,
 }
 
-/// A continuation that has not arrived whole.
+/// A continuation record that has only been partly received.
 struct PartialAppend {
     count: usize,
     entries: Vec<Entry>,
-    /// How many bytes the remaining entries may have.
+    /// The remaining size budget for the entries that have not arrived yet.
     bytes_left: usize,
 }
 
 impl StreamDecoder {
-    /// A decoder that rejects messages of more than `bytes_max`.
+    /// Creates a decoder that rejects messages larger than `bytes_max`.
     pub(crate) fn new(kind: StreamKind, from: NodeId, to: NodeId, bytes_max: usize) -> Self {
         let buffer = BytesMut::new();
         Self { kind, from, to, bytes_max, buffer, term: 0, index: 0, continuation: None }
@@ -111,7 +113,7 @@ impl StreamDecoder {
         self.buffer.extend_from_slice(chunk);
     }
 
-    /// The next message, or `None` if more bytes are needed. Skips keep-alives.
+    /// Returns the next message, or `None` if more bytes are needed. Skips keep-alives.
     pub(crate) fn poll(&mut self) -> Result<Option<Message>, &'static str> {
         match self.kind {
             StreamKind::Appends => self.poll_append(),
@@ -190,7 +192,8 @@ impl StreamDecoder {
         }))
     }
 
-    /// Takes the length at `offset` and the bytes that it announces, if all have arrived.
+    /// Consumes the length prefix at `offset` and the bytes that follow it, once all of them have
+    /// arrived.
     fn take_prefixed(
         &mut self,
         offset: usize,
@@ -211,7 +214,7 @@ impl StreamDecoder {
     }
 }
 
-/// A length or count that a peer has sent, unless it exceeds the limit.
+/// Converts a length or count from a peer to `usize`. Returns `None` if it exceeds `limit`.
 pub(crate) fn checked_length(number: u64, limit: usize) -> Option<usize> {
     usize::try_from(number).ok().filter(|number| *number <= limit)
 }

@@ -1,4 +1,5 @@
-//! The paths and headers of etcd's protocol, and the JSON that describes a member's program.
+//! The HTTP paths and headers of etcd's peer protocol, and the JSON bodies that report a member's
+//! version and mixed-cluster status.
 
 use axum::http::HeaderMap;
 use axum::http::request::Builder;
@@ -18,13 +19,14 @@ pub(crate) const SNAPSHOT_PATH: &str = "/raft/snapshot";
 pub(crate) const TIME_TO_LIVE_PATH: &str = "/leases/internal";
 pub(crate) const VERSION_PATH: &str = "/version";
 
-/// The learner's id follows in decimal.
+/// Followed by the learner's ID in decimal.
 pub(crate) const PROMOTE_PREFIX: &str = "/members/promote/";
 
-/// The kind of the stream follows, then a slash and the id of its reader in hexadecimal.
+/// Followed by the stream's name, a slash, and the reader's member ID in hexadecimal.
 pub(crate) const STREAM_PREFIX: &str = "/raft/stream/";
 
-/// The only path that etcd does not have.
+/// Reports an etcdd member's mixed-cluster status. This is the only path here that etcd does not
+/// serve.
 pub(crate) const STATUS_PATH: &str = "/etcdd/standing";
 
 pub(crate) const CLUSTER_ID: &str = "x-etcd-cluster-id";
@@ -41,10 +43,10 @@ pub(crate) const PROTOBUF: &str = "application/protobuf";
 /// The oldest version with which etcd exchanges messages.
 const VERSION_MIN: [u16; 3] = [3, 0, 0];
 
-/// The most URLs that are kept of a caller. A member has one for each of its networks.
+/// The maximum number of peer URLs accepted from a caller. A member has one per network.
 const URLS_MAX: usize = 16;
 
-/// Adds the headers with which this member introduces itself.
+/// Adds the headers that identify this member to a request.
 pub(crate) fn add_hello_headers(request: Builder, options: &Options, version: [u16; 3]) -> Builder {
     request
         .header(SERVER_FROM, options.id.to_string())
@@ -54,8 +56,8 @@ pub(crate) fn add_hello_headers(request: Builder, options: &Options, version: [u
         .header(PEER_URLS, options.urls.join(","))
 }
 
-/// Reads a caller's introduction. A caller that names no receiver means the member `local`. `None`
-/// if an id is missing or invalid.
+/// Parses the headers that identify a caller. If they name no receiver, it defaults to `local`.
+/// Returns `None` if an ID is missing or invalid.
 pub(crate) fn parse_hello(headers: &HeaderMap, local: NodeId) -> Option<PeerHello> {
     let id = |name: &str| u64::from_str_radix(header(headers, name)?, 16).ok();
     let urls = header(headers, PEER_URLS).unwrap_or_default().split(',');
@@ -68,19 +70,20 @@ pub(crate) fn parse_hello(headers: &HeaderMap, local: NodeId) -> Option<PeerHell
     })
 }
 
-/// The cluster that a response names.
+/// Returns the cluster ID in the headers of a response.
 pub(crate) fn parse_cluster_id(headers: &HeaderMap) -> Option<ClusterId> {
     u64::from_str_radix(header(headers, CLUSTER_ID)?, 16).ok().map(ClusterId)
 }
 
-/// Whether a caller and a member with this version accept each other. Patch numbers do not count.
+/// Returns whether the caller's version headers are compatible with the `local` version. Patch
+/// numbers are ignored.
 pub(crate) fn is_compatible(headers: &HeaderMap, local: [u16; 3]) -> bool {
     let version = |name: &str| header(headers, name).and_then(parse_version);
     version(SERVER_VERSION).is_some_and(|theirs| theirs >= VERSION_MIN)
         && version(MIN_CLUSTER_VERSION).is_none_or(|required| required[..2] <= local[..2])
 }
 
-/// The value of a header, if it is text.
+/// Returns the value of a header, if it is valid text.
 pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name)?.to_str().ok()
 }
@@ -89,17 +92,17 @@ pub(crate) fn format_version([major, minor, patch]: [u16; 3]) -> String {
     Version { major, minor, patch }.to_string()
 }
 
-/// The three numbers of a semantic version, which may have a suffix such as `-rc.1`.
+/// Parses a semantic version into `[major, minor, patch]`, ignoring a suffix such as `-rc.1`.
 pub(crate) fn parse_version(text: &str) -> Option<[u16; 3]> {
     let Version { major, minor, patch } = text.split(['-', '+']).next()?.parse::<Version>().ok()?;
     Some([major, minor, patch])
 }
 
-/// What the page `/version` reports.
+/// The versions that the `/version` endpoint reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ReportedVersions {
     pub(crate) server: [u16; 3],
-    /// `None` until a leader has derived it from the versions of all members.
+    /// The cluster version. `None` until a leader has derived it from the versions of all members.
     pub(crate) cluster: Option<[u16; 3]>,
 }
 
@@ -120,7 +123,7 @@ pub(crate) fn encode_status(status: Standing) -> String {
     body.to_string()
 }
 
-/// Ignores unknown fields, so that later versions can add some.
+/// Decodes a status. Unknown fields are ignored, so that later releases can add more.
 pub(crate) fn decode_status(body: &[u8]) -> Option<Standing> {
     let body: Value = serde_json::from_slice(body).ok()?;
     let mut status = Standing::default();

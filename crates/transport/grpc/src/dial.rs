@@ -1,4 +1,6 @@
-//! Outgoing connections: one for each lane to a peer, one for requests, and one for each snapshot.
+//! Opens gRPC connections to a peer: one for each lane (an ordered channel of Raft messages), one
+//! shared by all RPCs, and one for each snapshot. Falls back to an HTTP/1.1 tunnel if a proxy
+//! blocks gRPC.
 
 use std::error::Error as _;
 use std::future::{Ready, ready};
@@ -28,10 +30,10 @@ use crate::wire;
 use crate::wire::generated::Nothing;
 use crate::wire::generated::peer_client::PeerClient;
 
-/// The connection for requests. Opens it if there is none.
+/// Returns the cached connection for RPCs, and dials it if there is none.
 pub(crate) async fn rpc_channel(link: &GrpcLink) -> Result<Arc<Channel>, LinkError> {
     let connect = async {
-        // Another request may have opened it while this one waited.
+        // A concurrent RPC may have connected while this one was waiting to dial.
         if let Some(channel) = link.connection_state() {
             return Ok(channel);
         }
@@ -42,10 +44,10 @@ pub(crate) async fn rpc_channel(link: &GrpcLink) -> Result<Arc<Channel>, LinkErr
     link.try_connect(connect).await
 }
 
-/// Drops the connection for requests if a call on it has failed because it is lost.
+/// Removes `channel` from the cache if `status` shows that the connection was lost.
 pub(crate) fn evict_if_lost(link: &GrpcLink, channel: &Arc<Channel>, status: &Status) {
-    // A status that the peer sent has no source. Another request may have replaced the lost
-    // connection already, and the new one must stay.
+    // Only a local transport error has a source; a status sent by the peer has none. A concurrent
+    // RPC may already have cached a new connection, which must stay.
     if status.source().is_some()
         && link.connection_state().is_some_and(|cached| Arc::ptr_eq(&cached, channel))
     {
@@ -53,13 +55,13 @@ pub(crate) fn evict_if_lost(link: &GrpcLink, channel: &Arc<Channel>, status: &St
     }
 }
 
-/// Opens a connection to the peer at the current URL, through a tunnel if gRPC does not pass. Call
-/// this only within [`GrpcLink::try_connect`](links::PeerLink::try_connect).
+/// Connects to the peer at its current URL, through a tunnel if gRPC is blocked. Call this only
+/// within [`GrpcLink::try_connect`](links::PeerLink::try_connect).
 pub(crate) async fn dial(link: &GrpcLink) -> Result<Channel, LinkError> {
     dial_with_ping_timeout(link, PING_TIMEOUT).await
 }
 
-/// Like [`dial`], with another timeout for pings.
+/// Like [`dial`], with a custom timeout for HTTP/2 pings.
 pub(crate) async fn dial_with_ping_timeout(
     link: &GrpcLink,
     ping_timeout: Duration,
@@ -79,7 +81,8 @@ pub(crate) async fn dial_with_ping_timeout(
             format!("{direct_error}; by HTTP/1.1: {tunnel_error}")
         })
     })?;
-    // The peer may only have been starting. A tunnel costs more, and would stay.
+    // Retry gRPC, in case the first attempt failed only because the peer was still starting. A
+    // tunnel is more expensive, and would stay in use.
     if let Ok(channel) = dial_direct(link, url, ping_timeout).await {
         return Ok(channel);
     }
@@ -88,10 +91,11 @@ pub(crate) async fn dial_with_ping_timeout(
     start_http2(url, tunnel, ping_timeout).await.map_err(|error| connect_error(error.to_string()))
 }
 
-/// Why a peer is not reached by gRPC.
+/// Why a direct gRPC connection to a peer failed.
 enum GrpcDialError {
+    /// No connection could be established.
     NoConnection(String),
-    /// Something has accepted the connection.
+    /// A server or proxy accepted the connection, but gRPC does not work over it.
     NoGrpc(String),
 }
 
@@ -106,7 +110,7 @@ async fn dial_direct(
         uri.parse::<Uri>().map_err(|reason| GrpcDialError::NoConnection(reason.to_string()))?;
     let socket =
         connector_for(&link.local.dialer.http2, url, socket).call(uri).await.map_err(|error| {
-            // A proxy can refuse HTTP/2 during the handshake of TLS.
+            // A proxy can reject HTTP/2 during the TLS handshake.
             let reason = innermost(&error);
             if ConnectError::of(&error).kind == ConnectErrorKind::NoApplicationProtocol {
                 GrpcDialError::NoGrpc(reason)
@@ -125,18 +129,20 @@ async fn dial_direct(
             .await
         {
             Ok(Ok(())) => return Ok(channel),
-            // Releases up to 0.1.2 have neither this method nor tunnels.
+            // Releases up to 0.1.2 have neither the `Echo` method nor tunnels.
             Ok(Err(status)) if status.code() == Code::Unimplemented => return Ok(channel),
             Ok(Err(status)) => wire::describe_status(&status),
             Err(_) => "the peer did not answer in time".to_owned(),
         };
-    // A task closes the connection, and the next one must not overtake it.
+    // A background task closes the connection. Wait for that, so that the next connection does not
+    // overlap with this one.
     drop(channel);
     drop(time::timeout(PING_TIMEOUT, close_rx).await);
     Err(GrpcDialError::NoGrpc(reason))
 }
 
-/// A connection whose end can be awaited. Behind a [`Pin`], it reads and writes like its socket.
+/// A socket that signals when it is dropped. Wrapped in a [`Pin`], it forwards reads and writes to
+/// the inner socket.
 struct WatchedSocket {
     socket: Box<dyn Stream>,
     _close_signal: oneshot::Sender<()>,
@@ -156,7 +162,8 @@ impl DerefMut for WatchedSocket {
     }
 }
 
-/// Waits for an echo while the request is open, and then for the status.
+/// Checks that the network path supports bidirectional streaming and trailers: waits for an echo
+/// while the request stream is still open, and then for the final status.
 async fn check_streaming(channel: Channel) -> Result<(), Status> {
     let (end_tx, end_rx) = oneshot::channel::<()>();
     let keep_open = stream::once(end_rx).filter_map(|_| ready(None));
@@ -167,7 +174,7 @@ async fn check_streaming(channel: Channel) -> Result<(), Status> {
     echoes.message().await.map(drop)
 }
 
-/// Begins HTTP/2 on a connection.
+/// Starts an HTTP/2 client on an established connection.
 async fn start_http2(
     url: &str,
     socket: Box<dyn Stream>,
@@ -178,20 +185,20 @@ async fn start_http2(
         .map_err(LinkError::invalid_url)?
         .http2_keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(ping_timeout)
-        // Between two requests, the connection for requests has no open stream. Without pings, only
-        // the next request would notice that the peer has vanished.
+        // The RPC connection has no open stream between requests. Without pings, a vanished peer
+        // would only be detected by the next request.
         .keep_alive_while_idle(true)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
-        // A peer may answer requests that have timed out. `h2` counts such answers as errors over
-        // the whole life of a connection, and closes it after 1,024 of them.
+        // A peer may respond to requests that have already timed out. `h2` counts such responses as
+        // errors over the lifetime of the connection, and by default closes it after 1,024 of them.
         .http2_max_local_error_reset_streams(None);
     let connected = endpoint.connect_with_connector(OneShotConnector(Some(socket))).await;
     connected.map_err(LinkError::broken)
 }
 
-/// Gives its connection once and then fails. Otherwise `tonic` would replace a lost connection by
-/// itself, and not as part of the attempt that all lanes share.
+/// A connector that yields one established connection, and then fails. Otherwise `tonic` would
+/// reconnect on its own, bypassing the backoff that all connections to the peer share.
 struct OneShotConnector(Option<Box<dyn Stream>>);
 
 impl Service<Uri> for OneShotConnector {

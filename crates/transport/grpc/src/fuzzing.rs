@@ -1,11 +1,12 @@
-//! The parser of upgraded connections, for fuzzing.
+//! An entry point for fuzzing the frame parser of upgraded connections.
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 
 use crate::upgraded::receiving::read_frames;
 
-/// The frames of a connection before its first error. It must be shorter than a batch.
+/// Returns the frames in `received`, up to the first error. The input must be shorter than
+/// `links::BATCH_BYTES_MAX`, at which the reader would yield to the runtime.
 pub fn decode_frames(received: &[u8], bytes_max: usize) -> Vec<Bytes> {
     let mut frames = Vec::new();
     let deliver = |frame| {

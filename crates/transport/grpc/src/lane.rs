@@ -1,4 +1,6 @@
-//! Keeps a lane to a peer connected: by a gRPC stream, and then by an upgraded connection.
+//! The sending side of one lane, which is an ordered channel of Raft messages to a peer. The lane
+//! starts as a gRPC stream, moves to an upgraded connection if the peer offers one, and reconnects
+//! after a failure.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -28,20 +30,21 @@ pub(crate) async fn run(link: Arc<GrpcLink>, lane: Lane) {
     loop {
         let was_disconnected = !link.is_lane_dialed(Lane::Heartbeat);
         let reason = connect_and_send(&link, lane).await;
-        // An attempt from the time of a partition can fail after its end.
+        // An attempt that started during a partition can fail after the partition has healed.
         let has_reconnected =
             was_disconnected && link.is_lane_dialed(Lane::Heartbeat) && !link.is_lane_dialed(lane);
-        // The lane was connected since the last warning, so the same reason is logged again.
+        // The lane was connected since the last warning, so log even a repeated error.
         if link.is_lane_dialed(lane) {
             last_error.clear();
         }
         link.set_lane_dialed(lane, None);
-        // Waiting frames would be outdated when the next attempt succeeds, unless the peer has just
-        // returned: no member repeats a forwarded write. Frames that were sent may be lost.
+        // Drop the queued frames, which would be stale by the time a retry succeeds. Keep them if
+        // the peer has just come back, because no member retries a forwarded write. Frames that
+        // were already sent may also have been lost.
         if !has_reconnected && queue.clear() {
             link.local.sink.unreachable(link.peer.id);
         }
-        // Each reason is logged once, because a peer that is away would fill the log.
+        // Log only when the error changes, so that a peer that is down does not flood the log.
         if reason != last_error {
             warn!(
                 "local-member-id" = %link.local.options.id,
@@ -56,7 +59,7 @@ pub(crate) async fn run(link: Arc<GrpcLink>, lane: Lane) {
     }
 }
 
-/// Connects the lane and waits until the connection ends. Returns why it ended.
+/// Connects the lane, and sends frames until the connection ends. Returns the reason why it ended.
 async fn connect_and_send(link: &GrpcLink, lane: Lane) -> String {
     let response = match link.try_connect(open_stream(link, lane)).await {
         Ok(response) => response,
@@ -79,8 +82,9 @@ async fn connect_and_send(link: &GrpcLink, lane: Lane) -> String {
         },
         socket = upgrade(link, lane), if can_upgrade => socket,
     };
-    // This ends the gRPC stream. The peer ends its answer when it has delivered all frames of that
-    // stream, so later frames cannot overtake them.
+    // Replacing the queue's reader ends the gRPC request stream. The peer ends its response once it
+    // has delivered all frames of that stream, so waiting for that keeps later frames from
+    // overtaking them.
     let frames = link.queues[lane as usize].replace_reader();
     match upgraded::pong_until(&mut socket, response.message()).await {
         Ok(Ok(_)) => drop(response),
@@ -91,9 +95,10 @@ async fn connect_and_send(link: &GrpcLink, lane: Lane) -> String {
     error.to_string()
 }
 
-/// Opens an upgraded connection for the lane. If that fails, this function never returns.
+/// Opens an upgraded connection for the lane. On failure, this future never completes, so the lane
+/// stays on gRPC.
 async fn upgrade(link: &GrpcLink, lane: Lane) -> TokioIo<Upgraded> {
-    // Connecting and the answer each have the timeout, as for the gRPC stream.
+    // Allow one timeout for connecting and one for the response, as for the gRPC stream.
     let timeout = link.local.options.connect_timeout.saturating_mul(2);
     let reason = match time::timeout(timeout, upgraded::connect(link, lane)).await {
         Ok(Ok(socket)) => return socket,
@@ -109,8 +114,8 @@ async fn upgrade(link: &GrpcLink, lane: Lane) -> TokioIo<Upgraded> {
     pending().await
 }
 
-/// Connects and opens the lane's stream. The peer sends no messages on it, but it ends the stream
-/// to refuse this member.
+/// Dials the peer and opens the lane's gRPC stream. The peer never sends a message on it, and
+/// rejects this member by ending it with an error status.
 async fn open_stream(
     link: &GrpcLink,
     lane: Lane,
@@ -123,7 +128,8 @@ async fn open_stream(
     response.map_err(|status| LinkError::Rejected(handle_status(link, &status)))
 }
 
-/// Why a stream ended. If the peer refuses this member as removed, reports that to the sink.
+/// Describes the status with which a stream ended. If the peer rejected this member as removed,
+/// also notifies the sink.
 fn handle_status(link: &GrpcLink, status: &Status) -> String {
     if wire::read_rejection(status) == Some(HelloRejection::Removed) {
         link.local.sink.removed(link.peer.id);

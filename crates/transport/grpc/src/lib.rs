@@ -4,49 +4,54 @@
 //!   send ──► queue per lane ──► a connection per lane, one stream ──► Peer/Frames ──► Sink
 //!                          └─► later, an upgraded connection ──────► /etcdd/frames
 //!   call ─────────────────────► one connection per peer ────────────► Peer/Call
-//!   send_snapshot ──► pump ───► a connection of its own, paced ─────► Peer/Snapshot
+//!   send_snapshot ────────────► a dedicated, rate-limited connection ► Peer/Snapshot
 //! ```
 //!
-//! This crate connects to peers, but does not listen. The owner of the peer port serves
-//! [`Grpc::router`] beside its other HTTP paths. `proto/etcdd/peer/v1/peer.proto` defines the
-//! messages. An open lane moves from its gRPC stream to an upgraded connection without HTTP/2, if
-//! the peer and its HTTP server support that (`upgraded.rs`). Where a proxy does not pass gRPC,
-//! each connection runs through a tunnel of plain HTTP/1.1 (`tunnel.rs`). While a peer cannot be
-//! dialed, its frames use a connection that it has opened (`reverse.rs`).
+//! Raft messages (*frames*) travel on three independent, ordered channels per peer, called *lanes*.
+//! This crate dials peers, but does not listen: the caller serves [`Grpc::router`] on the peer
+//! port, alongside its other HTTP endpoints. `proto/etcdd/peer/v1/peer.proto` defines the messages.
+//! There are three alternatives to a plain gRPC stream:
+//!
+//! - Once a lane is open, it moves to a raw connection opened with an HTTP/1.1 upgrade, if the peer
+//!   and its HTTP server support that (`upgraded.rs`).
+//! - If a proxy blocks gRPC, each connection is tunneled through plain HTTP/1.1 (`tunnel.rs`).
+//! - While a peer cannot be dialed, frames for it use a connection that the peer has opened
+//!   (`reverse.rs`).
 //!
 //! # What it is good for
 //!
-//! It suits members that are near each other, and works on every network that allows TCP. It shares
-//! the port on which peers answer HTTP, and uses the least processor time.
+//! It suits members that are close to each other, and works on any network that allows TCP. It
+//! shares the peer port with the HTTP endpoints, and uses the least CPU time of all transports.
 //!
 //! # Invariants
 //!
-//! - Each lane to a dialed peer has its own connection, so that neither a full window nor a lost
-//!   packet of one lane delays another lane.
-//! - Frames wait only while their lane connects. If that fails, they are dropped.
-//! - Connections to a peer are opened one after the other. If one cannot be opened, no other is
-//!   tried until the pause after it is over. A peer that connects to this member shortens the
-//!   pause. Only the upgrade of a lane that the peer has accepted does not wait for its turn.
-//! - When the last lane to or from a peer has closed, its URLs are probed at once. If all of them
+//! - Each lane to a dialed peer has its own connection, so a full flow-control window or a lost
+//!   packet on one lane does not delay another.
+//! - Frames stay queued only while their lane is connecting. If that fails, they are dropped.
+//! - Connections to a peer are opened one at a time. After a failure, none is attempted until the
+//!   backoff expires, which an incoming connection from that peer cuts short. The only exception is
+//!   the upgrade of a lane that the peer has already accepted.
+//! - When the last lane to or from a peer closes, its URLs are probed immediately. If all of them
 //!   refuse the connection, the peer is reported as down.
-//! - The invariants of `links` hold: which callers are admitted, when a snapshot is whole, and that
-//!   everything that waits is bounded.
+//! - The invariants of the `links` crate apply: which callers are admitted, when a snapshot counts
+//!   as complete, and that every queue is bounded.
 //!
 //! # Known limits
 //!
-//! - A lost packet delays its whole lane until the kernel sends it again. If no later packet shows
-//!   the loss, that takes at least 200 ms.
-//! - A peer behind a proxy that accepts connections for it is never reported as down.
+//! - A lost packet blocks its whole lane until the kernel retransmits it. If no later packet
+//!   reveals the loss, that takes at least 200 ms.
+//! - A peer behind a proxy that accepts connections on its behalf is never reported as down.
 //! - Without certificates, traffic is neither encrypted nor authenticated.
-//! - All members must run etcdd, because etcd's peers use another protocol.
+//! - All members must run etcdd, because etcd uses a different peer protocol.
 //!
 //! # What it does not know
 //!
-//! The contents of frames, the owner of the peer port, and the other services on that port.
+//! The contents of frames, which server owns the peer port, and the other services on that port.
 //!
 //! # Where to start
 //!
-//! [`Grpc`], then `lane` and `link` for outgoing and `service` for incoming connections.
+//! [`Grpc`], then the `lane` and `link` modules for outgoing connections, and `service` for
+//! incoming ones.
 
 mod dial;
 #[cfg(feature = "fuzzing")]

@@ -1,4 +1,5 @@
-//! What all connections with a peer share: their settings, and the introduction of a member.
+//! Settings and helpers shared by all gRPC connections to a peer: keep-alives, size limits, the
+//! metadata that identifies a member (its *hello*), and detection of a peer that has exited.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,28 +21,29 @@ use urls::{EndpointTarget, Url};
 
 use crate::wire;
 
-/// How long a connection is idle before a ping tests it, and how long the answer may take.
-/// A peer that has vanished is noticed within five seconds, as in etcd. The timeout outlasts a
-/// partition of three seconds, after which TCP retransmits the ping at about 3.3 s.
+/// How long a connection may be idle before it is pinged, and how long the ping may take. A
+/// vanished peer is thus detected within five seconds, as in etcd. The timeout survives a
+/// three-second partition, after which TCP retransmits the ping at about 3.3 s.
 pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) const PING_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Flow-control window of a stream and of a connection, in bytes: a round trip of 32 ms at 1
-/// Gbit/s.
+/// The HTTP/2 flow-control window of a stream and of a connection, in bytes. It covers a 32 ms
+/// round trip at 1 Gbit/s.
 pub(crate) const WINDOW_BYTES: u32 = 4 << 20;
 
-/// The most bytes that tags and lengths add to the frames of one message.
+/// An upper bound for the protobuf overhead (tags and lengths) of one batch of frames.
 const FRAMING_BYTES_MAX: usize = 16 << 10;
 
-/// Connects to peers. The connection for requests is stored and used again.
+/// The connectors for outgoing connections, and the tunnels that are being opened.
 pub(crate) struct GrpcDialer {
-    /// For connections that are upgraded.
+    /// For upgraded connections and tunnels.
     pub(crate) http1: Connector,
     pub(crate) http2: Connector,
     pub(crate) pending_tunnels: PendingTunnels,
 }
 
-/// The bytes of the tunnels that this member is opening, until the peer asks for them.
+/// The outgoing byte streams of the tunnels that this member is opening, by tunnel ID. An entry
+/// stays until the peer connects back to claim it.
 #[derive(Default)]
 pub(crate) struct PendingTunnels(pub(crate) Mutex<BTreeMap<String, DuplexStream>>);
 
@@ -52,18 +54,18 @@ impl links::Dialer for GrpcDialer {
     type ConnectionState = Option<Arc<Channel>>;
 }
 
-/// The size limit of a message with frames.
+/// Returns the size limit for a gRPC message that carries a batch of frames.
 pub(crate) fn message_bytes_max(options: &Options) -> usize {
     options.frame_bytes_max + BATCH_BYTES_MAX + FRAMING_BYTES_MAX
 }
 
-/// Reports each end of the peer's process, until the task is dropped.
+/// Reports the peer as down whenever its process exits. Runs until the task is dropped.
 pub(crate) async fn watch_for_exit(link: Arc<GrpcLink>) {
     link.watch_for_exit(|| refuses_connections(&link)).await;
 }
 
-/// Whether nothing listens at any of the peer's URLs. This does not wait for the pause after a
-/// failed attempt, and does not count as an attempt.
+/// Returns whether all of the peer's URLs refuse connections. These probes ignore the reconnect
+/// backoff, and do not affect it.
 async fn refuses_connections(link: &GrpcLink) -> bool {
     for url in &link.peer.urls {
         let Ok(target) = EndpointTarget::parse(url, false) else { return false };
@@ -79,22 +81,23 @@ async fn refuses_connections(link: &GrpcLink) -> bool {
     !link.peer.urls.is_empty()
 }
 
-/// The connector for a URL. `socket` is that of the URL's [`EndpointTarget`].
+/// Returns the connector for a URL. `socket` is the Unix socket path from the URL's [`EndpointTarget`], if
+/// any.
 pub(crate) fn connector_for(base: &Connector, url: &str, socket: Option<String>) -> Connector {
     let connector = base.clone();
     let Some(path) = socket else { return connector };
-    // The path in the URL may contain escapes.
+    // The socket path in the URL may contain escape sequences.
     connector.with_unix_socket(url.parse::<Url>().map_or(path, |url| url.host().to_owned()))
 }
 
-/// The request that opens a lane.
+/// Builds the request that opens a lane.
 pub(crate) fn lane_request<T>(link: &GrpcLink, lane: Lane, message: T) -> Request<T> {
     let mut request = with_hello(link, message);
     wire::write_lane(request.metadata_mut(), lane);
     request
 }
 
-/// A request with this member's introduction.
+/// Builds a request whose metadata identifies this member.
 pub(crate) fn with_hello<T>(link: &GrpcLink, message: T) -> Request<T> {
     let mut request = Request::new(message);
     let hello = PeerHello::new(&link.local.options, link.peer.id);
@@ -102,7 +105,8 @@ pub(crate) fn with_hello<T>(link: &GrpcLink, message: T) -> Request<T> {
     request
 }
 
-/// The peer that has sent a request with this metadata, unless it is refused.
+/// Validates the metadata that identifies a caller. Returns its member ID, or the status with which
+/// to reject it.
 pub(crate) fn admit(peers: &GrpcPeers, metadata: &MetadataMap) -> Result<NodeId, Status> {
     let caller = wire::read_hello(metadata)?;
     peers.admit(&caller).map_err(wire::rejection_status)?;

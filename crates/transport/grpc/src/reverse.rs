@@ -1,7 +1,8 @@
-//! Frames against the direction of a connection, for a peer that cannot dial this member.
+//! Support for one-way connectivity: a member that cannot dial a peer sends its Raft messages
+//! (frames) over a connection that the peer has opened.
 //!
-//! Each member keeps a `ReverseFrames` call open on its connection for requests. The call is idle
-//! while the peer's own connections work.
+//! Each member keeps a `ReverseFrames` call open on its RPC connection to every peer. The call
+//! stays idle as long as that peer's own outgoing connections work.
 
 use std::sync::Arc;
 use std::task::Poll;
@@ -21,15 +22,15 @@ use crate::link::{GrpcLink, GrpcPeers, admit, message_bytes_max, with_hello};
 use crate::wire::generated::peer_client::PeerClient;
 use crate::wire::generated::{LaneBatch, Nothing};
 
-/// The pause after a peer has declined. It accepts once it has applied this member's new URLs, or
-/// has been upgraded.
+/// The retry delay after a peer has declined the call. The peer will accept once it has applied
+/// this member's new URLs, or has been upgraded to a release with this call.
 const DECLINED_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Receives the peer's frames until the task is dropped.
 pub(crate) async fn run(link: Arc<GrpcLink>) {
     loop {
         link.wait_for_retry().await;
-        // Only the lanes try to reach a peer that is away. They also log why that fails.
+        // Leave it to the lane tasks to redial a disconnected peer, and to log why that fails.
         if link.is_lane_dialed(Lane::Heartbeat)
             && let Ok(channel) = dial::rpc_channel(&link).await
             && let Err(status) = receive(&link, &channel).await
@@ -43,7 +44,8 @@ pub(crate) async fn run(link: Arc<GrpcLink>) {
     }
 }
 
-/// The response to a peer's call.
+/// Serves a peer's `ReverseFrames` call. Returns the stream of frames for that peer, if its
+/// connection is trusted.
 pub(crate) async fn serve_reverse_frames(
     peers: &GrpcPeers,
     request: Request<Nothing>,
@@ -58,7 +60,7 @@ pub(crate) async fn serve_reverse_frames(
     let (inbound, mut lanes) = peers.offer_inbound(from, source).await.ok_or_else(untrusted)?;
     let batches = stream::poll_fn(move |context| {
         let _inbound = &inbound;
-        // The most urgent lane comes first.
+        // Poll the lanes in order of urgency.
         for (lane, reader) in (0..).zip(&mut lanes) {
             if let Poll::Ready(frames) = reader.poll_next_unpin(context) {
                 return Poll::Ready(frames.map(|frames| Ok(LaneBatch { lane, frames })));

@@ -1,4 +1,5 @@
-//! The gRPC service that receives frames, requests and snapshots from peers.
+//! The server side of the gRPC peer protocol, which receives Raft messages (frames), RPCs and
+//! snapshots from peers.
 
 use std::error::Error as StdError;
 use std::pin::Pin;
@@ -40,7 +41,8 @@ impl Peer for GrpcPeerService {
         request: Request<Streaming<Batch>>,
     ) -> Result<Response<Self::FramesStream>, Status> {
         let lane = IncomingLane::admit(&self.peers, request.metadata())?;
-        // The answer has no messages. Polling it reads the lane, and it ends when the lane ends.
+        // The response stream yields no messages. Polling it reads the incoming frames, and it ends
+        // when the request stream does.
         let response = stream::try_unfold((lane, request), |(lane, request)| async move {
             let result = lane.drain(request.into_inner()).await;
             result.inspect_err(|status| lane.record_failure(status)).map(|()| None)
@@ -91,18 +93,18 @@ impl Peer for GrpcPeerService {
     }
 }
 
-/// The incoming stream of one lane of one peer.
+/// The incoming stream of one lane (an ordered channel of frames) from one peer.
 pub(crate) struct IncomingLane {
     peers: Arc<GrpcPeers>,
     from: NodeId,
     lane: Lane,
     meter: Arc<TrafficMeter>,
-    /// `None` if the peer was removed directly after it was admitted.
+    /// Counts this stream as open. `None` if the peer was removed right after it was admitted.
     _stream_guard: Option<StreamGuard>,
 }
 
 impl IncomingLane {
-    /// Admits the caller of a request with this metadata.
+    /// Validates the caller and the lane name in a request's metadata.
     pub(crate) fn admit(peers: &Arc<GrpcPeers>, metadata: &MetadataMap) -> Result<Self, Status> {
         let (from, lane) = (admit(peers, metadata)?, wire::read_lane(metadata)?);
         let meter = peers.local().meters.for_peer(from);
@@ -110,7 +112,8 @@ impl IncomingLane {
         Ok(Self { peers: Arc::clone(peers), from, lane, meter, _stream_guard: stream_guard })
     }
 
-    /// Passes a frame to the sink, unless the peer was removed after it opened this stream.
+    /// Delivers a frame to the sink. Fails if the peer has been removed since it opened this
+    /// stream.
     pub(crate) fn deliver(&self, frame: Bytes) -> Result<(), Status> {
         if self.peers.is_removed(self.from) {
             return Err(wire::rejection_status(HelloRejection::Removed));
@@ -120,7 +123,7 @@ impl IncomingLane {
         Ok(())
     }
 
-    /// Counts the error that has ended the stream.
+    /// Counts and logs the error that ended the stream.
     pub(crate) fn record_failure(&self, error: &dyn StdError) {
         self.meter.record_receive_failure();
         debug!("remote-peer-id" = %self.from, "error" = %error, "the stream of a peer ended");

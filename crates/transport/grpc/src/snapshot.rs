@@ -1,4 +1,5 @@
-//! Sends and receives the pieces of snapshots as gRPC messages.
+//! Snapshot transfer over gRPC: streams the header, the content chunks and the checksum in one
+//! `Peer/Snapshot` call, and decodes them on the receiving side.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,11 +19,12 @@ use crate::wire::generated;
 use crate::wire::generated::peer_client::PeerClient;
 use crate::wire::generated::{End, Verdict, piece};
 
-/// A ping waits behind all content in the socket and in the queues of a slow link.
+/// The ping timeout of a snapshot connection. It is long because, on a slow network, a ping queues
+/// behind all buffered snapshot data.
 const SNAPSHOT_PING_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Sends a snapshot on a connection of its own and waits for the peer's verdict. Returns the length
-/// of the content.
+/// Sends a snapshot on a dedicated connection, and waits for the peer's response. Returns the
+/// content length.
 pub(crate) async fn transmit(
     link: Arc<GrpcLink>,
     snapshot: OutgoingSnapshot,
@@ -48,7 +50,7 @@ async fn upload(
     });
     let mut sending = Box::pin(client.snapshot(link::with_hello(link, messages)));
     let mut last_progress = 0;
-    // The timeout starts again as long as the peer takes pieces.
+    // Restart the timeout for as long as the peer keeps reading messages.
     loop {
         match time::timeout(STALL_TIMEOUT, &mut sending).await {
             Ok(response) => {
@@ -76,7 +78,7 @@ fn encode(body: SnapshotMessage) -> generated::Piece {
     generated::Piece { piece: Some(body) }
 }
 
-/// The piece in a message of a peer.
+/// Converts a gRPC message from the peer to a [`SnapshotMessage`].
 pub(crate) fn decode(
     message: Result<generated::Piece, Status>,
 ) -> Result<SnapshotMessage, UnreadableSnapshot> {

@@ -1,4 +1,4 @@
-//! [`Grpc`], the transport.
+//! [`Grpc`], the default [`Transport`] between members.
 
 use std::error::Error as StdError;
 use std::sync::Arc;
@@ -22,13 +22,13 @@ use crate::wire::generated::peer_server::{PeerServer, SERVICE_NAME};
 use crate::{dial, tunnel};
 use crate::{lane, reverse, snapshot, upgraded, wire};
 
-/// Sends frames over gRPC. Its tasks run on the given Tokio runtime, and end when it is dropped.
+/// A transport over gRPC. Its tasks run on the given Tokio runtime, and stop when it is dropped.
 pub struct Grpc {
     peers: Arc<GrpcPeers>,
 }
 
 impl Grpc {
-    /// A transport without peers. Connections to peers with `https` URLs use the TLS settings in
+    /// Creates a transport without peers. Connections to `https` URLs use the TLS settings in
     /// `security`.
     #[must_use]
     pub fn new(
@@ -40,7 +40,7 @@ impl Grpc {
         Self::with_revocations(options, security, runtime, sink, None)
     }
 
-    /// Like [`new`](Self::new), but it keeps no connection to a peer whose certificate is revoked.
+    /// Like [`new`](Self::new), but drops connections to peers whose certificate is revoked.
     #[must_use]
     pub fn with_revocations(
         options: Options,
@@ -72,9 +72,12 @@ impl Grpc {
         Self { peers: Arc::new(peers) }
     }
 
-    /// The service for incoming connections. The owner of the peer port must serve it over HTTP/2.
-    /// Frames cost less if it also serves HTTP/1 with upgrades. One-way links work if it adds a
-    /// [`ConnectionSource`](crate::ConnectionSource) to the extensions of each request.
+    /// Returns the endpoints for incoming connections, which the caller must serve on the peer port
+    /// over HTTP/2.
+    ///
+    /// Frames are cheaper if the server also supports HTTP/1.1 upgrades. To reach peers that cannot
+    /// be dialed, the server must add a [`ConnectionSource`](crate::ConnectionSource) to the
+    /// extensions of each request.
     pub fn router(&self) -> Router {
         let message_bytes_max = link::message_bytes_max(&self.peers.local().options);
         let service = PeerServer::new(GrpcPeerService::new(Arc::clone(&self.peers)))
@@ -124,13 +127,12 @@ impl Transport for Grpc {
     }
 }
 
-/// Sends a request on the connection of earlier requests. If that connection was lost before the
-/// request was sent, opens a new one and sends the request there.
+/// Sends an RPC on the cached connection. If that connection was lost before the request was sent,
+/// retries on a new one.
 async fn send_rpc(link: Arc<GrpcLink>, request: Bytes) -> Result<Bytes, CallError> {
     if let Some(channel) = link.connection_state() {
         match send_rpc_on(&channel, &link, request.clone()).await {
-            // After any other error, the peer may have acted on the request, so it is not sent
-            // again.
+            // Retry only an unsent request. After any other error, the peer may have executed it.
             Err(status) if is_unsent(&status) => {}
             response => return to_call_result(response),
         }
@@ -161,7 +163,7 @@ fn to_call_result(response: Result<Option<Bytes>, Status>) -> Result<Bytes, Call
     }
 }
 
-/// Whether the request was not sent, because there was no connection.
+/// Returns whether the call failed for lack of a connection, so that the request was never sent.
 fn is_unsent(status: &Status) -> bool {
     let mut source = status.source();
     while let Some(error) = source {

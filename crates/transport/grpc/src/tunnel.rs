@@ -1,19 +1,20 @@
-//! Connections through proxies that do not pass gRPC: those that speak only HTTP/1.1, buffer
-//! requests, or drop trailers.
+//! Tunnels gRPC through proxies that would otherwise break it, because they only support HTTP/1.1,
+//! buffer requests, or drop trailers.
 //!
-//! Such a proxy passes what etcd's peers need: the endless response to a `GET`. A tunnel consists
-//! of two of them, one from each member, and carries an ordinary connection of HTTP/2.
+//! Such a proxy still supports what etcd's peers need: a `GET` with an endless streaming response.
+//! A tunnel combines two of these, one requested by each member, into a byte stream that carries an
+//! ordinary HTTP/2 connection.
 //!
 //! ```text
 //!   dialer                                                          peer
-//!     ── GET /etcdd/tunnel/ID, with the introduction ─────────────────►
+//!     ── GET /etcdd/tunnel/ID, with the dialer's identity ────────────►
 //!     ◄───────────────────────── GET /etcdd/tunnel/ID/back ────────────
-//!     ══ its response: the dialer's bytes ════════════════════════════►
+//!     ══ the second response: the dialer's bytes ═════════════════════►
 //!     ◄═══════════════════════ the first response: the peer's bytes ═══
 //! ```
 //!
-//! The id is random, so only the peer can claim the dialer's bytes. The pings of HTTP/2 keep both
-//! responses from being idle.
+//! The tunnel ID is random, so only the peer can claim the dialer's bytes. HTTP/2 pings keep both
+//! responses from going idle.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;
@@ -46,13 +47,14 @@ use crate::link::{
 
 const PATH: &str = "/etcdd/tunnel";
 
-/// The buffer for each direction. A larger one saves few system calls.
+/// The buffer size for each direction. A larger buffer would save few system calls.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// The most tunnels that a member serves. Each peer needs five.
+/// The maximum number of tunnels that a member serves. Each peer needs five: three lanes of Raft
+/// messages, RPCs, and a snapshot.
 const TUNNELS_MAX: usize = 512;
 
-/// Removes an opening that the peer has not claimed.
+/// Removes a tunnel from [`PendingTunnels`] when dropped, in case the peer has not claimed it.
 struct PendingTunnelGuard<'a>(&'a PendingTunnels, String);
 
 impl Drop for PendingTunnelGuard<'_> {
@@ -63,7 +65,7 @@ impl Drop for PendingTunnelGuard<'_> {
 
 /// Opens a tunnel to the peer at its current URL.
 pub(crate) async fn open(link: &GrpcLink) -> Result<Box<dyn Stream>, StdError> {
-    // The keys of a hasher are unpredictable.
+    // `RandomState` has unpredictable keys, so its hashes serve as a random ID.
     let id: String =
         [0, 1].map(|half| format!("{:016x}", RandomState::new().hash_one(half))).concat();
     let (writer, outgoing) = duplex(BUFFER_BYTES);
@@ -74,13 +76,14 @@ pub(crate) async fn open(link: &GrpcLink) -> Result<Box<dyn Stream>, StdError> {
     Ok(Box::new(join(reader, writer)))
 }
 
-/// Serves the paths of tunnels, and `inner` within each. They end with the router's last clone.
+/// Returns the tunnel endpoints, which serve `inner` inside each tunnel. The tunnels close when the
+/// last clone of the router is dropped.
 pub(crate) fn router(peers: Arc<GrpcPeers>, inner: Router) -> Router {
     let (tunnels, local) = (Arc::new(Mutex::new(JoinSet::new())), Arc::clone(peers.local()));
     let accept = move |Path(id): Path<String>, headers: HeaderMap| async move {
         let reader = connect_back(&peers, &id, headers).await?;
         let mut tunnels = tunnels.lock();
-        // A `JoinSet` stores the results of ended tasks until they are taken.
+        // Reap finished tasks, whose results a `JoinSet` would otherwise keep.
         while tunnels.try_join_next().is_some() {}
         if tunnels.len() >= TUNNELS_MAX {
             return Err((StatusCode::TOO_MANY_REQUESTS, "too many tunnels".to_owned()));
@@ -104,7 +107,7 @@ pub(crate) fn router(peers: Arc<GrpcPeers>, inner: Router) -> Router {
         .route(&format!("{PATH}/{{id}}/back"), get(serve_callback))
 }
 
-/// Admits a dialer, and asks it for its bytes.
+/// Validates the member that is opening a tunnel, and connects back to it to receive its bytes.
 async fn connect_back(
     peers: &GrpcPeers,
     id: &str,
@@ -144,18 +147,20 @@ async fn serve(socket: Box<dyn Stream>, inner: Router) {
     }
 }
 
-/// A response with all bytes of a pipe.
+/// Returns a response that streams everything read from `pipe`.
 fn streaming_response(pipe: DuplexStream) -> Response {
     let chunks = stream::try_unfold(pipe, |mut pipe| async move {
         let mut chunk = BytesMut::with_capacity(BUFFER_BYTES);
         Ok::<_, io::Error>((pipe.read_buf(&mut chunk).await? > 0).then(|| (chunk.freeze(), pipe)))
     });
-    // Some proxies keep the head until the body begins, so it begins with a byte that is skipped.
+    // Some proxies hold back the headers until the body starts, so send one padding byte, which the
+    // receiver skips.
     let body = Body::from_stream(stream::iter([Ok("\n".into())]).chain(chunks));
     ([("x-accel-buffering", "no"), ("cache-control", "no-store")], body).into_response()
 }
 
-/// Requests an [`streaming_response`] response, and returns a pipe with its bytes.
+/// Requests a [`streaming_response`], and returns a pipe that yields its body without the padding
+/// byte.
 async fn open_download(link: &GrpcLink, url: &str, path: &str) -> Result<DuplexStream, StdError> {
     let EndpointTarget { uri, socket } = EndpointTarget::parse(url, false)?;
     let uri: Uri = uri.parse()?;
@@ -167,7 +172,7 @@ async fn open_download(link: &GrpcLink, url: &str, path: &str) -> Result<DuplexS
         let mut connection = tls::http1::Connection::over(socket).boxed().await?;
         Ok::<_, StdError>((connection.send(request).await?, connection))
     };
-    // The peer connects to this member before it answers.
+    // Allow two connect timeouts, because the peer connects back to this member before it responds.
     let (response, connection) =
         time::timeout(2 * link.local.options.connect_timeout, send_request).await??;
     if response.status() == StatusCode::GONE && !path.ends_with("/back") {
@@ -181,7 +186,7 @@ async fn open_download(link: &GrpcLink, url: &str, path: &str) -> Result<DuplexS
     }
     let (mut reader, pipe) = duplex(BUFFER_BYTES);
     let (mut closed, mut pipe) = tokio::io::split(pipe);
-    // The task ends with the response, or when the other end of the pipe is dropped.
+    // The task stops when the response ends, or when the other end of the pipe is dropped.
     tokio::spawn(async move {
         let (_connection, mut chunks) =
             (connection, Body::new(response.into_body()).into_data_stream());

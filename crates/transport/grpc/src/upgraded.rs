@@ -1,19 +1,20 @@
-//! Lanes without HTTP/2. A lane opens as a gRPC stream, and then moves to a connection that an
-//! HTTP/1 request has upgraded. Such a connection needs no task between a sender and its socket.
+//! Carries a lane (an ordered channel of Raft messages, or frames) without HTTP/2. The lane opens
+//! as a gRPC stream, and then moves to a raw connection opened with an HTTP/1.1 upgrade. On such a
+//! connection, a sender can write to the socket directly, without going through a task.
 //!
 //! ```text
 //!   sender                                                  receiver
-//!     ── GET /etcdd/frames, Upgrade, the metadata of Frames ──►
-//!     ◄── 101, then one byte at once and every second ─────────
-//!     ── length (4 bytes, big-endian) │ frame, and so on ─────►
-//!     ── the length 0xffffffff, for each later byte ──────────►
+//!     ── GET /etcdd/frames, Upgrade, same metadata as Frames ─►
+//!     ◄── 101, then a ping byte at once and every second ──────
+//!     ── length (4 bytes, big-endian) │ frame, repeated ──────►
+//!     ── length 0xffffffff, as a pong for each later ping ────►
 //! ```
 //!
-//! The first byte shows that the peer's HTTP server and all proxies have passed the upgrade on.
-//! Without it, the lane stays on gRPC.
+//! The first ping proves that the peer's HTTP server and all proxies support the upgrade. If it
+//! does not arrive, the lane stays on gRPC.
 //!
-//! HTTP/2 also copies each entry several times. Opening with gRPC keeps earlier releases and
-//! proxies working.
+//! The upgrade also avoids the several copies that HTTP/2 makes of each entry. Starting with gRPC
+//! keeps older releases and proxies working.
 
 pub(crate) mod receiving;
 mod sending;
@@ -28,10 +29,10 @@ use crate::wire::PROTOCOL;
 
 const PATH: &str = "/etcdd/frames";
 
-/// The byte with which the receiver tests the connection.
+/// The keep-alive byte that the receiver sends.
 const PING: u8 = 0;
 
-/// The length with which the sender answers. No frame follows it.
+/// The special length with which the sender acknowledges a ping. No frame follows it.
 const PONG: u32 = u32::MAX;
 
 fn upgrade_headers() -> HeaderMap {

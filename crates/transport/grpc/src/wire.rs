@@ -1,4 +1,5 @@
-//! The generated messages, and the metadata of requests: introductions, lanes and refusals.
+//! The generated protobuf types of the peer protocol, and its gRPC metadata: the caller's identity
+//! (its *hello*), the lane of a stream, the upgrade offer, and rejection reasons.
 
 use links::{HelloRejection, PeerHello, lane_name};
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
@@ -13,7 +14,8 @@ pub(crate) mod generated {
     include!(concat!(env!("OUT_DIR"), "/etcdd.peer.v1.rs"));
 }
 
-/// The protocol of upgraded lanes, in the header `Upgrade` and in the offer of a peer.
+/// The protocol name of upgraded connections, used in the `Upgrade` header and in a peer's upgrade
+/// offer.
 pub(crate) const PROTOCOL: &str = "etcdd-frames/1";
 
 const CLUSTER: &str = "x-etcd-cluster-id";
@@ -41,17 +43,18 @@ pub(crate) fn read_hello(metadata: &MetadataMap) -> Result<PeerHello, Status> {
     })
 }
 
-/// The status for a refused caller.
+/// Returns the gRPC status with which to reject a caller.
 pub(crate) fn rejection_status(rejection: HelloRejection) -> Status {
     let mut metadata = MetadataMap::new();
     metadata.insert(REJECTION, AsciiMetadataValue::from_static(rejection_name(rejection)));
     Status::with_metadata(Code::FailedPrecondition, rejection.to_string(), metadata)
 }
 
-/// The refusal in a peer's answer, or `None` if the answer is another error.
+/// Returns the rejection reason in a peer's status, or `None` if the status is some other error.
 ///
-/// Only the metadata counts. A proxy between two members may answer with any status code, and it
-/// must not make a member believe that it was removed, because that is permanent.
+/// Only the metadata counts, never the status code. A proxy between two members can return any
+/// code, and must not be able to convince a member that it was removed, because removal is
+/// permanent.
 pub(crate) fn read_rejection(status: &Status) -> Option<HelloRejection> {
     let name = status.metadata().get(REJECTION)?;
     HelloRejection::ALL
@@ -59,8 +62,8 @@ pub(crate) fn read_rejection(status: &Status) -> Option<HelloRejection> {
         .find(|rejection| name.as_bytes() == rejection_name(*rejection).as_bytes())
 }
 
-/// Why a call has failed. A status with a source describes a local error, and its own message only
-/// says that something failed.
+/// Describes why a call failed. A status with a source stands for a local error and has only a
+/// generic message, so its root cause is used instead.
 pub(crate) fn describe_status(status: &Status) -> String {
     std::error::Error::source(status).map_or_else(|| status.message().to_owned(), tls::innermost)
 }
@@ -105,8 +108,8 @@ fn read_text<'a>(metadata: &'a MetadataMap, name: &'static str) -> Option<&'a st
     metadata.get(name)?.to_str().ok()
 }
 
-/// Text as a metadata value, or an empty value if the text is not valid there. Ids are always
-/// valid, and URLs were checked when the member was configured.
+/// Converts text to a metadata value, or to an empty value if it has invalid characters. IDs are
+/// always valid, and URLs are validated with the member's configuration.
 fn ascii_value(text: &str) -> AsciiMetadataValue {
     text.parse().unwrap_or_else(|_| AsciiMetadataValue::from_static(""))
 }

@@ -1,4 +1,4 @@
-//! Attempts to connect to a peer that is away.
+//! Tests how the transport dials a peer that is down.
 
 use std::io::{ErrorKind, Read};
 use std::net::{IpAddr, TcpListener, TcpStream};
@@ -15,10 +15,10 @@ use units::{ClusterId, NodeId};
 const LOCAL: NodeId = NodeId(1);
 const PEER: NodeId = NodeId(2);
 
-/// How long the peer may take to answer. All lanes begin to connect within this time.
+/// How long the peer may take to respond. All lanes start connecting within this time.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Whether the other side has closed the connection.
+/// Returns whether the other side has closed the connection.
 fn is_closed(mut stream: &TcpStream) -> bool {
     stream.set_nonblocking(true).expect("a stream can be made nonblocking");
     loop {
@@ -30,12 +30,12 @@ fn is_closed(mut stream: &TcpStream) -> bool {
     }
 }
 
-/// A proxy that accepts connections for a peer that is away.
+/// Binds a socket that stands in for a proxy: it accepts connections for a peer that is down.
 fn bind_proxy() -> TcpListener {
     TcpListener::bind("127.0.0.1:0").expect("a loopback port is free")
 }
 
-/// A member whose only peer is behind the proxy. It connects from `local_address`.
+/// Starts a member whose only peer is behind the proxy. It connects from `local_address`.
 fn start_member(proxy: &TcpListener, local_address: Option<IpAddr>) -> (Grpc, Runtime) {
     // With a second worker, the next attempt could overtake the task that closes a connection.
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();

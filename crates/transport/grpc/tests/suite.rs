@@ -1,5 +1,5 @@
-//! Runs the contract's suite over loopback, with and without TLS and upgrades, and ends a peer in
-//! steps.
+//! Runs the transport conformance suite over loopback, with and without TLS and HTTP upgrades. Also
+//! tests upgrades, and the detection of a peer that shuts down step by step.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write, read_to_string};
@@ -22,8 +22,8 @@ use transport::{Lane, Peer, Sink, Transport};
 use transport_grpc::Grpc;
 use units::{ClusterId, NodeId};
 
-/// Members on loopback ports. Each has a runtime of its own, so that a blocked member does not
-/// block the others.
+/// Members on loopback ports. Each has its own runtime, so that a blocked member does not block the
+/// others.
 #[derive(Default)]
 struct Loopback {
     ports: BTreeMap<NodeId, ReservedPort>,
@@ -32,7 +32,7 @@ struct Loopback {
     upgrades: Upgrades,
 }
 
-/// Whether the HTTP server of a member passes upgrades on.
+/// Whether a member's HTTP server supports upgrades.
 #[derive(Clone, Copy, Default)]
 enum Upgrades {
     #[default]
@@ -40,7 +40,7 @@ enum Upgrades {
     Ignored,
 }
 
-/// A certificate that all members present, and that they require from each other.
+/// A certificate that all members present, and require from each other.
 struct Security {
     settings: tls::Settings,
     _directory: TempDir,
@@ -60,7 +60,8 @@ struct ReservedPort {
     /// Stays open while the member is stopped, so that no other process gets the port.
     listener: TcpListener,
     runtime: Option<Runtime>,
-    /// Each connection has a weak reference until it is closed or upgraded.
+    /// Each connection holds a weak reference until it is closed or upgraded, so the weak count is
+    /// the number of HTTP connections.
     http_connections: Arc<()>,
 }
 
@@ -259,7 +260,7 @@ impl SplitMember {
 const LOCAL: NodeId = NodeId(1);
 const PEER: NodeId = NodeId(2);
 
-/// Two members that are connected in both directions.
+/// Starts two members, and waits until they are connected in both directions.
 fn connected_pair() -> (SplitMember, SplitMember) {
     let (local_address, peer_address) = (free_address(), free_address());
     let (local, peer) =

@@ -1,8 +1,9 @@
-//! Attempts to connect to one peer: one at a time, with one outcome for all its lanes.
+//! Serializes the connection attempts to one peer, with an exponential backoff that all connections
+//! to it share.
 //!
-//! A transport may have several connections to a peer. If each of them were retried on its own, a
-//! peer that restarts would get a burst of connections, which overruns simple proxies and firewalls
-//! in front of it.
+//! A transport may have several connections to a peer. If each one retried independently, a
+//! restarting peer would get a burst of connections, which can overwhelm simple proxies and
+//! firewalls in front of it.
 
 use std::time::Duration;
 
@@ -12,41 +13,41 @@ use tokio::time::{self, Instant};
 
 use crate::LinkError;
 
-/// The pause after the first failed attempt. etcd's members retry at this interval.
+/// The backoff after the first failed attempt. etcd retries at this interval.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 
-/// The longest pause: a restarted peer is connected again within an election timeout.
+/// The maximum backoff, so that a restarted peer is reconnected within an election timeout.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// The attempts to connect to one peer.
+/// The reconnect state of one peer.
 #[derive(Debug, Default)]
 pub(crate) struct DialBackoff {
     /// Held during an attempt.
     dial_lock: tokio::sync::Mutex<()>,
     failure: Mutex<Option<FailedDial>>,
-    /// Is notified when the peer has connected to this member.
+    /// Notified when the peer connects to this member.
     peer_connected: Notify,
 }
 
-/// The latest failed attempt. There is none after the peer has answered.
+/// The latest failed attempt. It is cleared when the peer responds.
 #[derive(Debug)]
 struct FailedDial {
     reason: LinkError,
     backoff: Duration,
-    /// When the next attempt may begin.
+    /// When the next attempt may start.
     retry_at: Instant,
 }
 
 impl DialBackoff {
-    /// Connects, unless an attempt has just failed: its error is then returned at once. Waits while
-    /// another attempt is under way.
+    /// Runs `connect`, after waiting for any attempt in progress. During the backoff after a
+    /// failure, returns that failure's error instead of connecting.
     pub(crate) async fn try_connect<T>(
         &self,
         connect: impl Future<Output = Result<T, LinkError>>,
     ) -> Result<T, LinkError> {
         let _guard = self.dial_lock.lock().await;
-        // This check follows the wait for the turn, so that callers that waited share the failure.
-        // Otherwise each of them would need a timeout of its own to find out that the peer is away.
+        // Check after taking the lock, so that all waiting callers share one failure. Otherwise
+        // each of them would have to time out separately to find that the peer is down.
         if let Some(reason) = self.recent_failure() {
             return Err(reason);
         }
@@ -57,34 +58,34 @@ impl DialBackoff {
                 Some(previous) => (previous.backoff * 2).min(BACKOFF_MAX),
                 None => BACKOFF_MIN,
             };
-            // An attempt that has timed out has paused already. Another second without a SYN would
-            // prolong each partition.
+            // Measure the backoff from the start of the attempt, because one that timed out has
+            // already waited. Another second without a SYN would prolong every partition.
             let retry_at = (start + backoff).max(Instant::now() + BACKOFF_MIN);
             *failure = Some(FailedDial { reason: reason.clone(), backoff, retry_at });
         }
         outcome
     }
 
-    /// Makes the next pause a short one, because the peer has answered. A connection alone does not
-    /// show that, because a proxy accepts connections for a peer that is away.
+    /// Resets the backoff once the peer has responded. An established connection is not enough for
+    /// that, because a proxy accepts connections for a peer that is down.
     pub(crate) fn reset(&self) {
         *self.failure.lock() = None;
     }
 
-    /// Shortens the current pause, because the peer has connected to this member. Otherwise a
-    /// restarted peer could get no vote and no entry of this member for up to [`BACKOFF_MAX`].
+    /// Cuts the current backoff short, because the peer has connected to this member. Otherwise a
+    /// restarted peer could get no votes or entries from this member for up to [`BACKOFF_MAX`].
     pub(crate) fn on_peer_connected(&self) {
         *self.failure.lock() = None;
         self.peer_connected.notify_waiters();
     }
 
-    /// Waits before the next attempt.
+    /// Waits until the next attempt may start.
     pub(crate) async fn wait(&self) {
-        // This future is created before the failure is read, so that it misses no notification.
+        // Create this future before reading the failure, so that no notification is missed.
         let peer_connected = self.peer_connected.notified();
         let retry_at = self.failure.lock().as_ref().map(|failure| failure.retry_at);
-        // A pause is needed even if no attempt has failed. A peer that accepts every connection and
-        // then closes it would otherwise keep both members busy.
+        // Wait even if no attempt has failed. Otherwise a peer that accepts and then closes every
+        // connection would keep both members in a busy loop.
         let earliest_retry = Instant::now() + BACKOFF_MIN;
         if let Some(retry_at) = retry_at {
             _ = time::timeout_at(retry_at, peer_connected).await;

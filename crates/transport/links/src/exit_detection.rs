@@ -1,37 +1,40 @@
-//! Finds out that a peer's process has ended: all its streams close, and it refuses connections.
+//! Detects that a peer's process has exited: all its streams have closed, and it refuses new
+//! connections.
 //!
-//! Neither sign suffices alone. A proxy before the peer refuses connections while it restarts, but
-//! the peer's own streams stay open. A broken network closes all streams, but refuses nothing.
+//! Neither sign is enough on its own. A proxy in front of the peer refuses connections while it
+//! restarts, but the peer's own streams stay open. A network failure closes all streams, but
+//! refuses no connections.
 
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time;
 
-/// How often a peer that has not refused is probed again. The kernel closes the sockets of a
-/// process one after the other, so its listener can outlast its streams for a moment.
+/// How many times the probe is retried if the peer does not refuse it. The kernel closes the
+/// sockets of a process one by one, so the listener can briefly outlive the streams.
 const RETRIES_MAX: usize = 5;
 
-/// The pause between two probes. All of them together take half a default heartbeat interval.
+/// The delay between probes. All retries together take half the default heartbeat interval.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
-/// The streams between this member and one peer, in both directions. Clones share them.
+/// Counts the open streams between this member and one peer, in both directions. Clones share the
+/// count.
 #[derive(Clone, Default)]
 pub(crate) struct StreamTracker(watch::Sender<StreamCount>);
 
 #[derive(Default)]
 struct StreamCount {
     open: usize,
-    /// Whether a stream was opened since the last probes began.
+    /// Whether a stream has been opened since the last round of probes started.
     has_opened: bool,
 }
 
-/// A stream to or from a peer. It counts as open until this is dropped.
+/// Counts a stream to or from a peer as open until this guard is dropped.
 #[must_use]
 pub struct StreamGuard(StreamTracker);
 
 impl StreamTracker {
-    /// Counts a stream.
+    /// Counts a new stream as open.
     pub(crate) fn track_stream(&self) -> StreamGuard {
         self.0.send_modify(|streams| {
             streams.open += 1;
@@ -40,13 +43,13 @@ impl StreamTracker {
         StreamGuard(self.clone())
     }
 
-    /// Whether a stream is open.
+    /// Returns whether any stream is open.
     pub(crate) fn has_streams(&self) -> bool {
         self.0.borrow().open > 0
     }
 
-    /// Waits until the last stream has closed and `refuses` returns true. The probes after one loss
-    /// take at most `timeout`. Each loss ends at most one call.
+    /// Waits until the last stream has closed and the `refuses` probe returns true. Probing after a
+    /// disconnection takes at most `timeout`. Each disconnection completes at most one call.
     pub(crate) async fn wait_for_exit<F>(&self, timeout: Duration, refuses: &impl Fn() -> F)
     where
         F: Future<Output = bool>,
@@ -62,14 +65,14 @@ impl StreamTracker {
         }
     }
 
-    /// Whether all streams have closed, and no earlier call has returned this loss.
+    /// Returns true once for each time that all streams have closed.
     fn take_disconnection(&self) -> bool {
         self.0.send_if_modified(|streams| {
             streams.open == 0 && std::mem::take(&mut streams.has_opened)
         })
     }
 
-    /// Whether the peer refuses a connection before it has a stream again.
+    /// Returns whether the peer refuses a connection before a new stream is opened.
     async fn probe<F>(&self, refuses: &impl Fn() -> F) -> bool
     where
         F: Future<Output = bool>,

@@ -1,34 +1,35 @@
-//! How a connecting member introduces itself, and why it may be refused.
+//! The handshake between members: the identity that a connecting member sends, and the reasons for
+//! rejecting it.
 
 use transport::Lane;
 use units::{ClusterId, NodeId};
 
 use crate::Options;
 
-/// What a member sends first when it connects to another one.
+/// The identity that a member sends when it connects to a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerHello {
-    /// The cluster that both must belong to.
+    /// The cluster to which both members must belong.
     pub cluster: ClusterId,
-    /// The member that connects: the caller.
+    /// The connecting member, which is called the caller.
     pub from: NodeId,
     /// The member that the caller wants to reach.
     pub to: NodeId,
-    /// The URLs at which the caller listens for peers.
+    /// The caller's peer URLs.
     pub urls: Vec<String>,
 }
 
 impl PeerHello {
-    /// The introduction of this member to the member `to`.
+    /// Creates this member's hello to the member `to`.
     #[must_use]
     pub fn new(options: &Options, to: NodeId) -> Self {
         Self { cluster: options.cluster, from: options.id, to, urls: options.urls.clone() }
     }
 }
 
-/// Why a caller is refused.
+/// Why a caller's [`PeerHello`] is rejected.
 ///
-/// The texts are etcd's where etcd has one.
+/// The error messages match etcd's, where it has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HelloRejection {
     /// The caller belongs to another cluster.
@@ -40,19 +41,19 @@ pub enum HelloRejection {
     /// The caller was removed from this cluster.
     #[error("cannot process message from removed member")]
     Removed,
-    /// The caller is not known here, and it has no URL for answers or there are too many such
-    /// callers.
+    /// The caller is not in the peer list, and either it sent no URL at which to reach it, or there
+    /// are too many unlisted callers already.
     #[error("the sender is unknown")]
     UnknownSender,
 }
 
 impl HelloRejection {
-    /// All refusals.
+    /// All rejection reasons.
     pub const ALL: [Self; 4] =
         [Self::ClusterMismatch, Self::MemberMismatch, Self::Removed, Self::UnknownSender];
 }
 
-/// The name of a lane in messages and in the log.
+/// Returns a lane's name, as used on the wire and in logs.
 #[must_use]
 pub fn lane_name(lane: Lane) -> &'static str {
     match lane {

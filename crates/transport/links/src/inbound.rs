@@ -1,7 +1,9 @@
-//! Sends frames on a connection that the peer has opened, while dialing the peer fails.
+//! Decides when Raft messages (frames) may be sent over a connection that the peer has opened, as a
+//! fallback while the peer cannot be dialed.
 //!
-//! A dialed URL proves who receives the log's entries. A caller only claims its ID, so it needs a
-//! verified certificate, or must connect from the member's registered host.
+//! Dialing a member's registered URL ensures that log entries go to that member. An incoming caller
+//! merely claims a member ID, so it must present a verified certificate, or connect from that
+//! member's registered host.
 
 use std::net::IpAddr;
 use std::time::Instant;
@@ -10,34 +12,36 @@ use tokio::net::lookup_host;
 use transport::Lane;
 use urls::Url;
 
-/// Where an inbound connection comes from. The owner of the peer port adds this to the extensions
-/// of each request. Without it, frames are sent only on dialed connections.
+/// Where an inbound connection comes from. The server on the peer port adds this to the extensions
+/// of each request. Without it, frames are only sent on dialed connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConnectionSource {
     /// The caller has presented a verified peer certificate.
     Certified,
-    /// The caller has no certificate, and this address.
+    /// The caller has no certificate, and connects from this address.
     Address(IpAddr),
-    /// The caller has no certificate, and uses a Unix socket.
+    /// The caller has no certificate, and connects through a Unix socket.
     UnixSocket,
 }
 
-/// Which connections can carry the frames of each lane, by `Lane as usize`.
+/// The connections available to each lane (an ordered channel of frames to a peer). The arrays are
+/// indexed by `Lane as usize`.
 #[derive(Default)]
 pub(crate) struct LaneRoutes {
-    /// Since when each lane has a dialed connection.
+    /// When each lane's dialed connection was established, if it has one.
     pub(crate) dialed_since: [Option<Instant>; Lane::ALL.len()],
-    /// Whether dialing has failed since the lane last had such a connection.
+    /// Whether dialing has failed since the lane last had a dialed connection.
     pub(crate) dial_failed: [bool; Lane::ALL.len()],
-    /// Since when the newest inbound link exists.
+    /// When the current inbound link was attached, if there is one.
     pub(crate) inbound_since: Option<Instant>,
-    /// The number of that link.
+    /// Incremented for each new inbound link, so that dropping an old link does not detach its
+    /// successor.
     pub(crate) inbound_generation: u64,
 }
 
 impl ConnectionSource {
-    /// Whether the caller may receive the frames for a member with these peer URLs.
+    /// Returns whether the caller may receive the frames for a member with these peer URLs.
     pub async fn is_trusted_for(self, urls: &[String]) -> bool {
         let mut urls = urls.iter().filter_map(|url| url.parse::<Url>().ok());
         let source = match self {
@@ -46,7 +50,7 @@ impl ConnectionSource {
             Self::Address(address) => address.to_canonical(),
         };
         for url in urls.filter(|url| !url.is_unix()).collect::<Vec<_>>() {
-            // A host that cannot be resolved has no address.
+            // A host that cannot be resolved matches no address.
             let resolved = lookup_host((url.host(), 0)).await.into_iter().flatten();
             let mut addresses = resolved.map(|address| address.ip().to_canonical());
             if addresses.any(|candidate| {
@@ -60,7 +64,8 @@ impl ConnectionSource {
 }
 
 impl LaneRoutes {
-    /// Since when the lanes that raft cannot do without are connected, in either direction.
+    /// Returns since when both lanes that Raft needs, heartbeat and append, have been connected, by
+    /// dialed or inbound connections.
     pub(crate) fn connected_since(&self) -> Option<Instant> {
         let since = |lane: Lane| {
             self.dialed_since[lane as usize]

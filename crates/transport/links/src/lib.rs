@@ -1,33 +1,34 @@
-//! The state that a transport keeps for its peers, independent of the protocol.
+//! Protocol-independent peer management for transports: send queues, reconnect backoff, admission
+//! of callers, RPC tracking and snapshot transfer.
 //!
 //! ```text
-//!   send ──► Queue per lane ──► Outgoing ──► a connection
-//!   a peer connects ──► Introduction ──► Peers::admit ──► admitted, or a Refusal
-//!   call ──► Peers::call ──► a request and its one result
-//!   send_snapshot ──► Departing ──► pieces, at a bounded rate ──► Arrivals ──► Sink
+//!   send ──► LaneQueue per lane ──► QueueReader ──► a connection
+//!   a peer connects ──► PeerHello ──► PeerTable::admit ──► admitted, or a HelloRejection
+//!   call ──► PeerTable::call ──► a request, and exactly one result
+//!   send_snapshot ──► OutgoingSnapshot ──► rate-limited chunks ──► IncomingSnapshots ──► Sink
 //! ```
 //!
-//! `transport-grpc`, `transport-quic` and `transport-etcd` pass the calls of a
-//! [`Transport`](transport::Transport) and everything they receive to this crate. They get batches
-//! of frames, verdicts about callers and pieces of snapshots to send. Each of them adds only how it
-//! connects and how it encodes.
+//! `transport-grpc`, `transport-quic` and `transport-etcd` delegate their
+//! [`Transport`](transport::Transport) methods and their incoming traffic to this crate. They get
+//! back batches of frames (encoded Raft messages), admission decisions, and snapshot chunks to
+//! send. Each of them only adds connection setup and a wire encoding. A *lane* is one of three
+//! independent, ordered channels of frames to a peer.
 //!
 //! # Invariants
 //!
-//! - Every queue and table is bounded: frames of a lane, requests, snapshots, and members that
-//!   are not yet known here.
-//! - There is at most one attempt to connect to a peer at a time, and all its lanes share the
-//!   outcome.
+//! - Every queue and table is bounded: the frames of a lane, RPCs, snapshots, and members that are
+//!   not in the peer list yet.
+//! - At most one connection attempt per peer is in progress, and all its lanes share the result.
 //! - A peer is reported as down only if it has no stream in either direction, and refuses
 //!   connections.
 //! - Frames use a connection that the peer has opened only while dialing fails, and only if its
-//!   [source](ConnectionSource) is trusted. Requests and snapshots never do.
-//! - A request and a snapshot have exactly one result, however they end.
-//! - A snapshot counts as arrived only if the receiver finds the length and checksum that the
-//!   sender computed, and the receiver's sink accepted it. etcd's protocol has neither length nor
+//!   [source](ConnectionSource) is trusted. RPCs and snapshots never do.
+//! - Every RPC and every snapshot reports exactly one result, no matter how it ends.
+//! - A snapshot counts as delivered only if the receiver has verified the sender's length and
+//!   checksum, and its sink has accepted the snapshot. etcd's protocol has neither a length nor a
 //!   checksum, and only marks the end.
-//! - Nothing from a member of another cluster, from a removed member or for another member reaches
-//!   the sink.
+//! - Traffic from another cluster, from a removed member, or addressed to another member never
+//!   reaches the sink.
 //!
 //! # What it does not know
 //!

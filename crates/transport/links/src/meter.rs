@@ -1,4 +1,4 @@
-//! Counts what is exchanged with each peer, for metrics.
+//! Per-peer traffic counters, for metrics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,11 +8,11 @@ use parking_lot::Mutex;
 use transport::Traffic;
 use units::NodeId;
 
-/// The counts of all peers. They outlive the connections, so that they never shrink.
+/// The counters of all peers. They outlive connections, so that they never decrease.
 #[derive(Debug, Default)]
 pub struct TrafficMeters(Mutex<BTreeMap<NodeId, Arc<TrafficMeter>>>);
 
-/// The counts of one peer.
+/// The traffic counters of one peer.
 #[derive(Debug, Default)]
 pub struct TrafficMeter {
     sent_bytes: AtomicU64,
@@ -23,35 +23,35 @@ pub struct TrafficMeter {
 }
 
 impl TrafficMeters {
-    /// The counts of this peer. Callers keep them for as long as they serve the peer, so that they
-    /// need not look them up for each frame.
+    /// Returns a peer's counters, and creates them if necessary. Callers hold on to the result
+    /// while they serve the peer, to avoid a lookup for each frame.
     pub fn for_peer(&self, peer: NodeId) -> Arc<TrafficMeter> {
         Arc::clone(self.0.lock().entry(peer).or_default())
     }
 
-    /// Drops the counts of a member that is no peer any more.
+    /// Drops the counters of a member that is no longer a peer.
     pub(crate) fn remove(&self, peer: NodeId) {
         self.0.lock().remove(&peer);
     }
 
-    /// What was exchanged with this peer, if anything ever was.
+    /// Returns the current values of a peer's counters, if it has any.
     pub(crate) fn traffic(&self, peer: NodeId) -> Option<Traffic> {
         self.0.lock().get(&peer).map(|meter| meter.traffic())
     }
 }
 
 impl TrafficMeter {
-    /// Counts bytes that are sent.
+    /// Counts sent bytes.
     pub fn record_sent(&self, bytes: usize) {
         add(&self.sent_bytes, bytes);
     }
 
-    /// Counts bytes that were received.
+    /// Counts received bytes.
     pub fn record_received(&self, bytes: usize) {
         add(&self.received_bytes, bytes);
     }
 
-    /// Counts frames, requests or snapshots that were not sent, or may be lost.
+    /// Counts frames, requests or snapshots that were not sent, or may have been lost.
     pub(crate) fn record_send_failures(&self, count: usize) {
         add(&self.send_failures, count);
     }
@@ -61,7 +61,7 @@ impl TrafficMeter {
         add(&self.receive_failures, 1);
     }
 
-    /// Counts the end of a connection.
+    /// Counts a disconnection.
     pub(crate) fn record_disconnection(&self) {
         add(&self.disconnections, 1);
     }

@@ -1,4 +1,4 @@
-//! Options of a transport.
+//! The options that all peer transports share, and their defaults.
 
 use std::net::IpAddr;
 use std::num::NonZeroU64;
@@ -6,33 +6,34 @@ use std::time::Duration;
 
 use units::{ClusterId, NodeId};
 
-/// How long a call waits for its answer by default: etcd's request timeout with its default
-/// election timeout.
+/// The default timeout of a peer RPC. It equals etcd's request timeout with the default election
+/// timeout.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(7);
 
-/// How long connecting may take by default: a second and etcd's default election timeout.
+/// The default timeout for connecting to a peer: one second plus etcd's default election timeout.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A rate for snapshots that no scheduler paces: half of a gigabit link.
+/// A rate limit for snapshots that are not throttled by a scheduler: half of a gigabit link.
 pub const SNAPSHOT_BYTES_PER_SECOND: NonZeroU64 = NonZeroU64::new(64 << 20).expect("not zero");
 
-/// This member's identity, its limits and its timeouts.
+/// This member's identity, and the limits and timeouts of its transport.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The cluster. Members of other clusters are rejected.
+    /// The cluster ID. Members of other clusters are rejected.
     pub cluster: ClusterId,
-    /// This member.
+    /// This member's ID.
     pub id: NodeId,
-    /// Where this member listens for peers. It sends these URLs to members that do not know it yet.
+    /// This member's peer URLs. It advertises them when it connects, for members that do not know
+    /// it yet.
     pub urls: Vec<String>,
-    /// The largest frame, sent or received.
+    /// The size limit for a frame (one encoded message), whether sent or received.
     pub frame_bytes_max: usize,
-    /// How long a call waits for its answer.
+    /// How long a peer RPC waits for its response.
     pub call_timeout: Duration,
     /// How long connecting may take.
     pub connect_timeout: Duration,
-    /// How fast a snapshot is sent.
+    /// The rate limit for sending a snapshot.
     pub snapshot_bytes_per_second: NonZeroU64,
-    /// The source address of connections to peers. If there is none, the system chooses one.
+    /// The source address of connections to peers. If `None`, the operating system chooses one.
     pub local_address: Option<IpAddr>,
 }

@@ -1,4 +1,5 @@
-//! The table of peers, and the decision which callers are admitted.
+//! The table of a member's peers. It passes outgoing messages, RPCs and snapshots to the right
+//! peer, and decides which incoming callers are admitted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,20 +20,20 @@ use crate::{
     RemotePeer, TrafficMeters,
 };
 
-/// The most strangers: callers of this cluster that are not among this member's peers. Further
-/// ones are admitted when some of these have become peers or are gone.
+/// The maximum number of unlisted members: callers from this cluster that are not in this member's
+/// peer list. More are admitted once some of them have become peers or have disappeared.
 const UNLISTED_MAX: usize = 16;
 
-/// What a transport uses to connect to peers.
+/// The transport-specific means of connecting to peers.
 pub trait Dialer: Send + Sync + 'static {
     /// The connection state that the transport stores for each peer. The default value means that
     /// there has been no connection yet.
     type ConnectionState: Clone + Default + Send + Sync + 'static;
 }
 
-/// This member, and everything that its peers share.
+/// The local member's options and resources, shared by the tasks of all peers.
 pub struct LocalMember<D> {
-    /// This member's identity, its limits and its timeouts.
+    /// This member's identity, limits and timeouts.
     pub options: Options,
     /// Connects to peers.
     pub dialer: D,
@@ -40,11 +41,11 @@ pub struct LocalMember<D> {
     pub runtime: Handle,
     /// Receives everything that peers send.
     pub sink: Arc<dyn Sink>,
-    /// Counts what is exchanged with each peer.
+    /// The traffic counters of each peer.
     pub meters: TrafficMeters,
 }
 
-/// All members that this member exchanges frames with.
+/// All members with which this member exchanges messages.
 pub struct PeerTable<D: Dialer> {
     local: Arc<LocalMember<D>>,
     start_tasks: StartPeerFn<D>,
@@ -57,16 +58,16 @@ type StartPeerFn<D> = Box<dyn Fn(&RemotePeer<D>) + Send + Sync>;
 
 struct PeerMaps<D: Dialer> {
     peers: BTreeMap<NodeId, Arc<RemotePeer<D>>>,
-    /// Callers that say that they belong to this cluster, and that are not among `peers`.
+    /// Callers that claim to belong to this cluster, but are not in `peers`.
     unlisted: BTreeMap<NodeId, Arc<RemotePeer<D>>>,
-    /// The connections of peers to their former URLs. They are used until the new URLs answer,
-    /// because a member is restarted with them only after the update.
+    /// Connections to the previous URLs of peers whose URLs have changed. They stay in use until
+    /// the new URLs respond, because a member is only restarted with its new URLs after the update.
     old_urls: BTreeMap<NodeId, Arc<RemotePeer<D>>>,
     removed: BTreeSet<NodeId>,
 }
 
 impl<D: Dialer> PeerMaps<D> {
-    /// Whether the caller is admitted; `None` if the table does not decide that.
+    /// Returns whether a listed or removed member is admitted, or `None` for any other caller.
     fn admission(&self, from: NodeId) -> Option<Result<(), HelloRejection>> {
         if self.removed.contains(&from) {
             return Some(Err(HelloRejection::Removed));
@@ -76,8 +77,8 @@ impl<D: Dialer> PeerMaps<D> {
 }
 
 impl<D: Dialer> PeerTable<D> {
-    /// Starts without peers. Calls `start_tasks` for each new peer, which starts the tasks that keep the
-    /// peer connected.
+    /// Creates an empty table. `start_tasks` is called for each new peer, and starts the tasks that
+    /// keep it connected.
     pub fn new(
         local: LocalMember<D>,
         start_tasks: impl Fn(&RemotePeer<D>) + Send + Sync + 'static,
@@ -96,12 +97,13 @@ impl<D: Dialer> PeerTable<D> {
         }
     }
 
-    /// This member.
+    /// Returns the local member.
     pub fn local(&self) -> &Arc<LocalMember<D>> {
         &self.local
     }
 
-    /// The peer or stranger with this id.
+    /// Returns the listed or unlisted peer with this ID. After a URL change, returns the entry for
+    /// the old URLs as long as only that one is connected.
     pub fn get(&self, id: NodeId) -> Option<Arc<RemotePeer<D>>> {
         let maps = self.maps.read();
         let remote = maps.peers.get(&id).or_else(|| maps.unlisted.get(&id)).cloned();
@@ -131,7 +133,7 @@ impl<D: Dialer> PeerTable<D> {
         }
     }
 
-    /// See [`transport::Transport::call`]. `send` sends the request and returns the answer.
+    /// See [`transport::Transport::call`]. `send` sends the request and returns the response.
     pub fn call<F>(
         &self,
         to: NodeId,
@@ -141,7 +143,7 @@ impl<D: Dialer> PeerTable<D> {
     ) where
         F: Future<Output = Result<Bytes, CallError>> + Send,
     {
-        // If the peer is not known, dropping `pending` reports it as unreachable.
+        // If the peer is unknown, dropping `pending` reports it as unreachable.
         let pending = PendingCall::new(Arc::clone(&self.local.sink), ticket);
         if let Some(remote) = self.get(to) {
             remote.spawn_call(pending, request, send);
@@ -149,7 +151,7 @@ impl<D: Dialer> PeerTable<D> {
     }
 
     /// See [`transport::Transport::send_snapshot`]. `transmit` makes one attempt, and returns the
-    /// length of its content.
+    /// content length.
     pub fn send_snapshot<F>(
         &self,
         to: NodeId,
@@ -177,15 +179,18 @@ impl<D: Dialer> PeerTable<D> {
         self.get(peer).is_some_and(|remote| remote.link.is_inbound_only())
     }
 
-    /// Offers a connection that the peer has opened, for the times when dialing it fails. Returns
-    /// the frames to send on it, by `Lane as usize`. They end when the link is replaced, or when
-    /// the peer is removed or gets other URLs. Returns `None` unless the caller is a trusted peer.
+    /// Registers a connection that the peer has opened, as a fallback for when dialing the peer
+    /// fails.
+    ///
+    /// Returns the frames to send on it, indexed by `Lane as usize`. These streams end when the
+    /// link is replaced, or when the peer is removed or changes its URLs. Returns `None` unless the
+    /// caller is a listed peer and `source` is trusted.
     pub async fn offer_inbound(
         &self,
         from: NodeId,
         source: ConnectionSource,
     ) -> Option<(InboundLink<D>, [QueueReader; Lane::ALL.len()])> {
-        // A stranger has named its URLs itself, so they prove nothing.
+        // An unlisted member supplied its own URLs, so they prove nothing.
         let remote = self.maps.read().peers.get(&from).cloned()?;
         source.is_trusted_for(&remote.link.peer.urls).await.then(|| remote.link.attach_inbound())
     }
@@ -200,8 +205,8 @@ impl<D: Dialer> PeerTable<D> {
         let mut maps = self.maps.write();
         let mut previous = std::mem::take(&mut maps.peers);
         for peer in peers.iter().filter(|peer| peer.id != self.local.options.id) {
-            // A stranger that becomes a peer keeps its connections, so that frames on them are not
-            // lost.
+            // An unlisted member that becomes a peer keeps its connections, so that frames in
+            // flight are not lost.
             let existing = previous.remove(&peer.id).or_else(|| maps.unlisted.remove(&peer.id));
             let remote = match existing {
                 Some(remote) if remote.link.peer == *peer => remote,
@@ -230,14 +235,15 @@ impl<D: Dialer> PeerTable<D> {
         }
     }
 
-    /// Decides whether a caller is admitted. Frames can be sent to every admitted caller.
+    /// Decides whether to accept a caller. Once a caller is admitted, frames can be sent to it.
     ///
     /// # Errors
     ///
-    /// When the caller is refused.
+    /// Returns the reason if the caller is rejected.
     pub fn admit(&self, caller: &PeerHello) -> Result<(), HelloRejection> {
         let admission = self.check_hello(caller);
-        // Each change is logged once, because a refused peer retries and would fill the log.
+        // Log only when the outcome changes, because a rejected peer keeps retrying and would flood
+        // the log.
         let has_changed = self.rejected_peers.lock().record(caller, admission);
         if let (Err(rejection), true) = (admission, has_changed) {
             warn!(
@@ -253,7 +259,7 @@ impl<D: Dialer> PeerTable<D> {
         admission
     }
 
-    /// Logs the refusals for which etcd has a line of its own.
+    /// Also logs etcd's own message for a rejection, if etcd has one.
     fn log_as_etcd(&self, caller: &PeerHello, rejection: HelloRejection) {
         let options = &self.local.options;
         match rejection {
@@ -282,13 +288,14 @@ impl<D: Dialer> PeerTable<D> {
         if caller.to != options.id || caller.from == options.id {
             return Err(HelloRejection::MemberMismatch);
         }
-        // The lock is released here, because `welcome` would wait for it forever.
+        // Release the read lock before calling `admit_unlisted`, which would otherwise deadlock on
+        // the write lock.
         let admission = self.maps.read().admission(caller.from);
         admission.unwrap_or_else(|| self.admit_unlisted(caller))
     }
 
-    /// Admits a stranger. A member that is behind may not know the current leader yet. If it
-    /// refused that leader, it would stay behind.
+    /// Admits a caller that is not in the peer list. A lagging member may not know the current
+    /// leader yet, and would never catch up if it rejected that leader.
     fn admit_unlisted(&self, caller: &PeerHello) -> Result<(), HelloRejection> {
         let mut maps = self.maps.write();
         // The caller may have become a peer or been removed since the table was read.
@@ -299,7 +306,8 @@ impl<D: Dialer> PeerTable<D> {
         if maps.unlisted.get(&caller.from).is_some_and(|remote| remote.link.peer == peer) {
             return Ok(());
         }
-        // A member that has ended before it was added is never removed.
+        // Evict entries without streams: a member that exited before it was added to the peer list
+        // is never removed otherwise.
         if maps.unlisted.len() >= UNLISTED_MAX {
             for (id, _) in maps.unlisted.extract_if(.., |_, remote| remote.is_abandoned()) {
                 self.local.meters.remove(id);
@@ -320,7 +328,7 @@ impl<D: Dialer> PeerTable<D> {
         Ok(())
     }
 
-    /// Whether the member with this id was removed from the cluster.
+    /// Returns whether the member with this ID was removed from the cluster.
     pub fn is_removed(&self, id: NodeId) -> bool {
         self.maps.read().removed.contains(&id)
     }

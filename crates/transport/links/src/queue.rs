@@ -1,4 +1,5 @@
-//! The queue of one lane: frames that wait to be sent on its connection.
+//! The send queue of one lane, which is an ordered channel of encoded Raft messages (frames) to a
+//! peer.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -11,21 +12,21 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::TrafficMeter;
 
-/// The most frames that wait in one lane. etcd's streams have the same limit.
+/// The maximum number of queued frames per lane. etcd's streams have the same limit.
 const FRAMES_MAX: usize = 4096;
 
-/// The most bytes that wait in one lane. This must be well above what a leader has in flight to a
-/// peer, so that a slow connection drops no entries.
+/// The maximum number of queued bytes per lane. This must be well above what a leader has in flight
+/// to a peer, so that a slow connection does not drop entries.
 pub const LANE_BYTES_MAX: usize = 64 << 20;
 
-/// The most frames in one batch. Many small frames then need one write, and the receiver still gets
-/// the first ones early.
+/// The maximum number of frames in one batch. Many small frames thus share one write, while the
+/// receiver still gets the first ones early.
 const BATCH_FRAMES_MAX: usize = 128;
 
-/// The most bytes in one batch. A single larger frame is a batch of its own.
+/// The maximum number of bytes in one batch. A single larger frame forms a batch of its own.
 pub const BATCH_BYTES_MAX: usize = 256 << 10;
 
-/// A bounded queue of frames. One connection at a time takes frames from it.
+/// A bounded queue of frames, which one connection at a time reads.
 #[derive(Default)]
 pub struct LaneQueue {
     state: Mutex<LaneQueueState>,
@@ -36,15 +37,16 @@ pub struct LaneQueue {
 struct LaneQueueState {
     frames: VecDeque<Bytes>,
     bytes: usize,
-    /// The [`QueueReader`] that may take frames. Earlier ones belong to lost connections.
+    /// Identifies the current [`QueueReader`]. Readers of earlier generations belong to previous
+    /// connections, and get no more frames.
     generation: u64,
-    /// Whether the current [`QueueReader`] has taken frames.
+    /// Whether the current connection has dequeued any frames.
     has_dequeued: bool,
     waker: Option<Waker>,
 }
 
 impl LaneQueue {
-    /// An empty queue, which counts its frames here.
+    /// Creates an empty queue that records its traffic in `meter`.
     pub(crate) fn new(meter: Arc<TrafficMeter>) -> Self {
         Self { state: Mutex::default(), meter }
     }
@@ -54,7 +56,8 @@ impl LaneQueue {
         let mut state = self.lock();
         let is_full =
             state.frames.len() == FRAMES_MAX || state.bytes + frame.len() > LANE_BYTES_MAX;
-        // An empty queue takes a frame of any length. Otherwise a long one could never be sent.
+        // An empty queue accepts a frame of any size. Otherwise an oversized frame could never be
+        // sent.
         if is_full && !state.frames.is_empty() {
             self.meter.record_send_failures(1);
             return false;
@@ -68,12 +71,12 @@ impl LaneQueue {
         true
     }
 
-    /// Drops all frames, because the connection is lost. Returns whether frames may be lost: those
-    /// in the queue, or those that the connection had taken.
+    /// Drops all queued frames after a lost connection. Returns whether any frames may have been
+    /// lost, either from the queue or after the connection dequeued them.
     pub fn clear(&self) -> bool {
         let mut state = self.lock();
         let may_be_lost = state.has_dequeued || !state.frames.is_empty();
-        // Of the frames that the connection had taken, at least one may be lost.
+        // The number of frames lost in flight is unknown, so count them as one failure.
         self.meter.record_send_failures(state.frames.len() + usize::from(state.has_dequeued));
         state.frames.clear();
         state.bytes = 0;
@@ -81,22 +84,22 @@ impl LaneQueue {
         may_be_lost
     }
 
-    /// The frames for a new connection. All earlier [`QueueReader`] streams of this queue end.
+    /// Returns a reader for a new connection. All earlier readers of this queue end.
     pub fn new_reader(self: &Arc<Self>) -> QueueReader {
         let reader = self.replace_reader();
         self.lock().has_dequeued = false;
         reader
     }
 
-    /// Like [`new_reader`](Self::new_reader), for a connection that replaces one that still works.
-    /// Frames that the earlier one has taken can still be lost.
+    /// Like [`new_reader`](Self::new_reader), for a connection that takes over from one that still
+    /// works. The frames that the earlier reader has dequeued still count as possibly lost.
     pub fn replace_reader(self: &Arc<Self>) -> QueueReader {
         let mut state = self.lock();
         state.generation += 1;
         let (generation, waker) = (state.generation, state.waker.take());
-        // A waker may poll its stream, so the lock must be free.
+        // Release the lock first, because the waker may poll its reader inline.
         drop(state);
-        // The earlier stream waits for frames. It must find out that it has ended.
+        // Wake the previous reader, so that it sees that it has been replaced.
         if let Some(waker) = waker {
             waker.wake();
         }
@@ -108,7 +111,8 @@ impl LaneQueue {
     }
 }
 
-/// The frames of a queue, in batches, for one connection.
+/// A stream of frame batches from a [`LaneQueue`], for one connection. It ends when a newer reader
+/// is created.
 pub struct QueueReader {
     queue: Arc<LaneQueue>,
     generation: u64,

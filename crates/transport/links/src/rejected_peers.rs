@@ -1,4 +1,5 @@
-//! Remembers which callers were refused, so that each change is logged once.
+//! Remembers which incoming peer connections were rejected and why, so that a caller that keeps
+//! retrying is logged only once.
 
 use std::collections::BTreeMap;
 
@@ -6,22 +7,22 @@ use units::{ClusterId, NodeId};
 
 use crate::{HelloRejection, PeerHello};
 
-/// The most refused callers that are remembered: enough for the members of several clusters. The
-/// limit protects the memory against callers that invent ids.
+/// The maximum number of remembered callers, which is enough for the members of several clusters.
+/// The limit bounds memory use if callers make up IDs.
 const REJECTED_MAX: usize = 64;
 
-/// The callers that were refused, each with the reason, until they are admitted.
+/// The latest rejection reason of each caller. An entry is removed when its caller is admitted.
 ///
 /// # Invariants
 ///
-/// - There are at most [`REJECTED_MAX`]. To make room for another one, one is forgotten, and its
-///   next refusal is logged again.
+/// - There are at most [`REJECTED_MAX`] entries. When the map is full, one is evicted, and that
+///   caller's next rejection is logged again.
 #[derive(Debug, Default)]
 pub(crate) struct RejectedPeers(BTreeMap<(ClusterId, NodeId), HelloRejection>);
 
 impl RejectedPeers {
-    /// Records a verdict. Returns whether it differs from the caller's previous one. A caller
-    /// without a previous verdict counts as admitted.
+    /// Records whether a caller was admitted. Returns whether that differs from its previous
+    /// outcome. A caller without an entry counts as previously admitted.
     pub(crate) fn record(
         &mut self,
         caller: &PeerHello,

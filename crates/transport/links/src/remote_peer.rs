@@ -1,4 +1,5 @@
-//! One peer: its queues, its connection state and the tasks that serve it.
+//! The state of one peer: its send queues, its connection status, and the tasks that serve it. Raft
+//! messages (frames) travel to the peer on three independent, ordered channels, called lanes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -19,10 +20,10 @@ use crate::inbound::LaneRoutes;
 use crate::rpc::PendingCall;
 use crate::{Dialer, LaneQueue, LocalMember, QueueReader, TrafficMeter, lane_name};
 
-/// The most requests to one peer that wait for an answer.
+/// The maximum number of RPCs in flight to one peer.
 const CALLS_MAX: usize = 1024;
 
-/// A peer and the tasks that serve it. Dropping it ends the tasks.
+/// A peer and the tasks that serve it. Dropping it aborts the tasks.
 pub struct RemotePeer<D: Dialer> {
     /// The state that the tasks share.
     pub link: Arc<PeerLink<D>>,
@@ -30,21 +31,21 @@ pub struct RemotePeer<D: Dialer> {
     created: Instant,
 }
 
-/// The state that the tasks of a peer share. Tasks hold this and not the [`RemotePeer`], because the
-/// [`RemotePeer`] owns the tasks and would otherwise never be dropped.
+/// The state that a peer's tasks share. They hold this instead of the [`RemotePeer`], which owns
+/// the tasks and would otherwise never be dropped.
 pub struct PeerLink<D: Dialer> {
-    /// This member.
+    /// The local member.
     pub local: Arc<LocalMember<D>>,
-    /// The peer.
+    /// The peer's ID and URLs.
     pub peer: Peer,
-    /// Counts what is exchanged with the peer.
+    /// The peer's traffic counters.
     pub meter: Arc<TrafficMeter>,
-    /// The queue of each lane, by `Lane as usize`.
+    /// The send queue of each lane, indexed by `Lane as usize`.
     pub queues: [Arc<LaneQueue>; Lane::ALL.len()],
-    /// The same for the frames that use an [`InboundLink`].
+    /// The queues for frames that are sent over an [`InboundLink`] instead.
     inbound_queues: [Arc<LaneQueue>; Lane::ALL.len()],
     routes: Mutex<LaneRoutes>,
-    /// How many URLs were tried without success. Selects the peer's URL for the next attempt.
+    /// The number of failed attempts, which selects the URL for the next one.
     next_url: AtomicUsize,
     backoff: DialBackoff,
     streams: StreamTracker,
@@ -53,7 +54,8 @@ pub struct PeerLink<D: Dialer> {
     is_sending_snapshot: AtomicBool,
 }
 
-/// Keeps a peer's connection available for sending, until this is dropped.
+/// A guard that keeps a connection opened by the peer available for sending frames, until it is
+/// dropped.
 #[must_use]
 pub struct InboundLink<D: Dialer> {
     link: Arc<PeerLink<D>>,
@@ -67,7 +69,8 @@ impl<D: Dialer> Drop for InboundLink<D> {
 }
 
 impl<D: Dialer> RemotePeer<D> {
-    /// `previous` is the same member with other URLs. Its incoming streams stay open.
+    /// Creates the state for a peer. If its URLs have changed, `previous` is its old entry, whose
+    /// incoming streams stay open and are still counted.
     pub(crate) fn new(local: Arc<LocalMember<D>>, peer: Peer, previous: Option<&Self>) -> Self {
         let meter = local.meters.for_peer(peer.id);
         let link = Arc::new(PeerLink {
@@ -87,16 +90,16 @@ impl<D: Dialer> RemotePeer<D> {
         Self { link, tasks: Mutex::default(), created: Instant::now() }
     }
 
-    /// Whether the peer has no stream, although it has had the time to open one.
+    /// Returns whether the peer has no open stream, although it has had enough time to open one.
     pub(crate) fn is_abandoned(&self) -> bool {
         !self.link.streams.has_streams()
             && self.created.elapsed() >= self.link.local.options.connect_timeout
     }
 
-    /// Runs a task for this peer. It ends at the latest when this [`RemotePeer`] is dropped.
+    /// Spawns a task for this peer. The task is aborted when this [`RemotePeer`] is dropped.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut tasks = self.tasks.lock();
-        // A `JoinSet` stores the results of ended tasks until they are taken.
+        // Reap finished tasks, whose results a `JoinSet` would otherwise keep.
         while tasks.try_join_next().is_some() {}
         tasks.spawn_on(task, &self.link.local.runtime);
     }
@@ -109,7 +112,7 @@ impl<D: Dialer> RemotePeer<D> {
     ) where
         F: Future<Output = Result<Bytes, CallError>> + Send,
     {
-        // If there are too many requests, dropping `pending` reports the peer as unreachable.
+        // If too many RPCs are in flight, dropping `pending` reports the peer as unreachable.
         let Ok(permit) = Arc::clone(&self.link.call_permits).try_acquire_owned() else { return };
         let link = Arc::clone(&self.link);
         self.spawn(async move {
@@ -124,32 +127,33 @@ impl<D: Dialer> RemotePeer<D> {
                     meter.record_received(response.as_ref().map_or(0, Bytes::len));
                 }
             }
-            // This also moves the permit into the task. Otherwise it would be released when `send`
-            // returns.
+            // Naming the permit here moves it into the task. Otherwise it would be released as soon
+            // as `spawn_call` returns.
             drop((pending, permit));
         });
     }
 }
 
 impl<D: Dialer> Drop for RemotePeer<D> {
-    /// Ends the streams of the inbound link. The peer is removed, or must prove its new host.
+    /// Ends the frame streams of the inbound link: the peer was either removed, or has new URLs
+    /// against which its connection must be checked again.
     fn drop(&mut self) {
         self.link.inbound_queues.iter().for_each(|queue| drop(queue.replace_reader()));
     }
 }
 
 impl<D: Dialer> PeerLink<D> {
-    /// For how long the peer has been connected, on the lanes that raft cannot do without.
+    /// Returns how long the heartbeat and append lanes, which Raft needs, have both been connected.
     pub fn connected(&self) -> Option<Duration> {
         self.routes.lock().connected_since().map(|since| since.elapsed())
     }
 
-    /// Whether this lane has a dialed connection.
+    /// Returns whether this lane has a dialed connection.
     pub fn is_lane_dialed(&self, lane: Lane) -> bool {
         self.routes.lock().dialed_since[lane as usize].is_some()
     }
 
-    /// Sets since when this lane has a dialed connection, or `None` if it has none.
+    /// Records when this lane's dialed connection was established, or `None` if it has closed.
     pub fn set_lane_dialed(&self, lane: Lane, since: Option<Instant>) {
         if since.is_some() {
             self.backoff.reset();
@@ -160,17 +164,18 @@ impl<D: Dialer> PeerLink<D> {
         });
     }
 
-    /// Whether the peer is connected without the help of an inbound link.
+    /// Returns whether the peer is connected without relying on an inbound link.
     pub(crate) fn is_dialed(&self) -> bool {
         self.is_lane_dialed(Lane::Heartbeat) && self.is_lane_dialed(Lane::Append)
     }
 
-    /// Whether the last attempt has failed, and no lane has a dialed connection.
+    /// Returns whether the last attempt failed, and no lane has a dialed connection.
     pub fn is_dial_failing(&self) -> bool {
         self.routes.lock().dial_failed == [true; Lane::ALL.len()]
     }
 
-    /// Whether dialing fails although the peer has connected, trusted or not.
+    /// Returns whether dialing fails although the peer has connected to this member, whether or not
+    /// that connection is trusted.
     pub(crate) fn is_inbound_only(&self) -> bool {
         self.is_dial_failing() && (self.streams.has_streams() || self.connected().is_some())
     }
@@ -182,7 +187,8 @@ impl<D: Dialer> PeerLink<D> {
         queues[lane as usize].push(frame)
     }
 
-    /// Replaces the inbound link. Also returns the frames for it, by `Lane as usize`.
+    /// Replaces the inbound link. Returns its guard and its queue readers, indexed by `Lane as
+    /// usize`.
     pub(crate) fn attach_inbound(
         self: &Arc<Self>,
     ) -> (InboundLink<D>, [QueueReader; Lane::ALL.len()]) {
@@ -211,9 +217,10 @@ impl<D: Dialer> PeerLink<D> {
         }
     }
 
-    /// Changes the routes because of an event on this lane, and reports the effect.
+    /// Applies `change` to the routes, and reports if the peer became connected or disconnected as
+    /// a result. `lane` is only used in the log message.
     fn update_routes<T>(&self, lane: Lane, change: impl FnOnce(&mut LaneRoutes) -> T) -> T {
-        // The lock is held for both checks, so that only one lane's task reports a change.
+        // Hold the lock across both checks, so that only one lane's task reports a change.
         let mut routes = self.routes.lock();
         let was_connected = routes.connected_since().is_some();
         let result = change(&mut routes);
@@ -235,20 +242,21 @@ impl<D: Dialer> PeerLink<D> {
         result
     }
 
-    /// Counts a stream that this member has opened to the peer.
+    /// Counts a stream that this member has opened to the peer, until the guard is dropped.
     pub fn track_outgoing(&self) -> StreamGuard {
         self.streams.track_stream()
     }
 
-    /// Counts a stream that the peer has opened, and shortens the [pause](Self::wait_for_retry) before the
-    /// next attempt. Drop the result after the stream's last frame was delivered.
+    /// Counts a stream that the peer has opened, and cuts the [reconnect
+    /// backoff](Self::wait_for_retry) short. Drop the guard after delivering the stream's last
+    /// frame.
     pub fn track_incoming(&self) -> StreamGuard {
         self.backoff.on_peer_connected();
         self.streams.track_stream()
     }
 
-    /// Calls [`Sink::peer_down`](transport::Sink::peer_down) whenever the last counted stream has
-    /// closed and the peer refuses connections. `refuses` tries all its URLs. Does not return.
+    /// Calls [`Sink::peer_down`](transport::Sink::peer_down) whenever the last tracked stream has
+    /// closed and the peer refuses connections. `refuses` must probe all its URLs. Never returns.
     pub async fn watch_for_exit<F>(&self, refuses: impl Fn() -> F)
     where
         F: Future<Output = bool>,
@@ -260,7 +268,7 @@ impl<D: Dialer> PeerLink<D> {
         }
     }
 
-    /// The URL for the next attempt to connect, or `None` if the peer has no URL.
+    /// Returns the URL for the next connection attempt, or `None` if the peer has no URL.
     pub fn url(&self) -> Option<&str> {
         let urls = &self.peer.urls;
         let failures = self.next_url.load(Ordering::Relaxed);
@@ -273,12 +281,13 @@ impl<D: Dialer> PeerLink<D> {
         self.next_url.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Connects to the peer. There is at most one attempt at a time. If it fails, all callers get
-    /// its error until the pause after it is over, and the next attempt uses the next URL.
+    /// Runs `connect` as a connection attempt, with at most one attempt at a time. If it fails, all
+    /// callers get its error until the backoff expires, and the next attempt uses the next URL.
     ///
     /// # Errors
     ///
-    /// When this attempt fails, or when the pause after a failed attempt is not over.
+    /// Returns an error if this attempt fails, or if the backoff after an earlier failure has not
+    /// expired.
     pub async fn try_connect<T>(
         &self,
         connect: impl Future<Output = Result<T, LinkError>>,
@@ -296,8 +305,8 @@ impl<D: Dialer> PeerLink<D> {
         self.backoff.try_connect(connect).await
     }
 
-    /// Waits before the next attempt to connect: at least 100 ms, and up to a second while attempts
-    /// keep failing. It also waits for as long as the sink wants no connection.
+    /// Waits before the next connection attempt: at least 100 ms, and up to a second while attempts
+    /// keep failing. Also waits for as long as the sink does not want a connection to this peer.
     pub async fn wait_for_retry(&self) {
         self.backoff.wait().await;
         while !self.local.sink.wants_connection(self.peer.id) {
@@ -305,7 +314,8 @@ impl<D: Dialer> PeerLink<D> {
         }
     }
 
-    /// The connection state that the transport stored with [`set_connection_state`](Self::set_connection_state).
+    /// Returns the state that the transport stored with
+    /// [`set_connection_state`](Self::set_connection_state).
     pub fn connection_state(&self) -> D::ConnectionState {
         self.connection_state.borrow().clone()
     }
@@ -320,7 +330,7 @@ impl<D: Dialer> PeerLink<D> {
         self.connection_state.send_replace(state);
     }
 
-    /// Reserves the peer for one snapshot. Returns `false` if another one is being sent.
+    /// Claims this peer's only snapshot slot. Returns `false` if a snapshot is already being sent.
     pub(crate) fn try_start_snapshot(&self) -> bool {
         !self.is_sending_snapshot.swap(true, Ordering::AcqRel)
     }

@@ -1,4 +1,5 @@
-//! Requests between members. Each has exactly one result, however it ends.
+//! Both ends of a peer RPC, independent of the wire protocol. Every call reports exactly one
+//! result, no matter how it ends.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,12 +12,12 @@ use units::NodeId;
 
 use crate::LocalMember;
 
-/// How much longer than the call timeout this member waits for the sink's answer. After that, the
-/// peer has stopped waiting.
+/// How long this member waits for the sink's response beyond the call timeout. After that, the peer
+/// has certainly stopped waiting.
 const RESPONSE_GRACE: Duration = Duration::from_secs(1);
 
-/// A request that this member sends. Dropping it reports the result to the sink, so that the sink
-/// gets exactly one.
+/// An outgoing RPC. Dropping it passes `result` to the sink, which guarantees that the sink gets
+/// exactly one result.
 pub(crate) struct PendingCall {
     sink: Arc<dyn Sink>,
     ticket: CallTicket,
@@ -36,22 +37,22 @@ impl Drop for PendingCall {
     }
 }
 
-/// Why a peer gets no answer.
+/// Why an incoming RPC gets no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoResponse {
-    /// This member has no answer to the request.
+    /// The sink dropped the request without responding.
     #[error("there is no answer")]
     Dropped,
-    /// This member has no answer yet, and the peer has stopped waiting.
+    /// The sink did not respond before the peer stopped waiting.
     #[error("there is no answer yet")]
     TimedOut,
 }
 
-/// Passes a peer's request to the sink and waits for the answer.
+/// Passes a peer's request to the sink, and waits for the response.
 ///
 /// # Errors
 ///
-/// When the sink gives no answer, or none in time.
+/// Fails if the sink drops the request, or does not respond in time.
 pub async fn serve_rpc<D>(
     local: &LocalMember<D>,
     from: NodeId,

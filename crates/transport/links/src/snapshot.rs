@@ -1,18 +1,19 @@
-//! Sends and receives snapshots, and resumes them after a broken connection.
+//! Protocol-independent snapshot transfer, which can resume after a lost connection.
 //!
 //! ```text
 //!   sender                                                    receiver
-//!     ── header, content … ─────────────────────────────────► the connection breaks
+//!     ── header, content … ─────────────────────────────────► the connection is lost
 //!     ── "\0resume" · u64::MAX · header ────────────────────►
 //!     ◄─ rejected: "resume at N" ────────────────────────────
 //!     ── "\0resume" · N · header, content from N on, end ───►
 //! ```
 //!
-//! The receiver's sink reads one uninterrupted source. The checksum at the end covers the content
-//! of all connections. Releases up to 0.1.4 reject the second stream because it has no content.
+//! The receiver's sink reads one uninterrupted source, and the final checksum covers the content of
+//! all connections. Releases up to 0.1.4 cannot resume: they reject the second stream because it
+//! has no content.
 //!
-//! A broken connection can look like the end of its stream. A sender that gives up therefore sends
-//! a second header.
+//! A lost connection can look like the end of its stream. A sender that gives up therefore signals
+//! an abort explicitly, by sending a second header.
 
 mod receiving;
 mod sending;
@@ -26,34 +27,35 @@ pub use self::receiving::IncomingSnapshots;
 pub(crate) use self::sending::send;
 pub use self::sending::{OutgoingSnapshot, TransferError};
 
-/// The most content in one piece.
+/// The maximum size of one content chunk.
 pub const CHUNK_BYTES_MAX: usize = 1 << 20;
 
-/// How long a transfer may make no progress before it is aborted. A receiver with a slow disk may
-/// need that long to make its copy durable.
+/// How long a transfer may make no progress before it is aborted. A receiver with a slow disk can
+/// need that long to sync its copy.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Begins the header of a stream that resumes a transfer.
+/// The header prefix of a stream that resumes a transfer.
 const RESUME_PREFIX: &[u8] = b"\0resume";
 
-/// The offset with which a sender asks where to resume.
+/// The offset that a sender uses to query where it should resume.
 const UNKNOWN_OFFSET: u64 = u64::MAX;
 
-/// Begins the receiver's response to a wrong offset.
+/// The prefix of the rejection with which the receiver reports the correct offset.
 const RESUME_AT: &str = "resume at ";
 
-/// One message of a snapshot. The order is a header, then content, then the end.
+/// One message of a snapshot transfer: first a header, then any number of content chunks, then the
+/// end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SnapshotMessage {
     /// The header that the sender passed to the transport.
     Header(Bytes),
-    /// At most [`CHUNK_BYTES_MAX`] of the content.
+    /// A chunk of content, at most [`CHUNK_BYTES_MAX`] long.
     Content(Bytes),
-    /// The end, with which the receiver checks that the snapshot is whole.
+    /// The last message, with which the receiver verifies that the snapshot is complete.
     End {
         /// The length of the content.
         bytes: u64,
-        /// CRC-32C of header and content.
+        /// The CRC-32C of the header and the content.
         checksum: u32,
     },
 }
@@ -67,7 +69,7 @@ fn parse_resume_header(header: &[u8]) -> Option<(u64, &[u8])> {
     Some((rest.try_get_u64_le().ok()?, rest))
 }
 
-/// The length and checksum of a snapshot, computed by sender and receiver.
+/// The length and checksum of a snapshot so far. The sender and the receiver each compute one.
 struct RunningChecksum {
     bytes: u64,
     checksum: u32,

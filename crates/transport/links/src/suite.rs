@@ -1,4 +1,4 @@
-//! Lets transports on a Tokio runtime run the contract's suite.
+//! Test support for running the transport conformance suite against Tokio-based transports.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,15 +13,15 @@ use crate::{CONNECT_TIMEOUT, Options, SNAPSHOT_BYTES_PER_SECOND};
 /// The timeouts of a member in a test.
 #[derive(Clone, Copy, Debug, Default)]
 pub enum Timeouts {
-    /// No test reaches them.
+    /// So long that no test reaches them.
     #[default]
     Unlimited,
-    /// A test can wait for them.
+    /// Short enough for a test to wait for them.
     Short,
 }
 
 impl Timeouts {
-    /// The options of a member with these timeouts.
+    /// Returns the options of a member with these timeouts.
     #[must_use]
     pub fn options(self, cluster: ClusterId, id: NodeId, urls: Vec<String>) -> Options {
         let (call_timeout, connect_timeout) = match self {
@@ -41,8 +41,9 @@ impl Timeouts {
     }
 }
 
-/// Wraps a sink that may block in [`Sink::frame`], as the suite's does and a member's does not.
-/// Tokio moves the other tasks of the blocked thread to another thread, so that they do not wait.
+/// Wraps a sink that may block in [`Sink::frame`], as the test suite's sink does (a real member's
+/// never blocks). It uses `block_in_place`, so that Tokio moves the other tasks off the blocked
+/// thread.
 pub struct BlockingSink(pub Arc<dyn Sink>);
 
 impl Sink for BlockingSink {

@@ -1,10 +1,11 @@
-//! Congestion control: Cubic for peers that are near, BBR for peers that are far away.
+//! QUIC congestion control that depends on the round-trip time: Cubic for nearby peers, and BBR for
+//! distant ones.
 //!
-//! On a short path, packets are lost only when a buffer is full. Cubic then reduces its window by a
-//! third, and is the fastest algorithm that `quinn` has. On a long path, packets are also lost for
-//! other reasons, the sender notices each loss late, and Cubic needs many round trips to enlarge
-//! its window again. BBR keeps to the rate at which packets arrive. On the loopback device BBR is
-//! slower than Cubic (`docs/reference/components.md`).
+//! On a short path, packets are only lost when a buffer overflows. Cubic then shrinks its window by
+//! about a third, and it is the fastest algorithm in `quinn`. On a long path, packets are also lost
+//! for other reasons, the sender detects each loss late, and Cubic needs many round trips to
+//! recover its window. BBR instead follows the measured delivery rate. On loopback, BBR is slower
+//! than Cubic (see `docs/reference/components.md`).
 
 use std::any::Any;
 use std::sync::Arc;
@@ -13,12 +14,12 @@ use std::time::{Duration, Instant};
 use quinn::congestion::{Bbr, BbrConfig, Controller, ControllerFactory, Cubic, CubicConfig};
 use quinn_proto::RttEstimator;
 
-/// From this round trip on, a peer counts as far away. Round trips within a city are shorter, even
-/// with queues, and those between cities are longer.
+/// The round-trip time from which a peer counts as distant. Round trips within a city are shorter,
+/// even with queuing, and those between cities are longer.
 const FAR_RTT: Duration = Duration::from_millis(10);
 
-/// The largest congestion window of a long path, in bytes: 1 Gbit/s for 32 ms. `quinn`'s BBR
-/// enlarges its window without limit while the sender does not fill it. Members rarely fill it.
+/// The cap on BBR's congestion window, in bytes: 32 ms at 1 Gbit/s. `quinn`'s BBR grows its window
+/// without limit while the sender does not fill it, and members rarely do.
 const BBR_WINDOW_BYTES_MAX: u64 = 4 << 20;
 
 /// Creates the congestion controllers of new connections.
@@ -28,7 +29,7 @@ pub(crate) struct CubicOrBbrFactory {
 }
 
 impl CubicOrBbrFactory {
-    /// `initial_window` is the congestion window of a new connection, in bytes.
+    /// Creates a factory. `initial_window` is the congestion window of a new connection, in bytes.
     pub(crate) fn new(initial_window: u64) -> Self {
         let (mut cubic, mut bbr) = (CubicConfig::default(), BbrConfig::default());
         cubic.initial_window(initial_window);
@@ -47,13 +48,14 @@ impl ControllerFactory for CubicOrBbrFactory {
     }
 }
 
-/// Both algorithms. Both process every event, so that the connection can use either at any time.
+/// Runs both algorithms. Each one sees every event, so that the connection can switch between them
+/// at any time.
 #[derive(Clone)]
 struct CubicOrBbr {
     cubic: Cubic,
     bbr: Bbr,
-    /// Whether even the shortest round trip so far was long. A single long one proves nothing,
-    /// because queues or a busy processor can cause it.
+    /// Whether the minimum round-trip time so far is at least [`FAR_RTT`]. A single slow round trip
+    /// proves nothing, because queuing or a busy CPU can cause it.
     is_far: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Opens connections to peers.
+//! Opens outgoing QUIC connections, and defines the connection state that is stored for each peer.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -17,27 +17,27 @@ use crate::error_text::describe_handshake_error;
 use crate::tuning;
 use crate::wire::{self, PROTOCOL};
 
-/// How much later than the one before it each further address of a host is tried (RFC 6555). Go's
-/// `net.Dialer` waits as long.
+/// The delay before trying a host's next address (Happy Eyeballs, RFC 6555). Go's `net.Dialer` uses
+/// the same value.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(300);
 
 /// Connects to peers, from one socket for IPv4 and one for IPv6.
 pub(crate) struct QuicDialer {
     connector: Connector,
-    /// The source address of connections. If there is none, the system chooses one.
+    /// The source address of connections. If `None`, the operating system chooses one.
     local_address: Option<IpAddr>,
-    /// For IPv4 and for IPv6.
+    /// The endpoints for IPv4 and IPv6, each created on first use.
     endpoints: Mutex<[Option<Endpoint>; 2]>,
 }
 
-/// The peers, with one connection to each.
+/// The peer table of the QUIC transport, which has one outgoing connection per peer.
 pub(crate) type QuicPeers = links::PeerTable<QuicDialer>;
 pub(crate) type QuicLink = links::PeerLink<QuicDialer>;
 
 /// The state of the connection to a peer.
 #[derive(Clone, Default)]
 pub(crate) enum QuicLinkState {
-    /// No attempt has ended yet.
+    /// The first attempt has not finished yet.
     #[default]
     Untried,
     /// The latest attempt failed, or the connection was lost.
@@ -45,7 +45,8 @@ pub(crate) enum QuicLinkState {
     /// The peer is connected.
     Open {
         connection: Connection,
-        /// The peer's life when the connection was opened. A restarted peer has another one.
+        /// The peer's incarnation when the connection was opened. It changes when the peer
+        /// restarts.
         incarnation: u64,
     },
 }
@@ -55,7 +56,7 @@ impl links::Dialer for QuicDialer {
 }
 
 impl QuicDialer {
-    /// Fails if the settings exclude TLS 1.3, without which QUIC has no handshake.
+    /// Creates a dialer. Fails if the settings exclude TLS 1.3, which QUIC requires.
     pub(crate) fn new(settings: &Settings, local_address: Option<IpAddr>) -> io::Result<Self> {
         if !settings.protocol.has_13() {
             return Err(io::Error::other("QUIC needs TLS 1.3, but the TLS settings exclude it"));
@@ -64,13 +65,14 @@ impl QuicDialer {
         Ok(Self { connector, local_address, endpoints: Mutex::default() })
     }
 
-    /// Connects to a host, which is a name or an address.
+    /// Connects to a host, given as a name or an IP address.
     pub(crate) async fn connect(&self, host: &str, port: u16) -> io::Result<Connection> {
         let addresses = lookup_host((host, port)).await?;
         self.connect_any(host, addresses.collect()).await
     }
 
-    /// Connects to the address of the host that answers first.
+    /// Races the addresses of a host with staggered starts, and returns the first connection that
+    /// succeeds.
     pub(crate) async fn connect_any(
         &self,
         host: &str,
@@ -79,8 +81,7 @@ impl QuicDialer {
         let is_reachable =
             |to: &SocketAddr| self.local_address.is_none_or(|from| from.is_ipv4() == to.is_ipv4());
         addresses.retain(is_reachable);
-        // The second address is one of the other family, because often no address of a family
-        // answers.
+        // Try the other address family second, because often a whole family is unreachable.
         let is_other_family = |address: &SocketAddr| address.is_ipv4() != addresses[0].is_ipv4();
         if let Some(other) = addresses.iter().position(is_other_family) {
             addresses[1..=other].rotate_right(1);
@@ -103,7 +104,7 @@ impl QuicDialer {
         let crypto = QuicClientConfig::try_from(handshake.config()).map_err(io::Error::other)?;
         let mut config = ClientConfig::new(Arc::new(crypto));
         config.transport_config(tuning::transport_config());
-        // A certificate does not contain the zone of an IPv6 address.
+        // Strip the zone of an IPv6 address, because certificates do not contain it.
         let name = host.split_once('%').map_or(host, |(address, _)| address);
         let connecting = self.endpoint(address)?.connect_with(config, address, name);
         let connecting = connecting.map_err(io::Error::other)?;
@@ -111,7 +112,7 @@ impl QuicDialer {
         connecting.await.map_err(|error| io::Error::other(describe(error)))
     }
 
-    /// Closes all connections, so that peers notice at once that this member ends.
+    /// Closes all connections, so that peers immediately see that this member is stopping.
     pub(crate) fn close(&self) {
         let endpoints = self.endpoints.lock();
         for endpoint in endpoints.iter().flatten() {

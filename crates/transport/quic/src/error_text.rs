@@ -1,13 +1,13 @@
-//! Describes why a connection ended, for the log.
+//! Formats QUIC connection errors for the log.
 
 use quinn::{ConnectionError, TransportErrorCode};
 use tls::Refused;
 use tls::rustls::{AlertDescription, Error};
 
-/// The QUIC error codes that stand for TLS alerts. The alert is in the last byte (RFC 9001, 4.8).
+/// The QUIC error codes that encode TLS alerts. The low byte is the alert (RFC 9001, 4.8).
 const ALERTS: std::ops::Range<u64> = 0x100..0x200;
 
-/// Why a connection ended. If the other side gave a reason, returns that.
+/// Describes why a connection ended, using the other side's reason if it sent one.
 pub(crate) fn describe_error(error: &ConnectionError) -> String {
     match error {
         ConnectionError::ConnectionClosed(close) => match alert(close.error_code) {
@@ -19,7 +19,7 @@ pub(crate) fn describe_error(error: &ConnectionError) -> String {
     }
 }
 
-/// Why a handshake failed. If this side refused a certificate, that is the reason.
+/// Describes why a handshake failed. If this side rejected a certificate, that takes precedence.
 pub(crate) fn describe_handshake_error(
     error: &ConnectionError,
     certificate_error: Option<&Refused>,

@@ -1,10 +1,10 @@
-//! The parsers of lanes and introductions, for fuzzing.
+//! Entry points for fuzzing the parsers of frame streams and of the hello message.
 
 use bytes::Bytes;
 
 use crate::wire::{RecordDecoder, read_hello, write_hello};
 
-/// The frames of a lane before its first error.
+/// Decodes the chunks of a lane's stream, and returns the frames up to the first error.
 pub fn decode_frames(chunks: &[&[u8]], bytes_max: usize) -> Vec<Bytes> {
     let (mut decoder, mut frames) = (RecordDecoder::new(bytes_max), Vec::new());
     for chunk in chunks {
@@ -15,9 +15,9 @@ pub fn decode_frames(chunks: &[&[u8]], bytes_max: usize) -> Vec<Bytes> {
     frames
 }
 
-/// Reads the record of an introduction, and writes it again.
+/// Decodes a hello record, and encodes it again.
 pub fn reencode_hello(record: &[u8]) -> Option<Bytes> {
     let (hello, incarnation) = read_hello(Bytes::copy_from_slice(record)).ok()?;
-    // The first byte is the kind of the stream.
+    // Skip the first byte, which is the stream kind.
     decode_frames(&[&write_hello(&hello, incarnation)[1..]], usize::MAX).pop()
 }

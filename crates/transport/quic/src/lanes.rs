@@ -1,4 +1,5 @@
-//! Opens the streams of lanes, and writes frames to them.
+//! Opens one unidirectional QUIC stream per lane, and writes to it. A lane is one of three
+//! independent, ordered channels of Raft messages (frames) to a peer.
 
 use futures_util::StreamExt;
 use links::QueueReader;
@@ -23,7 +24,7 @@ async fn open_lane(connection: &Connection, lane: Lane) -> Result<SendStream, St
     Ok(stream)
 }
 
-/// Sends a lane's frames in batches, until that fails.
+/// Writes a lane's frames in batches, until a write fails or the queue gets a newer reader.
 pub(crate) async fn send_frames(stream: &mut SendStream, mut reader: QueueReader) -> StreamFailure {
     while let Some(frames) = reader.next().await {
         if let Err(error) = stream.write_all_chunks(&mut wire::write_batch(frames)).await {

@@ -1,4 +1,5 @@
-//! Keeps a peer connected and sends the frames of its lanes.
+//! The outgoing QUIC connection to one peer: connects, sends this member's hello, writes the Raft
+//! messages (frames) of all three lanes, and reconnects after a failure.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use crate::lanes::{connection_lost, open_lanes, send_frames};
 use crate::reverse;
 use crate::wire::{self, StreamFailure};
 
-/// Priorities of streams: `quinn` sends the data of higher ones first. Requests are as urgent as
+/// Stream priorities: `quinn` sends data with a higher priority first. RPCs are as urgent as log
 /// entries, and snapshots are the least urgent.
 pub(crate) const RPC_PRIORITY: i32 = 2;
 pub(crate) const SNAPSHOT_PRIORITY: i32 = 0;
@@ -29,24 +30,25 @@ struct Disconnection {
     rejection: Option<HelloRejection>,
 }
 
-/// Keeps the peer connected until the task is dropped. `incarnation` is this member's own, see `wire`.
+/// Keeps the peer connected until the task is dropped. `incarnation` identifies this run of the
+/// local transport, see `wire`.
 pub(crate) async fn run(link: Arc<QuicLink>, incarnation: u64) {
     let mut last_error = String::new();
     loop {
         let reason = connect_and_send(&link, incarnation).await;
         link.set_connection_state(QuicLinkState::Closed);
-        // The peer was connected since the last warning, so the same reason is logged again.
+        // The peer was connected since the last warning, so log even a repeated error.
         if link.is_lane_dialed(Lane::Heartbeat) {
             last_error.clear();
         }
         Lane::ALL.into_iter().for_each(|lane| link.set_lane_dialed(lane, None));
-        // Waiting frames would be outdated when the next attempt succeeds. Frames that were sent
-        // may be lost.
+        // Drop the queued frames, which would be stale by the time a retry succeeds. Frames that
+        // were already sent may also have been lost.
         let lanes_with_losses = link.queues.iter().filter(|queue| queue.clear()).count();
         if lanes_with_losses > 0 {
             link.local.sink.unreachable(link.peer.id);
         }
-        // Each reason is logged once, because a peer that is away would fill the log.
+        // Log only when the error changes, so that a peer that is down does not flood the log.
         if reason != last_error {
             warn!(
                 "local-member-id" = %link.local.options.id,
@@ -60,7 +62,8 @@ pub(crate) async fn run(link: Arc<QuicLink>, incarnation: u64) {
     }
 }
 
-/// Connects to the peer and sends frames until the connection ends. Returns why it ended.
+/// Connects to the peer, and sends frames until the connection ends. Returns the reason why it
+/// ended.
 async fn connect_and_send(link: &QuicLink, incarnation: u64) -> String {
     let connect = async {
         let connected =
@@ -70,8 +73,8 @@ async fn connect_and_send(link: &QuicLink, incarnation: u64) -> String {
         let connected = connected.unwrap_or_else(timed_out);
         let (connection, peer_incarnation) =
             connected.map_err(|disconnection| LinkError::Broken(disconnection.report(link)))?;
-        // The attempt includes the lanes, so that a failure to open them also prolongs the next
-        // pause.
+        // Open the lanes as part of the attempt, so that a failure to open them also increases the
+        // backoff.
         match open_lanes(&connection).await {
             Ok(lanes) => Ok((connection, peer_incarnation, lanes)),
             Err(failure) => {
@@ -101,14 +104,14 @@ async fn connect_and_send(link: &QuicLink, incarnation: u64) -> String {
         failure = send_frames(&mut heartbeat, reader(Lane::Heartbeat)) => failure,
         failure = send_frames(&mut append, reader(Lane::Append)) => failure,
         failure = send_frames(&mut bulk, reader(Lane::Bulk)) => failure,
-        // This also notices the end of the connection, which a lane without frames does not.
+        // This branch also detects a closed connection, which an idle lane would not.
         Err(failure) = reverse::receive(link, &connection) => failure,
     };
     close_connection(&connection, failure).report(link)
 }
 
-/// Connects to the peer's current URL and introduces this member. Returns the connection and the
-/// peer's life.
+/// Connects to the peer's current URL, and exchanges the hello. Returns the connection and the
+/// peer's incarnation.
 async fn connect(link: &QuicLink, incarnation: u64) -> Result<(Connection, u64), Disconnection> {
     let Some(url) = link.url() else { return Err(Disconnection::new("the peer has no URL")) };
     let connect_error =
@@ -132,7 +135,8 @@ async fn connect(link: &QuicLink, incarnation: u64) -> Result<(Connection, u64),
     }
 }
 
-/// Why the connection has ended. If it has not ended yet, closes it because of `failure`.
+/// Closes the connection, and returns why it ended: its close reason if it was already closed, and
+/// otherwise `failure`.
 fn close_connection(connection: &Connection, failure: StreamFailure) -> Disconnection {
     let disconnection = match connection.close_reason() {
         Some(ConnectionError::ApplicationClosed(close)) => Disconnection {
@@ -157,7 +161,8 @@ impl Disconnection {
         Self { reason: reason.into(), rejection: None }
     }
 
-    /// The reason as text. If the peer refuses this member as removed, reports that to the sink.
+    /// Returns the reason as text. If the peer rejected this member as removed, also notifies the
+    /// sink.
     fn report(self, link: &QuicLink) -> String {
         if self.rejection == Some(HelloRejection::Removed) {
             link.local.sink.removed(link.peer.id);
@@ -166,8 +171,8 @@ impl Disconnection {
     }
 }
 
-/// The connection to a peer, or `None` if the peer is not connected. If there was no attempt to
-/// connect yet, waits for the result of the first one.
+/// Returns the connection to a peer, or `None` if the peer is disconnected. If the first connection
+/// attempt has not finished, waits for it.
 pub(crate) async fn current_connection(link: &QuicLink) -> Option<Connection> {
     let mut changes = link.watch_connection_state();
     let first_result = changes.wait_for(|state| !matches!(state, QuicLinkState::Untried)).await;

@@ -1,7 +1,9 @@
-//! Frames against the direction of a connection, for a peer that cannot dial this member.
+//! Support for one-way connectivity: a member that cannot dial a peer sends its Raft messages
+//! (frames) over the connection that the peer has opened.
 //!
-//! The member that accepts a connection opens a stream for each lane, too. The streams are idle
-//! while its own connection works. Releases up to 0.1.3 allow no such streams, so they never open.
+//! For that, the accepting member also opens a stream for each lane (an ordered channel of frames).
+//! These streams stay idle as long as its own outgoing connection works. Releases up to 0.1.3 do
+//! not allow such streams, so they never open.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -19,10 +21,11 @@ use crate::lanes::{connection_lost, open_lanes, send_frames};
 use crate::tuning;
 use crate::wire::{self, StreamFailure};
 
-/// The pause before the connection is offered again, after the peer was unknown or got new URLs.
+/// The delay before offering the connection again, after the peer was unknown or changed its URLs.
 const OFFER_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Offers an accepted connection for the frames to its peer, until the task is dropped.
+/// Offers an accepted connection as a fallback route for frames to the peer `to`. Runs until the
+/// task is dropped.
 pub(crate) async fn send(
     peers: Arc<QuicPeers>,
     connection: Connection,
@@ -35,7 +38,8 @@ pub(crate) async fn send(
             None => ConnectionSource::Address(connection.remote_address().ip()),
         };
         if let Some((_inbound, frames)) = peers.offer_inbound(to, source).await {
-            // If the connection is lost, its owner reports that and drops this task.
+            // Errors can be ignored: if the connection is lost, its owner reports that and drops
+            // this task.
             join_all(
                 streams.iter_mut().zip(frames).map(|(stream, frames)| send_frames(stream, frames)),
             )
@@ -45,7 +49,7 @@ pub(crate) async fn send(
     }
 }
 
-/// Delivers the frames that arrive on a dialed connection.
+/// Delivers the frames that the peer sends back over a connection that this member has dialed.
 pub(crate) async fn receive(
     link: &QuicLink,
     connection: &Connection,

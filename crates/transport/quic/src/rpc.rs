@@ -1,4 +1,4 @@
-//! Requests and their answers. Each request has a stream of its own.
+//! Peer RPCs over QUIC. Each request and its response use their own bidirectional stream.
 
 use std::sync::Arc;
 
@@ -14,14 +14,16 @@ use crate::lanes::connection_lost;
 use crate::link::{self, RPC_PRIORITY};
 use crate::wire::{self, StreamFailure};
 
-/// The first byte of an answer: whether there is one.
+/// The first byte sent back, which says whether a response record follows.
 const NO_RESPONSE: u8 = 0;
 const HAS_RESPONSE: u8 = 1;
 
-/// Sends a request to the peer and returns the answer. Fails at once if the peer is not connected.
+/// Sends a request to the peer, and returns the response. Fails immediately if the peer is
+/// disconnected.
 pub(crate) async fn send_rpc(link: Arc<QuicLink>, request: Bytes) -> Result<Bytes, CallError> {
     let bytes_max = link.local.options.frame_bytes_max;
-    // The peer closes the whole connection, with all lanes, if a record is too long.
+    // The peer would react to an oversized record by closing the whole connection, including the
+    // Raft message streams.
     if request.len() > bytes_max {
         return Err(CallError::Unreachable);
     }
@@ -48,8 +50,9 @@ async fn exchange(
     }
 }
 
-/// Answers one request. `read_budget` has as many permits as the largest frame has bytes, and all requests
-/// of a peer share it while they are read. So they never occupy more memory than one frame.
+/// Serves one request. `read_budget` has one permit per byte of the maximum frame size, and is
+/// shared by all of a peer's requests while they are being read. Together, they therefore never
+/// occupy more memory than one frame.
 pub(crate) async fn serve(
     peers: &QuicPeers,
     from: NodeId,
@@ -61,7 +64,8 @@ pub(crate) async fn serve(
     let permits = read_budget.acquire_many(permits).await;
     let permits = permits.map_err(|error| StreamFailure::Lost(error.to_string()))?;
     let request = wire::read_bytes(&mut recv, length).await?;
-    // The answer may take long, and other requests must be read in the meantime.
+    // Release the budget now: responding may take a long time, and other requests must be read
+    // meanwhile.
     drop(permits);
     let mut message = BytesMut::new();
     match serve_rpc(peers.local(), from, request).await {
@@ -70,7 +74,7 @@ pub(crate) async fn serve(
             wire::put_record(&mut message, &response);
         }
         Err(NoResponse::Dropped) => message.extend_from_slice(&[NO_RESPONSE]),
-        // The peer has stopped waiting. Dropping the stream ends it.
+        // The peer has stopped waiting, so just drop the stream.
         Err(NoResponse::TimedOut) => return Ok(()),
     }
     send.write_chunk(message.freeze()).await?;

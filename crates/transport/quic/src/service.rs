@@ -1,4 +1,6 @@
-//! Accepts connections, and receives frames, requests, snapshots and tunnels.
+//! The server side of the QUIC transport. It accepts connections, and receives Raft messages
+//! (frames), RPCs and snapshots from members, and HTTP tunnels from other clients. Frames arrive on
+//! one stream per lane, which is an ordered channel for one class of traffic.
 
 use std::convert::Infallible;
 use std::io;
@@ -27,24 +29,24 @@ use crate::tunnel::QuicTunnel;
 use crate::wire::{self, StreamFailure};
 use crate::{reverse, rpc, snapshot, tuning};
 
-/// The most incoming connections at a time, including those whose handshake is not complete. Each
-/// peer and each tunnel needs one. The limit protects this member against a flood of connections.
+/// The maximum number of concurrent incoming connections, including those still in their handshake.
+/// Each peer and each tunnel needs one. The limit protects against a connection flood.
 const CONNECTIONS_MAX: usize = 256;
 
-/// Up to this many connections are accepted without a check of the client's address. Above it, a
-/// client must first prove that it receives packets at the address that it sends from.
+/// Up to this many connections are accepted without address validation. Beyond that, a client must
+/// first prove that it can receive packets at its source address.
 const UNVALIDATED_MAX: usize = CONNECTIONS_MAX / 8;
 
-/// The most chunks that are read from a lane at once.
+/// The maximum number of chunks in one read from a lane's stream.
 const CHUNKS_MAX: usize = 16;
 
-/// How long a client may take to introduce itself after the handshake.
+/// How long a client may take to send its hello after the TLS handshake.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a tunnel may last: longer than a member may take for an answer.
+/// The maximum lifetime of a tunnel. It exceeds the time that a member may take to respond.
 const TUNNEL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The TLS handshake with a client that connects.
+/// The server side of a TLS handshake.
 type ServerHandshake = tls::Handshake<tls::rustls::ServerConfig>;
 
 /// The state that all incoming connections share.
@@ -55,13 +57,13 @@ pub(crate) struct QuicServer {
     /// Whether a client's certificate must be valid for the address that the client connects from.
     pub(crate) checks_addresses: bool,
     pub(crate) tunnels: mpsc::Sender<QuicTunnel>,
-    /// This member's life, see `wire`.
+    /// Identifies this run of the local transport, see `wire`.
     pub(crate) incarnation: u64,
     /// One permit for each connection that may still be accepted.
     pub(crate) connection_permits: Arc<Semaphore>,
 }
 
-/// The permits for [`CONNECTIONS_MAX`] connections.
+/// Creates a semaphore with [`CONNECTIONS_MAX`] permits.
 pub(crate) fn connection_permits() -> Arc<Semaphore> {
     Arc::new(Semaphore::new(CONNECTIONS_MAX))
 }
@@ -78,13 +80,13 @@ enum AcceptError {
 }
 
 impl QuicServer {
-    /// Starts to listen on a socket. Must be called within a Tokio runtime.
+    /// Starts listening on a socket. Must be called within a Tokio runtime.
     pub(crate) fn listen(&self, socket: UdpSocket) -> io::Result<Endpoint> {
         let address = socket.local_addr()?;
         let bind = || {
             tuning::enlarge_socket_buffers(&socket)?;
-            // Each handshake gets its own configuration in `accept`. This one makes `quinn` accept
-            // connections at all, and reports unusable certificate files at the start.
+            // Each handshake gets its own configuration in `accept`. This one is needed for `quinn`
+            // to accept connections at all, and it reports invalid certificate files at startup.
             let (config, _) = self.config().map_err(io::Error::other)?;
             Endpoint::new(tuning::endpoint_config(), Some(config), socket, Arc::new(TokioRuntime))
         };
@@ -97,7 +99,7 @@ impl QuicServer {
         let _close_guard = EndpointGuard(endpoint.clone());
         let mut connections = JoinSet::new();
         while let Some(incoming) = endpoint.accept().await {
-            // A `JoinSet` stores the results of ended tasks until they are taken.
+            // Reap finished tasks, whose results a `JoinSet` would otherwise keep.
             while connections.try_join_next().is_some() {}
             if let Some((connecting, handshake, permit)) = self.accept(incoming) {
                 connections
@@ -106,8 +108,8 @@ impl QuicServer {
         }
     }
 
-    /// The configuration for one handshake. Each handshake reads it again, because the certificate
-    /// files may have been replaced.
+    /// Builds the configuration for one handshake. It is not reused, because the certificate files
+    /// may have been replaced.
     fn config(&self) -> Result<(ServerConfig, ServerHandshake), AcceptError> {
         let handshake = self.acceptor.handshake()?;
         let crypto = QuicServerConfig::try_from(handshake.config());
@@ -117,8 +119,9 @@ impl QuicServer {
         Ok((config, handshake))
     }
 
-    /// Begins a handshake if there are not too many connections. If there are many, the client must
-    /// first answer at its address. A client with a forged address cannot do that.
+    /// Starts a handshake, unless the connection limit is reached. Above [`UNVALIDATED_MAX`]
+    /// connections, the client must first respond to a QUIC retry packet, which it cannot do from a
+    /// spoofed address.
     fn accept(
         &self,
         incoming: Incoming,
@@ -180,8 +183,8 @@ impl QuicServer {
                 failure
             }
             Ok(None) => {
-                // The client closes the connection of a tunnel. If this side did, the end of the
-                // last answer could be lost.
+                // Let the client close a tunnel's connection. If this side closed it, the end of
+                // the last response could be lost.
                 let result = time::timeout(TUNNEL_TIMEOUT, connection.closed()).await;
                 StreamFailure::Lost(
                     result.map_or_else(|timed_out| timed_out.to_string(), |end| end.to_string()),
@@ -210,8 +213,8 @@ impl QuicServer {
         check_address(certificate, from).await
     }
 
-    /// Reads the first stream of a connection. Returns the member's id if it is an introduction
-    /// that is accepted, and `None` if it is a tunnel or if the member is refused.
+    /// Reads the first stream of a connection. Returns the member ID if the stream carries an
+    /// accepted hello, and `None` if it is a tunnel or the member is rejected.
     async fn accept_first_stream(
         &self,
         connection: &Connection,
@@ -235,7 +238,7 @@ impl QuicServer {
             return Ok(None);
         }
         self.close_if_restarted(caller.from, incarnation);
-        // Until here the client had the limits of a stranger, see `tuning`.
+        // Raise the strict limits that apply to unidentified clients, see `tuning`.
         connection.set_max_concurrent_uni_streams(VarInt::from_u32(Lane::ALL.len() as u32));
         connection.set_max_concurrent_bi_streams(VarInt::from_u32(tuning::MEMBER_STREAMS_MAX));
         connection.set_receive_window(VarInt::from_u32(tuning::MEMBER_WINDOW_BYTES));
@@ -243,8 +246,8 @@ impl QuicServer {
         Ok(Some(caller.from))
     }
 
-    /// Closes this member's own connection to the peer if the peer has restarted since. Otherwise
-    /// the idle timeout would end that connection only seconds later.
+    /// Closes this member's outgoing connection to a peer if the peer has restarted since it was
+    /// opened. Otherwise that connection would linger for seconds, until the idle timeout.
     fn close_if_restarted(&self, from: NodeId, incarnation: u64) {
         let state = self.peers.get(from).map(|remote| remote.link.connection_state());
         if let Some(QuicLinkState::Open { connection, incarnation: previous }) = state
@@ -284,7 +287,7 @@ impl QuicServer {
                     let lane = wire::read_kind(&mut stream).await?;
                     let lane =
                         wire::parse_lane(lane).ok_or(StreamFailure::Violation("unknown lane"))?;
-                    // The frames of a lane have an order, and two streams for it would have none.
+                    // A lane's frames are ordered, which two streams could not guarantee.
                     if std::mem::replace(&mut opened_lanes[lane as usize], true) {
                         return Err(StreamFailure::Violation("a lane was opened twice"));
                     }
@@ -307,7 +310,7 @@ impl QuicServer {
         }
     }
 
-    /// Delivers a lane's frames.
+    /// Reads a lane's stream, and delivers its frames to the sink.
     async fn receive_lane(
         &self,
         connection: &Connection,
@@ -334,7 +337,7 @@ impl QuicServer {
         Ok(())
     }
 
-    /// Serves a bidirectional stream: a request or a snapshot.
+    /// Serves a bidirectional stream, which carries an RPC or a snapshot.
     async fn serve_stream(
         self: Arc<Self>,
         from: NodeId,
@@ -358,7 +361,8 @@ enum MemberStream {
     Bidirectional((SendStream, RecvStream)),
 }
 
-/// Closes all connections of an endpoint when dropped, so that peers notice at once.
+/// Closes all connections of an endpoint when dropped, so that peers detect the shutdown
+/// immediately.
 struct EndpointGuard(Endpoint);
 
 impl Drop for EndpointGuard {
@@ -371,7 +375,7 @@ fn reject(connection: &Connection, rejection: HelloRejection) {
     connection.close(wire::close_code(rejection), rejection.to_string().as_bytes());
 }
 
-/// Logs a rejected connection. The message is etcd's.
+/// Logs a rejected connection with the same message as etcd.
 fn log_rejection(from: std::net::SocketAddr, reason: impl std::fmt::Display) {
     warn!("remote-addr" = %from, "error" = %reason, "rejected connection on peer endpoint");
 }

@@ -1,4 +1,4 @@
-//! Sends and receives snapshots. Each snapshot has a stream of its own.
+//! Snapshot transfer over QUIC. Each snapshot uses its own bidirectional stream.
 
 use std::sync::Arc;
 
@@ -15,11 +15,11 @@ use crate::dialer::{QuicDialer, QuicLink};
 use crate::link::{self, SNAPSHOT_PRIORITY};
 use crate::wire::{self, StreamFailure};
 
-/// The first byte of the answer: whether the receiver accepted the snapshot.
+/// The first byte of the response, which says whether the receiver accepted the snapshot.
 const REJECTED: u8 = 0;
 const ACCEPTED: u8 = 1;
 
-/// Sends a snapshot and waits for the peer's verdict. Returns the length of the content.
+/// Sends a snapshot, and waits for the peer's response. Returns the content length.
 pub(crate) async fn transmit(
     link: Arc<QuicLink>,
     snapshot: OutgoingSnapshot,
@@ -40,7 +40,8 @@ async fn upload(
     let sending = async {
         send.write_all(&[wire::SNAPSHOT]).await?;
         while let Some(message) = messages.recv().await {
-            // A peer whose disk hangs accepts no more data, but its connection stays alive.
+            // A peer with a hung disk stops reading, but keeps its connection alive, so the write
+            // needs a timeout.
             time::timeout(
                 STALL_TIMEOUT,
                 send.write_all_chunks(&mut wire::write_snapshot_message(message)),
@@ -56,7 +57,7 @@ async fn upload(
     let mut response = std::pin::pin!(read_response(&mut recv));
     tokio::select! {
         response = &mut response => return response,
-        // Sending may have failed because the peer rejected the snapshot. The verdict says why.
+        // Ignore a send error: the peer may have rejected the snapshot, and its response says why.
         _ = sending => {}
     }
     let response = time::timeout(STALL_TIMEOUT, response).await;
@@ -77,7 +78,7 @@ async fn read_response(recv: &mut RecvStream) -> Result<(), TransferError> {
     }
 }
 
-/// Receives a snapshot and answers whether it was accepted.
+/// Receives a snapshot, and tells the sender whether it was accepted.
 pub(crate) async fn receive(
     snapshots: &IncomingSnapshots<QuicDialer>,
     from: NodeId,
@@ -99,7 +100,7 @@ pub(crate) async fn receive(
 
 fn encode_response(kind: u8, reason: &str) -> Bytes {
     let mut buffer = BytesMut::from(&[kind][..]);
-    // The sender of the snapshot rejects a longer record, and would then not learn the reason.
+    // Truncate the reason, because the sender would reject a longer record and never see it.
     let end = reason.floor_char_boundary(wire::REASON_BYTES_MAX);
     wire::put_record(&mut buffer, &reason.as_bytes()[..end]);
     buffer.freeze()

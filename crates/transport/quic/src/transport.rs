@@ -1,4 +1,4 @@
-//! [`Quic`], the transport.
+//! [`Quic`], the [`Transport`] that connects members over QUIC.
 
 use std::io;
 use std::net::UdpSocket;
@@ -20,22 +20,22 @@ use crate::tunnel::QuicTunnel;
 use crate::wire::PROTOCOL;
 use crate::{link, rpc, snapshot};
 
-/// The most tunnels that wait for the HTTP server to accept them.
+/// The maximum number of incoming tunnels that wait for the HTTP server to accept them.
 const TUNNELS_MAX: usize = 16;
 
-/// Sends frames over QUIC. Its tasks run on the given Tokio runtime, and end when it is dropped.
+/// A transport over QUIC. Its tasks run on the given Tokio runtime, and stop when it is dropped.
 pub struct Quic {
     peers: Arc<QuicPeers>,
     _listener_tasks: JoinSet<()>,
 }
 
 impl Quic {
-    /// A transport without peers, which accepts connections on these sockets. Returns it with a
-    /// channel that receives incoming tunnels.
+    /// Creates a transport without peers, which accepts connections on `sockets`. Also returns a
+    /// channel of incoming tunnels, which carry HTTP requests to the peer port.
     ///
     /// # Errors
     ///
-    /// When the transport cannot listen on one of the sockets, or when the settings exclude TLS
+    /// Fails if the transport cannot listen on one of the sockets, or if the settings exclude TLS
     /// 1.3.
     pub fn new(
         options: Options,
@@ -62,7 +62,7 @@ impl Quic {
             connection_permits: service::connection_permits(),
         });
         let mut listener_tasks = JoinSet::new();
-        // The caller may run outside of Tokio, but `quinn` registers its sockets with the current
+        // The caller may be outside Tokio, but `quinn` registers its sockets with the current
         // runtime.
         let _runtime_guard = runtime.enter();
         for socket in sockets {
@@ -73,7 +73,8 @@ impl Quic {
     }
 }
 
-/// This member's life: the time at which it starts, in nanoseconds.
+/// Returns an ID for this run of the transport, which lets peers detect a restart: the current Unix
+/// time in nanoseconds.
 fn new_incarnation() -> u64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX)

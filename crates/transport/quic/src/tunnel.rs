@@ -1,5 +1,5 @@
-//! Tunnels: connections for HTTP requests to a member's peer port, from clients that are not
-//! members or not yet.
+//! Tunnels, which carry HTTP requests to a member's QUIC peer port from clients that are not
+//! members, or not yet.
 
 use std::io;
 use std::net::IpAddr;
@@ -13,22 +13,21 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::dialer::QuicDialer;
 use crate::wire;
 
-/// A bidirectional stream of bytes, between a client and a member. The connection lasts until this
+/// A bidirectional byte stream between a client and a member. The connection stays open until this
 /// is dropped.
 pub struct QuicTunnel {
     send: SendStream,
     recv: RecvStream,
     connection: Connection,
-    /// The client's sockets, which must exist as long as the connection. A member has none here.
+    /// The client's sockets, which must outlive the connection. `None` on the member's side.
     _dialer: Option<QuicDialer>,
 }
 
-/// Connects to the member that listens at this host and port, from `local_address` if there is
-/// one.
+/// Opens a tunnel to the member at this host and port. Connects from `local_address`, if it is set.
 ///
 /// # Errors
 ///
-/// When the member cannot be reached, or when one side does not trust the other's certificate.
+/// Fails if the member is unreachable, or if either side does not trust the other's certificate.
 pub async fn open_tunnel(
     local_address: Option<IpAddr>,
     settings: &Settings,
@@ -47,7 +46,7 @@ impl QuicTunnel {
         Self { send, recv, connection, _dialer: None }
     }
 
-    /// The address of the other side.
+    /// Returns the address of the other side.
     #[must_use]
     pub fn remote_address(&self) -> std::net::SocketAddr {
         self.connection.remote_address()

@@ -1,25 +1,27 @@
-//! The encoding of the streams of a connection.
+//! The wire format of the streams in a QUIC peer connection.
 //!
-//! The first byte of a stream is its kind. A unidirectional stream is a lane and carries frames.
-//! Its first byte is the lane's number, counted from one. The first bidirectional stream of a
-//! connection is an introduction or a tunnel. After its introduction is accepted, a member opens
-//! further streams for requests and snapshots.
+//! The first byte of a stream is its kind. A unidirectional stream is a *lane*, an ordered channel
+//! of Raft messages (*frames*), and its first byte is the lane's number, starting at one. The first
+//! bidirectional stream of a connection is either a *hello*, which identifies a member, or an HTTP
+//! tunnel. Once its hello is accepted, a member opens further streams for RPCs and snapshots.
 //!
 //! ```text
-//!   lane          record (a frame) …
-//!   introduction  record: cluster, from, to, life, URLs      ─► record: life
-//!   question      record (a request)                         ─► 0, or 1 and a record (answer)
-//!   snapshot      1 record (header) · 2 record (content) …   ─► 0 and a record (the reason) if
-//!                 · 3, length of the content, checksum          rejected, or 1 and an empty one
-//!   tunnel        HTTP requests                              ─► HTTP answers
+//!   stream    after the kind byte                            response
+//!   lane      a record per frame
+//!   hello     record(cluster, from, to, incarnation, URLs)   record(incarnation)
+//!   RPC       record(request)                                0, or 1 record(response)
+//!   snapshot  1 record(header), 2 record(content) …,         0 record(reason) if rejected,
+//!             3 content length, checksum                     1 record() if accepted
+//!   tunnel    HTTP requests                                  HTTP responses
 //!
-//!   record        length (4 bytes), bytes
+//!   record = length (4 bytes), then that many bytes
 //! ```
 //!
-//! A member's *life* is one run of its transport. It lets peers notice a restart.
+//! An *incarnation* identifies one run of a member's transport, so that peers can detect a restart.
 //!
-//! Numbers are big-endian. Ids, lives, the length of the content and the checksum have eight bytes.
-//! If a member refuses a caller, it closes the connection with a code that says why.
+//! Integers are big-endian. IDs, incarnations, the content length and the checksum take eight bytes
+//! each. A member rejects a caller by closing the connection with an error code that gives the
+//! reason.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use links::{CHUNK_BYTES_MAX, HelloRejection, PeerHello, SnapshotMessage};
@@ -27,8 +29,8 @@ use quinn::{ReadError, ReadExactError, RecvStream, VarInt, WriteError};
 use transport::Lane;
 use units::{ClusterId, NodeId};
 
-/// The protocol's name in ALPN. The number changes with every incompatible change of the encoding,
-/// so that members with different encodings do not connect.
+/// The ALPN protocol name. Its number changes with every incompatible change to the wire format, so
+/// that incompatible members do not connect.
 pub const PROTOCOL: &[u8] = b"etcdd-peer/1";
 
 /// Kinds of bidirectional streams.
@@ -37,32 +39,35 @@ pub(crate) const RPC: u8 = 2;
 pub(crate) const SNAPSHOT: u8 = 3;
 pub(crate) const TUNNEL: u8 = 4;
 
-/// Codes with which a connection is closed, beside those of refusals. `GONE`: the member or the
-/// connection has ended. `ANEW`: the peer has restarted. `BROKEN`: the other side violated the
-/// protocol. `BUSY`: too many tunnels are waiting.
+/// The connection close codes, other than those for a [`HelloRejection`]:
+///
+/// - `CLOSE_NORMAL`: the member is stopping, or is done with the connection.
+/// - `CLOSE_RESTARTED`: the peer has restarted.
+/// - `CLOSE_VIOLATION`: the other side violated the protocol.
+/// - `CLOSE_BUSY`: too many tunnels are waiting.
 pub(crate) const CLOSE_NORMAL: VarInt = VarInt::from_u32(0);
 pub(crate) const CLOSE_RESTARTED: VarInt = VarInt::from_u32(5);
 pub(crate) const CLOSE_VIOLATION: VarInt = VarInt::from_u32(6);
 pub(crate) const CLOSE_BUSY: VarInt = VarInt::from_u32(7);
 
-/// The longest introduction, in bytes: enough for hundreds of URLs.
+/// The size limit for a hello, which is enough for hundreds of URLs.
 pub(crate) const HELLO_BYTES_MAX: usize = 16 << 10;
 
-/// The longest reason for rejecting a snapshot, in bytes.
+/// The size limit for the reason in a snapshot rejection.
 pub(crate) const REASON_BYTES_MAX: usize = 4 << 10;
 
-/// How many bytes the length of a record has.
+/// The size of a record's length prefix.
 const LENGTH_BYTES: usize = 4;
 
-/// Frames up to this length are copied, so that a batch of them is one contiguous chunk when it is
-/// encrypted. Longer frames are not copied.
+/// Frames up to this size are copied, so that a batch of them is one contiguous buffer when it is
+/// encrypted. Larger frames are not copied.
 const COPIED_BYTES_MAX: usize = 16 << 10;
 
-/// The most memory that is allocated for a record before its bytes arrive. A sender that announces
-/// a long record must send the bytes to occupy more.
+/// The most memory that is allocated for a record before its bytes arrive. A sender cannot occupy
+/// more just by announcing a large record.
 const PREALLOCATED_BYTES_MAX: usize = 64 << 10;
 
-/// Kinds of the pieces of a snapshot.
+/// The kinds of snapshot messages.
 const HEADER: u8 = 1;
 const CONTENT: u8 = 2;
 const END: u8 = 3;
@@ -73,7 +78,7 @@ pub(crate) enum StreamFailure {
     /// The other side violated the protocol.
     #[error("{0}")]
     Violation(&'static str),
-    /// The stream or its connection is lost.
+    /// The stream or its connection was lost.
     #[error("{0}")]
     Lost(String),
 }
@@ -99,7 +104,7 @@ impl From<ReadExactError> for StreamFailure {
     }
 }
 
-/// The code with which the connection of a refused caller is closed.
+/// Returns the error code with which a rejected caller's connection is closed.
 pub(crate) fn close_code(rejection: HelloRejection) -> VarInt {
     VarInt::from_u32(match rejection {
         HelloRejection::ClusterMismatch => 1,
@@ -109,22 +114,22 @@ pub(crate) fn close_code(rejection: HelloRejection) -> VarInt {
     })
 }
 
-/// The refusal that a code stands for, or `None` if it is another code.
+/// Returns the rejection that a close code stands for, or `None` for any other code.
 pub(crate) fn parse_close_code(code: VarInt) -> Option<HelloRejection> {
     HelloRejection::ALL.into_iter().find(|rejection| close_code(*rejection) == code)
 }
 
-/// The byte that a lane's stream begins with.
+/// Returns the first byte of a lane's stream.
 pub(crate) fn lane_byte(lane: Lane) -> u8 {
     lane as u8 + 1
 }
 
-/// The lane whose stream begins with this byte.
+/// Returns the lane whose stream starts with this byte.
 pub(crate) fn parse_lane(byte: u8) -> Option<Lane> {
     Lane::ALL.into_iter().find(|lane| lane_byte(*lane) == byte)
 }
 
-/// Encodes an introduction, including the first byte of its stream.
+/// Encodes a hello, including the kind byte of its stream.
 pub(crate) fn write_hello(hello: &PeerHello, incarnation: u64) -> Bytes {
     let mut record = BytesMut::new();
     for field in [hello.cluster.0, hello.from.0, hello.to.0, incarnation] {
@@ -136,7 +141,7 @@ pub(crate) fn write_hello(hello: &PeerHello, incarnation: u64) -> Bytes {
     message.freeze()
 }
 
-/// Decodes an introduction. Returns it with the caller's life.
+/// Decodes a hello, and returns it with the caller's incarnation.
 pub(crate) fn read_hello(mut record: Bytes) -> Result<(PeerHello, u64), StreamFailure> {
     let cluster = ClusterId(read_u64(&mut record)?);
     let (from, to) = (NodeId(read_u64(&mut record)?), NodeId(read_u64(&mut record)?));
@@ -150,14 +155,14 @@ pub(crate) fn read_hello(mut record: Bytes) -> Result<(PeerHello, u64), StreamFa
     Ok((PeerHello { cluster, from, to, urls }, incarnation))
 }
 
-/// Encodes the answer to an accepted introduction.
+/// Encodes the response to an accepted hello.
 pub(crate) fn write_hello_ack(incarnation: u64) -> Bytes {
     let mut message = BytesMut::new();
     put_record(&mut message, &incarnation.to_be_bytes());
     message.freeze()
 }
 
-/// Decodes the answer to an accepted introduction. Returns the peer's life.
+/// Decodes the response to an accepted hello. Returns the peer's incarnation.
 pub(crate) fn read_hello_ack(mut record: Bytes) -> Result<u64, StreamFailure> {
     read_u64(&mut record)
 }
@@ -171,7 +176,7 @@ pub(crate) fn write_batch(frames: Vec<Bytes>) -> Vec<Bytes> {
             put_record(&mut copied, &frame);
             continue;
         }
-        // The length follows the copied frames, so that it needs no chunk of its own.
+        // Append the length prefix to the copied frames, so that it needs no chunk of its own.
         put_length(&mut copied, frame.len());
         chunks.extend([copied.split().freeze(), frame]);
     }
@@ -181,7 +186,7 @@ pub(crate) fn write_batch(frames: Vec<Bytes>) -> Vec<Bytes> {
     chunks
 }
 
-/// Encodes one piece of a snapshot.
+/// Encodes one message of a snapshot transfer.
 pub(crate) fn write_snapshot_message(message: SnapshotMessage) -> Vec<Bytes> {
     let (kind, content) = match message {
         SnapshotMessage::Header(header) => (HEADER, header),
@@ -198,7 +203,7 @@ pub(crate) fn write_snapshot_message(message: SnapshotMessage) -> Vec<Bytes> {
     vec![head.freeze(), content]
 }
 
-/// Reads the next piece of a snapshot, or `None` if the stream has ended.
+/// Reads the next message of a snapshot transfer, or `None` if the stream has ended.
 pub(crate) async fn read_snapshot_message(
     stream: &mut RecvStream,
     header_bytes_max: usize,
@@ -226,7 +231,7 @@ pub(crate) async fn read_snapshot_message(
     }
 }
 
-/// Reads the first byte of a stream or of an answer.
+/// Reads the kind byte at the start of a stream or a response.
 pub(crate) async fn read_kind(stream: &mut RecvStream) -> Result<u8, StreamFailure> {
     let mut kind = [0];
     stream.read_exact(&mut kind).await?;
@@ -243,7 +248,8 @@ pub(crate) async fn read_length(
     checked_length(length, max)
 }
 
-/// Reads this many bytes. Allocates memory as they arrive, and not as they are announced.
+/// Reads exactly `length` bytes. Memory is allocated as they arrive, because the announced length
+/// is not trusted.
 pub(crate) async fn read_bytes(
     stream: &mut RecvStream,
     length: usize,
@@ -270,7 +276,7 @@ pub(crate) async fn read_record(
 /// Decodes records from the chunks of a stream.
 pub(crate) struct RecordDecoder {
     bytes_max: usize,
-    /// The beginning of a record, with its length, whose end has not arrived yet.
+    /// The start of a record, including its length prefix, whose end has not arrived yet.
     partial: BytesMut,
 }
 
@@ -279,8 +285,8 @@ impl RecordDecoder {
         Self { bytes_max, partial: BytesMut::new() }
     }
 
-    /// Passes the records that end in this chunk to `deliver`. Records that the chunk contains whole
-    /// are not copied.
+    /// Passes every record that ends in this chunk to `deliver`. Records that lie entirely within
+    /// the chunk are not copied.
     pub(crate) fn decode(
         &mut self,
         mut chunk: Bytes,
@@ -295,7 +301,8 @@ impl RecordDecoder {
                 deliver(chunk.split_to(length));
                 continue;
             }
-            // Only the missing bytes of this record are copied, so that the next one can be shared.
+            // Copy only the bytes that this record is missing, so that the next record can be
+            // sliced without a copy.
             let missing = match self.peek_length(&self.partial)? {
                 None => LENGTH_BYTES - self.partial.len(),
                 Some(length) => LENGTH_BYTES + length - self.partial.len(),
@@ -328,7 +335,7 @@ fn read_u64(record: &mut Bytes) -> Result<u64, StreamFailure> {
     record.try_get_u64().map_err(|_| StreamFailure::Violation("a record is too short"))
 }
 
-/// Appends a record. The caller has checked its length.
+/// Appends a record. The caller must have checked its length.
 pub(crate) fn put_record(buffer: &mut BytesMut, record: &[u8]) {
     put_length(buffer, record.len());
     buffer.put_slice(record);

@@ -2,7 +2,7 @@ use proto::raftpb::{Entry, Snapshot};
 
 use super::*;
 
-/// A heartbeat as etcd 3.4.23 writes it: with zeros, and with an empty snapshot.
+/// A heartbeat as etcd 3.4.23 encodes it: with explicit zero fields and an empty snapshot.
 const OLD_HEARTBEAT: &[u8] = b"\x08\x08\x10\x01\x18\x02\x20\x02\x28\x00\x30\x00\x40\x00\
     \x4a\x0a\x12\x08\x0a\x02\x28\x00\x10\x00\x18\x00\x50\x00\x58\x00";
 

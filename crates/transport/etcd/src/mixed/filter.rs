@@ -1,4 +1,5 @@
-//! Decides which events of the two transports reach the member.
+//! Filters the events of the native and etcd transports, so that the member only receives traffic
+//! from compatible peers, and only sees failures of the transport that currently serves a peer.
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -10,19 +11,20 @@ use units::NodeId;
 
 use super::routes::{RouteKind, RouteTable};
 
-/// The transport that delivers to a filter.
+/// Which of the two transports a filter belongs to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum TransportKind {
     Native,
     Etcd,
 }
 
-/// The sink of one transport.
+/// The sink of one of the two transports. It forwards the relevant events to the member's sink.
 pub(super) struct FilteringSink {
     kind: TransportKind,
     routes: Arc<RouteTable>,
     sink: Arc<dyn Sink>,
-    /// Set only for the native transport. The reference is weak, because that transport owns this.
+    /// Set only for the native transport. The reference is weak because that transport owns this
+    /// sink.
     native: OnceLock<Weak<dyn Transport>>,
 }
 
@@ -31,7 +33,7 @@ impl FilteringSink {
         Self { kind, routes, sink, native: OnceLock::new() }
     }
 
-    /// Ends the route of each peer that this native transport reports as disconnected.
+    /// Makes this sink reset a peer's route whenever `native` reports that peer as disconnected.
     pub(super) fn track_native_connections(&self, native: &Arc<dyn Transport>) {
         self.native.get_or_init(|| Arc::downgrade(native));
     }
@@ -43,26 +45,29 @@ impl FilteringSink {
         }
     }
 
-    /// Whether this transport is used for members that have no route.
+    /// Returns whether this transport serves members that have no route.
     fn is_fallback(&self) -> bool {
         self.kind == TransportKind::Native || self.routes.is_mixed()
     }
 
-    /// Whether this transport is the one that sends to the peer.
+    /// Returns whether this transport is the one that sends to the peer.
     fn is_selected(&self, id: NodeId) -> bool {
         self.routes.get(id).map_or_else(|| self.is_fallback(), |to| to.route() == self.own_route())
     }
 
-    /// Whether the member may receive what this peer has sent.
+    /// Returns whether traffic from this peer may be delivered to the member. If the peer used an
+    /// unexpected protocol, also triggers a new probe.
     fn accepts_from(&self, from: NodeId) -> bool {
         let Some(peer) = self.routes.get(from) else { return self.is_fallback() };
         let route = peer.route();
         if route == self.own_route() {
             return true;
         }
-        // Only etcd and members of an open cluster send in etcd's protocol.
+        // Only etcd and the members of a mixed cluster use etcd's protocol, and both are
+        // compatible.
         let is_compatible = self.kind == TransportKind::Etcd;
-        // A refused etcdd keeps sending, which is no sign of a change.
+        // An incompatible etcdd peer keeps sending, so its traffic does not suggest that it has
+        // changed.
         if is_compatible || route != RouteKind::Incompatible {
             peer.reprobe.notify_one();
         }
@@ -122,7 +127,7 @@ impl Sink for FilteringSink {
     }
 
     fn wants_connection(&self, peer: NodeId) -> bool {
-        // etcd rejects each attempt of the native transport, which would fill the log.
+        // etcd rejects every native connection attempt, which would flood the log.
         self.kind == TransportKind::Etcd
             || self.routes.get(peer).is_none_or(|peer| peer.route() != RouteKind::Etcd)
     }
@@ -142,7 +147,8 @@ impl Sink for FilteringSink {
     }
 
     fn peer_down(&self, peer: NodeId) {
-        // A native route has ended with its connection, so it is unknown when this report arrives.
+        // A native route is reset when its connection closes, so it is already `Unknown` when this
+        // report arrives.
         let route = self.routes.get(peer).map_or(RouteKind::Native, |to| to.route());
         if self.kind == TransportKind::Native
             && matches!(route, RouteKind::Native | RouteKind::Unknown)

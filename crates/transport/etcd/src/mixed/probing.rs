@@ -1,4 +1,5 @@
-//! The two transports, and the task that finds out which of them a peer needs.
+//! Holds the native and etcd transports of a mixed cluster, and probes each peer periodically to
+//! detect which of the two it needs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,14 +13,14 @@ use units::NodeId;
 use super::routes::{PeerRoute, RouteKind, RouteTable};
 use crate::{EtcdTransport, Prober};
 
-/// The shortest pause between two probes of a peer. etcd's members reconnect at this interval.
+/// The minimum interval between two probes of a peer. etcd reconnects at this interval.
 const PROBE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// The longest pause while a peer is not connected: a restarted peer is found within an election
-/// timeout.
+/// The maximum interval while a peer is disconnected, so that a restarted peer is detected within
+/// an election timeout.
 const PROBE_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// The pause while a peer is connected. etcd probes its peers at this interval.
+/// The interval while a peer is connected. etcd probes its peers at this interval.
 const CONNECTED_INTERVAL: Duration = Duration::from_secs(4);
 
 /// The transports, and the routes that choose between them.
@@ -27,10 +28,11 @@ pub(super) struct TransportPair {
     pub(super) native: Arc<dyn Transport>,
     pub(super) etcd: EtcdTransport,
     pub(super) routes: Arc<RouteTable>,
-    /// The member's own sink, without a filter.
+    /// The member's unfiltered sink.
     pub(super) sink: Arc<dyn Sink>,
     prober: Prober,
-    /// Held while the list of etcd's peers is read and passed on, so that the newest one wins.
+    /// Held while the list of etcd peers is read and published, so that a stale list cannot
+    /// overwrite a newer one.
     publish_lock: Mutex<()>,
 }
 
@@ -45,7 +47,8 @@ impl TransportPair {
         Self { native, etcd, routes, sink, prober, publish_lock: Mutex::new(()) }
     }
 
-    /// How a member is reached. One that is not a peer is answered in the protocol of its call.
+    /// Returns the route to a member. An unlisted member is reached in the protocol with which it
+    /// connected.
     pub(super) fn route(&self, to: NodeId) -> RouteKind {
         if !self.routes.is_mixed() {
             return RouteKind::Native;
@@ -57,7 +60,7 @@ impl TransportPair {
         }
     }
 
-    /// The transport that sends to a member, if there is one.
+    /// Returns the transport that sends to a member, or `None` if the member has no usable route.
     pub(super) fn select(&self, to: NodeId) -> Option<&dyn Transport> {
         match self.route(to) {
             RouteKind::Native => Some(&*self.native),
@@ -66,7 +69,7 @@ impl TransportPair {
         }
     }
 
-    /// Tells the transport for etcd to which peers it opens streams.
+    /// Tells the etcd transport which peers it should open streams to.
     pub(super) fn publish_etcd_peers(&self) {
         let _guard = self.publish_lock.lock();
         self.etcd.set_etcd_peers(&self.routes.etcd_peers());
@@ -82,18 +85,21 @@ impl TransportPair {
                     last_error.clear();
                     self.record_probe(&route, probed.server);
                 }
-                // A busy peer can miss a probe. Its connection shows that it has not restarted.
+                // A busy peer can miss a probe. Its open connection proves that it has not
+                // restarted.
                 Err(_) if self.is_connected(id) => {}
                 Err(error) => {
                     match self.etcd.inbound_server_kind(id).await {
                         Some(server @ PeerProgram::Etcd(_)) => self.record_probe(&route, server),
-                        // Without a link, the etcdd that sent the probe may have exited.
+                        // Require an inbound connection, because the etcdd peer may have exited
+                        // since it sent its probe.
                         Some(server) if self.native.is_inbound_only(id) => {
                             self.record_probe(&route, server)
                         }
                         _ => route.reset_native_route(),
                     }
-                    // Each reason is logged once, because a peer that is away would fill the log.
+                    // Log only when the error changes, so that a peer that is down does not flood
+                    // the log.
                     let message = error.to_string();
                     if message != last_error {
                         warn!("remote-peer-id" = %id, "error" = message, "failed to probe a peer");
@@ -128,14 +134,15 @@ impl TransportPair {
         }
         self.publish_etcd_peers();
         if matches!(previous_route, RouteKind::Native | RouteKind::Etcd) {
-            // Frames that wait in the former transport do not arrive.
+            // Frames still queued in the previous transport are lost.
             self.sink.unreachable(id);
         }
         self.sink.connection_changed(id);
     }
 }
 
-/// Logs the program of a peer once, unless it has always been a suitable etcdd.
+/// Logs a change of a peer's implementation. A peer that has always been a compatible etcdd is not
+/// logged.
 fn log_change(id: NodeId, previous: Option<PeerProgram>, server: PeerProgram) {
     let route = RouteKind::of(server);
     let is_same_route = previous.map_or(RouteKind::Native, RouteKind::of) == route;

@@ -1,4 +1,5 @@
-//! Which protocol each peer of an open cluster is reached with.
+//! The routing table of a mixed cluster: for each peer, whether it is reached with etcd's protocol,
+//! with etcdd's native protocol, or not at all.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,18 +13,18 @@ use units::NodeId;
 /// How a peer is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RouteKind {
-    /// Not at all until it answers a probe.
+    /// Nothing is sent until the peer responds to a probe.
     Unknown,
-    /// With the native transport.
+    /// Through etcdd's native transport.
     Native,
-    /// With etcd's protocol.
+    /// Through etcd's HTTP protocol.
     Etcd,
-    /// Not at all, because it would apply the cluster's entries by other rules.
+    /// Nothing is sent, because the peer would apply the cluster's entries by different rules.
     Incompatible,
 }
 
 impl RouteKind {
-    /// The route to a peer that runs this program.
+    /// Returns the route to a peer that runs this implementation.
     pub(super) fn of(server: PeerProgram) -> Self {
         match server {
             PeerProgram::Etcd(_) => Self::Etcd,
@@ -33,12 +34,12 @@ impl RouteKind {
     }
 }
 
-/// What the probes have found out about one peer.
+/// The route to one peer, as determined by probes.
 pub(super) struct PeerRoute {
     pub(super) peer: Peer,
-    /// Notified when there is a sign that the route is outdated.
+    /// Notified when the route may be stale, to trigger an early probe.
     pub(super) reprobe: Notify,
-    /// The route, and the program of the last answer.
+    /// The route, and the implementation that the last successful probe found.
     state: Mutex<(RouteKind, Option<PeerProgram>)>,
 }
 
@@ -55,13 +56,14 @@ impl PeerRoute {
         self.state.lock().1
     }
 
-    /// Stores the answer to a probe. Returns the former route and program.
+    /// Stores the result of a probe. Returns the previous route and implementation.
     pub(super) fn record(&self, server: PeerProgram) -> (RouteKind, Option<PeerProgram>) {
         std::mem::replace(&mut *self.state.lock(), (RouteKind::of(server), Some(server)))
     }
 
-    /// Ends a native route, because the peer may return as an etcdd that must be refused. A route
-    /// to etcd needs no such care: only suitable programs use that protocol.
+    /// Resets a native route after a disconnection, because the peer may come back as an
+    /// incompatible etcdd. An etcd route needs no reset, because only compatible servers use that
+    /// protocol.
     pub(super) fn reset_native_route(&self) {
         let mut state = self.state.lock();
         if state.0 == RouteKind::Native {
@@ -70,7 +72,7 @@ impl PeerRoute {
     }
 }
 
-/// The routes of all peers. A closed cluster has none.
+/// The routes of all peers. Empty in an etcdd-only cluster.
 #[derive(Default)]
 pub(super) struct RouteTable {
     is_mixed: AtomicBool,
@@ -82,19 +84,19 @@ impl RouteTable {
         self.is_mixed.load(Ordering::Relaxed)
     }
 
-    /// The route of a peer. `None` in a closed cluster, and for a member that is not a peer.
+    /// Returns a peer's route, or `None` in an etcdd-only cluster or for an unlisted member.
     pub(super) fn get(&self, id: NodeId) -> Option<Arc<PeerRoute>> {
         if self.is_mixed() { self.table.read().get(&id).cloned() } else { None }
     }
 
-    /// Replaces all routes. `None` stands for a closed cluster.
+    /// Replaces all routes. `None` means that the cluster is etcdd-only.
     pub(super) fn replace(&self, routes: Option<BTreeMap<NodeId, Arc<PeerRoute>>>) {
         let mut table = self.table.write();
         self.is_mixed.store(routes.is_some(), Ordering::Relaxed);
         *table = routes.unwrap_or_default();
     }
 
-    /// The peers that are reached with etcd's protocol.
+    /// Returns the peers that are reached with etcd's protocol.
     pub(super) fn etcd_peers(&self) -> Vec<NodeId> {
         let table = self.table.read();
         table.values().filter(|peer| peer.route() == RouteKind::Etcd).map(|to| to.peer.id).collect()

@@ -37,7 +37,7 @@ impl Source for EmptySource {
     }
 }
 
-/// A member, and a peer that has a transport in memory and a peer port with exchangeable pages.
+/// A member under test, and a peer with an in-memory transport and replaceable HTTP endpoints.
 struct Fixture {
     local: MixedTransport,
     events: Arc<Recorder>,
@@ -140,7 +140,7 @@ fn etcd_endpoints() -> Router {
 fn etcdd_endpoints(status: Standing, runtime: &Runtime) -> Router {
     let peer = Arc::new(new_transport(PEER, &Network::default(), runtime, Recorder::new()));
     peer.set_standing(status);
-    // This route keeps the transport alive for as long as its pages are served.
+    // This extra route owns the transport, which keeps it alive while its endpoints are served.
     let (router, keep_alive) = (peer.router(), move || ready(peer.speaks_etcd().to_string()));
     version_endpoint("3.7.1").merge(router).route("/kept", get(keep_alive))
 }
@@ -221,7 +221,8 @@ fn an_incompatible_peer_is_blocked_but_an_unlisted_member_is_not() {
                 .contains(&(CallTicket(1), Err(CallError::Unreachable)))
         );
 
-        // One thread delivers both frames, in this order.
+        // One thread delivers both frames in order, so once the second has arrived, the first has
+        // been handled.
         fixture.peer.send(LOCAL, Lane::Append, "entries".into());
         let unlisted = fixture.network.join(CLUSTER, UNLISTED, Recorder::new());
         unlisted.set_peers(&[Peer { id: LOCAL, urls: Vec::new() }]);

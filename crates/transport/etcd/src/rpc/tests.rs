@@ -2,11 +2,11 @@ use super::*;
 
 const TTL_REQUEST: PeerRequest = PeerRequest::TimeToLive(LeaseTtlQuery { id: 5, keys: false });
 
-/// Responses of etcd about a lease with the id 5, a TTL of 60 s, and 59 s left.
+/// etcd's response bodies for lease 5, which has a TTL of 60 s, of which 59 s remain.
 const RENEW_BODY: &[u8] = b"\x10\x05\x18\x3c";
 const TTL_BODY: &[u8] = b"\x0a\x08\x0a\x00\x10\x05\x18\x3b\x20\x3c";
 
-/// The response of etcd 3.4.23, which has no `hash_revision`.
+/// A hash response from etcd 3.4.23, which has no `hash_revision`.
 const OLD_HASH_BODY: &[u8] =
     br#"{"header":{"revision":9},"hash":1084519789,"compact_revision":-1}"#;
 

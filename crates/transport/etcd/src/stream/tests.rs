@@ -17,7 +17,7 @@ fn append(previous: u64, count: u64, commit: u64) -> Message {
     }
 }
 
-/// The short form in which etcd writes an append that continues the previous one.
+/// Encodes an append in the short form that etcd uses when it continues the previous one.
 fn encode_continuation(append: &Message) -> Bytes {
     let mut record = vec![CONTINUATION];
     record.put_u64(append.entries.len() as u64);
@@ -90,7 +90,7 @@ fn lengths_and_counts_above_the_limit_are_rejected_before_their_content_arrives(
     for bytes in [
         [&[FULL_APPEND][..], &length[..]].concat(),
         [&[CONTINUATION][..], &count[..]].concat(),
-        // Each of these entries is short.
+        // Each entry is below the limit, but their total is not.
         encode_continuation(&append(0, BYTES_MAX as u64, 0)).to_vec(),
     ] {
         assert_eq!(decode_stream(StreamKind::Appends, &bytes, 1), Err(TOO_LONG));

@@ -1,4 +1,4 @@
-//! Runs the transport and the prober over loopback.
+//! Tests the etcd transport and the prober over loopback connections.
 
 mod members;
 
@@ -35,7 +35,7 @@ fn tls_settings(temp_dir: &TempDir) -> Settings {
     Authority::new("an authority").settings(temp_dir.path(), Subject::here("member"))
 }
 
-/// The members 1 and 2 of an open cluster. They know each other, and open no streams.
+/// Starts members 1 and 2 of a mixed cluster. They have each other as peers, but open no streams.
 fn pair(runtime: &Runtime, security: &Settings) -> [TestMember; 2] {
     let members = [1, 2].map(|id| TestMember::start(runtime, id, security));
     for member in &members {
@@ -55,7 +55,7 @@ fn frame(kind: MessageType, from: u64, to: u64) -> Bytes {
     [vec![1], message(kind, from, to)].concat().into()
 }
 
-/// Sends a frame until it arrives, because a stream that connects again may lose it.
+/// Resends a frame until it arrives, because it can be lost while a stream reconnects.
 fn send_until_delivered(from: &TestMember, to: &TestMember, lane: Lane, kind: MessageType) {
     let frame = frame(kind, from.peer.id.0, to.peer.id.0);
     until("the frame arrives", || {
@@ -64,7 +64,7 @@ fn send_until_delivered(from: &TestMember, to: &TestMember, lane: Lane, kind: Me
     });
 }
 
-/// The headers with which a member of the cluster `c1` calls.
+/// Returns the headers that identify the member `from` of cluster `c1`.
 fn peer_headers(from: u64) -> Vec<String> {
     let cluster = "x-etcd-cluster-id: c1".to_owned();
     vec![cluster, format!("x-server-from: {from:x}"), "x-server-version: 3.5.33".to_owned()]
@@ -119,7 +119,7 @@ fn messages_rpcs_and_snapshots_arrive_with_and_without_tls() {
 fn streams_carry_messages_until_the_cluster_becomes_etcdd_only() {
     let runtime = runtime();
     let [one, two] = pair(&runtime, &Settings::default());
-    // Without a URL, the pipeline cannot carry the messages.
+    // Without a URL, messages cannot fall back to `POST /raft`, so they must use the streams.
     one.etcd.set_peers(&[Peer { id: NodeId(2), urls: Vec::new() }]);
     two.etcd.set_etcd_peers(&[NodeId(1)]);
     until("the streams are open", || two.etcd.connected(NodeId(1)).is_some());
@@ -248,7 +248,7 @@ fn a_server_that_accepts_and_stays_silent_does_not_count_as_absent() {
     let (runtime, silent) = (runtime(), TcpListener::bind("127.0.0.1:0").unwrap());
     let urls = [format!("http://{}", silent.local_addr().unwrap())];
     let prober = Prober::new(&Settings::default(), Duration::from_millis(50), None);
-    // On a slow machine, the time can be over before the connection is made.
+    // On a slow machine, the timeout can expire before the connection is established.
     until("the probe fails", || {
         matches!(runtime.block_on(prober.probe(&urls)), Err(ProbeError::Failed(_)))
     });

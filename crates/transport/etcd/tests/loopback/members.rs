@@ -1,4 +1,4 @@
-//! Members on loopback ports, with sinks that record what they get.
+//! Test members on loopback ports, with sinks that record what they receive.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -21,7 +21,7 @@ use transport_etcd::EtcdTransport;
 use units::{ClusterId, NodeId};
 use upkeep::peer_rpc::{self, PeerRequest};
 
-/// Renews each lease for as many seconds as its id says.
+/// Responds to a lease keep-alive with a TTL equal to the lease ID.
 fn renew(request: Bytes) -> Option<Bytes> {
     let PeerRequest::KeepAlive(id) = PeerRequest::from_wire(&request)? else { return None };
     Some(peer_rpc::PeerResponse::Renewed(id).into_wire())
@@ -41,7 +41,8 @@ pub(crate) struct TestMember {
 }
 
 impl TestMember {
-    /// A member of the cluster `c1` without a standing. It uses TLS if it has a certificate.
+    /// Starts a member of cluster `c1` whose mixed-cluster status is not set yet. It uses TLS if
+    /// `security` has a certificate.
     pub(crate) fn start(runtime: &Runtime, id: u64, security: &Settings) -> Self {
         let acceptor = security.own.is_some().then(|| Acceptor::new(security, &[b"http/1.1"]));
         let scheme = if acceptor.is_some() { "https" } else { "http" };
@@ -60,7 +61,7 @@ impl TestMember {
         Self { etcd, events, peer, address }
     }
 
-    /// Sends a request without TLS, and returns the status of its response.
+    /// Sends a raw HTTP request without TLS, and returns the response status.
     pub(crate) fn status_of(&self, request: &str, headers: &[String], body: &[u8]) -> u16 {
         let headers: String = headers.iter().flat_map(|header| [header.as_str(), "\r\n"]).collect();
         let length = body.len();
@@ -80,7 +81,7 @@ pub(crate) fn version_endpoint() -> Router {
     Router::new().route("/version", get(handler))
 }
 
-/// Serves pages without TLS, and returns their URLs.
+/// Serves the endpoints without TLS, and returns the server's URLs.
 pub(crate) fn serve_endpoints(runtime: &Runtime, endpoints: Router) -> Vec<String> {
     let (listener, address) = listen(runtime);
     runtime.spawn(serve(listener, None, endpoints));

@@ -1,4 +1,5 @@
-//! Accepts upgrades, and reads the frames of their lanes.
+//! The receiving side of an upgraded connection: accepts the HTTP/1.1 upgrade, reads
+//! length-prefixed Raft messages (frames), and pings the sender.
 
 use std::convert::Infallible;
 use std::io;
@@ -24,13 +25,15 @@ use super::{PATH, PING, PONG, PROTOCOL, timed_out, upgrade_headers};
 use crate::link::{GrpcPeers, PING_INTERVAL};
 use crate::service::IncomingLane;
 
-/// The buffer for short frames. Most of a longer frame is read directly into its own memory.
+/// The size of the read buffer. Most of a larger frame bypasses it, and is read directly into the
+/// frame's own allocation.
 const BUFFER_BYTES: usize = 16 << 10;
 
-/// A connection is closed after so many whole intervals between pings without a byte.
+/// The connection is closed after this many full ping intervals without any data.
 const SILENT_INTERVALS_MAX: u32 = 5;
 
-/// Serves the path for upgrades. The lanes end when the last clone of the router is dropped.
+/// Returns the upgrade endpoint. Its connections close when the last clone of the router is
+/// dropped.
 pub(crate) fn router(peers: Arc<GrpcPeers>) -> Router {
     let lanes = Arc::new(Mutex::new(JoinSet::new()));
     let handler = move |request: Request| async move { accept(&peers, request, &mut lanes.lock()) };
@@ -50,12 +53,13 @@ fn accept(
     let lane = IncomingLane::admit(peers, &MetadataMap::from_headers(head.headers))
         .map_err(|status| (StatusCode::PRECONDITION_FAILED, status.message().to_owned()))?;
     let bytes_max = peers.local().options.frame_bytes_max;
-    // A `JoinSet` stores the results of ended tasks until they are taken.
+    // Reap finished tasks, whose results a `JoinSet` would otherwise keep.
     while lanes.try_join_next().is_some() {}
     lanes.spawn(async move {
-        // If this HTTP server has no upgrades, the sender gets no ping and logs that.
+        // If this HTTP server does not support upgrades, the sender gets no ping, and logs the
+        // failure.
         let Ok(socket) = upgrade.await else { return };
-        // A removed peer learns the reason when it connects again.
+        // A removed peer is just disconnected here. It is told the reason when it reconnects.
         let deliver = |frame| lane.deliver(frame).map_err(io::Error::other);
         let Err(error) = receive(TokioIo::new(socket), bytes_max, deliver).await;
         lane.record_failure(&error);
@@ -70,7 +74,8 @@ pub(super) async fn receive(
     deliver: impl FnMut(Bytes) -> io::Result<()>,
 ) -> io::Result<Infallible> {
     let (frames, pings) = tokio::io::split(socket);
-    // If a ping cannot be written, the reads fail too, after the frames that have arrived.
+    // A failed ping needs no handling: reads then fail too, after the frames that have already
+    // arrived.
     let mut ping_task = JoinSet::new();
     ping_task.spawn(send_pings(pings));
     let silent_intervals = AtomicU32::new(0);
@@ -95,7 +100,8 @@ async fn send_pings(mut socket: impl AsyncWrite + Unpin) -> io::Result<Infallibl
     }
 }
 
-/// Each frame gets a buffer of its own size, because its entries can stay in memory for long.
+/// Reads and delivers frames until an error occurs. Each frame gets its own exactly sized
+/// allocation, because its entries can stay in memory for a long time.
 pub(crate) async fn read_frames(
     socket: impl AsyncRead + Unpin,
     bytes_max: usize,
@@ -124,7 +130,7 @@ pub(crate) async fn read_frames(
         deliver(frame.into_inner().into())?;
         bytes_since_yield += length;
         if bytes_since_yield >= BATCH_BYTES_MAX {
-            // The other lanes share this thread.
+            // Yield to the other connections, which share this thread.
             bytes_since_yield = 0;
             yield_now().await;
         }

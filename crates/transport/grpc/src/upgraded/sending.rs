@@ -1,7 +1,8 @@
-//! Opens an upgraded connection, and writes the frames of a lane to it.
+//! The sending side of an upgraded connection: performs the HTTP/1.1 upgrade, and writes the queued
+//! Raft messages (frames) of one lane to the socket.
 //!
-//! The thread that queues a frame also writes it, because waking the lane's task takes longer. That
-//! task writes only long batches, and those for which the socket had no room.
+//! The thread that queues a frame also writes it, because that is faster than waking the lane's
+//! task. The task only writes large batches, and those that did not fit into the socket buffer.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -32,13 +33,16 @@ use urls::EndpointTarget;
 use super::{PATH, PONG, timed_out, upgrade_headers};
 use crate::link::{GrpcLink, PING_INTERVAL, PING_TIMEOUT, connector_for, lane_request};
 
-/// The most bytes that a thread writes when it queues a frame: some ten microseconds with TLS.
+/// The most bytes that a thread writes inline when it queues a frame. With TLS, that takes some ten
+/// microseconds.
 const INLINE_BYTES_MAX: usize = 64 << 10;
 
-/// Frames up to this size are copied behind their length, because each piece of a write has a cost.
+/// Frames up to this size are copied into one buffer with their length prefix, because each slice
+/// of a vectored write has a cost.
 const COPIED_BYTES_MAX: usize = 2 << 10;
 
-/// The most pieces in one write. A batch with more takes several system calls.
+/// The maximum number of slices in one vectored write. A batch with more takes several system
+/// calls.
 const IO_SLICES_MAX: usize = 16;
 
 /// Opens a connection for the lane, and upgrades it.
@@ -52,7 +56,7 @@ pub(crate) async fn connect(link: &GrpcLink, lane: Lane) -> Result<TokioIo<Upgra
     request.headers_mut().extend(lane_request(link, lane, ()).into_parts().0.into_headers());
     request.headers_mut().extend(upgrade_headers());
     let socket = connector_for(&link.local.dialer.http1, url, socket).call(uri).await?;
-    // Without the box, the compiler cannot show that this future is `Send`.
+    // Without the box, the compiler cannot prove that this future is `Send`.
     upgrade(socket, request).boxed().await
 }
 
@@ -64,11 +68,12 @@ async fn upgrade(
     let upgrade = sender.send_request(request).and_then(hyper::upgrade::on);
     let (upgraded, ()) = future::try_join(upgrade, connection.with_upgrades()).await?;
     let mut socket = TokioIo::new(upgraded);
+    // Wait for the first ping, which proves that the upgrade works end to end.
     socket.read_u8().await?;
     Ok(socket)
 }
 
-/// Only answers pings until the event has happened.
+/// Responds to pings, without sending frames, until `event` completes. Returns its output.
 pub(crate) async fn pong_until<T>(
     socket: &mut impl Stream,
     event: impl Future<Output = T>,
@@ -112,7 +117,8 @@ pub(crate) async fn send(
     }
 }
 
-/// All lanes share one thread, and a peer that catches up must not delay the others' responses.
+/// Writes frames, and yields to the runtime after each batch's worth of bytes. All peer connections
+/// share one thread, and a peer that is catching up must not delay the responses of the others.
 async fn send_with_yields(writer: &Mutex<UpgradedWriter<impl Stream>>) -> io::Result<Infallible> {
     loop {
         poll_fn(|context| writer.lock().poll_send(context, BATCH_BYTES_MAX)).await?;
@@ -123,15 +129,15 @@ async fn send_with_yields(writer: &Mutex<UpgradedWriter<impl Stream>>) -> io::Re
 struct UpgradedWriter<S> {
     socket: WriteHalf<S>,
     frames: QueueReader,
-    /// The waker for `frames`. It is registered only while all earlier frames are written.
+    /// The waker for `frames`. It is registered only when all earlier frames have been written.
     on_frame: Waker,
-    /// The rest of one batch. No piece is empty.
+    /// The unwritten remainder of one batch. No buffer is empty.
     unsent: VecDeque<Bytes>,
-    /// The error of a write on another thread, until the task returns it.
+    /// The error from an inline write on another thread, stored until the task returns it.
     error: Option<io::Error>,
 }
 
-/// A waker that writes the queued frames itself.
+/// A waker that writes the queued frames inline, instead of scheduling the lane's task.
 struct WriteOnWake<S> {
     writer: Weak<Mutex<UpgradedWriter<S>>>,
     task: Waker,
@@ -142,7 +148,8 @@ impl<S: Stream> Wake for WriteOnWake<S> {
         let Some(writer) = self.writer.upgrade() else { return };
         let Some(mut writer) = writer.try_lock() else { return self.task.wake_by_ref() };
         let context = &mut Context::from_waker(&self.task);
-        // The caller may be a busy task, which Tokio would make the lane wait for.
+        // The caller may be a task that has used up its Tokio coop budget, which must not delay
+        // this write.
         let mut sending = unconstrained(poll_fn(|task| writer.poll_send(task, INLINE_BYTES_MAX)));
         if let Poll::Ready(sent) = sending.poll_unpin(context) {
             writer.error = sent.err();
@@ -152,8 +159,8 @@ impl<S: Stream> Wake for WriteOnWake<S> {
 }
 
 impl<S: Stream> UpgradedWriter<S> {
-    /// Writes batches until the queue is empty or the socket is full. Is ready once it has taken
-    /// more than `bytes_max`, and must then be called again.
+    /// Writes batches until the queue is empty or the socket is full. Returns `Ready` after
+    /// dequeuing more than `bytes_max` bytes, in which case the caller must poll again.
     fn poll_send(&mut self, task: &mut Context<'_>, bytes_max: usize) -> Poll<io::Result<()>> {
         self.error.take().map_or(Ok(()), Err)?;
         let mut bytes = 0;
@@ -208,7 +215,8 @@ impl<S: Stream> UpgradedWriter<S> {
         Pin::new(&mut self.socket).poll_flush(task)
     }
 
-    /// Any bytes serve as an answer, so this adds none while some wait.
+    /// Queues a pong, unless data is already waiting to be written: any bytes show the receiver
+    /// that the connection is alive.
     fn queue_pong(&mut self) {
         if self.unsent.is_empty() {
             self.unsent.push_back(Bytes::copy_from_slice(&PONG.to_be_bytes()));

@@ -1,4 +1,4 @@
-//! Both ends of an upgraded connection, over a pipe and with a paused clock.
+//! Tests both ends of an upgraded connection over an in-memory pipe, with a paused clock.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::link::PING_INTERVAL;
 
 const BYTES_MAX: usize = 300_000;
 
-/// Advances the clock by so many intervals between pings, in steps after which the tasks run.
+/// Advances the clock by `count` ping intervals, in small steps so that tasks run in between.
 async fn advance_ping_intervals(count: u32) {
     for _ in 0..20 * count {
         advance(PING_INTERVAL / 20).await;

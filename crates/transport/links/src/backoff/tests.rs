@@ -7,7 +7,7 @@ use tokio::time::{self, Instant};
 use super::{BACKOFF_MIN, DialBackoff};
 use crate::LinkError;
 
-/// How long a peer that does not answer takes to fail an attempt.
+/// How long an attempt takes to fail if the peer does not respond.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 async fn attempt_that_times_out(

@@ -8,7 +8,8 @@ use super::{RETRIES_MAX, StreamTracker};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Whether the peer counts as ended before the paused clock has passed all timers.
+/// Returns whether the peer is reported as exited by the time that the paused clock has passed all
+/// timers.
 async fn detects_exit<F>(tracker: &StreamTracker, refuses: impl Fn() -> F) -> bool
 where
     F: Future<Output = bool>,

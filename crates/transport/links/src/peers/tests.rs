@@ -8,7 +8,7 @@ const CLUSTER: ClusterId = ClusterId(1);
 const LOCAL: NodeId = NodeId(1_000);
 const NEWCOMER: NodeId = NodeId(1_001);
 
-/// Makes no connection.
+/// A dialer that never connects.
 struct NoopDialer;
 
 impl Dialer for NoopDialer {
@@ -19,7 +19,7 @@ fn hello_from(from: NodeId) -> PeerHello {
     PeerHello { cluster: CLUSTER, from, to: LOCAL, urls: vec![format!("memory://{from}")] }
 }
 
-/// A table with the most strangers. None of them has a stream.
+/// Returns a table with the maximum number of unlisted members, none of which has a stream.
 fn full_table(connect_timeout: Duration) -> (PeerTable<NoopDialer>, Vec<NodeId>) {
     let options = Options {
         cluster: CLUSTER,

@@ -45,7 +45,7 @@ fn a_full_queue_rejects_frames_until_it_is_cleared() {
     assert!(!queue.push(Bytes::new()));
     assert!(queue.clear());
     assert!(!queue.clear());
-    // Bytes are bounded too, but never below one frame.
+    // The byte limit also applies, but an empty queue always accepts one frame.
     assert!(queue.push(Bytes::from(vec![0; LANE_BYTES_MAX + 1])));
     assert!(!queue.push(Bytes::from_static(b"x")));
 }

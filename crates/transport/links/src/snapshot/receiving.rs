@@ -1,4 +1,5 @@
-//! Receives snapshots, and checks that they arrived whole.
+//! The receiving side of a snapshot transfer: feeds the chunks to the sink on a blocking thread,
+//! verifies the length and checksum, and waits for the sender to resume after a lost connection.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -19,28 +20,28 @@ use units::NodeId;
 use super::{RESUME_AT, RunningChecksum, STALL_TIMEOUT, SnapshotMessage, parse_resume_header};
 use crate::{Dialer, LocalMember};
 
-/// How many snapshots are received at the same time, each from another peer. The snapshot of a new
-/// leader must not wait for that of a former one. More than four leaders during one transfer are
-/// not expected.
+/// The maximum number of concurrent incoming snapshots, each from a different peer. A new leader's
+/// snapshot must not wait for that of a previous leader, and more than four leaders during one
+/// transfer are not expected.
 const TRANSFERS_MAX: usize = 4;
 
-/// How long an interrupted transfer is kept. Its sender may notice the interruption a minute later,
-/// and then tries to resume for another one.
+/// How long an interrupted transfer waits to be resumed. The sender may take a minute to detect the
+/// interruption, and then retries for another minute.
 const RESUME_TIMEOUT: Duration = STALL_TIMEOUT.saturating_mul(2);
 
-/// How often an interrupted transfer asks whether the sink still wants it.
+/// How often an interrupted transfer checks whether the sink still wants the snapshot.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 type MessageStream = BoxStream<'static, Result<SnapshotMessage, UnreadableSnapshot>>;
 type TransferResultTx = oneshot::Sender<Result<(), UnreadableSnapshot>>;
 
-/// The snapshots that this member receives.
+/// The snapshots that this member is receiving.
 pub struct IncomingSnapshots<D> {
     local: Arc<LocalMember<D>>,
     transfers: Mutex<BTreeMap<NodeId, TransferHandle>>,
 }
 
-/// Controls the thread of a transfer. The channel closes when the sink has returned.
+/// Controls the thread of one transfer. The command channel closes when the sink has returned.
 #[derive(Clone)]
 struct TransferHandle {
     header: Bytes,
@@ -54,17 +55,17 @@ enum TransferCommand {
 }
 
 impl<D: Dialer> IncomingSnapshots<D> {
-    /// Starts without any.
+    /// Creates a receiver with no transfers in progress.
     #[must_use]
     pub fn new(local: Arc<LocalMember<D>>) -> Self {
         Self { local, transfers: Mutex::default() }
     }
 
-    /// Receives a snapshot, or the rest of one. The sink reads it on a thread that may block.
+    /// Receives a snapshot, or resumes an interrupted one. The sink reads it on a blocking thread.
     ///
     /// # Errors
     ///
-    /// When the snapshot did not arrive whole, or when the sink rejected it.
+    /// Fails if the snapshot is incomplete or corrupt, or if the sink rejects it.
     pub async fn receive(
         &self,
         from: NodeId,
@@ -89,12 +90,12 @@ impl<D: Dialer> IncomingSnapshots<D> {
         result_rx.await.map_err(|_| no_transfer())?
     }
 
-    /// Like [`receive`](Self::receive), for a protocol that sends neither length nor checksum. The
-    /// stream must yield an error if the sender has not marked the end of the content.
+    /// Like [`receive`](Self::receive), for a protocol that sends neither a length nor a checksum.
+    /// `content` must yield an error if it ends without the sender's end marker.
     ///
     /// # Errors
     ///
-    /// When the stream fails, or when the sink rejected the snapshot.
+    /// Fails if the stream fails, or if the sink rejects the snapshot.
     pub async fn receive_without_checksum(
         &self,
         from: NodeId,
@@ -112,7 +113,8 @@ impl<D: Dialer> IncomingSnapshots<D> {
         self.receive(from, messages.boxed()).await
     }
 
-    /// A sink may store only one snapshot, and a new one must not wait for a sender that is gone.
+    /// Aborts all interrupted transfers, and waits for them to stop. A sink may be able to store
+    /// only one snapshot at a time, and a new one must not wait for a sender that is gone.
     async fn abort_interrupted(&self) {
         let mut transfers = Vec::from_iter(self.transfers.lock().values().cloned());
         transfers.retain(|transfer| transfer.is_interrupted.load(Ordering::Relaxed));
@@ -154,7 +156,8 @@ impl<D: Dialer> IncomingSnapshots<D> {
             if result.is_err() {
                 source.local.meters.for_peer(from).record_receive_failure();
             }
-            // The peer may send its next snapshot as soon as it has the verdict.
+            // Free the transfer's slot first, because the peer may send its next snapshot as soon
+            // as it has the result.
             drop(source.commands);
             // The connection may be gone.
             drop(source.result_tx.send(result));
@@ -163,7 +166,8 @@ impl<D: Dialer> IncomingSnapshots<D> {
     }
 }
 
-/// Makes pieces of a snapshot that arrives without them.
+/// Turns a header and plain content into [`SnapshotMessage`]s, with a locally computed checksum at
+/// the end.
 struct ChecksumAdapter {
     header: Option<Bytes>,
     content: BoxStream<'static, Result<Bytes, UnreadableSnapshot>>,
@@ -203,7 +207,7 @@ fn run_sink<D: Dialer>(
         .for_peer(from)
         .record_received(usize::try_from(source.received.bytes).unwrap_or(usize::MAX));
     match result {
-        // The checksum is in the last piece. A sink that stops earlier has accepted unchecked
+        // The checksum is in the last message, so a sink that stops early has accepted unverified
         // content.
         Ok(()) if !source.is_complete => {
             Err(UnreadableSnapshot("the receiver did not read the snapshot to its end".to_owned()))
@@ -230,7 +234,7 @@ fn run_sink<D: Dialer>(
     }
 }
 
-/// Never returns without a stream.
+/// Reads the next message, with a timeout. Never completes if `messages` is `None`.
 async fn next_message(
     messages: Option<&mut MessageStream>,
 ) -> Result<SnapshotMessage, UnreadableSnapshot> {
@@ -243,23 +247,24 @@ async fn next_message(
     Err(UnreadableSnapshot(reason))
 }
 
-/// The source of a snapshot that is being received.
+/// The [`Source`] from which the sink reads an incoming snapshot.
 struct IncomingSource<D> {
     local: Arc<LocalMember<D>>,
     header: Bytes,
     /// `None` while the transfer is interrupted.
     messages: Option<MessageStream>,
-    /// Leads to the newest connection.
+    /// Sends the result to the most recent connection.
     result_tx: TransferResultTx,
     commands: mpsc::Receiver<TransferCommand>,
     is_interrupted: Arc<AtomicBool>,
     received: RunningChecksum,
-    /// Whether the end has arrived and its length and checksum are right.
+    /// Whether the end message has arrived with the correct length and checksum.
     is_complete: bool,
 }
 
 impl<D: Dialer> IncomingSource<D> {
-    /// The next piece, from the current connection or from one that resumes it.
+    /// Returns the next message from the current connection. If that is lost, waits for one that
+    /// resumes the transfer.
     async fn next_or_resume(&mut self) -> Result<SnapshotMessage, UnreadableSnapshot> {
         let (start, mut cause) = (Instant::now(), None);
         loop {
@@ -269,7 +274,8 @@ impl<D: Dialer> IncomingSource<D> {
             if is_interrupted && (start.elapsed() >= RESUME_TIMEOUT || !is_wanted()) {
                 break;
             }
-            // A timer on this thread would panic if the runtime shut down. A task is cancelled.
+            // Sleep in a spawned task: if the runtime shuts down, the task is cancelled, whereas a
+            // timer polled on this thread would panic.
             let tick = async { self.local.runtime.spawn(time::sleep(CHECK_INTERVAL)).await };
             tokio::select! {
                 message = next_message(self.messages.as_mut()) => match message {
@@ -292,9 +298,10 @@ impl<D: Dialer> IncomingSource<D> {
         if offset == self.received.bytes {
             (self.messages, self.result_tx) = (Some(messages), result_tx);
         } else {
-            // More content from the old connection would outdate the response.
+            // Stop reading the old connection, because more content from it would invalidate the
+            // offset reported below.
             self.messages = None;
-            // If this connection is gone too, the sender asks again.
+            // If this connection is lost too, the sender queries the offset again.
             drop(
                 result_tx
                     .send(Err(UnreadableSnapshot(format!("{RESUME_AT}{}", self.received.bytes)))),

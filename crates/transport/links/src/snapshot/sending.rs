@@ -1,4 +1,5 @@
-//! Sends a snapshot at a bounded rate, over as many connections as that takes.
+//! The sending side of a snapshot transfer: reads the snapshot in chunks at a limited rate, and
+//! resumes on a new connection if one is lost.
 
 use std::collections::VecDeque;
 use std::num::NonZeroU64;
@@ -19,34 +20,36 @@ use super::{
 };
 use crate::{Dialer, LocalMember, PeerLink, RemotePeer};
 
-/// How many pieces are read before the network takes them.
+/// How many chunks are read ahead of the network.
 const READ_AHEAD_CHUNKS: usize = 2;
 
-/// The content that is kept to be sent again. A broken connection loses at most its flow-control
-/// window of 4 MiB, and a few pieces in the buffers on each side.
+/// How much recent content is retained for resending. A lost connection loses at most its
+/// flow-control window of 4 MiB, plus a few chunks buffered on each side.
 const REPLAY_BYTES: u64 = 12 << 20;
 
-/// The pause before a sender connects again.
+/// The delay before the sender reconnects.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// A slow transfer sends at least so many pieces a second, so that it never looks silent.
+/// A rate-limited transfer sends at least this many chunks per second, so that it never looks
+/// stalled.
 const CHUNKS_PER_SECOND_MIN: u64 = 4;
 
-/// Why an attempt to send a snapshot has failed.
+/// Why an attempt to send a snapshot failed.
 #[derive(Debug, thiserror::Error)]
 pub enum TransferError {
-    /// No connection was made.
+    /// No connection could be established.
     #[error("{0}")]
     Unreachable(String),
-    /// The connection ended without the peer's verdict.
+    /// The connection was lost before the peer responded.
     #[error("{0}")]
     Interrupted(String),
-    /// The peer has rejected the snapshot, or its source has failed.
+    /// The peer rejected the snapshot, or reading the snapshot source failed.
     #[error("{0}")]
     Rejected(String),
 }
 
-/// Sends a snapshot. Reports it as not arrived if another one is being sent to this peer.
+/// Spawns a task that sends a snapshot. Reports a failure immediately if another snapshot is being
+/// sent to this peer.
 pub(crate) fn send<D, F>(
     remote: &RemotePeer<D>,
     snapshot: OutgoingSnapshot,
@@ -60,7 +63,7 @@ pub(crate) fn send<D, F>(
         link.local.sink.snapshot_sent(link.peer.id, false);
         return;
     }
-    // This value exists before the task, so that the sink gets its report even if the runtime shuts
+    // Create the guard outside the task, so that the sink gets a result even if the runtime shuts
     // down before the task runs.
     let mut guard = TransferGuard { link, arrived: false };
     remote.spawn(async move {
@@ -92,8 +95,8 @@ pub(crate) fn send<D, F>(
     });
 }
 
-/// Reports to the sink, when dropped, whether a snapshot arrived. So the sink gets one report,
-/// however the transfer ends.
+/// Reports to the sink, when dropped, whether a snapshot arrived. This guarantees exactly one
+/// report, no matter how the transfer ends.
 struct TransferGuard<D: Dialer> {
     link: Arc<PeerLink<D>>,
     arrived: bool,
@@ -101,20 +104,22 @@ struct TransferGuard<D: Dialer> {
 
 impl<D: Dialer> Drop for TransferGuard<D> {
     fn drop(&mut self) {
-        // This precedes the report, because the sink may send the next snapshot when it gets the
-        // report.
+        // Free the slot before reporting the result, because the sink may react by sending the next
+        // snapshot.
         self.link.end_snapshot();
         self.link.local.sink.snapshot_sent(self.link.peer.id, self.arrived);
     }
 }
 
-/// Repeats `transmit` until there is a verdict, or until the transfer has stood still for too long.
+/// Retries `transmit` until the peer accepts or rejects the snapshot, or until the transfer has
+/// made no progress for too long.
 async fn transmit_resuming<D: Dialer, F: Future<Output = Result<u64, TransferError>>>(
     link: &Arc<PeerLink<D>>,
     mut snapshot: OutgoingSnapshot,
     transmit: impl Fn(Arc<PeerLink<D>>, OutgoingSnapshot) -> F,
 ) -> Result<u64, TransferError> {
-    // The peer's last offset, and the first interruption since that has advanced.
+    // The last offset that the peer reported, and the time and cause of the first interruption
+    // since that offset advanced.
     let (mut received, mut interruption) = (0, None::<(Instant, String)>);
     loop {
         let reason = match transmit(Arc::clone(link), snapshot.clone()).await {
@@ -151,20 +156,20 @@ async fn transmit_resuming<D: Dialer, F: Future<Output = Result<u64, TransferErr
     }
 }
 
-/// One attempt to send a snapshot.
+/// One attempt to send a snapshot. Clones share the same source.
 #[derive(Clone)]
 pub struct OutgoingSnapshot {
     header: Bytes,
     content: Arc<Mutex<ReplayableSource>>,
-    /// `None` in the first attempt.
+    /// The offset from which to resume, or `None` in the first attempt.
     resume_at: Option<u64>,
 }
 
-/// Why a source was not read to its end.
+/// Why a snapshot source was not read to the end.
 enum ReadAbort {
     /// The source failed.
     Source(UnreadableSnapshot),
-    /// The peer rejected the snapshot. Its verdict has the reason.
+    /// The peer rejected the snapshot. Its response contains the reason.
     Rejected,
 }
 
@@ -175,15 +180,15 @@ impl OutgoingSnapshot {
         Self { header, content: Arc::new(Mutex::new(content)), resume_at: None }
     }
 
-    /// Reads the snapshot at the configured rate while `upload` sends its pieces.
+    /// Reads the snapshot at the configured rate, while `upload` sends the resulting messages.
+    /// Returns the content length.
     ///
-    /// `upload` returns the peer's verdict: `Ok(Ok(()))` if the peer accepted the snapshot, and
-    /// `Ok(Err(reason))` if it rejected it. It returns `Err` if there is no verdict. This function
-    /// returns the length of the content.
+    /// `upload` returns `Ok(Ok(()))` if the peer accepted the snapshot, `Ok(Err(reason))` if the
+    /// peer rejected it, and `Err` if the peer did not respond.
     ///
     /// # Errors
     ///
-    /// When the peer did not accept the whole snapshot.
+    /// Fails unless the peer accepted the complete snapshot.
     pub async fn send_with<D: Dialer, F>(
         self,
         local: &LocalMember<D>,
@@ -195,7 +200,8 @@ impl OutgoingSnapshot {
         let (messages, receiver) = mpsc::channel(READ_AHEAD_CHUNKS);
         let rate = local.options.snapshot_bytes_per_second;
         let reader = local.runtime.spawn_blocking(move || self.read_source(&messages, rate));
-        // `upload` drops the receiver when it ends. The pump then fails to send, and ends too.
+        // `upload` drops the receiver when it finishes, which also stops the reader thread at its
+        // next send.
         let response = match upload(receiver).await {
             Ok(()) => Ok(()),
             Err(TransferError::Rejected(reason)) => Err(reason),
@@ -204,8 +210,8 @@ impl OutgoingSnapshot {
         let reason = match (reader.await, response) {
             (Ok(Ok(bytes)), Ok(())) => return Ok(bytes),
             (Err(panic), _) => panic.to_string(),
-            // If the source fails, the peer rejects the incomplete snapshot. The source's error is
-            // the cause.
+            // If the source fails, the peer rejects the incomplete snapshot. Report the source's
+            // error, which is the root cause.
             (Ok(Err(ReadAbort::Source(error))), _) => error.0,
             (Ok(Err(ReadAbort::Rejected)), Ok(())) => {
                 "the peer accepted the snapshot before all of it was sent".to_owned()
@@ -215,7 +221,8 @@ impl OutgoingSnapshot {
         Err(TransferError::Rejected(reason))
     }
 
-    /// Reads the source to its end. Blocks, and sleeps to keep to the rate.
+    /// Reads the source to the end, and sends it to `messages`. Blocks, and sleeps to stay within
+    /// the rate limit.
     fn read_source(
         self,
         messages: &mpsc::Sender<SnapshotMessage>,
@@ -234,11 +241,12 @@ impl OutgoingSnapshot {
             let rate = if self.content.lock().source.is_urgent() { u64::MAX } else { rate.get() };
             let bytes_max = usize::try_from(rate / CHUNKS_PER_SECOND_MIN).unwrap_or(usize::MAX);
             let start = Instant::now();
-            // The lock is not held while sending, because the next attempt may begin before the
-            // broken connection has dropped its channel.
+            // Do not hold the lock while sending, because the next attempt may start before the
+            // lost connection has dropped its channel.
             let message = self.content.lock().message_at(offset);
             let message = message.map_err(|error| {
-                // The receiver must not wait for a resumption. It may be gone already.
+                // A second header tells the receiver not to wait for a resumption. Ignore a
+                // failure, because the receiver may be gone already.
                 drop(send(SnapshotMessage::Header(Bytes::new())));
                 ReadAbort::Source(error)
             })?;
@@ -257,15 +265,15 @@ impl OutgoingSnapshot {
 /// A source whose last [`REPLAY_BYTES`] can be read again.
 struct ReplayableSource {
     source: Box<dyn Source>,
-    /// How the source has ended. It is not read again afterwards.
+    /// Set once the source has ended or failed. It is not read again after that.
     end_result: Option<Result<(), UnreadableSnapshot>>,
     read_so_far: RunningChecksum,
-    /// The last chunks, each with its offset.
+    /// The most recent chunks, each with its offset.
     recent: VecDeque<(u64, Bytes)>,
 }
 
 impl ReplayableSource {
-    /// Some content from this offset on, or the end.
+    /// Returns a chunk that starts at `offset`, or the end message if there is no more content.
     fn message_at(&mut self, offset: u64) -> Result<SnapshotMessage, UnreadableSnapshot> {
         while offset == self.read_so_far.bytes {
             if let Some(end_result) = self.end_result.clone() {

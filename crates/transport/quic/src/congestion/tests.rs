@@ -15,7 +15,7 @@ use crate::dialer::QuicDialer;
 use crate::tuning;
 use crate::wire::PROTOCOL;
 
-/// Settings with a self-signed certificate, and the folder that contains it.
+/// Returns TLS settings with a self-signed certificate, and the directory that contains it.
 pub(crate) fn self_signed_settings() -> (TempDir, Settings) {
     let temp_dir = TempDir::new().expect("a folder can be created");
     let key_pair = tls::self_made(temp_dir.path(), &["127.0.0.1"], 1).expect("it can be made");
@@ -30,7 +30,7 @@ pub(crate) fn server_config(settings: &Settings) -> ServerConfig {
     config
 }
 
-/// A member that accepts all connections.
+/// Starts an endpoint that accepts all connections.
 pub(crate) fn start_server(settings: &Settings) -> Endpoint {
     let endpoint = Endpoint::server(server_config(settings), (Ipv4Addr::LOCALHOST, 0).into());
     let endpoint = endpoint.expect("a loopback port is free");
@@ -46,7 +46,8 @@ pub(crate) fn start_server(settings: &Settings) -> Endpoint {
     endpoint
 }
 
-/// The address of a relay to a member. A round trip through it takes at least twice `delay`.
+/// Starts a UDP relay to `server`, and returns its address. A round trip through it takes at least
+/// twice `delay`.
 async fn delaying_relay(server: SocketAddr, delay: Duration) -> SocketAddr {
     let front_socket =
         UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a loopback port is free");
@@ -75,7 +76,7 @@ async fn delaying_relay(server: SocketAddr, delay: Duration) -> SocketAddr {
     address
 }
 
-/// Whether the member behind this address counts as far away.
+/// Connects to the address, and returns whether the congestion controller considers it distant.
 async fn is_far(dialer: &QuicDialer, address: SocketAddr) -> bool {
     let connection = dialer.connect("127.0.0.1", address.port()).await.expect("a member listens");
     // The controller measures round trips only after the handshake.
@@ -94,7 +95,7 @@ fn the_shortest_round_trip_decides_whether_a_peer_is_far_away() {
     Runtime::new().expect("a runtime can be built").block_on(async {
         let server = start_server(&settings);
         let address = server.local_addr().expect("a bound socket has one");
-        // If the processor is busy, all round trips of a connection may be long.
+        // On a busy CPU, all round trips of a connection may be slow, so try several connections.
         let mut seen_near = false;
         for _ in 0..20 {
             seen_near = seen_near || !is_far(&dialer, address).await;

@@ -3,7 +3,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use super::QuicDialer;
 use crate::congestion::tests::{self_signed_settings, start_server};
 
-/// A socket that is never read, so that it never answers.
+/// Binds a socket that is never read, so it never responds.
 fn silent_socket() -> (UdpSocket, SocketAddr) {
     let socket = UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).expect("a loopback port is free");
     let address = socket.local_addr().expect("a bound socket has one");

@@ -13,7 +13,7 @@ use crate::congestion::tests::{self_signed_settings, server_config};
 use crate::tuning;
 use crate::wire::PROTOCOL;
 
-/// One side of a connection, without a socket.
+/// One side of a connection, driven without a socket.
 struct SimulatedEndpoint {
     address: SocketAddr,
     endpoint: Endpoint,
@@ -32,7 +32,7 @@ impl SimulatedEndpoint {
         &mut self.connection.as_mut().expect("it has begun").1
     }
 
-    /// The datagrams that this side sends at this time.
+    /// Returns the datagrams that this side sends at `now`.
     fn send(&mut self, now: Instant) -> Vec<Vec<u8>> {
         let Some((_, connection)) = &mut self.connection else { return Vec::new() };
         let mut datagrams = Vec::new();
@@ -70,7 +70,8 @@ impl SimulatedEndpoint {
     }
 }
 
-/// How many bytes a client with much to send sends before an acknowledgement can arrive.
+/// Returns how many bytes a client with plenty of data sends before the first acknowledgement can
+/// arrive.
 fn first_flight_bytes(delay: Duration) -> u64 {
     let (_temp_dir, settings) = self_signed_settings();
     let (mut client, mut server) = (
@@ -108,7 +109,7 @@ fn first_flight_bytes(delay: Duration) -> u64 {
     }
 }
 
-/// Cubic controls the first path, and BBR the second one.
+/// The short delay selects Cubic, and the long one selects BBR.
 #[test]
 fn the_first_flight_stays_within_the_rfc_9002_limit() {
     for delay in [Duration::from_millis(1), Duration::from_millis(50)] {

@@ -1,4 +1,4 @@
-//! Tests of the transport with real sockets on the loopback device.
+//! Tests of the QUIC transport with real sockets on loopback.
 
 mod member;
 mod network;

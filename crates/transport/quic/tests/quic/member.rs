@@ -1,4 +1,4 @@
-//! Members at loopback addresses.
+//! Test members on loopback UDP sockets.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -13,17 +13,17 @@ use transport::Sink;
 use transport_quic::{Options, Quic, QuicTunnel};
 use units::{ClusterId, NodeId};
 
-/// The largest frame in these tests.
+/// The frame size limit in these tests.
 pub(crate) const FRAME_BYTES_MAX: usize = 8 << 20;
 
-/// The TLS settings of members, with the files that they name.
+/// A member's TLS settings, and the directory with the files to which they refer.
 pub(crate) struct TestTls {
     pub(crate) settings: tls::Settings,
     _directory: TempDir,
 }
 
 impl TestTls {
-    /// A self-signed certificate that no member verifies.
+    /// Creates a self-signed certificate, which members do not verify.
     pub(crate) fn self_signed() -> Self {
         let directory = TempDir::new().expect("a folder can be created");
         let key_pair = tls::self_made(directory.path(), &["127.0.0.1"], 1).expect("it can be made");
@@ -35,7 +35,7 @@ impl TestTls {
         Self { settings, _directory: directory }
     }
 
-    /// A certificate that an authority has signed. Every member must present one.
+    /// Creates a certificate signed by `ca`, with settings that require one from every member.
     pub(crate) fn signed_by(ca: &Authority, subject: Subject<'_>) -> Self {
         let directory = TempDir::new().expect("a folder can be created");
         let mut settings = ca.settings(directory.path(), subject);
@@ -44,11 +44,11 @@ impl TestTls {
     }
 }
 
-/// A member's address. It stays reserved until this is dropped.
+/// A member's UDP socket. The address stays reserved until this is dropped.
 pub(crate) struct ReservedSocket {
     socket: UdpSocket,
     runtime: Option<Runtime>,
-    /// The timeouts of the next member that starts here.
+    /// The timeouts of the next member that starts on this socket.
     pub(crate) timeouts: Timeouts,
 }
 
@@ -66,7 +66,7 @@ impl ReservedSocket {
         format!("quic://{}", self.address())
     }
 
-    /// Starts a member on a runtime of its own, so that a blocked member does not block others.
+    /// Starts a member on its own runtime, so that a blocked member does not block others.
     pub(crate) fn start(
         &mut self,
         cluster: ClusterId,

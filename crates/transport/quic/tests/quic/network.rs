@@ -1,4 +1,5 @@
-//! A relay of datagrams in front of a member. It loses and delays datagrams and changes addresses.
+//! A UDP relay in front of a member, which can drop and delay datagrams, and change their source
+//! address.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -10,13 +11,13 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{self, Instant};
 
-/// What the relay does to datagrams.
+/// The faults that the relay injects.
 #[derive(Clone, Copy)]
 pub(crate) struct RelayFaults {
     pub(crate) seed: u64,
-    /// The percentage of lost datagrams towards the member.
+    /// The percentage of datagrams to the member that are dropped.
     pub(crate) loss_to_member: u8,
-    /// The percentage of lost datagrams from the member.
+    /// The percentage of datagrams from the member that are dropped.
     pub(crate) loss_from_member: u8,
     /// How long the relay delays each datagram.
     pub(crate) delay: Duration,
@@ -53,9 +54,8 @@ impl UdpRelay {
         self.address
     }
 
-    /// Changes the address from which the member receives datagrams, as a NAT does after it has
-    /// dropped a mapping. From then on the relay drops handshakes, so that only existing
-    /// connections work.
+    /// Changes the source address that the member sees, like a NAT that has dropped a mapping. From
+    /// then on the relay drops handshakes, so that only existing connections work.
     pub(crate) fn rebind(&self) {
         self.rebind_signal.notify_one();
     }
@@ -101,7 +101,7 @@ async fn relay(
                 continue;
             }
         };
-        // Only the packets of a handshake have long headers (RFC 9000, §17.2).
+        // Only handshake packets have long headers (RFC 9000, §17.2).
         let is_handshake = datagram.first().is_some_and(|byte| byte & 0x80 != 0);
         if random.u8(0..100) < loss_percent || has_rebound && is_handshake {
             continue;

@@ -1,4 +1,4 @@
-//! Frames on paths that lose datagrams or change addresses.
+//! Tests frame delivery over network paths that lose datagrams or change addresses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ const CLUSTER: ClusterId = ClusterId(0xc1);
 const ONE: NodeId = NodeId(1);
 const TWO: NodeId = NodeId(2);
 
-/// Two members. The first one reaches the second one through a [`UdpRelay`].
+/// Two members. The first reaches the second through a [`UdpRelay`].
 struct RelayedPair {
     relay: UdpRelay,
     one: Quic,
@@ -24,7 +24,7 @@ struct RelayedPair {
     events: Arc<Recorder>,
     _two: Quic,
     _sockets: (ReservedSocket, ReservedSocket),
-    /// Its files must exist, because each handshake reads them.
+    /// Keeps the certificate files, because each handshake reads them.
     _security: TestTls,
 }
 

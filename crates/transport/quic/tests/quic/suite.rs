@@ -1,4 +1,4 @@
-//! Runs the contract's suite.
+//! Runs the transport conformance suite over QUIC on loopback.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

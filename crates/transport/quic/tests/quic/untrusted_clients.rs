@@ -1,4 +1,4 @@
-//! Clients that violate the protocol, that are not members, or that have the wrong certificate.
+//! Tests with clients that violate the protocol, are not members, or have the wrong certificate.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -24,10 +24,10 @@ const CLUSTER: ClusterId = ClusterId(0xc1);
 const ONE: NodeId = NodeId(1);
 const TWO: NodeId = NodeId(2);
 
-/// How long to wait for something that must not happen.
+/// How long to wait in order to check that something does not happen.
 const QUIET_PERIOD: Duration = Duration::from_millis(300);
 
-/// A client that knows the protocol of members.
+/// A bare QUIC client, with which a test writes the peer protocol by hand.
 struct RawClient(Endpoint);
 
 impl RawClient {
@@ -55,7 +55,7 @@ impl RawClient {
         soon(connecting).await.expect("the handshake succeeds")
     }
 
-    /// Connects as a member that is accepted.
+    /// Connects, and completes the hello exchange as a valid member.
     async fn connect_as_member(&self, to: SocketAddr, settings: &tls::Settings) -> Connection {
         let connection = self.connect(to, settings).await;
         let (mut send, mut recv) = soon(connection.open_bi()).await.expect("it may open a stream");
@@ -66,7 +66,7 @@ impl RawClient {
     }
 }
 
-/// The introduction of the second member to the first.
+/// Returns the encoded hello from the second member to the first.
 fn hello_bytes() -> Bytes {
     let mut record = BytesMut::new();
     for number in [CLUSTER.0, TWO.0, ONE.0, 1] {
@@ -105,7 +105,7 @@ impl Fixture {
             .block_on(async { scenario(RawClient::new(), to, &self.security.settings).await })
     }
 
-    /// Checks that the member still receives frames of another member.
+    /// Checks that the member still receives frames from another member.
     fn assert_still_receives(&self) {
         self.run_client(async |client, to, settings| {
             let connection = client.connect_as_member(to, settings).await;
@@ -182,7 +182,7 @@ fn before_its_hello_a_client_gets_one_stream_and_a_small_window() {
             .expect_err("no lane without introduction");
         let (mut send, _recv) = soon(connection.open_bi()).await.expect("one stream");
         timeout(QUIET_PERIOD, connection.open_bi()).await.expect_err("and no second one");
-        // The first byte begins an introduction, and the next ones announce one that is too long.
+        // The first byte starts a hello, and the next four announce a length that is too large.
         let oversized = vec![1; 1 << 20];
         timeout(QUIET_PERIOD, send.write_all(&oversized)).await.ok();
         drop(close_reason(&connection).await);
@@ -199,7 +199,7 @@ fn a_client_that_sends_no_hello_is_disconnected() {
     });
 }
 
-/// The clients of these handshakes never receive an answer, as if their addresses were forged.
+/// These clients never receive a response, as if their addresses were spoofed.
 #[test]
 fn stalled_handshakes_do_not_block_other_clients() {
     let fixture = Fixture::new(TestTls::self_signed());
@@ -213,7 +213,7 @@ fn stalled_handshakes_do_not_block_other_clients() {
                 drop(connecting.await);
             }
         });
-        // A client that receives answers is accepted.
+        // A client that does receive responses is still accepted.
         let member = RawClient::new().connect_as_member(fixture.socket.address(), settings).await;
         assert!(member.close_reason().is_none());
         drop(client);
@@ -226,18 +226,18 @@ fn unfinished_frames_and_requests_occupy_bounded_memory() {
     fixture.run_client(async |client: RawClient, to, settings| {
         let connection = client.connect_as_member(to, settings).await;
         let mut lane = soon(connection.open_uni()).await.expect("it may open lanes");
-        // The member holds all bytes of a frame that does not end.
+        // The member buffers all bytes of an incomplete frame.
         let length = u32::try_from(FRAME_BYTES_MAX).expect("it fits 32 bits").to_be_bytes();
         soon(lane.write_all(&[&[2][..], &length].concat())).await.expect("the lane is open");
         let body = vec![0; FRAME_BYTES_MAX - 1];
         soon(lane.write_all(&body)).await.expect("the lane is open");
-        // Requests that do not end share room for one frame, so all but the first one wait.
+        // Incomplete requests share a read budget of one frame, so all but the first one wait.
         let mut waiting = Vec::new();
         while let Ok(stream) = timeout(QUIET_PERIOD, connection.open_bi()).await {
             let (mut send, recv) = stream.expect("the connection is open");
             soon(send.write_all(&[&[2][..], &length].concat())).await.expect("it is open");
             let mut sent = 0;
-            // The first request gets the room. On a busy machine that may take long.
+            // The first request gets the budget, which may take a long time on a busy machine.
             let wait = if waiting.is_empty() { WAIT_MAX } else { QUIET_PERIOD };
             while let Ok(Ok(count)) = timeout(wait, send.write(&body[sent..])).await {
                 sent += count;
@@ -261,7 +261,7 @@ fn unfinished_frames_and_requests_occupy_bounded_memory() {
             events.frames == [(TWO, Lane::Heartbeat, Bytes::from_static(b"beat"))]
         });
     });
-    // No member listens at the client's URL, so its own connection was the only link.
+    // No member listens at the client's URL, so the client's own connection was the only link.
     harness::until("the link ends", || fixture.one.connected(TWO).is_none());
 }
 
@@ -279,8 +279,8 @@ fn certificates_are_checked_on_both_sides() {
         let trusting = tls::Settings { trusts_any_server: true, trusted: None, ..presented };
         fixture.run_client(async |client: RawClient, to, _| {
             let connecting = client.start_connect(to, &trusting, PROTOCOL);
-            // With TLS 1.3 the handshake is complete for the client before the server has verified
-            // the client's certificate.
+            // In TLS 1.3, the client completes its handshake before the server has verified the
+            // client certificate.
             let Ok(connection) = soon(connecting).await else { return };
             let error = soon(connection.closed()).await;
             assert!(!matches!(error, ConnectionError::TimedOut), "{case}: {error}");
@@ -299,7 +299,7 @@ fn certificates_are_checked_on_both_sides() {
     fixture.assert_still_receives();
 }
 
-/// Without this check, `quinn` panics in the first handshake.
+/// Without the transport's check for TLS 1.3, `quinn` would panic in the first handshake.
 #[test]
 fn settings_without_tls_13_are_rejected() {
     let protocol = tls::Protocol::of("", "TLS1.2", &[]).expect("the version exists");
