@@ -1,4 +1,5 @@
-//! Measures a real kube-apiserver on one member of each server, with mTLS.
+//! The `apiserver` benchmark: creates and lists ConfigMaps through a real kube-apiserver, which
+//! stores them in a single-member cluster over mTLS.
 
 use std::ops::Range;
 use std::process::Command;
@@ -23,17 +24,17 @@ use crate::wire::BenchError;
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
-/// The data of each ConfigMap. With its metadata, it is about as large as a small Pod.
+/// The payload size of each ConfigMap. With its metadata, it is about as large as a small Pod.
 const DATA_BYTES: usize = 2_000;
 
-/// The clients that create the objects.
+/// The number of concurrent clients that create the objects.
 const WRITERS: usize = 16;
 
-/// The objects that a single client creates at the end.
+/// The number of objects that a single client creates at the end.
 const SINGLE_WRITES: usize = 2_000;
 
-/// `DIR` stands for the directory of the certificates. No other component runs, so the API server
-/// publishes no endpoints.
+/// The flags of kube-apiserver. `DIR` is replaced by the certificate directory. No other Kubernetes
+/// component runs, so the endpoint reconciler is turned off.
 const FLAGS: &str = "--etcd-cafile=DIR/ca.pem --etcd-certfile=DIR/root.pem \
     --etcd-keyfile=DIR/root-key.pem --client-ca-file=DIR/ca.pem --tls-cert-file=DIR/root.pem \
     --tls-private-key-file=DIR/root-key.pem --service-account-key-file=DIR/root.pem \
@@ -55,7 +56,7 @@ pub struct ApiserverBench {
     rounds: usize,
 }
 
-/// The client side of a running kube-apiserver.
+/// The address and TLS settings for connecting to a running kube-apiserver.
 pub(crate) struct ApiEndpoint {
     url: String,
     connector: Connector,
@@ -113,7 +114,7 @@ impl ApiEndpoint {
         let mut process = Process::spawn(&mut command, None);
         let api =
             Self { url: format!("https://{address}"), connector: member.http_connector.clone() };
-        // This list is refused until the cache is full.
+        // kube-apiserver rejects this list request until its watch cache is filled.
         let cached = format!("{CONFIG_MAPS}?resourceVersion=0&fieldSelector=metadata.name=none");
         for path in ["/readyz", "/api/v1/namespaces/default", &cached] {
             eventually(WAIT_MAX, path, || {
@@ -128,7 +129,7 @@ impl ApiEndpoint {
         HttpsClient::connect(&self.connector, &self.url)
     }
 
-    /// Creates the objects with these numbers, and returns the latencies.
+    /// Creates the objects in `numbers` with concurrent clients, and returns the latencies.
     fn create(&self, numbers: Range<usize>, clients: usize) -> Result<Histogram, BenchError> {
         let write = |first: usize| -> Result<Histogram, BenchError> {
             let (mut client, mut latencies) = (self.connect()?, Histogram::default());
@@ -150,7 +151,8 @@ impl ApiEndpoint {
         })
     }
 
-    /// The time of the requests that list all objects. The client's decoding does not count.
+    /// Lists all objects in pages of `limit`, and returns the total request time. Decoding in the
+    /// client is not included.
     fn list(&self, limit: usize, objects: usize) -> Result<Duration, BenchError> {
         let (mut client, mut time) = (self.connect()?, Duration::ZERO);
         let (mut listed, mut next) = (0, Some(String::new()));
@@ -169,7 +171,8 @@ impl ApiEndpoint {
     }
 }
 
-/// Names are random, as those of Pods are, so a list does not follow the order of the writes.
+/// Returns a ConfigMap as JSON. Names are random, like Pod names, so key order differs from write
+/// order.
 fn config_map(number: usize) -> String {
     let mut random = Rng::with_seed(number as u64);
     let name = format!("{:08x}-{number}", random.u32(..));

@@ -1,4 +1,5 @@
-//! Measures how much corruption checks delay puts.
+//! The `checks` benchmark: measures how much periodic corruption checks (`--corrupt-check-time`)
+//! delay puts.
 
 use std::thread;
 use std::time::Duration;
@@ -16,11 +17,11 @@ use crate::runner::Runner;
 use crate::snapshot::put_p99_during;
 use crate::wire::BenchError;
 
-/// With so many keys, a check takes much longer than the time between two checks.
+/// With this many keys, a check takes much longer than the check interval.
 const KEYS: usize = 500_000;
-/// The pairs of measurements, of which the medians count.
+/// How often each pair of measurements is repeated. The report uses the medians.
 const ROUNDS: usize = 3;
-/// How long the members run before a measurement, and during it.
+/// How long the members run before a measurement, and how long the measurement lasts.
 const WARMUP: Duration = Duration::from_secs(2);
 const MEASURED: Duration = Duration::from_secs(6);
 
@@ -59,6 +60,8 @@ impl ChecksBench {
     }
 }
 
+/// Restarts all members with the given check interval, and returns the p99 latency of puts to the
+/// leader.
 fn put_p99_ms(cluster: &mut Cluster, check_interval: &str) -> Result<f64, BenchError> {
     for member in &mut cluster.members {
         member.kill();

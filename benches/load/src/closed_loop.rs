@@ -1,4 +1,5 @@
-//! A closed loop: each client sends its next request as soon as it has a response to the last one.
+//! A closed-loop workload on the [`wire`](crate::wire) client: each simulated client sends its next
+//! request as soon as it has the response to the previous one.
 
 use std::time::{Duration, Instant};
 
@@ -7,25 +8,26 @@ use crate::pool::Pool;
 use crate::request::{Cursor, Load, RequestEncoder};
 use crate::wire::{BenchError, Event, Streams};
 
-/// How long to wait for the last responses. The measured time is over by then.
+/// How long to wait for outstanding responses after the measurement window has ended.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The number of clients and the duration of a load.
+/// The concurrency and the duration of a workload.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct LoadParams {
-    /// Concurrent clients, each with one request at a time.
+    /// The number of concurrent clients. Each has one request in flight at a time.
     pub(crate) clients: usize,
-    /// How long the load runs before it is measured.
+    /// How long the workload runs before the measurement starts.
     pub(crate) warmup: Duration,
-    /// How long the load is measured.
+    /// How long the measurement lasts.
     pub(crate) measured: Duration,
 }
 
-/// Runs a load, and measures the resources that the processes `pids` use in the measured time.
+/// Runs a workload, and measures the resource usage of the processes `pids` during the measurement
+/// window.
 ///
 /// # Errors
 ///
-/// If a connection breaks, or a process does not exist.
+/// Fails if a connection breaks, or if one of the processes does not exist.
 pub(crate) fn run(
     pool: &mut Pool,
     load: Load,
@@ -48,7 +50,7 @@ pub(crate) fn run(
     let meter = UsageMeter::start(pids)?;
     closed.run_until(pool, closed.window_end)?;
     meter.stop(&mut closed.outcome)?;
-    // The last requests also write to the servers' disks, so `total_responses` must include them.
+    // The last requests also cause disk writes, so `total_responses` must include them.
     closed.run_until(pool, closed.window_end + DRAIN_TIMEOUT)?;
     Ok(closed.outcome)
 }
@@ -57,7 +59,7 @@ pub(crate) fn run(
 struct ClosedLoop {
     requests: RequestEncoder,
     clients: Vec<ClientState>,
-    /// How many clients wait for a response.
+    /// The number of clients that are waiting for a response.
     in_flight: usize,
     window_start: Instant,
     window_end: Instant,
@@ -68,11 +70,11 @@ struct ClosedLoop {
 struct ClientState {
     cursor: Cursor,
     sent_at: Instant,
-    /// Whether the response contained what it must. An error until the message arrives.
+    /// Whether the response had the expected content. This is an error until a message arrives.
     validation: Result<(), &'static str>,
 }
 
-/// The failure of a call that ends successfully without a message.
+/// The error for a call that completes successfully but returns no message.
 const NO_MESSAGE: &str = "the response contains no message";
 
 impl ClientState {
@@ -83,7 +85,7 @@ impl ClientState {
 }
 
 impl ClosedLoop {
-    /// Sends and receives until an instant, or until no client waits for a response.
+    /// Sends requests and handles responses until the deadline, or until no request is in flight.
     fn run_until(&mut self, pool: &mut Pool, until: Instant) -> Result<(), BenchError> {
         while self.in_flight > 0 && Instant::now() < until {
             pool.poll(until, &mut |event, streams| self.handle_event(event, streams))?;

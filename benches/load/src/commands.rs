@@ -1,4 +1,5 @@
-//! Times the commands that etcd's tools and ours have in common, and some small requests.
+//! The `commands` benchmark: times the `etcdctl` and `etcdutl` commands that etcd and etcdd have in
+//! common, as well as lease keep-alives, logins and TLS handshakes.
 
 use std::thread;
 use std::time::Duration;
@@ -25,13 +26,13 @@ use crate::threads::ThreadUsage;
 use crate::users;
 use crate::wire::{BenchError, framed};
 
-/// The large key has one version of this size for each hundred small keys.
+/// The store has one large key, with one version of this size per hundred small keys.
 const LARGE_VALUE_BYTES: usize = 100_000;
 
-/// The requests that wait for a response at a time.
+/// The number of requests in flight.
 const CLIENTS: usize = 100;
 
-/// etcd refuses membership changes until its peers have been connected for five seconds.
+/// etcd rejects membership changes until its peers have been connected for five seconds.
 const PEER_CONNECTION_WAIT: Duration = Duration::from_secs(6);
 
 const READ_COMMANDS: &str = "etcdctl get '' --prefix
@@ -164,7 +165,7 @@ fn time_store_commands(
     wait_until_idle(pid)?;
     let usage = ThreadUsage::start(&[pid])?;
     shell.time(runner, "etcdctl del '' --prefix");
-    // Both servers write the deletions to their files after the response.
+    // Both servers write the deletions to disk after they have responded, so include that work.
     thread::sleep(Duration::from_secs(6));
     let cpu = Metric("server CPU ms", usage.cpu_ms()?, Goal::Cost);
     runner.add("the same, with the next six seconds", &[cpu]);
@@ -179,7 +180,7 @@ fn time_store_commands(
     Ok(())
 }
 
-/// Writes as etcd's `benchmark put` does: single puts, all with the same random value.
+/// Writes keys like etcd's `benchmark put`: one put per request, all with the same random value.
 fn put_each(
     cluster: &Cluster,
     puts: usize,
@@ -235,7 +236,7 @@ fn time_short_commands(runner: &mut Runner, contender: &Contender) -> Result<(),
     let mut shell = Shell::new(contender, &mut cluster)?;
     shell.output(r"echo new > password; printf '\nput key other\n\n\n' > txn");
     shell.set_env("LEASE", shell.output("etcdctl lease grant 600 | cut -d ' ' -f 2"));
-    // The server's CPU time is too short to tell from its idle work.
+    // These commands cost the server so little that its CPU time is lost in the idle noise.
     shell.pids.clear();
     shell.time_until(runner, "etcdctl elect election proposal", 2);
     shell.time(runner, SHORT_COMMANDS);

@@ -1,4 +1,4 @@
-//! The servers that take part in a comparison, and their clusters.
+//! The servers that a benchmark compares: finds their binaries, and starts clusters of them.
 
 use std::env;
 use std::path::PathBuf;
@@ -8,11 +8,11 @@ use integration::{Cluster, Member, MemberNetwork, Server, Tools};
 
 use crate::wire::BenchError;
 
-/// The version of etcd that is the reference by default.
+/// The etcd version that is the default reference.
 pub(crate) const ETCD: &str = "3.7";
 
-/// Flags for all servers. etcd and etcdd reject puts above 2 GiB by default, which is too little
-/// for some loads. etcd accepts more than 8 GiB with a warning.
+/// Flags for all servers. By default, etcd and etcdd reject puts once the database exceeds 2 GiB,
+/// which is too little for some workloads. etcd accepts a quota above 8 GiB with a warning.
 pub(crate) const FLAGS: [&str; 1] = ["--quota-backend-bytes=34359738368"];
 
 /// The argument that names the server to test.
@@ -29,7 +29,7 @@ impl TestedServer {
         Contender::find(self.bin.as_ref().unwrap_or(&sibling))
     }
 
-    /// These references, and then the server to test.
+    /// Returns the reference servers, followed by the server under test.
     pub(crate) fn with_references<'a>(
         &self,
         references: impl IntoIterator<Item = &'a str>,
@@ -38,20 +38,22 @@ impl TestedServer {
     }
 }
 
-/// A server that takes part in a comparison.
+/// One of the servers that a benchmark compares.
 #[derive(Clone, Debug)]
 pub(crate) struct Contender {
-    /// Its name in the table.
+    /// The server's name in the report.
     pub(crate) name: String,
     pub(crate) server: Server,
     /// Flags for this server only.
     pub(crate) flags: Vec<String>,
-    /// Whether authentication is enabled. A user with a role then makes all requests of the loads.
+    /// Whether authentication is enabled. If so, workloads send all requests as a non-root user
+    /// with a role.
     pub(crate) authenticated: bool,
 }
 
 impl Contender {
-    /// Finds the server that an argument names: `NAME=PATH`, `PATH`, or a version of genuine etcd.
+    /// Finds the server that a command-line argument names: `NAME=PATH`, `PATH`, or a version of
+    /// upstream etcd.
     pub(crate) fn find(text: &str) -> Result<Self, BenchError> {
         let (name, path) = match text.split_once('=') {
             Some((name, path)) => (Some(name), PathBuf::from(path)),
@@ -69,26 +71,28 @@ impl Contender {
         let file = server.path.file_name().unwrap_or_default().to_string_lossy();
         let name = match name {
             Some(name) => name.to_owned(),
-            // etcdd reports the version of the etcd that it replaces, which is not its own.
+            // etcdd reports the etcd version that it is compatible with, so that version is left
+            // out of its name.
             None if file == "etcdd" => file.into_owned(),
             None => format!("{file} {major}.{minor}.{patch}"),
         };
         Ok(Self { name, server, flags: Vec::new(), authenticated: false })
     }
 
-    /// The usual path of the server's tool: in the server's folder, or in `bin` below it.
+    /// Returns the path of one of the server's tools, which is in the server's directory or its
+    /// `bin` subdirectory.
     pub(crate) fn tool(&self, name: &str) -> PathBuf {
         let in_bin = self.server.path.with_file_name("bin").join(name);
         if in_bin.is_file() { in_bin } else { self.server.path.with_file_name(name) }
     }
 
-    /// Starts a cluster with the flags of all servers and of this one, and waits for its leader.
+    /// Starts a cluster with the common flags and this server's own flags, and waits for a leader.
     pub(crate) fn start(&self, members: usize) -> Cluster {
         self.start_at(&[], members, &[], |_, _| ())
     }
 
-    /// As [`Contender::start`], in these networks and with more flags. `prepare` receives each member
-    /// with its position before the start.
+    /// Like [`Contender::start`], but in the given networks and with extra flags. `prepare` is
+    /// called with each member and its position before the start.
     pub(crate) fn start_at(
         &self,
         networks: &[MemberNetwork],
@@ -98,8 +102,8 @@ impl Contender {
     ) -> Cluster {
         let own = self.flags.iter().map(String::as_str);
         let flags: Vec<&str> = FLAGS.iter().chain(extra_flags).copied().chain(own).collect();
-        // The disk may still write the data of the previous server, which would delay the syncs of
-        // this one.
+        // The disk may still be writing the previous server's data, which would delay this server's
+        // fsync calls.
         rustix::fs::sync();
         let mut cluster = Cluster::prepare_in_networks(networks, &self.server, members, &flags);
         for (position, member) in cluster.members.iter_mut().enumerate() {
@@ -115,8 +119,8 @@ pub(crate) fn names(contenders: &[Contender]) -> Vec<String> {
     contenders.iter().map(|contender| contender.name.clone()).collect()
 }
 
-/// The endpoints of all members. The leader comes first, so that a single client is connected to
-/// it.
+/// Returns the endpoints of all members. The leader comes first, so that a single client connects
+/// to it.
 pub(crate) fn leader_first(cluster: &mut Cluster) -> Vec<String> {
     let mut endpoints = cluster.endpoints();
     endpoints.rotate_left(cluster.leader());

@@ -1,6 +1,8 @@
-//! Counts the work of a request. Counts show changes that are too small for a measurement of time.
+//! The `counts` benchmark: counts the instructions, allocations, system calls and thread wake-ups
+//! per request. These counts reveal changes that are too small to show up in timings.
 //!
-//! Each counter has its own run of the requests, so that a tracer does not change the wake-ups.
+//! The requests are sent separately for each counter, so that tracing does not distort the number
+//! of wake-ups.
 
 mod budgets;
 mod callgrind;
@@ -28,15 +30,17 @@ use crate::runner::{Runner, save};
 use crate::wire::{BenchError, framed};
 pub use budgets::BudgetCheck;
 
-/// A traced member is slow. With these flags, it logs no warnings and sends few heartbeats.
+/// A traced member is slow. These flags suppress its slow-request warnings, and make heartbeats
+/// rare.
 const FLAGS: [&str; 3] = [
     "--warning-unary-request-duration=1h",
     "--warning-apply-duration=1h",
     "--heartbeat-interval=500",
 ];
 
-/// A timer makes the engine write files during some runs. The report therefore has the least
-/// instructions of these runs, and the median of the other counts, which vary in both directions.
+/// The number of runs per count. A timer makes the storage engine flush during some runs, so the
+/// report uses the lowest instruction count. It uses the median of the other counts, which vary in
+/// both directions.
 const RUNS: usize = 3;
 
 /// Counts instructions, allocations, system calls and wake-ups for each request.
@@ -155,16 +159,18 @@ impl CountsBench {
     }
 }
 
-/// Starts a cluster with the keys of the scripts. Also returns the leader's endpoint.
+/// Starts a cluster, and writes the keys that the scripts need. Also returns the leader's endpoint.
 fn start_filled(
     contender: &Contender,
     members: usize,
     prepare: fn(&mut Member),
 ) -> Result<(Cluster, String), BenchError> {
-    // `Contender::start` would wait for the writes of all other programs, which change no count.
+    // `Contender::start` is not used: it would wait for the disk writes of all other processes,
+    // which do not affect the counts.
     let mut cluster = Cluster::prepare(&contender.server, members, &FLAGS);
     for (position, member) in cluster.members.iter_mut().enumerate() {
-        // The first member is elected, and the others do not notice that it is slow.
+        // The first member times out first and becomes the leader. The long timeout of the others
+        // keeps them from starting an election when it is slow.
         let timeout_ms = if position == 0 { 2_500 } else { 20_000 };
         member.add_flag(format!("--election-timeout={timeout_ms}"));
         prepare(member);
@@ -174,7 +180,8 @@ fn start_filled(
     let write = || {
         let mut pool = Pool::open(&endpoints, 1)?;
         fill(&mut pool, 0, KEYS, VALUE_BYTES, &[])?;
-        // A timer would otherwise decide whether reads find the keys in memory or in files.
+        // Defragmenting flushes the keys to disk. Otherwise a timer would decide whether reads find
+        // them in memory or in files.
         pool.call(DEFRAGMENT, &framed(&DefragmentRequest {}), WAIT_MAX)
     };
     // Requests time out when the disk stalls.

@@ -1,15 +1,16 @@
-//! Measures what clients see when a cluster loses its leader.
+//! The `failover` benchmark: measures the pause and the errors that clients see when a cluster
+//! loses its leader.
 //!
-//! A *round* starts a new cluster with default timers, puts a light load on all members, and hits
-//! one member with a fault. It ends when the clients of the other members succeed again. A
-//! *cell* contains the rounds with one server, one size of cluster and one fault.
+//! A *round* starts a new cluster with default timeouts, puts a light load on all members, and
+//! injects a fault into one member. It ends when the clients of the other members succeed again. A
+//! *cell* holds the rounds for one combination of server, cluster size and fault.
 //!
 //! ```text
-//!       run ──► round ──► fault      signals, strace, or a router that drops packets
-//!      │          ├─────► clients    a writer and a reader at each member
-//!      │          └─────► history    all requests; pauses, errors and possible versions
-//!      ├──────► libraries            instead: Go's client and ours, which choose their member
-//!      └──────► report               table, targets, JSON and plot, after every cell
+//! run ──► round ──► fault      signals, strace, or a router that drops packets
+//!  │        ├─────► clients    a writer and a reader for each member
+//!  │        └─────► history    all requests; pauses, errors and possible key versions
+//!  ├────► libraries            with --libraries: the Go and Rust clients, which fail over
+//!  └────► report               table, targets, JSON and plot, updated after every cell
 //! ```
 
 mod clients;
@@ -42,13 +43,13 @@ use crate::wire::BenchError;
 /// A smaller cluster has no quorum after a fault.
 const MEMBERS_MIN: u64 = 3;
 
-/// With these two limits, the members of all clusters that run at the same time have addresses in
-/// a [`PoolEntry`](nemesis::SimulatedNetwork).
+/// These two limits ensure that a [`PoolEntry`](nemesis::SimulatedNetwork) has enough addresses for the members of
+/// all concurrent clusters.
 const MEMBERS_MAX: u64 = 7;
 const OVERLAP_MAX: u64 = 9;
 
-/// Twenty rounds then take as long as three. Most clients of etcd hang for seven of a round's nine
-/// seconds, so about one of these clusters is busy at a time.
+/// With this many concurrent rounds, twenty rounds take as long as three. Most of etcd's clients
+/// hang for seven of a round's nine seconds, so only about one cluster is busy at a time.
 const OVERLAP_DEFAULT: usize = 7;
 
 /// The report keeps the latencies of all rounds in memory.
@@ -97,8 +98,8 @@ pub struct FailoverBench {
 impl FailoverBench {
     /// Runs the benchmark, and prints its report. Returns whether nothing has failed.
     ///
-    /// From this call on, SIGINT and SIGTERM do not end the process. They end the comparison, which
-    /// kills its members and removes their data and networks.
+    /// Installs handlers for SIGINT and SIGTERM. Instead of terminating the process, these signals
+    /// abort the benchmark, which kills its members and removes their data and networks.
     pub fn run(&self) -> Result<bool, BenchError> {
         let has = |name| self.servers.iter().any(|server| server == name);
         let both = [
@@ -183,8 +184,8 @@ fn run_cell(
     cell.into_inner()
 }
 
-/// Returns a flag that SIGINT and SIGTERM set. If they ended the process, a frozen member would
-/// stay, because it does not handle the terminal's signal.
+/// Returns a flag that is set on SIGINT or SIGTERM. If these signals terminated the process, a
+/// frozen member would be left behind, because it does not handle the terminal's signal.
 fn watch_signals() -> io::Result<Arc<AtomicBool>> {
     let interrupted = Arc::new(AtomicBool::new(false));
     let runtime = Builder::new_current_thread().enable_io().build()?;

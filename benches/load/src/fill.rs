@@ -1,4 +1,4 @@
-//! Writes the keys that loads need.
+//! Fills a store with the keys that workloads need, using batched transactions.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,22 +13,22 @@ use crate::pool::Pool;
 use crate::request::{PREFIX, TXN, template_put};
 use crate::wire::{BenchError, Event, Streams};
 
-/// How many keys one transaction writes. Single puts would take much longer. etcd allows 128
-/// operations in a transaction.
+/// The number of keys per transaction. Individual puts would take much longer, and etcd allows at
+/// most 128 operations in a transaction.
 const BATCH: usize = 100;
 
-/// How many transactions wait for a response at the same time.
+/// The number of transactions in flight.
 const CLIENTS: usize = 32;
 
 /// How long to wait for the next response before [`call_all`] fails.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Writes the keys with the numbers `from..to`, with values of `value_bytes` bytes. The outcome
-/// counts transactions of a hundred keys, not single keys.
+/// Writes the keys numbered `from..to`, with values of `value_bytes` bytes. The returned outcome
+/// counts transactions of 100 keys each, not individual keys.
 ///
 /// # Errors
 ///
-/// If a write fails.
+/// Fails if a write fails.
 pub(crate) fn fill(
     pool: &mut Pool,
     from: usize,
@@ -39,7 +39,7 @@ pub(crate) fn fill(
     write_keys(pool, (PREFIX, to - from), |at| from + at, value_bytes, pids)
 }
 
-/// Writes the first `keys` keys in a random order, which is the same in each run.
+/// Writes the first `keys` keys in a pseudorandom order that is the same in every run.
 pub(crate) fn fill_shuffled(
     pool: &mut Pool,
     keys: usize,
@@ -50,7 +50,7 @@ pub(crate) fn fill_shuffled(
     write_keys(pool, (PREFIX, keys), |at| order[at], value_bytes, &[])
 }
 
-/// Writes keys outside the range that loads use.
+/// Writes keys outside the range that workloads use.
 pub(crate) fn fill_others(
     pool: &mut Pool,
     keys: usize,
@@ -59,8 +59,8 @@ pub(crate) fn fill_others(
     write_keys(pool, ("other/", keys), |at| at, value_bytes, &[])
 }
 
-/// Makes a number of calls, of which `in_flight_max` wait for a response at a time, until one fails.
-/// `call` receives the number of the call, and must use it as the token.
+/// Makes `calls` calls, with at most `in_flight_max` in flight, and stops at the first failure.
+/// `call` receives the number of each call, and must use it as the call's token.
 pub(crate) fn call_all(
     pool: &mut Pool,
     calls: usize,
@@ -91,7 +91,8 @@ pub(crate) fn call_all(
     Ok(outcome)
 }
 
-/// Writes so many keys with a prefix. `number` returns the number of the key at each position.
+/// Writes `keys` keys under `prefix`. `number` maps each position in the write order to a key
+/// number.
 fn write_keys(
     pool: &mut Pool,
     (prefix, keys): (&str, usize),

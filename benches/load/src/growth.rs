@@ -1,4 +1,5 @@
-//! Grows one member to many keys, and measures the same operations at each size.
+//! The `growth` benchmark: grows a single member to many millions of keys, and measures the same
+//! operations at each size.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -22,14 +23,14 @@ use crate::snapshot::{STEP_TIMEOUT, wait_until_idle};
 use crate::usage::{MIB, Usage, directory_bytes};
 use crate::wire::{BenchError, framed};
 
-/// Few clients, so that latencies show the cost of a request and not the length of a queue.
+/// There are few clients, so that latencies show the cost of a request and not queueing delay.
 const LOAD_PARAMS: LoadParams =
     LoadParams { clients: 4, warmup: Duration::from_secs(1), measured: Duration::from_secs(3) };
 
-/// The keys that are written at once, and again after a failure.
+/// The number of keys written in one step. A step that fails is retried as a whole.
 const STEP_KEYS: usize = 100_000;
 
-/// What is measured at each size.
+/// The metrics that are measured at each size.
 const METRIC_NAMES: [&str; 9] = [
     "writing a new key, µs",
     "data directory, MiB",
@@ -140,12 +141,12 @@ fn measure(
     Ok([writing, disk, gets, pages, puts, memory, snapshot, compaction, start])
 }
 
-/// The duration of a snapshot that is not stored.
+/// Downloads and discards a snapshot, and returns the duration in seconds.
 pub(crate) fn snapshot_seconds(pool: &mut Pool) -> Result<f64, BenchError> {
     call_seconds(pool, "/etcdserverpb.Maintenance/Snapshot", &framed(&SnapshotRequest {}))
 }
 
-/// The duration of a call. Its responses are dropped.
+/// Makes a call, discards its responses, and returns the duration in seconds.
 fn call_seconds(pool: &mut Pool, path: &'static str, request: &[u8]) -> Result<f64, BenchError> {
     let began = Instant::now();
     pool.call(path, request, STEP_TIMEOUT)?;

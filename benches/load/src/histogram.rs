@@ -1,14 +1,14 @@
-//! A histogram of latencies. It has a constant size and a relative error below one percent.
+//! A latency histogram with constant memory use and a relative error below one percent.
 
 use std::time::Duration;
 
-/// Longer times are counted as this one.
+/// Longer latencies are clamped to this value.
 const TIME_MAX: Duration = Duration::from_secs(3_600);
 
-/// The decimal digits of a time that are kept.
+/// The precision of recorded values, in decimal digits.
 const SIGNIFICANT_DIGITS: u8 = 2;
 
-/// The frequencies of times.
+/// A histogram of latencies, which also tracks the exact maximum.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Histogram {
     nanoseconds: hdrhistogram::Histogram<u64>,
@@ -24,34 +24,34 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    /// Records a time.
+    /// Records one latency.
     pub(crate) fn record(&mut self, time: Duration) {
         self.nanoseconds.saturating_record(time.as_nanos() as u64);
         self.longest = self.longest.max(time);
     }
 
-    /// How many times were recorded.
+    /// Returns the number of recorded latencies.
     pub(crate) fn len(&self) -> u64 {
         self.nanoseconds.len()
     }
 
-    /// Whether no time was recorded.
+    /// Returns whether nothing has been recorded.
     pub(crate) fn is_empty(&self) -> bool {
         self.nanoseconds.is_empty()
     }
 
-    /// The time that this share of all recorded times does not exceed. Zero if the histogram is
-    /// empty. The longest time, for the share 1, is exact.
+    /// Returns the latency at `quantile`, which is between 0 and 1, or zero if the histogram is
+    /// empty. The maximum, at quantile 1, is exact.
     pub(crate) fn quantile(&self, quantile: f64) -> Duration {
         Duration::from_nanos(self.nanoseconds.value_at_quantile(quantile)).min(self.longest)
     }
 
-    /// The [quantile](Self::quantile) in milliseconds.
+    /// Returns the [quantile](Self::quantile) in milliseconds.
     pub(crate) fn quantile_ms(&self, quantile: f64) -> f64 {
         self.quantile(quantile).as_secs_f64() * 1_000.0
     }
 
-    /// Adds the times of another histogram.
+    /// Adds all latencies of another histogram.
     pub(crate) fn merge(&mut self, other: &Self) {
         self.nanoseconds.add(&other.nanoseconds).expect("all histograms have the same limits");
         self.longest = self.longest.max(other.longest);

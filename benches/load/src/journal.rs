@@ -1,25 +1,29 @@
-//! Compares etcdd on PostgreSQL with kine, and measures what etcdd costs the database.
+//! The `journal` benchmark: compares etcdd on PostgreSQL (`--consensus=journal`) with kine, and
+//! measures the load that etcdd puts on the database.
 //!
-//! One PostgreSQL with a synchronous standby serves the whole run. kine runs all its rows first.
-//! Each store gets an empty database, so no side pays for the vacuum of the other's tables.
+//! One PostgreSQL primary with a synchronous standby serves the whole run. All of kine's
+//! measurements run first. Each store gets an empty database, so neither server pays for vacuuming
+//! the other's tables.
 //!
-//! The rows, which `--rows` selects:
+//! `--rows` selects among these measurements:
 //!
-//! - `pages`: 4 clients read random pages of 500 among 100,000 keys at a fixed revision. Each
-//!   response counts the remaining keys, for which kine needs a second query.
-//! - `gets`: 1,000 clients on 20 connections send linearizable gets for these keys.
+//! - `pages`: 4 clients read random pages of 500 out of 100,000 keys, at a fixed revision. Each
+//!   response includes the count of remaining keys, for which kine needs a second query.
+//! - `gets`: 1,000 clients on 20 connections send linearizable gets for the same keys.
 //! - `put`: one client puts new keys, which is kine's cheapest put, and then sends updates. `psql`
-//!   then commits single rows, which shows the database's share.
+//!   then commits single rows, to show how much of the latency is due to the database.
 //! - `updates`: 1,000 clients send Kubernetes' update transaction, each for its own keys.
-//! - `events`: one of two servers gets 200 puts a second, and the other has the watcher. The time
-//!   runs from a put's planned start. kine polls once a second, and in a second run every 10 ms.
-//! - `members`: 200 updates and 200 gets a second are spread over 1, 3, 5 and 9 members.
-//! - `idle`: 100 clusters with one member each have no clients.
-//! - `long`: three members get 500 updates a second for 100,000 keys, and 30 compactions. The
-//!   database's size includes indexes and dead rows, with the default autovacuum.
+//! - `events`: one of two servers gets 200 puts per second, and the other has a watcher. Latency is
+//!   measured from a put's scheduled start. kine polls once per second, and in a second run every
+//!   10 ms.
+//! - `members`: 200 updates and 200 gets per second are spread over 1, 3, 5 and 9 members.
+//! - `idle`: 100 single-member clusters run without clients.
+//! - `long`: three members get 500 updates per second on 100,000 keys, and 30 compactions. The
+//!   database size includes indexes and dead rows, with the default autovacuum settings.
 //!
-//! One SQL statement inserts kine's keys, and the reads run before any update. kine is limited to
-//! 20 connections (`--kine-connections`), because 1,000 clients would exceed `max_connections`.
+//! kine's keys are inserted by a single SQL statement, and the reads run before any update. kine is
+//! limited to 20 connections (`--kine-connections`), because 1,000 clients would exceed
+//! `max_connections`.
 
 mod costs;
 mod database;
@@ -45,7 +49,7 @@ use database::Database;
 use rows::JournalRow;
 use servers::{ServerBinary, ServerProcesses};
 
-/// The largest pool of one kine. Two such pools fit into the database's connections.
+/// The maximum size of one kine's connection pool. Two such pools fit within `max_connections`.
 const KINE_CONNECTIONS_MAX: u64 = 100;
 
 /// Compares etcdd with kine on PostgreSQL, and measures what etcdd costs the database.
@@ -118,7 +122,7 @@ impl JournalBench {
                 JournalRow::Idle => costs::idle(binary, database, self.seconds),
                 JournalRow::Long => long_run::measure(binary, database, self.minutes),
                 JournalRow::Pages | JournalRow::Gets | JournalRow::Put | JournalRow::Updates => {
-                    // After a failure, the next row gets a new store.
+                    // After a failure, the next measurement starts with a new store.
                     let fill = || ServerProcesses::start_filled(binary, database, KEYS);
                     let (servers, objects) = filled.take().map_or_else(fill, Ok)?;
                     let result = speed::measure(row, &servers, &objects, self.seconds)?;

@@ -1,18 +1,18 @@
-//! Sends the load of a Kubernetes control plane to several clusters for minutes or hours, while
-//! members restart and history is compacted.
+//! The `kubernetes` benchmark: sends the workload of a Kubernetes control plane to several clusters
+//! for minutes or hours, while members restart and history is compacted.
 //!
-//! A *system* is a cluster of one server under test. All systems receive the same load at the same
-//! time.
+//! A *system* is the cluster of one of the compared servers. All systems receive the same workload
+//! at the same time.
 //!
 //! ```text
-//!   run ──► Clients   updates, lists, watches, compaction    a thread for each system
-//!    │         └──► Histories    each event once and in order, no acknowledged write lost
-//!    ├────► members   memory, disk, CPU time; restarts       a thread for each system
+//!   run ──► SystemClients   updates, lists, watches, compaction   one thread per system
+//!    │         └──► WatchHistories   checks: each event once and in order, no write lost
+//!    ├────► members         memory, disk, CPU time; restarts      one thread per system
 //!    └────► Samples ──► growth, summary
 //! ```
 //!
-//! Requests have the same form as those of kube-apiserver. At the end all members must have the
-//! same data, and their memory, disk space and file descriptors must have stopped growing.
+//! Requests have the same form as kube-apiserver's. At the end, all members must have the same
+//! data, and their memory, disk space and file descriptor counts must have stopped growing.
 
 mod charts;
 mod clients;
@@ -49,10 +49,11 @@ use crate::wire::BenchError;
 use clients::{ClientResults, SystemClients};
 use samples::{Sample, Samples};
 
-/// Members of each system.
+/// The number of members in each system.
 pub(crate) const MEMBERS: usize = 3;
 
-/// Below this rate there are too few updates to renew the keys of all API servers in time.
+/// Below this rate, there are too few updates to renew the master lease keys of all API servers in
+/// time.
 const UPDATES_PER_SECOND_MIN: i64 = 10;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -88,7 +89,7 @@ pub struct KubernetesBench {
 }
 
 impl KubernetesBench {
-    /// Runs the benchmark, and prints its report. Returns whether etcdd has kept its guarantees.
+    /// Runs the benchmark, and prints its report. Returns whether etcdd upheld its guarantees.
     pub fn run(&self) -> Result<bool, BenchError> {
         let contenders =
             self.tested.with_references(Some(&*self.reference).filter(|name| *name != "none"))?;
@@ -127,7 +128,7 @@ struct Scenario {
 
 /// Short runs have shorter intervals, so that they also contain restarts and compactions.
 impl Scenario {
-    /// The lifetime of Kubernetes events.
+    /// Returns the time to live of Kubernetes Event objects.
     pub(crate) fn event_lifetime(self) -> Duration {
         (self.duration / 4).min(5 * MINUTE)
     }
@@ -136,7 +137,7 @@ impl Scenario {
         (self.duration / 4).min(MINUTE)
     }
 
-    /// How many of these intervals of history are kept.
+    /// Returns how many compaction intervals of history are retained.
     pub(crate) fn intervals_retained(self) -> usize {
         if self.duration >= growth::DURATION_MIN { 5 } else { 1 }
     }
@@ -145,7 +146,8 @@ impl Scenario {
         (self.duration / 180).clamp(Duration::from_secs(1), Duration::from_secs(10))
     }
 
-    /// When members are restarted: every five minutes, and once in the middle of a short run.
+    /// Returns the times at which a member is restarted: every five minutes, or once in the middle
+    /// of a short run.
     fn restart_times(self) -> Vec<Duration> {
         let interval = (self.duration / 2).min(5 * MINUTE);
         let times = (1..).map(|number| interval * number);
@@ -153,24 +155,25 @@ impl Scenario {
     }
 }
 
-/// A message from a thread of a system to [`run`].
+/// A message from one of a system's threads to [`run`].
 #[derive(Debug)]
 enum ThreadMessage {
-    /// The objects of a system exist.
+    /// The system's initial objects have been created.
     Ready,
     Sample(Sample),
 }
 
-/// The two threads of a system: its clients, and the one that measures and restarts its members.
+/// The two threads of a system. One runs its clients, and the other samples and restarts its
+/// members.
 type SystemThreads<'a> =
     (ScopedJoinHandle<'a, Result<ClientResults, BenchError>>, ScopedJoinHandle<'a, io::Result<()>>);
 
-/// Measures all systems at the same time, and writes the samples to `directory`. The last system is
-/// the candidate. The others are references.
+/// Measures all systems concurrently, and writes the samples to `directory`. The last system is the
+/// server under test, and the others are references.
 ///
 /// # Errors
 ///
-/// If files cannot be written, or a system fails before the measurement begins.
+/// Fails if a file cannot be written, or if a system fails before the measurement starts.
 fn run(
     contenders: &[Contender],
     scenario: Scenario,
@@ -201,7 +204,7 @@ fn run(
             starts.extend([start, members_start]);
             threads.push((clients, members));
         }
-        // `collect_samples` ends when all senders are dropped.
+        // `collect_samples` returns once all senders are dropped.
         drop(message_sender);
         if wait_until_ready(&messages, &threads) {
             let now = Instant::now();
@@ -209,7 +212,8 @@ fn run(
                 start.send(now).map_err(io::Error::other)?;
             }
         } else {
-            // The other threads wait for the start. They end when the channel is closed.
+            // The other threads are waiting for the start time. Closing their channels makes them
+            // exit.
             drop(starts);
         }
         collect_samples(&messages, &names, &mut samples, scenario)?;
@@ -219,8 +223,8 @@ fn run(
     Ok((samples.all, measured))
 }
 
-/// The flag for a progress notification every five seconds, which Kubernetes recommends. etcd has
-/// renamed it in version 3.6.
+/// Returns the flag for a watch progress notification every five seconds, which Kubernetes
+/// recommends. etcd renamed the flag in version 3.6.
 fn progress_flag(server: &Server) -> &'static str {
     if server.version < (3, 6, 0) {
         "--experimental-watch-progress-notify-interval=5s"
@@ -229,8 +233,8 @@ fn progress_flag(server: &Server) -> &'static str {
     }
 }
 
-/// Waits until the objects of all systems exist. Returns `false` if the clients of a system end
-/// before.
+/// Waits until all systems have created their initial objects. Returns `false` if a system's client
+/// thread exits first.
 fn wait_until_ready(messages: &Receiver<ThreadMessage>, threads: &[SystemThreads<'_>]) -> bool {
     let mut ready = 0;
     while ready < threads.len() {
@@ -243,7 +247,7 @@ fn wait_until_ready(messages: &Receiver<ThreadMessage>, threads: &[SystemThreads
     true
 }
 
-/// Stores the samples of all threads until the threads have ended. Prints the progress.
+/// Stores the samples from all threads until the threads exit, and logs the progress.
 fn collect_samples(
     messages: &Receiver<ThreadMessage>,
     names: &[String],
@@ -266,8 +270,8 @@ fn collect_samples(
     Ok(())
 }
 
-/// Waits for the threads of a system, and returns the measurements of its clients. An error or a
-/// panic in a thread counts as a violation.
+/// Joins a system's threads, and returns its clients' measurements. An error or a panic in a thread
+/// counts as a violation.
 fn join((clients, members): SystemThreads<'_>) -> ClientResults {
     let clients = clients.join().unwrap_or_else(|panic| Err(BenchError(reason(&*panic))));
     let members = members.join().unwrap_or_else(|panic| Err(io::Error::other(reason(&*panic))));

@@ -1,4 +1,4 @@
-//! Keep-alives of leases.
+//! A closed-loop workload that grants many leases, and sends keep-alives for them.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -18,22 +18,22 @@ pub(crate) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 /// Longer than any run, so that no lease expires.
 const TTL_SECONDS: i64 = 3_600;
 
-/// The ID of the first lease. The others follow.
+/// The ID of the first lease. The others have consecutive IDs.
 pub(crate) const FIRST_ID: i64 = 1_000_000;
 
-/// How many grants wait for a response at the same time.
+/// The number of lease grants in flight.
 const GRANTS_IN_FLIGHT: usize = 100;
 
-/// How long to wait for the last responses.
+/// How long to wait for outstanding responses after the measurement window has ended.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Grants leases and keeps them alive. Each connection has an equal share of the leases, and one
-/// stream for their keep-alives, like etcd's own client. [`LoadParams::clients`] is the number of
-/// keep-alives that wait for a response at the same time.
+/// Grants leases and keeps them alive. The leases are divided evenly among the connections. Like
+/// etcd's own client, each connection has one keep-alive stream. [`LoadParams::clients`] is the
+/// number of keep-alives in flight.
 ///
 /// # Errors
 ///
-/// If a connection or a stream breaks, or a lease cannot be granted.
+/// Fails if a connection or a stream breaks, or if a lease cannot be granted.
 pub(crate) fn run_keep_alives(
     pool: &mut Pool,
     leases: usize,
@@ -62,15 +62,15 @@ fn grant_all(pool: &mut Pool, leases: usize) -> Result<(), BenchError> {
     granted.map(drop).map_err(|reason| BenchError(format!("cannot grant a lease: {reason}")))
 }
 
-/// The leases of one connection.
+/// The keep-alive stream of one connection, and its leases.
 #[derive(Debug)]
 struct KeepAliveStream {
     stream: Option<StreamId>,
-    /// An encoded keep-alive for each lease.
+    /// An encoded keep-alive request for each lease.
     requests: Vec<Vec<u8>>,
-    /// The position of the next request.
+    /// The index of the next request to send.
     next: usize,
-    /// When each request was sent that waits for a response. Responses have the order of requests.
+    /// The send time of each request in flight. Responses arrive in request order.
     sent_at: VecDeque<Instant>,
 }
 
@@ -105,14 +105,15 @@ impl KeepAliveLoad {
 
     fn start(&mut self, pool: &mut Pool, in_flight: usize) {
         let connections = self.lease_streams.len();
-        // Each connection needs a first request. Its response causes the next one.
+        // Each connection needs at least one initial request, because only a response triggers the
+        // next one.
         for request in 0..in_flight.max(connections) {
             let n = request % connections;
             self.send_keep_alive(n, pool.streams(n));
         }
     }
 
-    /// Sends a keep-alive for the next lease of a connection.
+    /// Sends a keep-alive for the next lease of connection `n`.
     fn send_keep_alive(&mut self, n: usize, streams: &mut Streams) {
         let state = &mut self.lease_streams[n];
         let request = &state.requests[state.next];
@@ -147,7 +148,7 @@ impl KeepAliveLoad {
                 .outcome
                 .record_failure("a keep-alive response without a request".to_owned());
         };
-        // The field is the TTL. It is 0 if the lease does not exist.
+        // Field 3 is the TTL, which is 0 if the lease does not exist.
         if varint_field(body, 3) == 0 {
             self.outcome.record_failure("a lease has expired".to_owned());
         } else if now >= self.window_start && now <= self.window_end {

@@ -1,42 +1,51 @@
-//! A load generator for servers with etcd's gRPC API, and comparisons of such servers.
+//! A load generator and benchmark suite for servers that implement etcd's gRPC API.
 //!
-//! The input is a list of endpoints, a load (puts, gets, pages, watchers, …) and a number of
-//! clients. The output is throughput, latencies, and the CPU time, memory and disk space that the
-//! servers' processes use, as the kernel counts them. [`versus`] starts different servers in turn
-//! and compares them. [`matrix`] compares one server with different parts. [`kubernetes`] runs the
-//! load of a Kubernetes control plane for a long time and checks the results. [`failover`]
-//! measures the pause and the errors that clients see when the leader is lost. [`targets`]
-//! compares two servers with the project's goals for speed. [`neighbours`] measures how much greedy
-//! clients delay a quiet one. [`journal`] compares etcdd on PostgreSQL with kine. [`training`]
-//! shows the compiler which code is used most. [`counts`] counts the work of a request, [`threads`]
-//! divides it among threads, and [`small`] measures clusters that are almost idle. [`section`]
-//! writes results into the documentation. [`commands`] times the tools against etcd's, [`scaling`]
-//! compares two sizes of the store, and [`apiserver`] measures a real kube-apiserver.
+//! Given a list of endpoints, a workload (puts, gets, paged lists, watches, …) and a number of
+//! clients, the generator reports throughput and latency. It also reports the CPU time, memory and
+//! disk space of the server processes, as the kernel counts them.
+//!
+//! Each public module implements one or two subcommands of `etcdd-load`. The main ones are:
+//!
+//! - [`versus`] runs the same workloads against several servers, one at a time.
+//! - [`targets`] checks a server against the project's performance targets.
+//! - [`matrix`] compares etcdd's pluggable components, such as its storage engines.
+//! - [`kubernetes`] runs a Kubernetes control plane workload for a long time, and verifies the
+//!   results. [`apiserver`] measures a real kube-apiserver.
+//! - [`failover`] measures the pause and the errors that clients see when the leader fails.
+//! - [`neighbours`] measures how much greedy clients delay a light one.
+//! - [`journal`] compares etcdd on PostgreSQL with kine.
+//! - [`counts`] counts the instructions, allocations and system calls per request, and [`threads`]
+//!   breaks CPU time down by thread.
+//! - [`small`] measures the resource usage of nearly idle clusters.
+//! - [`commands`] times our command-line tools against etcd's, and [`scaling`] compares two store
+//!   sizes.
+//! - [`training`] runs the workload for profile-guided optimization.
+//! - [`section`] writes benchmark results into the documentation.
 //!
 //! ```text
-//!   a benchmark ──► Runner ──► Report       turns and rounds; medians, ranges, ratios, targets
-//!      ├──► Side ──► integration::Cluster   new members of a server
-//!      ├──► closed, fill, watch, …          clients on `wire`: one thread and a few connections
-//!      ├──► ordinary, paced                 clients on `tonic`
-//!      └──► Usage                           /proc, before and after the measurement
+//!   a benchmark ──► Runner ──► Report            rounds; medians, ranges, ratios, targets
+//!      ├──► Contender ──► integration::Cluster   starts a new cluster of one server
+//!      ├──► closed_loop, fill, watch, …          clients on `wire`: one thread, few connections
+//!      ├──► tonic_client, open_loop              clients on `tonic`
+//!      └──► Usage                                reads /proc before and after the measurement
 //! ```
 //!
 //! # Invariants
 //!
-//! - The generator shares the machine with the servers, so reports contain its CPU time.
-//!   The client `wire` uses one thread and a few microseconds for each request.
-//!   The one on `tonic` costs as much as the client of an application.
-//! - Each measurement has a start and an end. It counts the requests that end between the two, and
-//!   the CPU time that the servers use between the two.
-//! - A request that fails, or whose response lacks the expected keys, is counted as a failure. Its
-//!   latency is not recorded. The report lists failures.
+//! - The generator shares the machine with the servers, so reports include its CPU time. The `wire`
+//!   client uses one thread and a few microseconds per request. The `tonic` client costs as much as
+//!   an application's client.
+//! - Each measurement has a time window. It counts the requests that complete in this window, and
+//!   the CPU time that the servers use in it.
+//! - A request that fails, or whose response lacks the expected keys, counts as a failure, and the
+//!   report lists it. Most workloads do not record its latency, but `open_loop` does.
 //! - The generator treats all servers alike.
 //!
 //! # Where to start
 //!
-//! [`checks`] is the shortest benchmark. Each one is a struct whose fields are its flags. Its `run`
-//! returns an error if the benchmark cannot run, and lists failed measurements in the report. The
-//! module `wire` explains how requests are sent at a low cost.
+//! [`checks`] is the shortest benchmark. Each benchmark is a struct whose fields are its flags. Its
+//! `run` method returns an error if the benchmark cannot run at all, and lists failed measurements
+//! in the report. The `wire` module explains how requests are sent cheaply.
 
 pub mod apiserver;
 pub mod checks;

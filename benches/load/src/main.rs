@@ -1,4 +1,5 @@
-//! The command line of the load generator: comparisons of servers, and single loads.
+//! The `etcdd-load` binary. Each subcommand runs one benchmark, or sends one workload to running
+//! servers.
 
 use std::process::ExitCode;
 
@@ -10,7 +11,7 @@ use load::{
 };
 use mimalloc::MiMalloc;
 
-/// With the allocator of glibc, the generator spends a quarter of its CPU time on allocations.
+/// With glibc's allocator, the generator spends a quarter of its CPU time on allocations.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 

@@ -1,4 +1,5 @@
-//! Puts at a steady rate during maintenance: compaction and defragmentation.
+//! Measures how compaction and defragmentation affect the latency of puts that arrive at a constant
+//! rate.
 
 use std::mem;
 use std::time::{Duration, Instant};
@@ -16,25 +17,25 @@ use crate::wire::{BenchError, CallFailure, Event, framed};
 pub(crate) const COMPACT: &str = "/etcdserverpb.KV/Compact";
 pub(crate) const DEFRAGMENT: &str = "/etcdserverpb.Maintenance/Defragment";
 
-/// The token of requests that are not puts. Only one is open at a time.
+/// The token of every request other than a put. Only one such request is in flight at a time.
 const OPERATION_TOKEN: u64 = u64::MAX;
 
-/// The timeout of a chore, and of the last puts.
+/// The timeout for a maintenance operation, and for the last puts.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// How many puts may wait for a response. It limits the memory for unsent requests if the server is
-/// slower than the rate.
+/// The maximum number of puts in flight. This bounds the memory for unsent requests if the server
+/// cannot keep up with the rate.
 const OUTSTANDING_MAX: u64 = 50_000;
 
-/// The time that one value of [`MaintenanceResults::timeline`] covers.
+/// The time span that one value of [`MaintenanceResults::timeline`] covers.
 pub(crate) const SLOT: Duration = Duration::from_millis(100);
 
-/// The rate of the puts, and their duration.
+/// The rate, size and duration of the puts.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct SteadyPuts {
     /// Puts per second.
     pub(crate) per_second: u32,
-    /// How many different keys are written, at random.
+    /// The number of keys, from which each put picks one at random.
     pub(crate) keys: usize,
     /// The length of the values in bytes.
     pub(crate) value_bytes: usize,
@@ -42,12 +43,12 @@ pub(crate) struct SteadyPuts {
     pub(crate) phase_min: Duration,
 }
 
-/// A phase: puts, and a maintenance operation at the same time.
+/// The result of one phase, in which puts run concurrently with at most one kind of maintenance.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PhaseResult {
-    /// The puts that were due in this phase.
+    /// The outcome of the puts that were due in this phase.
     pub(crate) outcome: LoadOutcome,
-    /// The start, relative to the start of the first phase.
+    /// The start time, relative to the start of the first phase.
     pub(crate) began: Duration,
     /// How long the maintenance operation took.
     pub(crate) operation_time: Duration,
@@ -62,17 +63,17 @@ pub(crate) struct MaintenanceResults {
     pub(crate) compaction: PhaseResult,
     /// Puts while all members are defragmented, one after the other.
     pub(crate) defragment: PhaseResult,
-    /// The longest latency of the puts that were due in each tenth of a second.
+    /// The maximum latency of the puts that were due in each [`SLOT`].
     pub(crate) timeline: Vec<Duration>,
 }
 
-/// Sends puts at a steady rate, and maintenance requests at the same time. The first `members`
-/// connections of the pool must lead to different members. `pids` are the processes whose CPU time
-/// is measured.
+/// Sends puts at a constant rate: first alone, then during a compaction, and then during a
+/// defragmentation. The pool's first `members` connections must lead to different members. `pids`
+/// are the processes whose CPU time is measured.
 ///
 /// # Errors
 ///
-/// If a connection breaks, or a maintenance request fails.
+/// Fails if a connection breaks, or if a maintenance request fails.
 pub(crate) fn run_maintenance(
     pool: &mut Pool,
     steady: SteadyPuts,
@@ -80,7 +81,7 @@ pub(crate) fn run_maintenance(
     pids: &[u32],
 ) -> Result<MaintenanceResults, BenchError> {
     let mut writer = PacedWriter::new(steady);
-    // The first phase fills the server's caches. Its results are dropped.
+    // The first phase warms up the server's caches, and its results are discarded.
     writer.run_phase(pool, pids, Vec::new())?;
     writer.run_phase(pool, pids, Vec::new())?;
     let revision = newest_revision(pool, &mut writer)?;
@@ -110,7 +111,7 @@ fn newest_revision(pool: &mut Pool, writer: &mut PacedWriter) -> Result<i64, Ben
     i64::try_from(revision).map_err(|_| BenchError(format!("the revision {revision} is too large")))
 }
 
-/// A request that is not a put: the number of a connection, the method, and the message.
+/// A request other than a put: the connection index, the gRPC method, and the encoded message.
 type Operation = (usize, &'static str, Vec<u8>);
 
 #[derive(Debug)]
@@ -121,13 +122,13 @@ struct PacedWriter {
     rng: Rng,
     start: Instant,
     pace: Pace,
-    /// The number of the next put.
+    /// The sequence number of the next put.
     next: u64,
-    /// How many puts wait for a response.
+    /// The number of puts in flight.
     outstanding: u64,
     phases: Vec<PhaseResult>,
     timeline: Vec<Duration>,
-    /// The response to the current chore.
+    /// The response to the current operation.
     response: Vec<u8>,
     operation_result: Option<Result<(), CallFailure>>,
 }
@@ -151,7 +152,8 @@ impl PacedWriter {
         }
     }
 
-    /// Runs a phase: sends puts until all chores are done, and at least for [`SteadyPuts::phase_min`].
+    /// Runs one phase: sends puts until all operations are done, and for at least
+    /// [`SteadyPuts::phase_min`].
     fn run_phase(
         &mut self,
         pool: &mut Pool,
@@ -173,7 +175,7 @@ impl PacedWriter {
         Ok(meter.stop(&mut self.phases[number].outcome)?)
     }
 
-    /// Makes one other request while puts continue, and returns its response.
+    /// Runs one operation while puts continue, and returns its response.
     fn call(&mut self, pool: &mut Pool, operation: Operation) -> Result<Vec<u8>, BenchError> {
         let (connection, path, message) = operation;
         let deadline = Instant::now() + OPERATION_TIMEOUT;
@@ -211,15 +213,15 @@ impl PacedWriter {
         }
     }
 
-    /// Records the end of a put. It belongs to the phase in which it was due, not to the current
-    /// one.
+    /// Records the result of a put. It counts for the phase in which it was due, not for the
+    /// current one.
     fn record_put(&mut self, token: u64, result: Result<(), CallFailure>) {
         self.outstanding -= 1;
         let due = self.pace.due(token);
         let took = due.elapsed();
         let since_start = due - self.start;
         let phase = self.phases.partition_point(|phase| phase.began <= since_start);
-        // The first phase begins a moment after `start`, so the first puts are due before it.
+        // The first phase starts slightly after `start`, so the first puts are due before it.
         let outcome = &mut self.phases[phase.saturating_sub(1)].outcome;
         match result {
             Ok(()) => outcome.record(took),
@@ -232,7 +234,7 @@ impl PacedWriter {
         self.timeline[slot] = self.timeline[slot].max(took);
     }
 
-    /// Waits for the last responses.
+    /// Waits for the responses to all outstanding puts.
     fn finish(&mut self, pool: &mut Pool) -> Result<(), BenchError> {
         let deadline = Instant::now() + OPERATION_TIMEOUT;
         while self.outstanding > 0 {

@@ -1,9 +1,12 @@
-//! Compares combinations of parts. Most of them differ from the default combination in one part. A
-//! few others are common wishes of users. `--durable` has all durable ones instead.
+//! The `matrix` benchmark: compares combinations of etcdd's pluggable components, which are the
+//! Raft log, the storage engine, the peer transport and the consensus implementation.
 //!
-//! A *cell* is one combination with a certain number of members. Each cell is measured separately
-//! and stored in its own file. A run skips the cells whose files exist, so it continues after an
-//! abort. To measure a cell again, remove its file.
+//! Most combinations differ from the default in one component, and a few others are ones that users
+//! commonly want. `--durable` measures all durable combinations instead.
+//!
+//! A *cell* is one combination at one cluster size. Each cell is measured separately, and stored in
+//! its own file. A run skips the cells whose files exist, so an aborted run can be resumed. To
+//! measure a cell again, delete its file.
 
 mod cell;
 mod combination;
@@ -24,13 +27,13 @@ use crate::runner::save;
 use crate::setting::Setting;
 use crate::wire::BenchError;
 
-/// The CPU time of an ordinary client would hide the differences between parts.
+/// The CPU time of a regular gRPC client would hide the differences between components.
 const GENERATOR: Generator = Generator::Wire;
 
-/// How many keys the cells contain that compare engines with many keys.
+/// The number of keys in the cells that compare storage engines on a large store.
 const MANY_KEYS: usize = 10_000_000;
 
-/// How many members the cells have that compare transports.
+/// The cluster size in the cells that compare transports.
 const TRANSPORT_MEMBERS: usize = 3;
 
 /// Compares etcdd with each log, engine, transport and consensus in place of the default one.
@@ -84,32 +87,33 @@ fn duration_help() -> String {
     format!("On two cores this takes {long}, with --quick {short}, with --durable {durable}.")
 }
 
-/// The size of a run.
+/// Which cells and workloads a run includes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum RunSize {
-    /// Fewer loads, shorter, with fewer keys: some minutes.
+    /// Fewer and shorter workloads, with fewer keys. This takes minutes.
     Quick,
-    /// Like [`Quick`](Self::Quick), and every engine with 10 million keys.
+    /// Like [`Quick`](Self::Quick), plus every storage engine with 10 million keys.
     QuickWithManyKeys,
-    /// All loads on all combinations: some hours.
+    /// All workloads on all combinations. This takes hours.
     Full,
-    /// Puts, gets, memory and disk space of every durable log, engine and transport together.
+    /// Puts, gets, memory and disk space for every combination of durable log, durable engine and
+    /// transport.
     Durable,
 }
 
-/// The combinations to compare, with their measurements.
+/// The cells to measure.
 #[derive(Clone, Debug)]
 struct Matrix {
     size: RunSize,
-    /// The settings that the plans of all cells begin with.
+    /// The base plan, from which each cell's plan is derived.
     plan: Plan,
-    /// Each cell: the combination, the number of members, and the measurements.
+    /// For each cell: the combination, the cluster size, and the measurements to run.
     cells: Vec<(Combination, usize, Plan)>,
 }
 
 impl Matrix {
-    /// Chooses the cells for an extent. If there are `words`, only cells whose names contain one of
-    /// them.
+    /// Selects the cells for a run. If `words` is not empty, only cells whose names contain one of
+    /// them are included.
     fn new(size: RunSize, words: &[&str]) -> Self {
         let plan = match size {
             RunSize::Quick | RunSize::QuickWithManyKeys => quick_plan(),
@@ -150,29 +154,31 @@ impl Matrix {
         Self { size, plan, cells }
     }
 
-    /// The approximate duration of all cells on two cores.
+    /// Estimates the duration of all cells on two cores.
     fn estimate(&self) -> Duration {
         self.cells.iter().map(|(.., plan)| plan.estimate(1)).sum()
     }
 
-    /// The name of the file with the Markdown table.
+    /// Returns the file name of the Markdown table.
     fn table_file(&self) -> &'static str {
         if self.size == RunSize::Durable { "durable.md" } else { "matrix.md" }
     }
 
-    /// Measures the cells that have no file in the folder. After each cell, writes a table, JSON
-    /// and an HTML page.
+    /// Measures the cells that have no file in `directory` yet. Rewrites the Markdown, JSON and
+    /// HTML reports after each cell.
     ///
     /// # Errors
     ///
-    /// If the folder cannot be read or written, or the file of a cell is malformed.
+    /// Fails if the directory cannot be read or written, or if a cell's file is malformed.
     fn run(&self, contender: &Contender, directory: &Path) -> io::Result<Vec<MatrixCell>> {
-        // Cells with the same name have fewer loads in this extent.
+        // `--durable` has its own directory, because its cells have the same names but fewer
+        // workloads.
         let cell_dir =
             directory.join(if self.size == RunSize::Durable { "durable" } else { "cells" });
         fs::create_dir_all(&cell_dir)?;
         let mut done = Vec::new();
-        // The estimated and the actual duration of the measured cells improve the next estimates.
+        // The ratio of actual to estimated time for the cells so far corrects the remaining
+        // estimate.
         let (mut estimated, mut actual) = (Duration::ZERO, Duration::ZERO);
         for (position, (combination, members, plan)) in self.cells.iter().enumerate() {
             let name = cell::name(*combination, *members, plan);
@@ -212,7 +218,7 @@ impl Matrix {
 
 fn full_plan() -> Plan {
     let mut trials = Trial::value_variants().to_vec();
-    // The parts in memory would need gigabytes.
+    // The in-memory components would need gigabytes for these values.
     trials.retain(|trial| *trial != Trial::Put256k);
     Plan {
         trials,
@@ -239,7 +245,7 @@ fn quick_plan() -> Plan {
 
 fn cell_plan(plan: &Plan, combination: Combination, members: usize) -> Plan {
     let applies = |trial: &Trial| match trial {
-        // A member that stores its data in memory has none after a restart.
+        // A member with in-memory storage loses its data when it restarts.
         Trial::Restart => !combination.is_volatile(),
         Trial::Join => members > 1,
         _ => true,
@@ -258,7 +264,7 @@ fn bad_link_plan(plan: &Plan, combination: Combination) -> Plan {
     let plan = Plan {
         trials: vec![Trial::Put],
         clients: vec![1, 100],
-        // Lost packets are rare and slow, so it takes longer to measure their effect.
+        // Packet loss is rare and slow to recover from, so measuring its effect takes longer.
         measured: 4 * plan.measured,
         settings: vec![Setting::BadLink],
         ..plan.clone()

@@ -1,5 +1,6 @@
-//! Reads single fields of protobuf messages without decoding them, and encodes requests in advance.
-//! Both keep the generator's CPU time low.
+//! Cheap protobuf handling for the load generator: reads individual fields without decoding the
+//! whole message, and encodes requests in advance as templates. Both keep the generator's CPU time
+//! low.
 
 use std::ops::Range;
 
@@ -9,19 +10,21 @@ use prost::Message;
 
 use crate::wire::framed;
 
-/// The value of a field. The messages read here contain no numbers of fixed size.
+/// The value of a protobuf field. Fixed-width types are not supported, because the messages read
+/// here have none.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Field<'a> {
     Number(u64),
     Bytes(&'a [u8]),
 }
 
-/// The fields of an encoded message, each with its number. Ends at the first malformed field.
+/// Iterates over the fields of an encoded message, each with its field number. Stops at the first
+/// malformed field.
 pub(crate) fn fields(message: &[u8]) -> impl Iterator<Item = (u64, Field<'_>)> {
     let mut rest = message;
     std::iter::from_fn(move || {
         let key = varint(&mut rest)?;
-        // The value of a number and the length of bytes have the same encoding.
+        // A varint follows in both cases: either the value itself, or the length of the bytes.
         let value = varint(&mut rest)?;
         match key & 7 {
             0 => Some((key >> 3, Field::Number(value))),
@@ -35,7 +38,7 @@ pub(crate) fn fields(message: &[u8]) -> impl Iterator<Item = (u64, Field<'_>)> {
     })
 }
 
-/// The first field with this number that contains bytes.
+/// Returns the first length-delimited field with this field number.
 pub(crate) fn bytes_field(message: &[u8], number: u64) -> Option<&[u8]> {
     fields(message).find_map(|(field_number, field)| match field {
         Field::Bytes(bytes) if field_number == number => Some(bytes),
@@ -43,7 +46,8 @@ pub(crate) fn bytes_field(message: &[u8], number: u64) -> Option<&[u8]> {
     })
 }
 
-/// The first integer field with this number. Protobuf does not encode zeros, so it is 0 by default.
+/// Returns the first varint field with this field number, or 0 if it is absent, because protobuf
+/// omits zero values.
 pub(crate) fn varint_field(message: &[u8], number: u64) -> u64 {
     let field_number = fields(message).find_map(|(field_number, field)| match field {
         Field::Number(value) if field_number == number => Some(value),
@@ -65,15 +69,15 @@ fn varint(rest: &mut &[u8]) -> Option<u64> {
     None
 }
 
-/// The length of the number in a key. It is constant, so that keys and numbers have the same order.
+/// The number of digits in a key. It is fixed, so that keys sort in numeric order.
 pub(crate) const DIGITS: usize = 10;
 
-/// The n-th key with a prefix.
+/// Returns the n-th key under a prefix.
 pub(crate) fn key(prefix: &str, n: usize) -> Vec<u8> {
     format!("{prefix}{n:0DIGITS$}").into_bytes()
 }
 
-/// The number in a key that [`key`] has made.
+/// Parses the number in a key that [`key`] has built.
 pub(crate) fn key_number(key: &[u8]) -> Option<usize> {
     let (_, digits) = key.split_last_chunk::<DIGITS>()?;
     digits.iter().try_fold(0, |number, digit| {
@@ -81,16 +85,17 @@ pub(crate) fn key_number(key: &[u8]) -> Option<usize> {
     })
 }
 
-/// Marks values in a template. Keys and most lengths do not contain this byte.
+/// The byte that marks values in a template. It does not occur in keys, and rarely in encoded
+/// lengths.
 const PLACEHOLDER: u8 = 0xfe;
 
-/// A value that [`RequestTemplate::fill`] replaces.
+/// Returns a placeholder value, which [`RequestTemplate::fill`] replaces.
 pub(crate) fn placeholder(len: usize) -> Vec<u8> {
     vec![PLACEHOLDER; len]
 }
 
-/// Random text for values, so that engines cannot compress them well. Each value is a slice at a
-/// random position of one long text, because this is cheaper than random bytes for each value.
+/// A source of random text for values, so that storage engines cannot compress them well. Each
+/// value is a random slice of one long buffer, which is cheaper than generating new random bytes.
 #[derive(Debug)]
 pub(crate) struct RandomText {
     bytes: Vec<u8>,
@@ -106,7 +111,7 @@ impl RandomText {
         Self { bytes, rng }
     }
 
-    /// The whole text, for requests that refer to slices of it.
+    /// Returns the whole buffer, so that requests can share slices of it.
     pub(crate) fn into_bytes(self) -> Bytes {
         self.bytes.into()
     }
@@ -117,18 +122,19 @@ impl RandomText {
     }
 }
 
-/// An encoded request. Only the numbers in its keys and its values change.
+/// An encoded request that is reused by overwriting its key numbers and values in place.
 #[derive(Debug)]
 pub(crate) struct RequestTemplate {
     pub(crate) path: &'static str,
     bytes: Vec<u8>,
-    /// The positions of the numbers in the keys.
+    /// The byte ranges of the key numbers.
     digits: Vec<Range<usize>>,
     values: Vec<Range<usize>>,
 }
 
 impl RequestTemplate {
-    /// Encodes a message whose keys are `key(prefix, 0)` and whose values are [`placeholder`].
+    /// Encodes a message whose keys are `key(prefix, 0)`, and whose values come from
+    /// [`placeholder`].
     pub(crate) fn new(path: &'static str, message: &impl Message, prefix: &str) -> Self {
         let bytes = framed(message);
         let zero = key(prefix, 0);
@@ -142,12 +148,14 @@ impl RequestTemplate {
                 _ => values.push(at..at + 1),
             }
         }
-        // The first byte of an encoded length can be equal to BLANK. Values are longer.
+        // The first byte of an encoded length can equal `PLACEHOLDER`, but values are longer than
+        // one byte.
         values.retain(|value| value.len() > 1);
         Self { path, bytes, digits, values }
     }
 
-    /// The request with these numbers in its keys, in order, and new values.
+    /// Writes `numbers` into the keys, in order, and new random text into the values. Returns the
+    /// encoded request.
     pub(crate) fn fill(
         &mut self,
         numbers: impl IntoIterator<Item = usize>,

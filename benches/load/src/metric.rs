@@ -1,34 +1,37 @@
-//! Measured numbers: their names, which direction is better, and their targets.
+//! The metrics that benchmarks report: each has a name, a value, and a goal that says which
+//! direction is better and whether there is a target.
 
 use crate::histogram::Histogram;
 
-/// A measured number: what it is, its value, and its goal.
+/// A measured value: its name in the report, the value, and its goal.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Metric(pub(crate) &'static str, pub(crate) f64, pub(crate) Goal);
 
-/// Which direction of a figure is better, and its target if it has one.
+/// Whether higher or lower values of a metric are better, and the target if there is one.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Goal {
-    /// The tested server's figure is at least this many times the reference's.
+    /// The tested server's value must be at least this many times the reference server's.
     Higher(f64),
-    /// The reference's figure is at least this many times the tested server's.
+    /// The reference server's value must be at least this many times the tested server's.
     Lower(f64),
-    /// The tested server's figure does not exceed this number.
+    /// The tested server's value must not exceed this limit.
     AtMost(f64),
-    /// The tested server's figure does not reach this number.
+    /// The tested server's value must be strictly below this limit.
     Below(f64),
-    /// The tested server's figure does not reach the reference's, if there is one.
+    /// The tested server's value must be strictly below the reference server's, if there is a
+    /// reference.
     BelowReference,
     /// Lower is better, and there is no target.
     Cost,
     /// Higher is better, and there is no target.
     Rate,
-    /// The figure does not say which server is better.
+    /// The metric is informational, and does not say which server is better.
     Neutral,
 }
 
 impl Goal {
-    /// How many times a value is better than the reference's, if the two can be compared.
+    /// Returns how many times better `value` is than `reference`, or `None` if they cannot be
+    /// compared.
     pub(crate) fn ratio(self, reference: Option<f64>, value: Option<f64>) -> Option<f64> {
         match self {
             Self::Neutral => None,
@@ -37,7 +40,7 @@ impl Goal {
         }
     }
 
-    /// Whether a value meets the target, if one applies.
+    /// Returns whether `value` meets the target, or `None` if no target applies.
     pub(crate) fn is_met(self, reference: Option<f64>, value: Option<f64>) -> Option<bool> {
         match self {
             Self::Higher(least) | Self::Lower(least) => {
@@ -61,8 +64,11 @@ impl Goal {
     }
 }
 
-/// The figures of `versus`. The files of `matrix` store only their names. CPU time, memory and disk
-/// space are those of all members. Anonymous memory is resident and not mapped from files.
+/// The metrics of the `versus` benchmark. The result files of `matrix` store only metric names, and
+/// the goals are looked up here.
+///
+/// CPU time, memory and disk space are totals over all members. Anonymous memory is resident memory
+/// that is not mapped from files.
 const VERSUS_METRICS: [(&str, Goal); 16] = [
     ("per second", Goal::Rate),
     ("p50 ms", Goal::Cost),
@@ -83,13 +89,13 @@ const VERSUS_METRICS: [(&str, Goal); 16] = [
 ];
 
 impl Metric {
-    /// One of the [`VERSUS_METRICS`] figures. `None` if none has this name.
+    /// Creates one of the [`VERSUS_METRICS`]. Returns `None` if the name is unknown.
     pub(crate) fn by_name(name: &str, value: f64) -> Option<Self> {
         let (name, goal) = VERSUS_METRICS.into_iter().find(|(known, _)| *known == name)?;
         Some(Self(name, value, goal))
     }
 
-    /// The median, the p99 and the longest of some latencies.
+    /// Returns the median, the p99 and the maximum of a latency histogram.
     pub(crate) fn latencies(all: &Histogram) -> [Self; 3] {
         [("p50 ms", 0.5), ("p99 ms", 0.99), ("longest ms", 1.0)]
             .map(|(name, quantile)| Self(name, all.quantile_ms(quantile), Goal::Cost))

@@ -1,4 +1,4 @@
-//! A cluster that requires mTLS, and an HTTPS client with a certificate for it.
+//! A benchmark cluster that requires mTLS, and an HTTPS client that has a certificate for it.
 
 use std::error::Error;
 use std::fs;
@@ -20,21 +20,22 @@ use crate::wire::BenchError;
 
 pub(crate) struct MtlsCluster {
     pub(crate) cluster: Cluster,
-    /// Contains `ca.pem`, and `root.pem` with `root-key.pem`, which servers and clients share.
+    /// Contains `ca.pem`, and the certificate and key (`root.pem` and `root-key.pem`) that servers
+    /// and clients share.
     pub(crate) certificates: TempDir,
-    /// For HTTP/1.1.
+    /// Opens TLS connections for HTTP/1.1.
     pub(crate) http_connector: Connector,
     pub(crate) grpc_connector: Connector,
 }
 
-/// One HTTP/1.1 connection.
+/// An HTTPS client with a single HTTP/1.1 connection.
 pub(crate) struct HttpsClient {
     runtime: Runtime,
     sender: SendRequest<Full<Bytes>>,
 }
 
 impl MtlsCluster {
-    /// Starts a single member.
+    /// Starts a single-member cluster.
     pub(crate) fn start(contender: &Contender) -> Result<Self, BenchError> {
         let mut this = Self::prepare(contender, 1, &[])?;
         this.cluster.start_all();
@@ -87,7 +88,8 @@ impl HttpsClient {
         self.send("GET", path, String::new())
     }
 
-    /// Sends JSON, and returns the body of a successful response.
+    /// Sends a request with a JSON body, and returns the response body. Fails if the HTTP status is
+    /// not a success.
     pub(crate) fn send(
         &mut self,
         method: &str,

@@ -1,9 +1,12 @@
-//! Measures how much each kind of greedy client delays a quiet one, and the members' memory.
+//! The `neighbours` benchmark: measures how much each kind of greedy client (a noisy neighbor)
+//! delays a quiet client with a light load, and how much memory the members use.
 //!
-//! Each kind gets a new cluster, so that its memory and its unfinished requests do not count for
-//! the next one. All clients use the leader. The quiet client is an ordinary gRPC client with its
-//! own thread and connection. It connects from 127.0.0.1, which the kernel chooses for the loopback
-//! interface. The greedy clients connect from 127.0.0.2, and are another user if there are users.
+//! Each kind gets a new cluster, so that its memory and its unfinished requests do not affect the
+//! next one. All clients connect to the leader.
+//!
+//! The quiet client is a regular gRPC client with its own thread and connection. It connects from
+//! 127.0.0.1, the kernel's default for the loopback interface. The greedy clients connect from
+//! 127.0.0.2, and log in as a different user if authentication is enabled.
 
 mod greedy;
 mod measurement;
@@ -32,25 +35,26 @@ use crate::{open_loop, users};
 use greedy::{GreedyKind, KEYS};
 use measurement::{LIMIT_MIB, NeighbourResult, QUIET_REQUESTS};
 
-/// The quiet client's requests per second. Five seconds give ten requests above the p99.
+/// The quiet client's requests per second. A five-second run has ten requests above the p99.
 const QUIET_RATE: u32 = 200;
 
-/// The keys of a small range.
+/// The number of keys in the quiet client's range requests.
 const SMALL_RANGE: usize = 10;
 
 /// The quiet client's lease. It lives longer than any run.
 const LEASE: LeaseGrantRequest = LeaseGrantRequest { id: 1, ttl: 86_400 };
 
-/// The timeout of the lease's grant, on an idle cluster.
+/// The timeout for granting the lease, which happens on an idle cluster.
 const GRANT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long the quiet client runs alone before the measurement.
 const WARMUP: Duration = Duration::from_millis(500);
 
-/// The members are killed when they have this much memory together, to protect the machine.
+/// To protect the machine, the members are killed if their total resident memory exceeds this
+/// limit.
 const RESIDENT_BYTES_MAX: u64 = 6 << 30;
 
-/// How often the memory is read. A server allocates less than 100 MiB in this time.
+/// How often memory usage is sampled. A server allocates less than 100 MiB in this time.
 const SAMPLE_EVERY: Duration = Duration::from_millis(20);
 
 /// Measures a quiet client beside each kind of greedy one, in about three minutes.
@@ -123,7 +127,7 @@ impl NeighboursBench {
             let began = Instant::now();
             let spawn = |kind| scope.spawn(move || greedy::run(kind, leader, token, stop));
             let greedy: Vec<_> = kind.clients().into_iter().map(spawn).collect();
-            // Requests that the greedy clients leave behind can still raise the memory.
+            // Requests that the greedy clients have abandoned can still increase memory usage.
             let is_over = || stop.is_reached() && quiet.is_finished();
             let memory = watch_memory(&mut cluster, stop, is_over);
             let measured = self.seconds.min(began.elapsed());
@@ -152,8 +156,8 @@ impl NeighboursBench {
     }
 }
 
-/// Writes the keys, grants the lease, and adds users if the kind needs them. Returns the quiet
-/// client's destination and the greedy clients' token.
+/// Writes the keys, grants the lease, and adds users if this kind of greedy client needs them.
+/// Returns the quiet client's destination, and the greedy clients' auth token.
 fn prepare(leader: &str, kind: GreedyKind) -> Result<(Destination, Option<String>), BenchError> {
     let endpoints = vec![leader.to_owned()];
     let mut pool = Pool::open(&endpoints, 1)?;
@@ -169,7 +173,7 @@ fn prepare(leader: &str, kind: GreedyKind) -> Result<(Destination, Option<String
     Ok((Destination { endpoints, connections: 1, token }, greedy))
 }
 
-/// The quiet client sends the [`QUIET_REQUESTS`] in turn.
+/// Sends the quiet client's next request. It cycles through the [`QUIET_REQUESTS`].
 async fn send_quiet_request(mut stub: Stub, number: usize) -> Result<(), String> {
     let mut cursor = Cursor::new(number);
     match number % QUIET_REQUESTS.len() {
@@ -186,8 +190,9 @@ async fn send_quiet_request(mut stub: Stub, number: usize) -> Result<(), String>
     }
 }
 
-/// Waits until the measurement is over, or kills the members at [`RESIDENT_BYTES_MAX`]. Returns the
-/// most memory that one member has had, and whether the members were killed.
+/// Samples memory usage until the measurement is over, and kills the members if they exceed
+/// [`RESIDENT_BYTES_MAX`]. Returns the highest peak of any member, and whether the members were
+/// killed.
 fn watch_memory(
     cluster: &mut Cluster,
     stop: &StopSignal,

@@ -1,5 +1,5 @@
-//! An open loop on `tonic`: requests start at a steady [rate](crate::pace), and their latency
-//! counts from the planned start.
+//! An open-loop workload on the `tonic` client: requests start at a constant [rate](crate::pace),
+//! and their latency is measured from the scheduled start.
 
 use std::ops::RangeBounds;
 use std::thread;
@@ -14,22 +14,22 @@ use crate::pace::{Pace, StopSignal};
 use crate::tonic_client::{Destination, Stub, block_on};
 use crate::wire::BenchError;
 
-/// The timeout of a request. It is longer than the servers' own, so that their errors arrive. With
-/// the rate, it also limits the number of open requests.
+/// The request timeout. It is longer than the servers' own timeout, so that their errors are seen.
+/// Together with the rate, it also bounds the number of requests in flight.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A request that has ended.
+/// A completed request, with its scheduled start and its latency.
 #[derive(Clone, Debug)]
 pub(crate) struct TimedRequest {
-    /// The number that `ask` has received.
+    /// The request's sequence number, as passed to `send`.
     pub(crate) number: usize,
     pub(crate) due: Instant,
     latency: Duration,
     pub(crate) failure: Option<String>,
 }
 
-/// Starts requests on this thread until `stop`, and waits for their ends. `send` receives the
-/// connections in turn, and the number of the request.
+/// Starts requests on the current thread until `stop` is reached, and waits for them to complete.
+/// `send` receives a connection, chosen in round-robin order, and the request's sequence number.
 pub(crate) fn run<F>(
     destination: &Destination,
     per_second: u32,
@@ -65,8 +65,8 @@ where
     })
 }
 
-/// The outcome of the requests that were due in a period. Failed requests count with their latency
-/// too, because otherwise a server would gain from a timeout.
+/// Summarizes the requests that were scheduled in `period`. The latencies of failed requests are
+/// included, because a server would otherwise benefit from timing out.
 pub(crate) fn outcome<'a>(
     requests: impl IntoIterator<Item = &'a TimedRequest>,
     period: impl RangeBounds<Instant>,
@@ -93,10 +93,12 @@ async fn time_request(
     TimedRequest { number, due, latency: due.elapsed(), failure }
 }
 
-/// Sends each planned start when it is reached, until the receiver is dropped. A thread does this,
-/// because Tokio's timers are up to a millisecond late, which is more than the latency of a put.
+/// Returns a channel that yields each scheduled start time when it is reached. This uses a thread,
+/// because Tokio's timers can be a millisecond late, which is more than the latency of a put. The
+/// thread exits when the receiver is dropped.
 fn ticks(pace: Pace) -> mpsc::Receiver<Instant> {
-    // The capacity does not matter: a start that is sent late keeps its planned time.
+    // The capacity does not matter, because a tick that is delivered late still carries its
+    // scheduled time.
     let (sender, receiver) = mpsc::channel(1);
     thread::spawn(move || {
         for due in (0..u64::MAX).map(|number| pace.due(number)) {

@@ -1,4 +1,4 @@
-//! The result of a load: throughput, latencies, failures, and the resources used.
+//! The result of a workload: throughput, latencies, failures and resource usage.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -7,46 +7,47 @@ use crate::histogram::Histogram;
 use crate::usage::{Usage, own_cpu};
 use crate::wire::BenchError;
 
-/// The result of a load.
+/// The result of a workload.
 ///
-/// The *measured time* excludes the warm-up before it and the wait for the last responses.
+/// The *measurement window* excludes the warm-up before it, and the wait for outstanding responses
+/// after it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct LoadOutcome {
-    /// Responses received in the measured time.
+    /// The number of responses received in the measurement window.
     pub(crate) responses: u64,
-    /// All responses received, including those outside the measured time.
+    /// The number of responses received, including those outside the window.
     pub(crate) total_responses: u64,
     /// Latencies of the measured responses.
     pub(crate) latencies: Histogram,
-    /// All failed requests, including those outside the measured time.
+    /// The number of failed requests, including those outside the window.
     pub(crate) failed: u64,
-    /// The reason of the last failure.
+    /// The error of the last failed request.
     pub(crate) last_failure: Option<String>,
-    /// Length of the measured time.
+    /// The length of the measurement window.
     pub(crate) measured: Duration,
-    /// Resources that the servers used in the measured time.
+    /// The servers' resource usage in the window.
     pub(crate) servers: Usage,
-    /// CPU time of this process in the measured time.
+    /// The load generator's own CPU time in the window.
     pub(crate) generator_cpu: Duration,
 }
 
 impl LoadOutcome {
-    /// Responses per second.
+    /// Returns the number of responses per second.
     pub(crate) fn per_second(&self) -> f64 {
         self.responses as f64 / self.measured.as_secs_f64()
     }
 
-    /// The servers' CPU seconds per thousand responses.
+    /// Returns the servers' CPU seconds per thousand responses.
     pub(crate) fn cpu_per_thousand(&self) -> f64 {
         self.servers.cpu_seconds * 1_000.0 / self.responses as f64
     }
 
-    /// This process's CPU microseconds per response.
+    /// Returns the load generator's CPU microseconds per response.
     pub(crate) fn generator_cpu_us(&self) -> f64 {
         self.generator_cpu.as_secs_f64() * 1e6 / self.responses as f64
     }
 
-    /// This outcome, or an error if it has no response.
+    /// Returns this outcome, or an error if no response arrived in the window.
     pub(crate) fn require_responses(self) -> Result<Self, BenchError> {
         if self.responses > 0 {
             return Ok(self);
@@ -57,20 +58,20 @@ impl LoadOutcome {
         )))
     }
 
-    /// This outcome, or an error if a request has failed.
+    /// Returns this outcome, or an error if any request failed.
     pub(crate) fn require_success(&self) -> Result<&Self, BenchError> {
         let Some(reason) = &self.last_failure else { return Ok(self) };
         Err(BenchError(format!("{} failed requests, the last one with: {reason}", self.failed)))
     }
 
-    /// Counts a response in the measured time, with its latency.
+    /// Records a response that arrived in the window, and its latency.
     pub(crate) fn record(&mut self, took: Duration) {
         self.responses += 1;
         self.total_responses += 1;
         self.latencies.record(took);
     }
 
-    /// Adds the responses and failures of other clients in the same time.
+    /// Adds the responses and failures of other clients that ran at the same time.
     pub(crate) fn merge(&mut self, other: Self) {
         self.responses += other.responses;
         self.total_responses += other.total_responses;
@@ -85,7 +86,7 @@ impl LoadOutcome {
     }
 }
 
-/// Measures the resources that processes use between [`UsageMeter::start`] and [`UsageMeter::stop`].
+/// Measures the resource usage of processes between [`UsageMeter::start`] and [`UsageMeter::stop`].
 #[derive(Debug)]
 pub(crate) struct UsageMeter<'a> {
     pids: &'a [u32],
@@ -104,7 +105,7 @@ impl<'a> UsageMeter<'a> {
         })
     }
 
-    /// Stores the time and the resources used since the start in `outcome`.
+    /// Stores the elapsed time and the resource usage in `outcome`.
     pub(crate) fn stop(self, outcome: &mut LoadOutcome) -> io::Result<()> {
         outcome.measured = self.started.elapsed();
         outcome.servers = Usage::of(self.pids)? - self.servers;

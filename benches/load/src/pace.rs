@@ -1,8 +1,9 @@
-//! An open loop: requests are due at a steady rate, whether or not earlier ones have a response.
+//! The schedule of an open-loop workload: requests are due at a constant rate, whether or not
+//! earlier ones have completed.
 //!
-//! Latencies are measured from the time when a request was due, not from the time when it was sent.
-//! Otherwise a server that stops for a second would delay one request only, although it keeps all
-//! requests of that second waiting (*coordinated omission*).
+//! Latency is measured from the time when a request was due, not from the time when it was sent.
+//! Otherwise a server that stalls for a second would appear to delay only one request, although it
+//! keeps all requests of that second waiting (*coordinated omission*).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -20,16 +21,18 @@ impl Pace {
         Self { start, per_second }
     }
 
-    /// When the n-th request is due, counted from 0.
+    /// Returns the time at which request `n` is due, counting from 0.
     pub(crate) fn due(self, n: u64) -> Instant {
         let per_second = u64::from(self.per_second);
-        // Whole seconds and the rest apart: adding up a rounded interval would drift.
+        // Compute whole seconds and the fraction separately, because multiplying a rounded interval
+        // would drift.
         let fraction = Duration::from_nanos(n % per_second * 1_000_000_000 / per_second);
         self.start + Duration::from_secs(n / per_second) + fraction
     }
 }
 
-/// The end of a load on other threads: an instant, or an earlier call of [`StopSignal::trigger`].
+/// Tells a workload on other threads when to stop: at a deadline, or earlier if
+/// [`StopSignal::trigger`] is called.
 #[derive(Debug)]
 pub(crate) struct StopSignal {
     deadline: Instant,

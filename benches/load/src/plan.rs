@@ -1,5 +1,5 @@
-//! A plan for [`versus`](crate::versus): the measurements, their size, and an estimate of their
-//! duration.
+//! The plan of a [`versus`](crate::versus) run: which measurements (*trials*) it includes, their
+//! parameters, and an estimate of how long they take.
 
 use std::time::Duration;
 
@@ -57,27 +57,27 @@ pub(crate) enum Trial {
     Join,
 }
 
-/// How many times each key is written before history is compacted.
+/// How many times each key is written before the history is compacted.
 pub(crate) const VERSIONS_PER_KEY: usize = 3;
 
-/// A new cluster with certain data and flags. Trials with the same stage share it.
+/// The initial data and the flags of a new cluster. Trials with the same stage share one cluster.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) enum Stage {
     /// [`Plan::keys`] keys.
     FewKeys,
     /// [`Plan::keys`] keys, each with [`VERSIONS_PER_KEY`] versions.
     Maintenance,
-    /// [`Plan::keys_max`] keys. No load runs before on this cluster: a faster server would write
-    /// more versions in the same time, and then need more memory.
+    /// [`Plan::keys_max`] keys. No timed workload runs on this cluster, because a faster server
+    /// would write more versions in the same time, and would then need more memory.
     ManyKeys,
-    /// [`Plan::keys`] keys, and members that do not sync.
+    /// [`Plan::keys`] keys, and members that skip fsync.
     Unsynced,
-    /// [`Plan::keys`] keys, of which the log contains only the last few entries.
+    /// [`Plan::keys`] keys, and a Raft log that is trimmed to the last few entries.
     TrimmedLog,
 }
 
 impl Stage {
-    /// Flags for the members.
+    /// Returns the member flags for this stage.
     pub(crate) fn flags(self) -> &'static [&'static str] {
         match self {
             Self::FewKeys | Self::Maintenance | Self::ManyKeys => &[],
@@ -92,23 +92,23 @@ impl Trial {
     pub(crate) const DEFAULTS: [Self; 6] =
         [Self::Idle, Self::Page, Self::Get, Self::Put, Self::Million, Self::Restart];
 
-    /// The trials that make sense for any server. The others compare the parts of etcdd.
+    /// Returns the trials that apply to any server. The remaining ones compare etcdd's components.
     fn all() -> Vec<Self> {
         Self::value_variants().iter().copied().filter(|trial| *trial < Self::Unsynced).collect()
     }
 
-    /// The names that [`Trial::parse`] accepts.
+    /// Returns the `--help` text, which lists the names that [`Trial::parse`] accepts.
     pub(crate) fn help() -> String {
         let (all, defaults) = (Self::list(&Self::all()), Self::list(&Self::DEFAULTS));
         format!("Some of {all}; all; or usual, the default: {defaults}")
     }
 
-    /// The trials of a list of names, in the order in which they run. `all` stands for
-    /// [`Trial::all`], `usual` for [`Trial::DEFAULTS`].
+    /// Parses a comma-separated list of names, and returns the trials in the order in which they
+    /// run. `all` stands for [`Trial::all`], and `usual` for [`Trial::DEFAULTS`].
     ///
     /// # Errors
     ///
-    /// If a name is unknown.
+    /// Fails if a name is unknown.
     pub(crate) fn parse(names: &str) -> Result<Vec<Self>, String> {
         let mut trials = Vec::new();
         for name in names.split(',') {
@@ -122,8 +122,8 @@ impl Trial {
         Ok(Self::selected(&trials))
     }
 
-    /// Whether a user without the role `root` can run it. The others change the cluster or its
-    /// members, or restart the members, which then do not know the user's token.
+    /// Returns whether a user without the `root` role can run this trial. The other trials need
+    /// administrative calls, or restart the members, which invalidates the user's auth token.
     pub(crate) fn works_without_root(self) -> bool {
         !matches!(self, Self::Maintenance | Self::Restart | Self::Join)
     }
@@ -149,16 +149,16 @@ pub(crate) enum Generator {
     Wire,
 }
 
-/// The measurements for each server, and their size.
+/// The measurements to run against each server, and their parameters.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Plan {
-    /// The measurements.
+    /// The measurements to run.
     pub(crate) trials: Vec<Trial>,
-    /// Sizes of clusters.
+    /// The cluster sizes.
     pub(crate) members: Vec<usize>,
     /// How many times each server is measured, each time with new data.
     pub(crate) rounds: usize,
-    /// Numbers of concurrent clients. Loads run once for each number.
+    /// The numbers of concurrent clients. Each workload runs once for each number.
     pub(crate) clients: Vec<usize>,
     /// How many connections the clients share.
     pub(crate) connections: usize,
@@ -166,18 +166,18 @@ pub(crate) struct Plan {
     pub(crate) keys: usize,
     /// How many keys [`Trial::Million`] and [`Trial::Restart`] use.
     pub(crate) keys_max: usize,
-    /// How long each load runs before it is measured.
+    /// How long each workload runs before it is measured.
     pub(crate) warmup: Duration,
-    /// How long each load is measured.
+    /// How long each workload is measured.
     pub(crate) measured: Duration,
-    /// The disks and distances. All measurements run in each of them.
+    /// The simulated disk and network conditions. All measurements run under each of them.
     pub(crate) settings: Vec<Setting>,
     /// The client that sends the requests.
     pub(crate) generator: Generator,
 }
 
 impl Plan {
-    /// The default: the numbers that a release publishes, in less than half an hour.
+    /// Returns the default plan, which produces the published results in less than half an hour.
     pub(crate) fn standard() -> Self {
         Self {
             trials: Trial::DEFAULTS.to_vec(),
@@ -194,7 +194,7 @@ impl Plan {
         }
     }
 
-    /// All trials, and longer measurements.
+    /// Returns a plan with all trials and longer measurements.
     pub(crate) fn full() -> Self {
         Self {
             trials: Trial::all(),
@@ -205,7 +205,7 @@ impl Plan {
         }
     }
 
-    /// A few minutes, enough to find large changes.
+    /// Returns a plan that takes a few minutes, which is enough to detect large changes.
     pub(crate) fn quick() -> Self {
         Self { rounds: 1, keys_max: 200_000, measured: Duration::from_secs(3), ..Self::standard() }
     }
@@ -214,12 +214,12 @@ impl Plan {
         self.trials.contains(&trial)
     }
 
-    /// The trials of each stage. They follow each other, because trials are sorted.
+    /// Groups the trials by stage. Trials are sorted, so those of one stage are adjacent.
     pub(crate) fn stages(&self) -> impl Iterator<Item = &[Trial]> {
         self.trials.chunk_by(|one, next| one.stage() == next.stage())
     }
 
-    /// The settings, for a report.
+    /// Describes the plan's parameters for the report.
     pub(crate) fn settings(&self) -> String {
         format!(
             "values of {VALUE_BYTES} bytes that cannot be compressed; {} keys; {} of {:?} a load; \
@@ -232,20 +232,20 @@ impl Plan {
         )
     }
 
-    /// The approximate duration for this number of servers, on two cores.
+    /// Estimates the total duration for this number of servers, on two cores.
     pub(crate) fn estimate(&self, servers: usize) -> Duration {
         let per_size = self.members.iter().map(|&members| self.round_estimate(members));
         per_size.sum::<Duration>() * (self.rounds * self.settings.len() * servers) as u32
     }
 
-    /// The approximate duration of one round of one server.
+    /// Estimates the duration of one round for one server.
     pub(crate) fn round_estimate(&self, members: usize) -> Duration {
         let stages = self.stages().map(|trials| self.stage_estimate(trials[0].stage(), members));
         let trials = self.trials.iter().map(|&trial| self.trial_estimate(trial, members));
         stages.chain(trials).sum()
     }
 
-    /// The approximate time to start and fill the cluster of a stage.
+    /// Estimates the time needed to start and fill a stage's cluster.
     pub(crate) fn stage_estimate(&self, stage: Stage, members: usize) -> Duration {
         let keys = match stage {
             Stage::FewKeys | Stage::Unsynced | Stage::TrimmedLog => self.keys,
@@ -279,7 +279,8 @@ impl Plan {
     }
 }
 
-/// The approximate time to write keys. It grows with the members, because they share the cores.
+/// Estimates the time needed to write keys. It grows with the cluster size, because the members
+/// share the cores.
 fn fill_estimate(keys: usize, members: usize) -> Duration {
     Duration::from_micros((keys * (10 + 15 * members)) as u64)
 }

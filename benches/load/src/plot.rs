@@ -1,5 +1,5 @@
-//! Plots of a comparison: the gains, the latencies, and the effect of maintenance on puts. Each
-//! plot is a self-contained SVG file.
+//! Plots a benchmark report: how many times better the tested server is (its *gain*), the latency
+//! distributions, and the effect of maintenance on puts. Each plot is a self-contained SVG file.
 
 pub(crate) mod chart;
 
@@ -10,7 +10,7 @@ use crate::histogram::Histogram;
 use crate::maintenance::SLOT;
 use crate::report::{LoadCase, Report};
 
-/// The file names and contents of all plots that have data.
+/// Returns the file name and the SVG text of each plot that has data.
 pub(crate) fn all(report: &Report) -> Vec<(&'static str, String)> {
     let plots = [
         ("better.svg", gain_chart(report)),
@@ -20,7 +20,7 @@ pub(crate) fn all(report: &Report) -> Vec<(&'static str, String)> {
     plots.into_iter().filter_map(|(name, svg)| Some((name, svg?))).collect()
 }
 
-/// A bar for each row of the table, and for each reference.
+/// Draws one bar per table row and reference server.
 fn gain_chart(report: &Report) -> Option<String> {
     let all = report.lines.iter().flat_map(|line| {
         (0..report.tested).filter_map(move |reference| {
@@ -31,13 +31,14 @@ fn gain_chart(report: &Report) -> Option<String> {
     draw_gains(&report.servers, all)
 }
 
-/// Draws gains of the last server, each with its name and the position of its reference. A bar
-/// begins at 1× and extends to the right if that server is better, otherwise to the left.
+/// Draws the last server's gains, each given as a name, the position of the reference server, and
+/// the gain. A bar starts at 1×, and extends to the right if the last server is better, and
+/// otherwise to the left.
 pub(crate) fn draw_gains(
     servers: &[String],
     all: impl Iterator<Item = (String, usize, f64)>,
 ) -> Option<String> {
-    // Longer bars are cut at this value. The number beside the bar is exact.
+    // Longer bars are clamped to this value. The label next to the bar stays exact.
     const GAIN_MAX: f64 = 20.0;
     let candidate = servers.last()?;
     let rows = all.map(|(name, reference, gain)| Bar {
@@ -53,8 +54,8 @@ pub(crate) fn draw_gains(
     (!rows.is_empty()).then(|| bars(&title, servers, (least..most).log_scale(), &rows))
 }
 
-/// A panel for each load and size of cluster. The horizontal axis shows quantiles from 50 % to
-/// 99.99 %, the vertical axis the latency.
+/// Draws one panel per workload and cluster size. The horizontal axis shows quantiles from 50% to
+/// 99.99%, and the vertical axis shows the latency.
 fn latency_chart(report: &Report) -> Option<String> {
     let mut all = Vec::new();
     for (case, server, latencies) in &report.histograms {
@@ -64,8 +65,8 @@ fn latency_chart(report: &Report) -> Option<String> {
     panels("Latency in ms, by quantile", &report.servers, &all)
 }
 
-/// A panel for each size of cluster. The horizontal axis shows the time, the vertical axis the
-/// longest latency.
+/// Draws one panel per cluster size. The horizontal axis shows time, and the vertical axis shows
+/// the maximum latency.
 fn maintenance_chart(report: &Report) -> Option<String> {
     let mut all = Vec::new();
     for line in &report.timelines {
@@ -82,7 +83,7 @@ fn maintenance_chart(report: &Report) -> Option<String> {
     panels(title, &report.servers, &all)
 }
 
-/// The panel for a load and a size of cluster. It is added if it is missing.
+/// Returns the panel for a workload and cluster size, and adds it if it is missing.
 fn panel_for<'a>(all: &'a mut Vec<Panel>, case: &LoadCase, scale: Scale) -> &'a mut Panel {
     let title = case.to_string();
     let position = all.iter().position(|panel| panel.title == title).unwrap_or(all.len());
@@ -92,10 +93,10 @@ fn panel_for<'a>(all: &'a mut Vec<Panel>, case: &LoadCase, scale: Scale) -> &'a 
     &mut all[position]
 }
 
-/// The first and the last quantile of a plot, 50 % and 99.99 %, in nines.
+/// The first and the last plotted quantile, 50% and 99.99%, in *nines*: `-log10(1 - quantile)`.
 const NINES: (f64, f64) = (0.301, 4.0);
 
-/// Quantiles at equal distances, in nines, with their latencies in milliseconds.
+/// Returns evenly spaced quantiles, in nines, each with its latency in milliseconds.
 fn quantiles(latencies: &Histogram) -> [(f64, f64); 38] {
     std::array::from_fn(|step| {
         let nines = NINES.0 + (NINES.1 - NINES.0) * step as f64 / 37.0;

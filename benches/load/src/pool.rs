@@ -1,4 +1,5 @@
-//! A few connections that many clients share. One thread waits for all of them.
+//! A pool of [`wire`](crate::wire) connections that many simulated clients share. A single thread
+//! drives all of them with epoll.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs};
@@ -18,13 +19,14 @@ use crate::wire::{BenchError, Connection, Event, Streams};
 /// The timeout for opening a connection. The servers run on this machine.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The size of a read: some hundred small responses, or a piece of a large one.
+/// The size of the read buffer. It holds a few hundred small responses, or one chunk of a large
+/// one.
 const READ_BYTES: usize = 256 << 10;
 
-/// How long a server may need for the requests of earlier loads.
+/// How long a server may take to finish the requests of earlier workloads.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Identifies the timer in the events of epoll. Connections are identified by their position.
+/// The epoll token of the timer. A connection's epoll token is its index.
 const TIMER: u64 = u64::MAX;
 
 /// Connections that are spread evenly over the members.
@@ -32,12 +34,12 @@ pub(crate) struct Pool {
     entries: Vec<PoolEntry>,
     epoll: OwnedFd,
     ready: Vec<epoll::Event>,
-    /// Ends a wait. The timeout of epoll itself has a precision of a millisecond only.
+    /// A timerfd that wakes up epoll, whose own timeout has only millisecond precision.
     timer: OwnedFd,
     /// When the timer expires.
     armed: Option<Instant>,
     buffer: Vec<u8>,
-    /// The local address of the connections. `None` lets the kernel choose it.
+    /// The source address of the connections, or `None` to let the kernel choose.
     source: Option<Ipv4Addr>,
 }
 
@@ -48,33 +50,34 @@ struct PoolEntry {
     /// `None` while the connection is closed.
     socket: Option<TcpStream>,
     connection: Connection,
-    /// Whether the socket's send buffer is full, and epoll reports when it has space again.
+    /// Whether the socket's send buffer is full. If so, epoll also waits for the socket to become
+    /// writable.
     is_full: bool,
     /// Whether the server has sent anything since the connection was opened.
     has_received: bool,
 }
 
-/// A connection that broke and is closed.
+/// A connection that has broken, and has been closed.
 #[derive(Debug)]
 pub(crate) struct Disconnect {
     /// Why it broke.
     pub(crate) reason: BenchError,
-    /// The tokens of the calls that had not ended. Their outcome is unknown.
+    /// The tokens of the calls that were in flight. Their outcome is unknown.
     pub(crate) tokens: Vec<u64>,
 }
 
 impl Pool {
-    /// Opens `count` connections, but at least one. The endpoints have the form `http://host:port`
-    /// and are used in turn.
+    /// Opens `count` connections, but at least one. The endpoints have the form `http://host:port`,
+    /// and are used in round-robin order.
     ///
     /// # Errors
     ///
-    /// If connecting to an endpoint fails.
+    /// Fails if a connection cannot be established.
     pub(crate) fn open(endpoints: &[String], count: usize) -> Result<Self, BenchError> {
         Self::open_from(None, endpoints, count)
     }
 
-    /// Like [`Pool::open`], with this local address. Servers distinguish clients by it.
+    /// Like [`Pool::open`], but binds to this source address, by which servers tell clients apart.
     pub(crate) fn open_from(
         source: Option<Ipv4Addr>,
         endpoints: &[String],
@@ -110,7 +113,7 @@ impl Pool {
         Ok(pool)
     }
 
-    /// Opens a connection that is closed.
+    /// Reopens a closed connection.
     pub(crate) fn reopen(&mut self, number: usize) -> Result<(), BenchError> {
         let entry = &mut self.entries[number];
         let authority = &entry.authority;
@@ -129,30 +132,31 @@ impl Pool {
         Ok(())
     }
 
-    /// Whether a connection is open.
+    /// Returns whether a connection is open.
     pub(crate) fn is_open(&self, number: usize) -> bool {
         self.entries[number].socket.is_some()
     }
 
-    /// Whether a connection is open and its server has sent data. A server that starts accepts
-    /// connections before it serves them. gRPC's clients also wait for the first frame.
+    /// Returns whether a connection is open and has received data. A starting server accepts
+    /// connections before it serves them, so gRPC clients also wait for the first frame.
     pub(crate) fn is_ready(&self, number: usize) -> bool {
         self.is_open(number) && self.entries[number].has_received
     }
 
-    /// How many connections there are.
+    /// Returns the number of connections.
     pub(crate) fn connections(&self) -> usize {
         self.entries.len()
     }
 
-    /// The connection of the n-th client. The next [`Pool::poll`] sends its new requests.
+    /// Returns the sending half of the n-th client's connection. Requests queued on it are sent by
+    /// the next [`Pool::poll`].
     pub(crate) fn streams(&mut self, n: usize) -> &mut Streams {
         let len = self.entries.len();
         &mut self.entries[n % len].connection.streams
     }
 
-    /// Sends the queued requests, and waits until data arrives or until an instant. Then passes
-    /// each event to `on_event`.
+    /// Sends the queued requests, waits until data arrives or the deadline passes, and passes each
+    /// event to `on_event`.
     pub(crate) fn poll(
         &mut self,
         until: Instant,
@@ -162,8 +166,9 @@ impl Pool {
         disconnects.into_iter().next().map_or(Ok(()), |disconnect| Err(disconnect.reason))
     }
 
-    /// Like [`Pool::poll`], for clients that continue after a server has stopped: connections that
-    /// break are closed and returned. [`Pool::reopen`] must open them before the next request.
+    /// Like [`Pool::poll`], but for clients that outlive a server: broken connections are closed
+    /// and returned, instead of causing an error. Call [`Pool::reopen`] before using such a
+    /// connection again.
     pub(crate) fn poll_with_disconnects(
         &mut self,
         until: Instant,
@@ -175,7 +180,8 @@ impl Pool {
                 disconnects.push(self.close(number, reason));
             }
         }
-        // The caller must handle lost calls before it waits for further events.
+        // Return early, so that the caller can handle the lost calls before waiting for more
+        // events.
         if !disconnects.is_empty() {
             return Ok(disconnects);
         }
@@ -226,8 +232,8 @@ impl Pool {
         Disconnect { reason, tokens: entry.connection.streams.tokens() }
     }
 
-    /// Makes one call and returns its last response. No other call may be open, because this
-    /// function does not distinguish their events.
+    /// Makes one call, and returns its last response message. No other call may be in flight,
+    /// because this function does not tell their events apart.
     pub(crate) fn call(
         &mut self,
         path: &'static str,
@@ -248,12 +254,13 @@ impl Pool {
         end.map(|()| response).map_err(|failure| BenchError(format!("{path}: {failure}")))
     }
 
-    /// Waits until the member of the first connection has processed all earlier requests, also
-    /// those of other clients. A linearizable get does this: its response follows all earlier puts.
+    /// Waits until the first connection's member has processed all earlier requests, including
+    /// those of other clients. This uses a linearizable get, whose response is ordered after all
+    /// earlier puts.
     ///
     /// # Errors
     ///
-    /// If this takes longer than a minute, or the connection breaks.
+    /// Fails if no get succeeds within a minute.
     pub(crate) fn settle(&mut self) -> Result<(), BenchError> {
         let started = Instant::now();
         while let Err(failure) = self.call(RANGE, &probe_get(), SETTLE_TIMEOUT) {
@@ -265,12 +272,12 @@ impl Pool {
         Ok(())
     }
 
-    /// Sets the timer to an instant.
+    /// Sets the timer to expire at `until`.
     fn arm_timer(&mut self, until: Instant) -> Result<(), BenchError> {
         if self.armed == Some(until) {
             return Ok(());
         }
-        // Zero would turn the timer off.
+        // A value of zero would disarm the timer.
         let left = until.saturating_duration_since(Instant::now()).max(Duration::from_nanos(1));
         let once = Itimerspec {
             it_interval: Timespec::default(),
@@ -281,7 +288,7 @@ impl Pool {
         Ok(())
     }
 
-    /// Sends the queued requests of a connection, and receives nothing.
+    /// Writes a connection's queued requests to its socket, without reading responses.
     pub(crate) fn flush(&mut self, number: usize) -> Result<(), BenchError> {
         let entry = &mut self.entries[number];
         let Some(socket) = &mut entry.socket else { return Ok(()) };

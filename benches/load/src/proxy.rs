@@ -1,4 +1,5 @@
-//! Compares two gRPC proxies, behind which many clients watch one prefix.
+//! The `proxy` benchmark: compares the gRPC proxies of etcd and etcdd when many clients watch the
+//! same prefix through them.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -16,12 +17,12 @@ use crate::runner::Runner;
 use crate::watch::{WatchParams, watch};
 use crate::wire::BenchError;
 
-/// The watchers share this many streams, and those this many connections.
+/// The watchers share this many streams, and the streams share this many connections.
 const STREAMS: usize = 100;
 const CONNECTIONS: usize = 20;
 const WARMUP: Duration = Duration::from_secs(2);
 
-/// The member's metric for its watchers, as it begins a line.
+/// The start of the line in a member's `/metrics` that has its watcher count.
 const WATCHER_METRIC: &str = "etcd_debugging_mvcc_watcher_total ";
 
 /// Watches one prefix through the gRPC proxies of etcd 3.7 and of the server to test.
@@ -46,7 +47,7 @@ pub struct ProxyBench {
 }
 
 impl ProxyBench {
-    /// Runs the benchmark, and prints its report. Returns whether each event has arrived once.
+    /// Runs the benchmark, and prints its report. Returns whether each event arrived exactly once.
     pub fn run(&self) -> Result<bool, BenchError> {
         if !self.watchers.is_multiple_of(STREAMS) {
             return Err(BenchError(format!("--watchers must be a multiple of {STREAMS}")));

@@ -1,4 +1,5 @@
-//! The figures of several servers side by side, as Markdown and as JSON.
+//! The report of a benchmark: the metrics of several servers side by side, formatted as Markdown or
+//! JSON.
 
 use std::fmt;
 use std::time::Duration;
@@ -14,34 +15,35 @@ use crate::usage::cores;
 pub(crate) const LEGEND: &str = "A cell has the median of the rounds, their range if they differ, \
     and how many times better the server is than each reference (below 1: worse).";
 
-/// The quantiles of the latency that [`Report::json`] contains.
+/// The latency quantiles that [`Report::json`] includes.
 const QUANTILES: [f64; 8] = [0.1, 0.5, 0.75, 0.9, 0.99, 0.999, 0.9999, 1.0];
 
-/// The measurements of a comparison. It may still be running.
+/// The results of a benchmark, which may still be running.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Report {
     pub(crate) servers: Vec<String>,
-    /// The position of the server to which targets apply. The servers before it are references.
+    /// The position of the server under test, to which the targets apply. The servers before it are
+    /// references.
     pub(crate) tested: usize,
-    /// The machine, and the settings that apply to all measurements.
+    /// A description of the machine, and of the settings that apply to all measurements.
     pub(crate) conditions: String,
     pub(crate) lines: Vec<MetricRow>,
     /// Paragraphs that follow the table.
     pub(crate) notes: Vec<String>,
     pub(crate) failures: Vec<String>,
-    /// The latencies of all rounds together, with the position of their server.
+    /// The latencies of all rounds, merged for each case and server position.
     pub(crate) histograms: Vec<(LoadCase, usize, Histogram)>,
     pub(crate) timelines: Vec<LatencyTimeline>,
 }
 
-/// A load, with the size of its cluster if a benchmark has several sizes.
+/// A workload's name, and its cluster size if the benchmark measures several sizes.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct LoadCase {
     pub(crate) load: String,
     pub(crate) members: Option<usize>,
 }
 
-/// A row of the table: one figure of one case.
+/// A row of the table, which holds one metric for one case.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct MetricRow {
     pub(crate) case: LoadCase,
@@ -51,27 +53,27 @@ pub(crate) struct MetricRow {
     pub(crate) rounds: Vec<Vec<f64>>,
 }
 
-/// The longest latencies in the course of one run.
+/// The maximum latency over time during one run.
 #[derive(Clone, Debug)]
 pub(crate) struct LatencyTimeline {
     pub(crate) case: LoadCase,
     pub(crate) server: usize,
-    /// The longest latency in each [`SLOT`], in milliseconds.
+    /// The maximum latency in each [`SLOT`], in milliseconds.
     pub(crate) longest_ms: Vec<f64>,
-    /// Names of maintenance operations, and the seconds at which they began.
+    /// The name of each maintenance operation, and its start time in seconds.
     pub(crate) marks: Vec<(&'static str, f64)>,
 }
 
 impl Report {
-    /// An empty report in which the last server is tested.
+    /// Creates an empty report in which the last server is the one under test.
     pub(crate) fn new(servers: Vec<String>, settings: &str) -> Self {
         let conditions =
             format!("{} cores, shared by the servers and the generator; {settings}.", cores());
         Self { tested: servers.len().saturating_sub(1), servers, conditions, ..Self::default() }
     }
 
-    /// Adds figures of one round. The figures of a case stay together, and a figure that only this
-    /// server has follows the figure before it.
+    /// Adds a server's metrics from one round. The rows of a case stay together, and a new row is
+    /// inserted after the row of the preceding metric.
     pub(crate) fn add(&mut self, server: usize, case: &LoadCase, metrics: &[Metric]) {
         let last = self.lines.iter().rposition(|line| line.case == *case);
         let mut next = last.map_or(self.lines.len(), |last| last + 1);
@@ -99,24 +101,24 @@ impl Report {
         }
     }
 
-    /// The median of a figure, in a report with one size of cluster.
+    /// Returns the median of a metric. The report must have only one cluster size.
     pub(crate) fn median(&self, server: usize, load: &str, name: &str) -> Option<f64> {
         self.lines.iter().find(|line| line.case.load == load && line.name == name)?.median(server)
     }
 
-    /// Whether the tested server misses no target.
+    /// Returns whether the server under test meets all targets.
     pub(crate) fn meets_targets(&self) -> bool {
         self.lines.iter().all(|line| self.is_met(line, self.tested) != Some(false))
     }
 
-    /// The conditions, the table, the notes and the failures.
+    /// Formats the conditions, the table, the notes and the failures as Markdown.
     pub(crate) fn markdown(&self) -> String {
         let notes: String = self.notes.iter().map(|note| format!("\n{}\n", note.trim())).collect();
         let (table, failures) = (self.table(), format_failures(&self.failures));
         format!("{}\n\n{LEGEND}\n\n{table}{notes}{failures}", self.conditions)
     }
 
-    /// A table with a column for each server, and two more if a figure has a target.
+    /// Formats a table with one column per server, and two more columns if any metric has a target.
     pub(crate) fn table(&self) -> String {
         let has_targets = self.lines.iter().any(|line| line.goal.target().is_some());
         let mut headings = vec!["load", "figure"];
@@ -135,7 +137,7 @@ impl Report {
         table(&headings, self.lines.iter().map(row))
     }
 
-    /// The text that [`LEGEND`] explains.
+    /// Formats one table cell, as described by [`LEGEND`].
     pub(crate) fn cell(&self, line: &MetricRow, server: usize) -> String {
         let mut text = format_value(line.median(server));
         let values = || line.rounds[server].iter().copied();
@@ -151,7 +153,7 @@ impl Report {
         text
     }
 
-    /// The report as JSON, with the numbers of every round.
+    /// Returns the report as JSON, including the values of every round.
     pub(crate) fn json(&self) -> Value {
         let row = |line: &MetricRow| {
             let numbers = |(server, name): (usize, &String)| {
@@ -197,10 +199,11 @@ impl Report {
         line.goal.is_met(line.median(0).filter(|_| self.tested > 0), line.median(server))
     }
 
-    /// Whether the tested server meets the target, and whether the server after it misses it.
+    /// Formats whether the server under test meets the target. Also says if the server after it,
+    /// which is the minimal *floor* server of the `targets` benchmark, misses the target.
     fn verdict(&self, line: &MetricRow) -> String {
         let next = self.tested + 1;
-        // A missing figure says nothing about that server.
+        // A server that has no value for this metric does not count as missing the target.
         let misses = line.gain(0, next).is_some() && self.is_met(line, next) == Some(false);
         match (self.is_met(line, self.tested), misses) {
             (None, _) => String::new(),
@@ -230,39 +233,40 @@ impl MetricRow {
         median(self.rounds.get(server)?.clone())
     }
 
-    /// How many times better a server is than a reference, if the two can be compared.
+    /// Returns how many times better `server` is than `reference`, or `None` if they cannot be
+    /// compared.
     pub(crate) fn gain(&self, reference: usize, server: usize) -> Option<f64> {
         self.goal.ratio(self.median(reference), self.median(server)).filter(|gain| gain.is_finite())
     }
 }
 
-/// A Markdown table.
+/// Formats a Markdown table.
 pub(crate) fn table(headings: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let rows: String = rows.into_iter().map(|row| format!("| {} |\n", row.join(" | "))).collect();
     format!("| {} |\n|{}\n{rows}", headings.join(" | "), "---|".repeat(headings.len()))
 }
 
-/// A paragraph for each failure.
+/// Formats one paragraph per failure.
 pub(crate) fn format_failures(failures: &[String]) -> String {
     failures.iter().map(|failure| format!("\nFAILED: {failure}\n")).collect()
 }
 
-/// A duration in minutes and seconds.
+/// Formats a duration as `minutes:seconds`.
 pub(crate) fn format_clock(time: Duration) -> String {
     format!("{}:{:02}", time.as_secs() / 60, time.as_secs() % 60)
 }
 
-/// An estimated duration in minutes.
+/// Formats an estimated duration, rounded up to minutes.
 pub(crate) fn format_estimate(time: Duration) -> String {
     format!("about {}", plural(time.as_secs().div_ceil(60) as usize, "minute"))
 }
 
-/// A number with a noun, in the plural unless the number is 1.
+/// Formats a number with a noun, which is plural unless the number is 1.
 pub(crate) fn plural(number: usize, what: &str) -> String {
     if number == 1 { format!("1 {what}") } else { format!("{number} {what}s") }
 }
 
-/// The median. For an even number of values, the mean of the two in the middle.
+/// Returns the median. For an even number of values, this is the mean of the middle two.
 pub(crate) fn median(mut values: Vec<f64>) -> Option<f64> {
     values.sort_unstable_by(f64::total_cmp);
     let middle = values.len() / 2;
@@ -273,7 +277,7 @@ pub(crate) fn median(mut values: Vec<f64>) -> Option<f64> {
     }
 }
 
-/// A whole number, or one with at least three significant digits.
+/// Formats a value as a whole number, or with at least three significant digits.
 pub(crate) fn format_value(value: Option<f64>) -> String {
     match value {
         None => "–".to_owned(),

@@ -1,4 +1,5 @@
-//! The requests of each load, and a check of the responses.
+//! The basic workloads (gets, puts, transactions and ranges): builds their requests, and validates
+//! their responses.
 
 use bytes::Bytes;
 use fastrand::Rng;
@@ -13,10 +14,10 @@ use crate::message::{
 };
 use crate::wire::framed;
 
-/// The prefix of the keys that loads use.
+/// The prefix of the keys that workloads use.
 pub(crate) const PREFIX: &str = "load/";
 
-/// The end of the range of these keys.
+/// The range end for [`PREFIX`].
 pub(crate) const PREFIX_END: &[u8] = b"load0";
 
 pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
@@ -24,35 +25,36 @@ pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
 pub(crate) const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
 
-/// The length of most values.
+/// The default value size.
 pub(crate) const VALUE_BYTES: usize = 256;
 
-/// The page size of Kubernetes.
+/// The page size that Kubernetes uses for lists.
 pub(crate) const PAGE_LEN: usize = 500;
 
-/// Few clients list at the same time in practice.
+/// The number of clients that read pages. In practice, few clients list at the same time.
 pub(crate) const PAGE_CLIENTS: usize = 4;
 
-/// The failure of a request whose response is incomplete.
+/// The error for a response that lacks expected keys.
 pub(crate) const MISSING_KEYS_ERROR: &str = "the response lacks keys that exist";
 
-/// How many of a hundred requests of [`Load::Mix`] are puts.
+/// The percentage of puts in [`Load::Mix`].
 pub(crate) const MIX_PUT_PERCENT: usize = 10;
 
-/// The requests that clients send. [`crate::fill`] must have written the keys. Each request uses
-/// a random one. `keys` is their number, and `value_bytes` the length of new values.
+/// A workload, that is, the kind of request that clients send.
+///
+/// `keys` is the number of keys, which [`crate::fill`] must have written. Single-key requests pick
+/// one at random. `value_bytes` is the size of new values.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Load {
     /// Gets of single keys.
     Get {
         keys: usize,
-        /// Whether the member may read its own data without asking the leader.
+        /// Whether the member may serve the read locally, without contacting the leader.
         serializable: bool,
     },
     /// Nine linearizable gets for each put.
     Mix { keys: usize, value_bytes: usize },
-    /// Lists of all keys in pages, all at the revision of the first page. Then again from the
-    /// start.
+    /// Paged lists of all keys. All pages of a list use the revision of its first page.
     Page {
         keys: usize,
         /// How many keys a page contains.
@@ -66,11 +68,12 @@ pub(crate) enum Load {
     Txn { keys: usize, value_bytes: usize },
 }
 
-/// The position of a client in its load.
+/// One client's position in its workload.
 #[derive(Debug)]
 pub(crate) struct Cursor {
     pub(crate) rng: Rng,
-    /// The first key of the next page, and its revision. 0 stands for the newest revision.
+    /// The first key number and the revision of the next page. Revision 0 means the newest
+    /// revision.
     pub(crate) page: (usize, u64),
 }
 
@@ -79,8 +82,8 @@ impl Cursor {
         Self { rng: Rng::with_seed(client as u64), page: (0, 0) }
     }
 
-    /// Moves to the next page after a response whose header has the revision `current`. Returns how
-    /// many keys this response must contain.
+    /// Advances to the next page, after a response whose header has the revision `current`. Returns
+    /// the number of keys that this response must contain.
     pub(crate) fn advance_page(&mut self, keys: usize, limit: usize, current: u64) -> usize {
         let (from, revision) = self.page;
         let next = (from + limit, if revision == 0 { current } else { revision });
@@ -89,7 +92,7 @@ impl Cursor {
     }
 }
 
-/// The requests of one load, encoded in advance except for ranges.
+/// Produces the encoded requests of one workload. All except ranges come from templates.
 #[derive(Debug)]
 pub(crate) struct RequestEncoder {
     load: Load,
@@ -97,8 +100,8 @@ pub(crate) struct RequestEncoder {
     get: RequestTemplate,
     put: RequestTemplate,
     txn: RequestTemplate,
-    /// The current request for a page or a range. It is encoded each time, because that costs
-    /// little in comparison to its response.
+    /// The current page or range request. It is encoded each time, which is cheap compared with
+    /// receiving its response.
     range: Vec<u8>,
 }
 
@@ -124,7 +127,7 @@ impl RequestEncoder {
         }
     }
 
-    /// The next request of a client: the method and the encoded message.
+    /// Returns the gRPC method and the encoded message of a client's next request.
     pub(crate) fn next(&mut self, cursor: &mut Cursor) -> (&'static str, &[u8]) {
         let (template, keys) = match self.load {
             Load::Get { keys, .. } => (&mut self.get, keys),
@@ -149,12 +152,12 @@ impl RequestEncoder {
         (template.path, template.fill(std::iter::repeat(number), &mut self.noise))
     }
 
-    /// Checks that a response contains the expected keys. Moves the client to its next page.
+    /// Checks that a response contains the expected keys, and advances the client to its next page.
     pub(crate) fn check(&self, cursor: &mut Cursor, response: &[u8]) -> Result<(), &'static str> {
         let is_valid = match self.load {
             Load::Get { .. } => bytes_field(response, 2).is_some(),
-            // The response to a get in a mix is checked like that of a put, by its header only,
-            // because the cursor does not record which of the two was sent.
+            // In a mixed workload, only the response header is checked, because the cursor does not
+            // record whether a get or a put was sent.
             Load::Mix { .. } | Load::Put { .. } => bytes_field(response, 1).is_some(),
             Load::Txn { .. } => varint_field(response, 2) == 1,
             Load::Range { keys } => count_keys(response) == keys,
@@ -171,19 +174,20 @@ fn first_key() -> Bytes {
     key(PREFIX, 0).into()
 }
 
-/// A put for a [`RequestTemplate`].
+/// Builds a put with a placeholder key and value, for a [`RequestTemplate`].
 pub(crate) fn template_put(value_bytes: usize) -> PutRequest {
     PutRequest { key: first_key(), value: placeholder(value_bytes).into(), ..PutRequest::default() }
 }
 
-/// A transaction that makes the put if its key exists, and gets the key otherwise.
+/// Builds a transaction that runs `put` if its key exists, and reads the key otherwise.
 pub(crate) fn put_if_exists(put: PutRequest) -> TxnRequest {
     let exists = (CompareTarget::Version, CompareResult::Greater, TargetUnion::Version(0));
     write_or_read(put.key.clone(), exists, Request::RequestPut(put))
 }
 
-/// A transaction that writes a value, or deletes the key without a value, if the key has this
-/// revision. Otherwise it reads the key. Kubernetes writes in this form.
+/// Builds the compare-and-swap transaction that Kubernetes uses. If the key was last modified at
+/// `revision`, it writes `value`, or deletes the key if `value` is `None`. Otherwise it reads the
+/// key.
 pub(crate) fn write_if_unchanged(
     key: &Bytes,
     revision: i64,
@@ -204,7 +208,8 @@ pub(crate) fn write_if_unchanged(
     write_or_read(key.clone(), unchanged, write)
 }
 
-/// A transaction that makes a write if a comparison of a key holds, and reads the key otherwise.
+/// Builds a transaction that runs `write` if the comparison on `key` holds, and reads the key
+/// otherwise.
 pub(crate) fn write_or_read(
     key: Bytes,
     (target, result, value): (CompareTarget, CompareResult, TargetUnion),
@@ -217,12 +222,12 @@ pub(crate) fn write_or_read(
     TxnRequest { compare, success: only(write), failure: only(read) }
 }
 
-/// A linearizable get. Its key need not exist.
+/// Encodes a linearizable get whose result does not matter. Its key need not exist.
 pub(crate) fn probe_get() -> Vec<u8> {
     framed(&RangeRequest { key: first_key(), ..RangeRequest::default() })
 }
 
-/// A range that begins at the key with the number `from`. A limit of 0 stands for no limit.
+/// Builds a range request that starts at key number `from`. A limit of 0 means no limit.
 pub(crate) fn range_from(from: usize, limit: usize, revision: u64) -> RangeRequest {
     RangeRequest {
         key: key(PREFIX, from).into(),
@@ -233,7 +238,7 @@ pub(crate) fn range_from(from: usize, limit: usize, revision: u64) -> RangeReque
     }
 }
 
-/// How many keys the response to a range contains.
+/// Returns the number of keys in an encoded range response.
 fn count_keys(response: &[u8]) -> usize {
     fields(response).filter(|(number, _)| *number == 2).count()
 }

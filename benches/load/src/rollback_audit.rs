@@ -1,4 +1,5 @@
-//! The cost of a rollback, and of the audit log.
+//! The `rollback` and `audit` benchmarks. They measure how long `etcdctl rollback` takes to restore
+//! deleted keys, and how much CPU time the audit log adds to a put.
 
 use std::fs;
 use std::process::Command;

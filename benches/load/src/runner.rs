@@ -1,4 +1,5 @@
-//! Lets servers take turns, collects their figures and failures, and prints the progress.
+//! Drives a benchmark: measures the servers one after the other in each round, collects their
+//! metrics and failures in a report, and logs the progress.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -12,19 +13,19 @@ use crate::report::{LoadCase, Report, format_clock, format_value};
 use crate::usage::MachineTime;
 use crate::wire::BenchError;
 
-/// A comparison that is running.
+/// A benchmark in progress, with its report so far.
 #[derive(Debug)]
 pub(crate) struct Runner {
     pub(crate) report: Report,
-    /// The size of the current clusters, if the benchmark has several sizes.
+    /// The current cluster size, if the benchmark measures several sizes.
     pub(crate) members: Option<usize>,
-    /// A text that follows the names of the current loads.
+    /// Text to append to the names of the current workloads.
     pub(crate) suffix: &'static str,
-    /// The position of the server whose turn it is.
+    /// The position of the server that is being measured.
     pub(crate) server: usize,
-    /// The folder to which [`Runner::completed`] saves the report.
+    /// The directory to which the report is saved after each step.
     pub(crate) output_dir: Option<PathBuf>,
-    /// The estimated duration of the whole run if there is one, and of the steps that are done.
+    /// The estimated duration of the whole run, if known, and of the completed steps.
     pub(crate) estimated_total: Option<Duration>,
     completed: Duration,
     round: usize,
@@ -48,8 +49,8 @@ impl Runner {
         }
     }
 
-    /// Gives each side one turn in each round. The sides have the order of the report's servers. A
-    /// failure ends only its turn, and is reported for `load`.
+    /// Calls `measure` once per server in each round. The servers must be in the same order as in
+    /// the report. A failure ends only that call, and is reported under the name `load`.
     pub(crate) fn run_rounds<S>(
         &mut self,
         load: &str,
@@ -65,7 +66,8 @@ impl Runner {
         }
     }
 
-    /// Runs a part of a turn. A failure ends only this part.
+    /// Runs one step of a measurement. An error or a panic ends only this step, and is reported
+    /// under the name `load`.
     pub(crate) fn run_step(
         &mut self,
         load: &str,
@@ -76,7 +78,7 @@ impl Runner {
         }
     }
 
-    /// Whether it is the turn of the server to test.
+    /// Returns whether the current server is the server under test.
     pub(crate) fn is_tested(&self) -> bool {
         self.server == self.report.tested
     }
@@ -85,7 +87,7 @@ impl Runner {
         LoadCase::new(&format!("{load}{}", self.suffix), self.members)
     }
 
-    /// Adds figures of the current server.
+    /// Adds metrics for the current server.
     pub(crate) fn add(&mut self, load: &str, metrics: &[Metric]) {
         for Metric(name, value, _) in metrics {
             self.log(load, &format!("{name}: {}", format_value(Some(*value))));
@@ -93,7 +95,7 @@ impl Runner {
         self.report.add(self.server, &self.case(load), metrics);
     }
 
-    /// Adds a fact that does not fit into the table.
+    /// Adds a remark that does not fit into the table.
     pub(crate) fn add_note(&mut self, load: &str, text: &str) {
         self.report.notes.push(self.log(load, text));
     }
@@ -103,8 +105,8 @@ impl Runner {
         self.report.failures.push(self.log(load, reason));
     }
 
-    /// Counts a step as done that was estimated to take this long. Saves the report, so that an
-    /// aborted run has results too.
+    /// Adds a completed step's estimated duration to the progress. Also saves the report, so that
+    /// an aborted run still leaves results.
     pub(crate) fn completed(&mut self, estimate: Duration) {
         self.completed += estimate;
         let Some(directory) = &self.output_dir else { return };
@@ -122,12 +124,13 @@ impl Runner {
         self.report.failures.is_empty()
     }
 
-    /// Puts the current turn before a text, and prints both with the elapsed and the expected time.
+    /// Prefixes `text` with the current workload, server and round, and returns the line. Also
+    /// prints it with the elapsed time and the expected total.
     fn log(&self, load: &str, text: &str) -> String {
         let elapsed = self.started.elapsed();
         let total = self.estimated_total.map_or_else(String::new, |estimated_total| {
             let share = self.completed.as_secs_f64() / estimated_total.as_secs_f64().max(1.0);
-            // After 5 % of the run, the elapsed time predicts the total better than the plan does.
+            // After 5% of the run, the elapsed time predicts the total better than the plan does.
             let total =
                 if share > 0.05 { elapsed.div_f64(share.min(1.0)) } else { estimated_total };
             format!(" of about {}", format_clock(total))
@@ -140,21 +143,22 @@ impl Runner {
     }
 }
 
-/// Runs a measurement. `integration` panics if a server does not start or behave as expected, and
-/// this function returns the panic as an error.
+/// Runs a measurement, and converts a panic into an error. The `integration` crate panics if a
+/// server does not start or behave as expected.
 pub(crate) fn catch_panic<T>(
     measure: impl FnOnce() -> Result<T, BenchError>,
 ) -> Result<T, BenchError> {
     catch_unwind(AssertUnwindSafe(measure)).unwrap_or_else(|panic| Err(BenchError(reason(&*panic))))
 }
 
-/// The message of a panic.
+/// Returns the message of a panic.
 pub(crate) fn reason(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic").to_owned()
 }
 
-/// Replaces a file atomically, so that an aborted run leaves no truncated file. Creates its folder.
+/// Replaces a file atomically, so that an aborted run leaves no truncated file. Creates the
+/// directory if necessary.
 pub(crate) fn save(directory: &Path, name: &str, text: &str) -> io::Result<()> {
     let new = directory.join(format!(".{name}"));
     fs::create_dir_all(directory)

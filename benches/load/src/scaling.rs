@@ -1,4 +1,5 @@
-//! Measures our own commands and the periodic tasks with two sizes of the store.
+//! The `scaling` benchmark: measures etcdd's own commands and periodic background tasks at two
+//! store sizes, to show which of them grow with the store.
 
 use std::thread;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use crate::snapshot::wait_until_idle;
 use crate::usage::Usage;
 use crate::wire::BenchError;
 
-/// The keys that are overwritten before each incremental step.
+/// The number of keys that are overwritten before each incremental step.
 const CHANGES: usize = 5;
 
 const BEFORE_CHANGES: &str = "etcdctl export -o export
@@ -41,13 +42,13 @@ const AFTER_CHANGES: &str = "etcdctl backup save backups
     etcdctl rollback load/ --rev $REVISION --yes
     etcdctl import export --dry-run";
 
-/// Work that a member does by itself.
+/// A background task that a member runs periodically.
 struct PeriodicTask {
     name: &'static str,
     members: usize,
-    /// Flags that make it run each second. `TARGET` stands for an empty directory.
+    /// Flags that make the task run every second. `TARGET` is replaced by an empty directory.
     flags: &'static str,
-    /// What the leader logs after each run. Without it, a run is one second.
+    /// The line that the leader logs after each run. If `None`, a run is simply one second.
     log_line: Option<&'static str>,
     runs: usize,
 }
@@ -65,7 +66,7 @@ const TASKS: [PeriodicTask; 5] = [
         members: 1,
         flags: "--backup-target=TARGET --backup-interval=1s",
         log_line: Some("saved a backup"),
-        // The member reads a full backup of 500,000 keys back once in about this many runs.
+        // The member reads back a full backup of 500,000 keys about once in this many runs.
         runs: 45,
     },
     PeriodicTask {
@@ -125,7 +126,7 @@ impl ScalingBench {
 }
 
 impl PeriodicTask {
-    /// The CPU time of all members for one run, including the changes before it.
+    /// Returns the CPU time of all members per run of the task, including the puts before it.
     fn cpu_ms(&self, contender: &Contender, keys: usize) -> Result<f64, BenchError> {
         let (target, mut cluster) = (TempDir::new()?, start_filled(contender, self.members, keys)?);
         for member in &mut cluster.members {
@@ -137,9 +138,10 @@ impl PeriodicTask {
         }
         let revision = overwrite_keys(&cluster, keys, 0)?;
         Shell::new(contender, &mut cluster)?.output(&format!("etcdctl compaction {revision}"));
-        // The first runs process the keys that were written at the start.
+        // The first runs are not measured, because they process the initial keys.
         (1..4).try_for_each(|run| self.run(&mut cluster, keys, run))?;
-        // Backups run on short-lived threads, which only the process's own counter includes.
+        // Backups run on short-lived threads, whose CPU time appears only in the per-process
+        // counter.
         let pids = pids(&mut cluster);
         let before = Usage::of(&pids)?;
         (4..4 + self.runs).try_for_each(|run| self.run(&mut cluster, keys, run))?;
@@ -199,7 +201,7 @@ fn start_filled(contender: &Contender, members: usize, keys: usize) -> Result<Cl
     Ok(cluster)
 }
 
-/// Overwrites a few keys that are spread over the store. Returns the last revision.
+/// Overwrites a few keys that are spread across the store. Returns the last revision.
 fn overwrite_keys(cluster: &Cluster, keys: usize, run: usize) -> Result<i64, BenchError> {
     let mut client = cluster.client();
     (0..CHANGES).try_fold(0, |_, number| {

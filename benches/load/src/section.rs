@@ -1,16 +1,18 @@
-//! Measures a table of the documentation again, and writes it into its page.
+//! The `section` command: reruns the benchmarks behind a table in the documentation, and writes the
+//! new results into the Markdown page.
 //!
-//! A page contains everything that defines a table, so its commands and figures cannot diverge:
+//! The page itself defines each table, so the documented commands always match the published
+//! results:
 //!
 //! ```text
 //! cargo xtask bench neighbours --seconds=3            the last commands before the table
-//! <!-- columns of neighbours: p99 ms; peak MiB -->    the layout, the name, and the figures
+//! <!-- columns of neighbours: p99 ms; peak MiB -->    the layout, the name, and the metrics
 //! | … |
 //! <!-- end -->
 //! ```
 //!
-//! With `rows` in place of `columns`, each figure has a row and each server a column. A `summary`
-//! has only the medians and the ratio.
+//! With `rows` instead of `columns`, each metric gets a row, and each server a column. A `summary`
+//! shows only the medians and the ratio.
 
 mod layout;
 
@@ -36,11 +38,11 @@ const PAGES: [&str; 4] = [
 const COMMAND: &str = "cargo xtask bench ";
 const END_MARKER: &str = "<!-- end -->";
 
-/// The benchmarks that get a new folder as `--output`. `matrix` would reuse the cells in an old
-/// one. The others draw a plot with their own name.
+/// The benchmarks that get a new temporary directory as `--output`. `matrix` would reuse the cells
+/// in an old directory. The others draw a plot that is named after the benchmark.
 const WITH_OUTPUT: [&str; 3] = ["failover", "growth", "matrix"];
 
-/// The table that is also drawn, to a file of the same name.
+/// The table that is also drawn as a chart, in an SVG file of the same name.
 const CHARTED_TABLE: &str = "etcd";
 
 /// Measures a table of the documentation with the commands above it, and writes it into its page.
@@ -57,7 +59,8 @@ pub struct SectionUpdate {
 }
 
 impl SectionUpdate {
-    /// Returns whether all commands have succeeded. Failed measurements are listed in the page.
+    /// Updates the named table, or lists all tables. Returns whether all commands succeeded. Failed
+    /// measurements are listed in the page.
     pub fn run(&self) -> Result<bool, BenchError> {
         let mut tables = BTreeMap::new();
         for page in PAGES {
@@ -101,7 +104,7 @@ impl SectionUpdate {
                 fs::copy(directory.path().join(&plot), plots.join(&plot))?;
             }
         }
-        // The page can have been edited during the measurement.
+        // Read the page again, because it may have been edited during the measurement.
         let mut text = read(page)?;
         let current = find_tables(&text)?.into_iter().find(|current| current.name == slot.name);
         let current = current.ok_or_else(|| BenchError(format!("{} was removed", slot.name)))?;
@@ -115,15 +118,15 @@ impl SectionUpdate {
     }
 }
 
-/// The place of a table in a page.
+/// The definition of a table, and its location in a page.
 #[derive(Debug)]
 struct TableSlot {
     name: String,
     layout: Layout,
     metrics: Vec<String>,
-    /// The arguments of this program, for each run.
+    /// The `etcdd-load` arguments for each benchmark run.
     commands: Vec<String>,
-    /// The bytes between the two comments.
+    /// The byte range between the two marker comments.
     content: Range<usize>,
 }
 

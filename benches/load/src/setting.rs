@@ -1,4 +1,5 @@
-//! The disks of members, and the distance between them. Clients are always near.
+//! Simulates slow disks, and network latency between members. Clients always connect without added
+//! latency.
 
 use std::io;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use harness::installed;
 use integration::MemberNetwork;
 use nemesis::{LinkQuality, SimulatedNetwork};
 
-/// The program of `integration/clients/bench`, among the installed tools.
+/// The binary built from `integration/clients/bench`, relative to the tools directory.
 pub(crate) const GO_BENCH_BINARY: &str = "bin/client-bench";
 
 /// Where a cluster runs.
@@ -27,7 +28,7 @@ pub(crate) enum Setting {
 }
 
 impl Setting {
-    /// The text that follows the name of a load.
+    /// Returns the text that is appended to workload names in the report.
     pub(crate) fn suffix(self) -> &'static str {
         match self {
             Self::Local => "",
@@ -38,7 +39,7 @@ impl Setting {
         }
     }
 
-    /// Creates the networks of the members, if they are apart.
+    /// Creates the members' networks, if this setting adds latency between them.
     pub(crate) fn create_networks(self, members: usize) -> io::Result<Option<SimulatedNetwork>> {
         let round_trip = match self {
             Self::Local | Self::SlowDisks => return Ok(None),
@@ -54,7 +55,7 @@ impl Setting {
         Ok(Some(link))
     }
 
-    /// The command that runs a member in its network and with its disk.
+    /// Returns the wrapper command that runs a member in its network, and delays its fsync calls.
     pub(crate) fn command_prefix(self, network: Option<&MemberNetwork>) -> Vec<String> {
         let mut words = network.map(|network| network.prefix.clone()).unwrap_or_default();
         let delay = match self {

@@ -1,4 +1,4 @@
-//! Times command lines that use one server's own `etcdctl` and `etcdutl`.
+//! Times shell commands that use the `etcdctl` and `etcdutl` belonging to one server.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -14,7 +14,7 @@ use crate::runner::Runner;
 use crate::threads::ThreadUsage;
 use crate::wire::BenchError;
 
-/// Runs lines with `sh` in a cluster's directory. `etcdctl` connects to the leader.
+/// Runs commands with `sh` in a cluster's directory. `etcdctl` connects to the leader.
 pub(crate) struct Shell {
     directory: PathBuf,
     environment: BTreeMap<&'static str, String>,
@@ -35,24 +35,24 @@ impl Shell {
         Ok(Self { directory, environment, pids: pids(cluster), goal: Goal::Cost })
     }
 
-    /// Sets an environment variable for the following lines.
+    /// Sets an environment variable for later commands.
     pub(crate) fn set_env(&mut self, name: &'static str, value: impl ToString) {
         self.environment.insert(name, value.to_string());
     }
 
-    /// Runs a line without measuring it, and returns its output.
+    /// Runs a command without measuring it, and returns its output.
     pub(crate) fn output(&self, line: &str) -> String {
         succeed(&mut self.command(line)).trim().to_owned()
     }
 
-    /// Reports the cost of each line of a script.
+    /// Measures each line of a script, and adds it to the report.
     pub(crate) fn time(&self, runner: &mut Runner, script: &str) {
         for line in script.lines().map(str::trim) {
             self.time_as(runner, &format!("`{line}`"), line);
         }
     }
 
-    /// Reports the cost of a line under another name.
+    /// Measures one command, and reports it under `name`.
     pub(crate) fn time_as(&self, runner: &mut Runner, name: &str, line: &str) {
         self.measure(runner, name, || {
             let output = self.command(line).stdout(Stdio::null()).output()?;
@@ -61,7 +61,7 @@ impl Shell {
         });
     }
 
-    /// Reports the cost of a command that does not exit, until it has printed some lines.
+    /// Measures a command that does not exit by itself, until it has printed `lines` lines.
     pub(crate) fn time_until(&self, runner: &mut Runner, line: &str, lines: usize) {
         self.measure(runner, &format!("`{line}`"), || {
             let mut child = self.command(&format!("exec {line}")).stdout(Stdio::piped()).spawn()?;
@@ -73,7 +73,7 @@ impl Shell {
         });
     }
 
-    /// Reports the duration of some work, and the members' CPU time meanwhile.
+    /// Runs `work`, and reports its duration and the members' CPU time during it.
     pub(crate) fn measure(
         &self,
         runner: &mut Runner,
@@ -81,7 +81,7 @@ impl Shell {
         work: impl FnOnce() -> Result<(), BenchError>,
     ) {
         runner.run_step(name, |runner| {
-            // Files of earlier commands would delay the syncs of this one.
+            // Dirty pages from earlier commands would delay this command's fsync calls.
             rustix::fs::sync();
             let usage = (!self.pids.is_empty()).then(|| ThreadUsage::start(&self.pids));
             let began = Instant::now();

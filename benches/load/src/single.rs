@@ -1,4 +1,5 @@
-//! Sends one load to running servers.
+//! The subcommands that send a single workload, such as `put` or `watch`, to servers that are
+//! already running.
 
 use std::time::Duration;
 
@@ -74,7 +75,7 @@ pub struct LoadOptions {
 }
 
 impl SingleLoad {
-    /// Sends the load, and prints its outcome.
+    /// Sends the workload, and prints its outcome.
     pub fn run(&self) -> Result<bool, BenchError> {
         use SingleLoad::*;
         let (Fill(options)
@@ -132,7 +133,7 @@ fn print_phases(MaintenanceResults { baseline, compaction, defragment, .. }: Mai
     }
 }
 
-/// The outcome as text. Without the CPU time and the memory if they were not measured.
+/// Formats an outcome as one line. CPU time and memory are omitted if they were not measured.
 fn summary(outcome: &LoadOutcome) -> String {
     let quantile = |quantile_value| outcome.latencies.quantile_ms(quantile_value);
     let mut text = format!(

@@ -1,7 +1,9 @@
-//! What a cluster with little or no work costs a small machine.
+//! The `small` benchmark: measures the CPU time, wake-ups, memory and disk writes of idle and
+//! nearly idle clusters, which matter on small machines.
 //!
-//! All clusters run at the same time, because they mostly sleep. Each has a file system on its own
-//! loop device. The device's counter includes the journal of ext4, and no writes of other programs.
+//! All clusters run concurrently, because they mostly sleep. Each has a file system on its own loop
+//! device. The device's write counter includes ext4's journal, and excludes the writes of other
+//! processes.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -23,20 +25,21 @@ use crate::threads::ThreadUsage;
 use crate::usage::{MIB, Usage, disk_written};
 use crate::wire::BenchError;
 
-/// The loads, each with its number of Kubernetes nodes, and with flags for all servers.
+/// The workloads, each with its name, its number of Kubernetes nodes, and flags for all servers.
 const LOADS: [(&str, usize, &[&str]); 3] = [
     ("idle", 0, &[]),
     ("leases of 5 nodes", 5, &[]),
     ("leases, batch interval of 4 minutes", 5, &["--backend-batch-interval=4m"]),
 ];
 
-/// Each of five kubelets updates its lease every ten seconds.
+/// The time between two lease updates. Each of the five kubelets updates its lease every ten
+/// seconds.
 const UPDATE_EVERY: Duration = Duration::from_secs(2);
 
-/// The members finish the work of their start in this time.
+/// The time allowed for members to finish their startup work.
 const WARMUP: Duration = Duration::from_secs(20);
 
-/// The size of a device for each member. Its file is sparse.
+/// The loop device's size per member. Its backing file is sparse.
 const DEVICE_BYTES: u64 = 2 << 30;
 
 const DAY_SECONDS: f64 = 86_400.0;
@@ -93,7 +96,8 @@ impl SmallBench {
         nodes: usize,
         flags: &[&str],
     ) -> Result<[Metric; 4], BenchError> {
-        // Variables are dropped in reverse order, so the members end before their device.
+        // Variables are dropped in reverse order, so the members exit before their device is
+        // unmounted.
         let device = LoopDevice::mount(DEVICE_BYTES * members as u64)?;
         let mut cluster = contender.start_at(&[], members, flags, |_, member| {
             member.data_dir = device.mount_point.join(&member.name);
@@ -121,7 +125,8 @@ impl SmallBench {
     }
 }
 
-/// Lets the kubelets take turns for some time. Returns the work of the members.
+/// Sends the kubelets' lease updates in round-robin order for `time`. Returns the members' CPU time
+/// and wake-ups.
 fn update_leases(
     kubelets: &mut [RequestScript],
     pids: &[u32],
@@ -139,7 +144,7 @@ fn update_leases(
     Ok(usage)
 }
 
-/// A new ext4 in a temporary file. Dropping it removes both.
+/// A new ext4 file system, mounted from a temporary file. Both are removed on drop.
 struct LoopDevice {
     mount_point: PathBuf,
     _files: TempDir,
@@ -152,7 +157,8 @@ impl LoopDevice {
         File::create(&image)?.set_len(bytes)?;
         fs::create_dir(&mount_point)?;
         succeed(Command::new("mkfs.ext4").args(["-q", "-b", "4096"]).arg(&image));
-        // The kernel would otherwise write the tables of inodes during the measurement.
+        // Without `noinit_itable`, the kernel would initialize the inode tables during the
+        // measurement.
         succeed(
             Command::new("mount").args(["-o", "loop,noinit_itable"]).args([&image, &mount_point]),
         );

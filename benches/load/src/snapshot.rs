@@ -1,4 +1,5 @@
-//! Measures saving and restoring a snapshot of a large database, with each server's own tools.
+//! The `snapshot` benchmark: measures saving and restoring a snapshot of a large database, using
+//! each server's own tools.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,22 +20,22 @@ use crate::tool::run;
 use crate::usage::{MIB, Usage};
 use crate::wire::BenchError;
 
-/// The size of each value. It cannot be compressed.
+/// The size of each value. Values are random, so that they do not compress well.
 const VALUE_BYTES: usize = 10 << 10;
 
-/// The keys that are written at once, and again after a failure.
+/// The number of keys written in one step. A step that fails is retried as a whole.
 const STEP_KEYS: usize = 1000;
 
 /// How long a server may take to start or to accept writes.
 pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The pause between two puts whose time is measured.
+/// The pause between two measured puts.
 const PUT_PAUSE: Duration = Duration::from_millis(2);
 
 /// How long puts are measured without a snapshot.
 const BASELINE_PERIOD: Duration = Duration::from_secs(20);
 
-/// The share of a processor below which a server has finished its work in the background.
+/// A server that uses less than this fraction of a core has finished its background work.
 const IDLE_CPU_FRACTION: f64 = 0.05;
 
 /// Saves and restores a snapshot with etcd 3.7 and etcdd: times, memory and the delay of puts.
@@ -80,7 +81,8 @@ fn measure(contender: &Contender, keys: usize) -> Result<[(&'static str, f64); 1
         integration::eventually(STEP_TIMEOUT, "writing keys", step);
     }
     wait_until_idle(pid)?;
-    // The log is trimmed meanwhile. Removing its files can stall the disk, and flatter the ratio.
+    // Wait for the Raft log to be trimmed. Deleting its files can stall the disk, which would
+    // inflate the baseline latency.
     thread::sleep(BASELINE_PERIOD);
     rustix::fs::sync();
 
@@ -141,7 +143,8 @@ pub(crate) fn wait_until_idle(pid: u32) -> Result<(), BenchError> {
     }
 }
 
-/// Sends one put after the other during some work. Returns their p99 in milliseconds.
+/// Sends puts one at a time while `work` runs. Returns the result of `work`, and the puts' p99
+/// latency in milliseconds.
 pub(crate) fn put_p99_during<T>(
     mut client: Client,
     work: impl FnOnce() -> Result<T, BenchError>,

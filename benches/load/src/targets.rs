@@ -1,8 +1,12 @@
-//! Compares servers with the project's goals for speed, with an ordinary gRPC client.
+//! The `targets` benchmark: checks servers against the project's performance targets, using a
+//! regular gRPC client.
 //!
-//! Rows that need the same data share a cluster. The servers take turns on each such store, so the
-//! figures of a row are measured close in time. Rows of puts, gets and transactions have a third
-//! side, the floor: a server that only receives, replicates, syncs and answers.
+//! Each measurement is a *row* of the result table. Rows that need the same data share a cluster.
+//! All servers are measured on one data set before the next, so the values in a row are measured
+//! close together in time.
+//!
+//! The rows for puts, gets and transactions also measure the *floor*: a minimal server that only
+//! receives, replicates, syncs and responds. It shows the best result that this machine allows.
 
 mod disk;
 mod floor;

@@ -1,4 +1,7 @@
-//! The CPU time of each thread. With enough cores, the busiest serial thread limits the rate.
+//! The `threads` benchmark, and the per-thread CPU accounting that other benchmarks use too.
+//!
+//! With enough cores, throughput is limited by the busiest thread whose work cannot be spread over
+//! a pool.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,10 +22,10 @@ use crate::runner::Runner;
 use crate::targets::loads::{CLIENTS, CONNECTIONS, KEYS};
 use crate::wire::BenchError;
 
-/// The names of threads whose number grows with the cores.
+/// The names of threads in pools that grow with the number of cores.
 const POOL_THREAD_NAMES: [&str; 3] = ["clients", "tokio-rt-worker", "tokio-runtime-w"];
 
-/// Threads with a smaller share of the member's CPU time are not listed.
+/// Threads that use less than this fraction of the member's CPU time are not listed.
 const SHARE_MIN: f64 = 0.01;
 
 /// Measures the CPU time of each thread of the leader for a put, under 1,000 clients.
@@ -94,20 +97,20 @@ impl ThreadsBench {
     }
 }
 
-/// The work of some threads.
+/// The CPU time and the wake-ups of one or more threads.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ThreadWork {
     pub(crate) cpu_seconds: f64,
-    /// Voluntary switches of context.
+    /// The number of voluntary context switches.
     pub(crate) wake_ups: f64,
 }
 
-/// The work of the threads of some processes. The kernel forgets a thread when it ends, so its work
-/// after the last sample is missing.
+/// Tracks the CPU time and wake-ups of the threads of some processes. The kernel drops a thread's
+/// statistics when it exits, so its work after the last sample is not counted.
 #[derive(Debug)]
 pub(crate) struct ThreadUsage {
     pids: Vec<u32>,
-    /// The last reading of each thread, by its folder in `/proc`.
+    /// The last reading of each thread, by its directory in `/proc`.
     last: BTreeMap<PathBuf, ThreadWork>,
     by_name: BTreeMap<String, ThreadWork>,
 }
@@ -121,7 +124,7 @@ impl ThreadUsage {
         Ok(this)
     }
 
-    /// Adds the work since the last sample.
+    /// Reads the kernel's counters, and adds the work since the previous sample.
     pub(crate) fn sample(&mut self) -> io::Result<()> {
         for pid in &self.pids {
             for entry in fs::read_dir(format!("/proc/{pid}/task"))? {
@@ -139,7 +142,7 @@ impl ThreadUsage {
         Ok(())
     }
 
-    /// The CPU time from the start until now, in milliseconds.
+    /// Returns the total CPU time since [`ThreadUsage::start`], in milliseconds.
     pub(crate) fn cpu_ms(mut self) -> io::Result<f64> {
         self.sample()?;
         Ok(self.total().cpu_seconds * 1e3)
@@ -153,7 +156,8 @@ impl ThreadUsage {
     }
 }
 
-/// The name of a thread without its number, and its work. `None` if the thread has ended.
+/// Returns a thread's name without its numeric suffix, and its counters. Returns `None` if the
+/// thread has exited.
 fn read_thread(directory: &Path) -> Option<(String, ThreadWork)> {
     let read = |name| fs::read_to_string(directory.join(name)).ok();
     let status = read("status")?;

@@ -1,5 +1,7 @@
-//! A closed loop on `tonic`. Like the client of an application, it builds and encodes each request,
-//! and decodes each response.
+//! A regular gRPC client based on `tonic`, and a closed-loop workload that uses it.
+//!
+//! Like an application's client, and unlike [`wire`](crate::wire), it builds and encodes each
+//! request, and decodes each response.
 
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
@@ -38,20 +40,20 @@ use crate::wire::BenchError;
 /// The timeout for opening a connection. The servers run on this machine.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The longest response. The default of `tonic`, 4 MiB, is too small for a range of all keys.
+/// The maximum response size. `tonic`'s default of 4 MiB is too small for a range over all keys.
 const MESSAGE_BYTES_MAX: usize = 1 << 30;
 
-/// Each value is a slice of this text.
+/// A buffer of random text. Each value is a slice of it.
 static NOISE: LazyLock<Bytes> = LazyLock::new(|| RandomText::new(1).into_bytes());
 
-/// The members that receive a load.
+/// The members that receive a workload, and how to connect to them.
 #[derive(Clone, Debug)]
 pub(crate) struct Destination {
-    /// The URLs of the members. Connections use them in turn.
+    /// The members' URLs. Connections are assigned to them in round-robin order.
     pub(crate) endpoints: Vec<String>,
     /// How many connections the clients share.
     pub(crate) connections: usize,
-    /// The token of a user, if authentication is enabled.
+    /// A user's auth token, if authentication is enabled.
     pub(crate) token: Option<String>,
 }
 
@@ -69,7 +71,8 @@ impl Destination {
     }
 }
 
-/// A client of one member. Its clones share the connection. Errors are texts for a report.
+/// A gRPC client for one member. Its clones share the connection. Errors are returned as text for
+/// the report.
 #[derive(Clone, Debug)]
 pub(crate) struct Stub {
     kv: KvClient<Channel>,
@@ -78,7 +81,7 @@ pub(crate) struct Stub {
 }
 
 impl Stub {
-    /// Sends the next request of a load, and checks that the response has the expected keys.
+    /// Sends the next request of a workload, and checks that the response has the expected keys.
     pub(crate) async fn send_next(
         &mut self,
         load: Load,
@@ -109,7 +112,7 @@ impl Stub {
         }
     }
 
-    /// Sends a range whose response must have this number of keys.
+    /// Sends a range request, and checks that the response has exactly `keys` keys.
     pub(crate) async fn expect_keys(
         &mut self,
         range: RangeRequest,
@@ -123,7 +126,7 @@ impl Stub {
         message(self.kv.put(request).await).map(drop)
     }
 
-    /// Renews a lease on a new stream, as `KeepAliveOnce` of etcd's client does.
+    /// Renews a lease on a new stream, like `KeepAliveOnce` in etcd's Go client.
     pub(crate) async fn keep_alive(&self, id: i64) -> Result<(), String> {
         let request = self.request(stream::iter([LeaseKeepAliveRequest { id }]));
         let mut leases = LeaseClient::new(self.channel.clone());
@@ -149,13 +152,14 @@ impl Stub {
         message(MaintenanceClient::new(self.channel.clone()).status(request).await)
     }
 
-    /// Creates a watcher on a new stream. Returns the responses after the one that confirms it.
+    /// Creates a watch on a new stream, and waits for the confirmation. Returns the stream of later
+    /// responses.
     pub(crate) async fn watch(
         &self,
         create: WatchCreateRequest,
     ) -> Result<Streaming<WatchResponse>, String> {
         let first = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        // kine ends its responses when the requests end.
+        // Keep the request stream open, because kine closes the response stream when it ends.
         let request = self.request(stream::iter([first]).chain(stream::pending()));
         let mut responses = message(WatchClient::new(self.channel.clone()).watch(request).await)?;
         match responses.message().await.map_err(|status| describe(&status))? {
@@ -178,7 +182,7 @@ impl Stub {
     }
 }
 
-/// One client of a closed loop, with its position in its load.
+/// One client of a closed-loop workload, which tracks its own position in the workload.
 pub(crate) trait LoadClient: Send + 'static {
     /// Sends the next request, and checks its response.
     fn send_next(&mut self, stub: &mut Stub) -> impl Future<Output = Result<(), String>> + Send;
@@ -190,7 +194,8 @@ impl LoadClient for (Load, Cursor) {
     }
 }
 
-/// Runs a load, and measures the resources that the processes `pids` use in the measured time.
+/// Runs a workload, and measures the resource usage of the processes `pids` during the measurement
+/// window.
 pub(crate) fn run(
     destination: &Destination,
     load: Load,
@@ -200,10 +205,11 @@ pub(crate) fn run(
     run_clients(destination, |client| (load, Cursor::new(client)), params, pids)
 }
 
-/// As [`run`], with the clients that `new_client` returns for their numbers.
+/// Like [`run`], but calls `new_client` with each client's number to create the clients.
 ///
-/// The connections are divided among a thread for each core, because one thread would limit the
-/// throughput of a fast server. Each thread has its own runtime, so no request changes threads.
+/// The connections are divided among one thread per core, because a single thread would limit the
+/// throughput of a fast server. Each thread has its own runtime, so no request moves between
+/// threads.
 pub(crate) fn run_clients<A: LoadClient>(
     destination: &Destination,
     new_client: impl Fn(usize) -> A + Sync,
@@ -228,7 +234,7 @@ pub(crate) fn run_clients<A: LoadClient>(
         let meter = UsageMeter::start(pids)?;
         thread::sleep(window_end.saturating_duration_since(Instant::now()));
         meter.stop(&mut outcome)?;
-        // Responses count until `window_end`, also if this thread wakes late.
+        // Responses are counted until `window_end`, even if this thread wakes up late.
         outcome.measured = params.measured;
         for clients in running {
             outcome.merge(clients.join().expect("the clients do not panic")?);
@@ -237,14 +243,14 @@ pub(crate) fn run_clients<A: LoadClient>(
     })
 }
 
-/// Runs clients on this thread.
+/// Runs a future on a new single-threaded runtime.
 pub(crate) fn block_on<T>(
     clients: impl Future<Output = Result<T, BenchError>>,
 ) -> Result<T, BenchError> {
     Builder::new_current_thread().enable_all().build()?.block_on(clients)
 }
 
-/// The clients of a closed loop.
+/// The clients of a closed-loop workload, and their distribution over connections and threads.
 #[derive(Clone, Copy, Debug)]
 struct ClientGroup {
     clients: usize,
@@ -255,7 +261,7 @@ struct ClientGroup {
 }
 
 impl ClientGroup {
-    /// The connections of a thread, each with the numbers of its clients.
+    /// Returns the connections that a thread serves, each with the numbers of its clients.
     fn connections_of_thread(self, thread: usize) -> Vec<(usize, Vec<usize>)> {
         let clients = |first: usize| (first..self.clients).step_by(self.connections).collect();
         (thread..self.connections).step_by(self.threads).map(|n| (n, clients(n))).collect()
@@ -310,7 +316,7 @@ impl ClientGroup {
     }
 }
 
-/// A value that cannot be compressed well.
+/// Returns a value that does not compress well.
 pub(crate) fn random_value(bytes: usize, rng: &mut Rng) -> Bytes {
     let at = rng.usize(..NOISE.len() - bytes);
     NOISE.slice(at..at + bytes)

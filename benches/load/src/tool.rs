@@ -1,4 +1,4 @@
-//! Measures one run of a command-line tool.
+//! Measures the duration and the peak memory of one run of a command-line tool.
 
 use std::process::Command;
 use std::thread;
@@ -12,12 +12,12 @@ use crate::wire::BenchError;
 /// How often memory is sampled.
 const SAMPLE_EVERY: Duration = Duration::from_millis(50);
 
-/// What one run of a tool has cost.
+/// The duration and the memory usage of one run of a tool.
 pub(crate) struct ToolCost {
     pub(crate) seconds: f64,
-    /// The most resident memory of the tool.
+    /// The tool's peak resident memory.
     pub(crate) tool_mib: f64,
-    /// The most resident memory that the servers had in addition.
+    /// The peak increase in the servers' resident memory.
     pub(crate) server_mib: f64,
 }
 
@@ -27,7 +27,7 @@ pub(crate) fn run(command: &mut Command, servers: &[u32]) -> Result<ToolCost, Be
     let mut process = Process::spawn(command, None);
     let (mut tool_mib, mut server_mib) = (0.0_f64, 0.0_f64);
     while !process.has_exited() {
-        // The tool can end at any moment, and has no memory then.
+        // The tool may exit at any moment, and then its memory cannot be read.
         tool_mib = tool_mib.max(peak_resident(process.pid()).unwrap_or_default() as f64 / MIB);
         server_mib = server_mib.max(resident(servers)? - before);
         thread::sleep(SAMPLE_EVERY);

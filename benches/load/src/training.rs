@@ -1,7 +1,9 @@
-//! Sends the usual loads to a server that records a profile for the compiler.
+//! The training workload for profile-guided optimization (PGO). It runs against an instrumented
+//! server, which records a profile for the compiler.
 //!
-//! The compiler optimizes code that never runs here for size. So the loads also cover what no
-//! target measures: TLS, users, watchers, leases, JSON, snapshots and restarts.
+//! The compiler optimizes code that never runs here for size. So the workloads also cover features
+//! that have no performance target: TLS, authentication, watches, leases, JSON, snapshots and
+//! restarts.
 
 use std::time::Duration;
 
@@ -25,10 +27,10 @@ use crate::users;
 use crate::watch::{WatchParams, watch};
 use crate::wire::BenchError;
 
-/// The clients of a moderate load.
+/// The number of clients in a moderate workload.
 const FEW_CLIENTS: usize = 16;
 
-/// The writers of the control plane. Each sends ten requests a second.
+/// The number of writers in the Kubernetes workload. Each sends ten requests per second.
 const WRITERS: usize = 20;
 
 /// Sends the usual loads to a server that records a profile for the compiler, in about a minute.
@@ -42,29 +44,31 @@ pub struct TrainCommand {
 }
 
 impl TrainCommand {
-    /// Runs all loads. Each failure is an error.
+    /// Runs all workloads, and returns an error if any of them fails.
     pub fn run(&self) -> Result<bool, BenchError> {
         let training = if self.quick { TrainingPlan::QUICK } else { TrainingPlan::DEFAULT };
         training.run(&self.tested.contender()?).map(|()| true)
     }
 }
 
-/// The size of the training.
+/// The size of the training workloads.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 struct TrainingPlan {
     keys: usize,
-    /// The clients of a full load. There are as many leases and watchers.
+    /// The number of clients in a saturating workload, which is also the number of leases and
+    /// watchers.
     clients: usize,
     /// Puts per second during a compaction and a defragmentation.
     steady_puts: u32,
-    /// The duration of each load.
+    /// The duration of each timed workload.
     time: Duration,
-    /// The requests of the loads that are counted instead.
+    /// The number of requests in each workload that is not timed.
     requests: usize,
 }
 
 impl TrainingPlan {
-    /// Enough for a profile. The keys do not fit into a memtable, so files are written and merged.
+    /// Large enough for a profile. The keys do not fit into a memtable, so the storage engine
+    /// flushes and merges files.
     const DEFAULT: Self = Self {
         keys: KEYS,
         clients: CLIENTS,
@@ -73,7 +77,7 @@ impl TrainingPlan {
         requests: 2_000,
     };
 
-    /// Enough to show that each load works.
+    /// Just large enough to show that each workload works.
     const QUICK: Self = Self {
         keys: 2 * PAGE_LEN,
         clients: CONNECTIONS,
@@ -82,11 +86,12 @@ impl TrainingPlan {
         requests: 10,
     };
 
-    /// Runs all loads. Members get SIGTERM, because they write their profiles when they exit.
+    /// Runs all workloads. Members are stopped with SIGTERM, because they write their profiles when
+    /// they exit.
     ///
     /// # Errors
     ///
-    /// If a member does not start or stop, or a load keeps failing.
+    /// Fails if a member does not start or stop, or if a workload keeps failing.
     fn run(self, contender: &Contender) -> Result<(), BenchError> {
         catch_panic(|| {
             for members in [1, 3] {
@@ -122,7 +127,7 @@ impl TrainingPlan {
                 WatchParams { watchers, streams, per_second, value_bytes, warmup, measured };
             retry_until_clean("watchers", || watch(&mut pool()?, params, &[]));
         }
-        // This load cannot be repeated, because its leases have fixed ids.
+        // This workload cannot be retried, because its leases have fixed IDs.
         run_keep_alives(&mut pool()?, clients, self.params(clients), &[])?.require_success()?;
         eventually(WAIT_MAX, "calls in JSON", || self.send_json(&endpoints[0]));
         eventually(WAIT_MAX, "a snapshot", || snapshot_seconds(&mut pool()?));
@@ -158,7 +163,7 @@ impl TrainingPlan {
         Ok(())
     }
 
-    /// Runs the calls of Kubernetes with TLS. One member is stopped meanwhile, and catches up.
+    /// Runs a Kubernetes workload over TLS. One member is stopped during it, and then catches up.
     fn run_control_plane(self, contender: &Contender) -> Result<(), BenchError> {
         let flags = ["--auto-tls", "--peer-auto-tls"];
         let settings = Settings { trusts_any_server: true, ..Settings::default() };
@@ -191,7 +196,7 @@ impl TrainingPlan {
     }
 }
 
-/// Repeats a load until it has answers and no failure. An election can spoil a run.
+/// Retries a workload until it gets responses and no errors. A leader election can make a run fail.
 fn retry_until_clean(what: &str, load: impl Fn() -> Result<LoadOutcome, BenchError>) {
     eventually(WAIT_MAX, what, || match load()? {
         LoadOutcome { last_failure: Some(reason), .. } => Err(BenchError(reason)),

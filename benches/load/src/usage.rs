@@ -1,4 +1,4 @@
-//! CPU time, memory and disk space that processes use, according to the kernel.
+//! Reads the CPU time, memory and disk usage of processes from the Linux kernel.
 
 use std::ops::Sub;
 use std::path::Path;
@@ -9,22 +9,23 @@ use rustix::fs::{major, minor, syncfs};
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::time::{ClockId, clock_gettime};
 
-/// The bytes of a mebibyte.
+/// The number of bytes in a mebibyte.
 pub(crate) const MIB: f64 = (1 << 20) as f64;
 
-/// Entries of the folder `member` that do not belong to the engine: the raft log, and the space
-/// that etcdd reserves for a full disk. The names of other raft logs begin with [`RAFT_LOG_PREFIX`].
+/// The entries of the `member` directory that do not belong to the storage engine: the WAL, and the
+/// space that etcdd reserves in case the disk fills up. The directories of other Raft log
+/// implementations start with [`RAFT_LOG_PREFIX`].
 const NON_ENGINE_ENTRIES: [&str; 2] = ["wal", "reserve"];
 const RAFT_LOG_PREFIX: &str = "raft-";
 
-/// The resources that a group of processes uses, added up.
+/// The total resource usage of a group of processes.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Usage {
-    /// CPU time since the processes started, in user and in kernel mode.
+    /// User and system CPU time since the processes started.
     pub(crate) cpu_seconds: f64,
     /// Resident memory, including mapped files.
     pub(crate) resident_bytes: u64,
-    /// The part of the resident memory that is not mapped from files.
+    /// The resident memory that is not mapped from files.
     pub(crate) anonymous_bytes: u64,
 }
 
@@ -33,7 +34,7 @@ impl Usage {
     ///
     /// # Errors
     ///
-    /// If one of them does not exist.
+    /// Fails if one of the processes does not exist.
     pub(crate) fn of(pids: &[u32]) -> io::Result<Self> {
         let mut sum = Self::default();
         for pid in pids {
@@ -52,17 +53,17 @@ impl Usage {
 impl Sub for Usage {
     type Output = Self;
 
-    /// The CPU time used since `earlier`, with the current memory.
+    /// Returns the CPU time used since `earlier`, with the current memory usage.
     fn sub(self, earlier: Self) -> Self {
         Self { cpu_seconds: self.cpu_seconds - earlier.cpu_seconds, ..self }
     }
 }
 
-/// The time of all processors since the machine started, in clock ticks.
+/// The CPU time of the whole machine since boot, in clock ticks.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct MachineTime {
     busy: u64,
-    /// The time in which the machine had work, but its host ran other machines.
+    /// Steal time, in which this virtual machine was runnable but the hypervisor ran others.
     stolen: u64,
 }
 
@@ -73,12 +74,12 @@ impl MachineTime {
     }
 
     fn parse(stat: &str) -> Self {
-        // User, nice, system, interrupts and soft interrupts, see proc(5).
+        // The user, nice, system, irq and softirq columns. See proc(5).
         let busy = [1, 2, 3, 6, 7].iter().map(|position| numeric_field(stat, *position)).sum();
         Self { busy, stolen: numeric_field(stat, 8) }
     }
 
-    /// A paragraph that says how much other machines have disturbed a run that began at `start`.
+    /// Returns a paragraph that says how much CPU time was stolen since `start`.
     pub(crate) fn report_since(self, start: Self) -> String {
         let (busy, stolen) = (self.busy - start.busy, self.stolen.saturating_sub(start.stolen));
         let percent = 100 * stolen / (busy + stolen).max(1);
@@ -86,12 +87,12 @@ impl MachineTime {
     }
 }
 
-/// The CPU seconds of a process and of its children, including those that have ended. PostgreSQL
-/// has a child for each connection.
+/// Returns the CPU seconds of a process and its children, including those that have exited.
+/// PostgreSQL forks a child for each connection.
 ///
 /// # Errors
 ///
-/// If the process does not exist.
+/// Fails if the process does not exist.
 pub(crate) fn cpu_with_children(pid: u32) -> io::Result<f64> {
     let own = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     let mut ticks = cpu_ticks(&own)
@@ -99,7 +100,7 @@ pub(crate) fn cpu_with_children(pid: u32) -> io::Result<f64> {
         + numeric_field(fields_after_name(&own), 14);
     for entry in fs::read_dir("/proc")? {
         let entry = entry?;
-        // A process can have ended since it was listed.
+        // A process may have exited since it was listed.
         if entry.file_name().to_string_lossy().parse::<u32>().is_ok()
             && let Ok(stat) = fs::read_to_string(entry.path().join("stat"))
             && numeric_field(fields_after_name(&stat), 1) == u64::from(pid)
@@ -110,11 +111,11 @@ pub(crate) fn cpu_with_children(pid: u32) -> io::Result<f64> {
     Ok(ticks as f64 / clock_ticks_per_second() as f64)
 }
 
-/// The most resident memory that a process has had since its start, in bytes.
+/// Returns the peak resident memory of a process, in bytes.
 ///
 /// # Errors
 ///
-/// If the process has ended.
+/// Fails if the process has exited.
 pub(crate) fn peak_resident(pid: u32) -> io::Result<u64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = status.lines().find(|line| line.starts_with("VmHWM:"));
@@ -122,42 +123,42 @@ pub(crate) fn peak_resident(pid: u32) -> io::Result<u64> {
     Ok(numeric_field(line, 1) << 10)
 }
 
-/// The cores that this process may use.
+/// Returns the number of cores that this process may use.
 pub(crate) fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// The CPU time of this process, in nanoseconds and not in clock ticks.
+/// Returns the CPU time of this process, with nanosecond precision instead of clock ticks.
 pub(crate) fn own_cpu() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     Duration::try_from(time).expect("the CPU time of a process is not negative")
 }
 
-/// The bytes written to the disk that contains `dir`, since the machine started. Flushes the file
-/// system first, so that the number includes all earlier writes. `None` if the kernel has no
-/// statistics for this disk.
+/// Returns the number of bytes written since boot to the disk that contains `dir`, or `None` if the
+/// kernel has no statistics for that disk. Syncs the file system first, so that all earlier writes
+/// are included.
 ///
-/// `/proc/<pid>/io` is not used, because it counts too much: one changed byte can mark a folio of
-/// many pages as dirty, although only one page is written.
+/// `/proc/<pid>/io` is not used, because it overcounts: one changed byte can mark a folio of many
+/// pages as dirty, although only one page is written.
 ///
 /// # Errors
 ///
-/// If the folder does not exist.
+/// Fails if the directory does not exist.
 pub(crate) fn disk_written(dir: &Path) -> io::Result<Option<u64>> {
     use std::os::unix::fs::MetadataExt;
     let handle = fs::File::open(dir)?;
     syncfs(&handle)?;
     let device = handle.metadata()?.dev();
     let stat = format!("/sys/dev/block/{}:{}/stat", major(device), minor(device));
-    // The kernel counts in units of 512 bytes for all disks.
+    // The kernel counts 512-byte sectors, regardless of the disk's real sector size.
     Ok(fs::read_to_string(stat).ok().map(|stat| numeric_field(&stat, 6) * 512))
 }
 
-/// The disk space of all files below a folder.
+/// Returns the disk space of all files in a directory tree.
 ///
 /// # Errors
 ///
-/// If a folder cannot be listed.
+/// Fails if a directory cannot be listed.
 pub(crate) fn directory_bytes(dir: &Path) -> io::Result<u64> {
     use std::os::unix::fs::MetadataExt;
     let mut sum = 0;
@@ -169,7 +170,7 @@ pub(crate) fn directory_bytes(dir: &Path) -> io::Result<u64> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => return Err(error),
         };
-        // `blocks` counts in units of 512 bytes for all file systems.
+        // `blocks` is in units of 512 bytes on all file systems.
         sum += metadata.blocks() * 512;
         if metadata.is_dir() {
             sum += match directory_bytes(&entry.path()) {
@@ -181,7 +182,7 @@ pub(crate) fn directory_bytes(dir: &Path) -> io::Result<u64> {
     Ok(sum)
 }
 
-/// The disk space of a member's engine.
+/// Returns the disk space of the storage engine in a `member` directory.
 pub(crate) fn engine_bytes(member: &Path) -> io::Result<u64> {
     let mut sum = 0;
     for entry in member.read_dir()? {
@@ -196,23 +197,23 @@ pub(crate) fn engine_bytes(member: &Path) -> io::Result<u64> {
     Ok(sum)
 }
 
-/// How many file descriptors a process has open.
+/// Returns the number of file descriptors that a process has open.
 ///
 /// # Errors
 ///
-/// If the process does not exist.
+/// Fails if the process does not exist.
 pub(crate) fn open_descriptors(pid: u32) -> io::Result<usize> {
     Ok(fs::read_dir(format!("/proc/{pid}/fd"))?.count())
 }
 
-/// The sum of user and system time.
+/// Returns the sum of the user and system time in `/proc/<pid>/stat`.
 fn cpu_ticks(stat: &str) -> u64 {
     let rest = fields_after_name(stat);
     numeric_field(rest, 11) + numeric_field(rest, 12)
 }
 
-/// The fields after the name of the program, which is in parentheses. It can itself contain spaces
-/// and parentheses, so the search begins at the end.
+/// Returns the fields of `/proc/<pid>/stat` after the process name. The name is in parentheses, and
+/// may itself contain spaces and parentheses, so the search starts from the end.
 fn fields_after_name(stat: &str) -> &str {
     stat.rsplit_once(") ").expect("the name is in parentheses, see proc(5)").1
 }
@@ -250,7 +251,8 @@ mod tests {
 
     #[test]
     fn this_process_has_resident_memory_and_growing_cpu_time() {
-        // Other tests use CPU time too, so the exact interval must contain the one in ticks.
+        // Other tests use CPU time too, so the precisely measured interval must enclose the one
+        // measured in ticks.
         let (own_before, before) = (own_cpu(), own());
         assert!(before.resident_bytes > 100_000, "{before:?}");
         assert!(before.anonymous_bytes <= before.resident_bytes, "{before:?}");
@@ -311,7 +313,7 @@ mod tests {
 
     #[test]
     fn written_bytes_are_counted() {
-        // The usual temporary folder can be in memory, which has no statistics.
+        // The default temporary directory may be a tmpfs, which has no disk statistics.
         let dir = tempfile::TempDir::new_in("/var/tmp").expect("a temporary folder");
         let written = || disk_written(dir.path()).expect("the folder exists");
         let before = written().expect("/var/tmp must be on a disk, such as a container's volume");

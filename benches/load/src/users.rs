@@ -1,4 +1,4 @@
-//! Authentication: the users of a cluster, and the token with which loads send their requests.
+//! Enables authentication on a benchmark cluster, and obtains auth tokens for workloads.
 
 use std::time::Duration;
 
@@ -22,16 +22,16 @@ const GRANT_ROLE: &str = "/etcdserverpb.Auth/UserGrantRole";
 const ROLE_ADD: &str = "/etcdserverpb.Auth/RoleAdd";
 const USER_ADD: &str = "/etcdserverpb.Auth/UserAdd";
 
-/// The administrator. A server does not look at the keys in its requests.
+/// The root user. A server does not check key permissions for its requests.
 const ROOT: User = User("root");
 
-/// The user of the loads, and its only role.
+/// The user that runs the workloads. Its only role has the same name.
 pub(crate) const CLIENT: User = User("client");
 
-/// The timeout of a request. The server hashes a password, which is slow on purpose.
+/// The request timeout. It allows for password hashing, which is slow on purpose.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Adds users to a new cluster and enables authentication. Returns the administrator.
+/// Adds the users to a new cluster, and enables authentication. Returns the root user.
 pub(crate) fn enable(pool: &mut Pool) -> Result<User, BenchError> {
     let role = CLIENT.0.to_owned();
     call(pool, ROLE_ADD, &AuthRoleAddRequest { name: role.clone() })?;
@@ -45,15 +45,15 @@ pub(crate) fn enable(pool: &mut Pool) -> Result<User, BenchError> {
         let (user, password) = (name(), name());
         let add = AuthUserAddRequest { name: user, password, ..AuthUserAddRequest::default() };
         call(pool, USER_ADD, &add)?;
-        // Each user has the role of the same name. The role `root` need not be added.
+        // Each user gets the role of the same name. The `root` role need not be created first.
         call(pool, GRANT_ROLE, &AuthUserGrantRoleRequest { user: name(), role: name() })?;
     }
     call(pool, ENABLE, &AuthEnableRequest {})?;
     Ok(ROOT)
 }
 
-/// Makes all further requests of the pool for a user with a role. A connection that is opened again
-/// has no user.
+/// Logs in as [`CLIENT`], and attaches its auth token to all further requests on the pool. A
+/// connection that is reopened loses the token.
 pub(crate) fn log_in(pool: &mut Pool) -> Result<(), BenchError> {
     let token = token(pool, CLIENT)?;
     for n in 0..pool.connections() {
@@ -62,14 +62,14 @@ pub(crate) fn log_in(pool: &mut Pool) -> Result<(), BenchError> {
     Ok(())
 }
 
-/// Authenticates a user, and returns its token.
+/// Authenticates a user, and returns the auth token.
 pub(crate) fn token(pool: &mut Pool, user: User) -> Result<String, BenchError> {
     let response = call(pool, AUTHENTICATE, &authenticate_request(user))?;
     let response = AuthenticateResponse::decode(&response[..]);
     Ok(response.map_err(|error| BenchError(format!("{AUTHENTICATE}: {error}")))?.token)
 }
 
-/// The request that authenticates a user.
+/// Builds the request that authenticates a user. Each user's password is the same as its name.
 pub(crate) fn authenticate_request(User(name): User) -> AuthenticateRequest {
     AuthenticateRequest { name: name.to_owned(), password: name.to_owned() }
 }

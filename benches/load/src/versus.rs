@@ -1,4 +1,5 @@
-//! Compares servers: each one runs alone on the same machine, with the same loads.
+//! The `versus` benchmark: runs the same workloads against several servers, one at a time on the
+//! same machine, and compares the results.
 
 use std::path::PathBuf;
 use std::thread;
@@ -28,37 +29,37 @@ use crate::users;
 use crate::watch::{WatchParams, watch};
 use crate::wire::BenchError;
 
-/// The length of many Kubernetes objects.
+/// The size of many Kubernetes objects.
 const LARGE_VALUE_BYTES: usize = 1_024;
 
-/// The values of [`Trial::Put256k`], and its clients. Together they offer 8 MB in each round trip.
+/// The value size and the client count of [`Trial::Put256k`]. Together they put 8 MB in flight.
 const HUGE_VALUE_BYTES: usize = 256_000;
 const HUGE_CLIENTS: usize = 32;
 
-/// Watchers, the streams that they share, and puts per second. Most servers can deliver all events
-/// at the first rate, but not at the second one.
+/// Watch fan-out workloads, as `(watchers, streams, puts per second)`. Most servers can deliver all
+/// events at the first rate, but not at the second.
 const FAN_OUTS: [(usize, usize, u32); 2] = [(1_000, 1_000, 300), (1_000, 1_000, 600)];
 const FAN_OUT_10K: (usize, usize, u32) = (10_000, 1_000, 30);
 
-/// How many leases are kept alive, and how many keep-alive requests wait for a response at a time.
+/// The number of leases that are kept alive, and the number of keep-alive requests in flight.
 const LEASES: usize = 10_000;
 const KEEP_ALIVES: usize = 1_000;
 
-/// Puts per second during compaction and defragmentation: far below the maximum of a server, so
-/// that the latencies show the effect of the maintenance.
+/// Puts per second during compaction and defragmentation. This is far below a server's capacity, so
+/// that latencies show the effect of the maintenance.
 const STEADY_PUTS: u32 = 1_000;
 
-/// How long a member has been idle before its memory is measured.
+/// How long a member is left idle before its memory is measured.
 const IDLE_TIME: Duration = Duration::from_secs(3);
 
 /// How long a restart or a join may take before it counts as failed.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The timeout of one read during a restart. A cluster without a leader does not respond.
+/// The timeout for one read during a restart. A cluster without a leader does not respond.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long to wait between two attempts. It limits the precision, so it is much shorter than the
-/// shortest restart.
+/// The delay between two attempts. It limits the precision of the measurement, so it is much
+/// shorter than the fastest restart.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Compares servers that accept etcd's flags, one after the other.
@@ -181,7 +182,7 @@ fn duration_help() -> String {
     format!("On two cores this takes {standard}, with --quick {quick}, with --full {full}.")
 }
 
-/// Runs the plan with each server in turn. A failure ends the current stage only.
+/// Runs the plan against each server. A failure aborts only the current stage.
 pub(crate) fn compare(contenders: &[Contender], plan: &Plan, directory: Option<PathBuf>) -> Runner {
     let mut runner = Runner::new(Report::new(names(contenders), &plan.settings()));
     (runner.output_dir, runner.estimated_total) =
@@ -212,23 +213,24 @@ pub(crate) fn compare(contenders: &[Contender], plan: &Plan, directory: Option<P
             );
         }
     }
-    // The last step can have failed.
+    // Save the report once more, because a failed last step has not saved it.
     runner.completed(Duration::ZERO);
     runner
 }
 
-/// One stage of one server, with a new cluster.
+/// Runs the trials of one stage against a new cluster of one server.
 struct StageRun<'a> {
     plan: &'a Plan,
     members: usize,
     runner: &'a mut Runner,
     cluster: Cluster,
-    /// The first values that [`StageRun::add_growth`] has received, with few keys.
+    /// The first value of each metric passed to [`StageRun::add_growth`], which is measured with
+    /// few keys.
     first_values: Vec<(&'static str, f64)>,
 }
 
 impl StageRun<'_> {
-    /// Runs trials that have the same stage.
+    /// Fills the cluster, and runs the trials, which must all have the same stage.
     fn run_trials(mut self, contender: &Contender, trials: &[Trial]) -> Result<(), BenchError> {
         if contender.authenticated {
             self.cluster.user = Some(users::enable(&mut self.pool()?)?);
@@ -254,7 +256,7 @@ impl StageRun<'_> {
         Ok(())
     }
 
-    /// Measures the memory of members that have only been started.
+    /// Measures the memory of newly started, empty members.
     fn measure_idle(&mut self) -> Result<(), BenchError> {
         thread::sleep(IDLE_TIME);
         let usage = Usage::of(&pids(&mut self.cluster))?;
@@ -300,7 +302,7 @@ impl StageRun<'_> {
             Trial::Unsynced => ("put without syncs", Load::Put { keys, value_bytes }),
             Trial::Maintenance => return self.measure_maintenance(),
             Trial::Join => return self.measure_join(keys),
-            // These are measured before the cluster is filled, or meanwhile.
+            // These trials are measured before or while the cluster is filled.
             Trial::Idle | Trial::Million | Trial::Restart => return Ok(()),
         };
         for &clients in &self.plan.clients {
@@ -349,8 +351,8 @@ impl StageRun<'_> {
         }
     }
 
-    /// Measures the latency of events: for one watcher that receives each put before the next one
-    /// is sent, or for a `fan_out` and puts at a steady rate.
+    /// Measures watch event latency. Without `fan_out`, a single watcher receives each put before
+    /// the next is sent. With it, many watchers receive puts that are sent at a constant rate.
     fn measure_watch(&mut self, fan_out: Option<(usize, usize, u32)>) -> Result<(), BenchError> {
         let (watchers, streams, _) = fan_out.unwrap_or((1, 1, 0));
         let params = WatchParams {
@@ -415,7 +417,7 @@ impl StageRun<'_> {
         Ok(())
     }
 
-    /// Measures memory and disk space with this number of keys, and the time of a restart.
+    /// Measures memory, disk space and restart time for a store with `keys` keys.
     fn measure_footprint(&mut self, keys: usize) -> Result<(), BenchError> {
         let name = format!("{keys} keys");
         if self.plan.has(Trial::Million) {
@@ -429,7 +431,8 @@ impl StageRun<'_> {
             add_metric(self.runner, &name, "disk MiB", files as f64 / MIB);
             let of_engines = format!("engine's files with {name}");
             add_metric(self.runner, &of_engines, "disk MiB", engines as f64 / MIB);
-            // A restart must follow the writes at once, so that it has entries to apply.
+            // A restart must follow the writes immediately, so that there are log entries to
+            // replay.
             if !self.plan.has(Trial::Restart) {
                 thread::sleep(IDLE_TIME);
                 self.add_memory(&format!("{name}, {IDLE_TIME:?} later"))?;
@@ -441,7 +444,8 @@ impl StageRun<'_> {
         Ok(())
     }
 
-    /// Kills all members, and measures the time from their start to the first linearizable get.
+    /// Kills and restarts all members, and measures the time until the first linearizable get
+    /// succeeds.
     fn measure_restart(&mut self, name: &str) -> Result<(), BenchError> {
         thread::scope(|scope| {
             for member in &mut self.cluster.members {
@@ -465,7 +469,7 @@ impl StageRun<'_> {
     }
 
     /// Measures the time from a new member's start until it has the same revision as the others. It
-    /// needs a snapshot, because the logs of the others are trimmed.
+    /// needs a snapshot, because the others have trimmed their Raft logs.
     fn measure_join(&mut self, keys: usize) -> Result<(), BenchError> {
         let name = format!("a new member with {keys} keys");
         let position = self.cluster.add(JoinMode::AsLearner);
@@ -476,7 +480,7 @@ impl StageRun<'_> {
         Ok(())
     }
 
-    /// Remembers the first value of a figure, and adds the ratio of a later one to it.
+    /// Remembers the first value of a metric. For each later value, reports its ratio to the first.
     fn add_growth(&mut self, load: &str, name: &'static str, value: f64) {
         match self.first_values.iter().find(|(known, _)| *known == name) {
             Some((_, few)) => add_metric(self.runner, load, name, value / few),
@@ -484,7 +488,7 @@ impl StageRun<'_> {
         }
     }
 
-    /// Adds the members' memory to the report, and returns the resident part in MiB.
+    /// Adds the members' memory usage to the report, and returns the resident memory in MiB.
     fn add_memory(&mut self, name: &str) -> Result<f64, BenchError> {
         let usage = Usage::of(&pids(&mut self.cluster))?;
         let resident = usage.resident_bytes as f64 / MIB;
@@ -510,7 +514,7 @@ impl StageRun<'_> {
         Ok(())
     }
 
-    /// Connects to all members. Waits until earlier requests are done.
+    /// Connects to all members, and waits until earlier requests have been processed.
     fn pool(&mut self) -> Result<Pool, BenchError> {
         let mut pool = Pool::open(&leader_first(&mut self.cluster), self.plan.connections)?;
         if self.cluster.user.is_some() {
@@ -525,7 +529,7 @@ fn add_metric(runner: &mut Runner, load: &str, name: &str, value: f64) {
     runner.add(load, &[Metric::by_name(name, value).expect("it lists each figure of this module")]);
 }
 
-/// Adds throughput, latencies and CPU time of a load.
+/// Adds a workload's throughput, latencies and CPU time to the report.
 fn add_outcome(runner: &mut Runner, load: &str, outcome: &LoadOutcome) {
     runner.run_step(load, |_| outcome.require_success().map(drop));
     if outcome.responses == 0 {
@@ -537,7 +541,7 @@ fn add_outcome(runner: &mut Runner, load: &str, outcome: &LoadOutcome) {
     add_metric(runner, load, "generator's CPU µs each", outcome.generator_cpu_us());
 }
 
-/// Adds the latencies of the puts that were due in a phase of [`upkeep`].
+/// Adds the latencies of the puts that were due in one phase of [`run_maintenance`].
 fn add_phase(runner: &mut Runner, load: &str, PhaseResult { outcome, .. }: &PhaseResult) {
     runner.run_step(load, |_| outcome.require_success().map(drop));
     add_latencies(runner, load, outcome);
@@ -554,7 +558,7 @@ fn add_latencies(runner: &mut Runner, load: &str, outcome: &LoadOutcome) {
     runner.report.add_histogram(runner.server, runner.case(load), &outcome.latencies);
 }
 
-/// The seconds from `started` until a restart or a join is complete.
+/// Polls `is_complete` until it returns `true`, and returns the seconds since `started`.
 fn seconds_until(
     name: &str,
     started: Instant,
@@ -569,7 +573,7 @@ fn seconds_until(
     Ok(started.elapsed().as_secs_f64())
 }
 
-/// Whether any member serves a linearizable get.
+/// Returns whether any member serves a linearizable get.
 fn is_serving(endpoints: &[String]) -> bool {
     endpoints.iter().any(|endpoint| {
         let pool = Pool::open(std::slice::from_ref(endpoint), 1);
@@ -577,7 +581,7 @@ fn is_serving(endpoints: &[String]) -> bool {
     })
 }
 
-/// Whether all members have the same revision.
+/// Returns whether all members have the same revision.
 fn have_same_revision(cluster: &mut Cluster) -> Result<bool, BenchError> {
     let statuses = cluster.statuses().map_err(BenchError)?;
     let mut revisions = statuses.iter().map(|(_, status)| status.revision);

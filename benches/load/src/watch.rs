@@ -1,4 +1,5 @@
-//! Watchers, and the latency of the events that they receive.
+//! The watch workload: creates watchers, sends puts, and measures how long their events take to
+//! arrive.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -16,36 +17,37 @@ use crate::wire::{BenchError, CallFailure, Event, Streams, framed};
 
 pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
-/// The prefix of the watched keys of all runs.
+/// The common prefix of the watched keys of all runs.
 pub(crate) const WATCHED_PREFIX: &str = "watched/";
 
-/// The prefix of the watched keys. It is different in each run, so that late events of an earlier
-/// run are not counted. The number in a key is the number of its put.
+/// Returns a unique key prefix for one run, so that late events from an earlier run are not
+/// counted. Each key ends with the sequence number of its put.
 fn prefix() -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     format!("{WATCHED_PREFIX}{}/", now.as_nanos())
 }
 
-/// The end of the range of all keys with this prefix.
+/// Returns the range end that covers all keys with this prefix.
 pub(crate) fn prefix_end(prefix: &str) -> Vec<u8> {
     let mut end = prefix.as_bytes().to_vec();
     *end.last_mut().expect("a prefix is not empty") += 1;
     end
 }
 
-/// A watcher of all keys with this prefix. The revision 0 stands for the next one.
+/// Builds a request to watch all keys with this prefix. A start revision of 0 means the next
+/// revision.
 pub(crate) fn prefix_watch(prefix: &str, start_revision: i64) -> WatchCreateRequest {
     let (key, range_end) = (prefix.to_owned().into(), prefix_end(prefix).into());
     WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() }
 }
 
-/// The encoded request that creates such a watcher.
+/// Encodes the request from [`prefix_watch`] as a gRPC message.
 pub(crate) fn encoded_watch(prefix: &str, start_revision: i64) -> Vec<u8> {
     let create = RequestUnion::CreateRequest(prefix_watch(prefix, start_revision));
     framed(&WatchRequest { request_union: Some(create) })
 }
 
-/// This bit is set in the tokens of watch streams. The token of a put is its number.
+/// This bit is set in the tokens of watch streams. A put's token is its sequence number.
 const WATCH_STREAM_BIT: u64 = 1 << 63;
 
 /// How long to wait until all watches are created, and until all events have arrived.
@@ -54,11 +56,12 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of watchers, and the rate and duration of the puts.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct WatchParams {
-    /// How many watches there are. All of them watch all keys.
+    /// The number of watchers. Each one watches all keys.
     pub(crate) watchers: usize,
-    /// How many streams they share.
+    /// The number of streams that the watchers share.
     pub(crate) streams: usize,
-    /// Puts per second. With `None`, the next put follows when all watchers have received the last.
+    /// Puts per second. With `None`, each put is sent once all watchers have received the previous
+    /// one.
     pub(crate) per_second: Option<u32>,
     /// The length of the values in bytes.
     pub(crate) value_bytes: usize,
@@ -68,12 +71,12 @@ pub(crate) struct WatchParams {
     pub(crate) measured: Duration,
 }
 
-/// Creates watches and sends puts. Measures the time from when each put was due until each watcher
-/// received its event. [`LoadOutcome::responses`] counts events.
+/// Creates watches and sends puts. Measures the time from each put's scheduled start until each
+/// watcher receives its event. [`LoadOutcome::responses`] counts events.
 ///
 /// # Errors
 ///
-/// If a connection breaks, or a watch cannot be created.
+/// Fails if a connection breaks, or if a watch cannot be created.
 pub(crate) fn watch(
     pool: &mut Pool,
     params: WatchParams,
@@ -93,11 +96,11 @@ pub(crate) fn watch(
     Ok(watch.outcome)
 }
 
-/// A put, and how many of its events have arrived.
+/// A put that has been sent, and the delivery state of its event.
 #[derive(Debug)]
 struct PutState {
     due: Instant,
-    /// How many watchers have not received the event.
+    /// The number of watchers that have not received the event yet.
     pending: u32,
     failed: bool,
 }
@@ -112,7 +115,7 @@ struct WatchLoad {
     puts: Vec<PutState>,
     created: usize,
     completed_puts: usize,
-    /// How many events have not arrived, of all puts that have not failed.
+    /// The total number of events still expected, excluding those of failed puts.
     total_pending: usize,
     window_start: Instant,
     window_end: Instant,
@@ -205,9 +208,8 @@ impl WatchLoad {
         pool.streams(0).call(PUT, message, number as u64);
     }
 
-    /// Waits for the events that have not arrived. An event that is missing at the deadline counts
-    /// as a failure. It is also recorded with the time until then, so that the latencies include
-    /// it.
+    /// Waits for the outstanding events. An event that is still missing at the deadline counts as a
+    /// failure, and its delay so far is recorded as a latency.
     fn wait_for_pending(&mut self, pool: &mut Pool) -> Result<(), BenchError> {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         let waits =
@@ -241,7 +243,7 @@ impl WatchLoad {
         }
     }
 
-    /// Records the end of a put. After a failure its events may still arrive, because a server that
+    /// Records the result of a put. A failed put's events may still arrive, because a server that
     /// returns a timeout may have committed the put. They are accepted, but not waited for.
     fn complete_put(&mut self, number: usize, result: Result<(), CallFailure>) {
         self.completed_puts += 1;
@@ -253,8 +255,7 @@ impl WatchLoad {
         }
     }
 
-    /// Handles a response on a watch stream. Fields 3 and 4 are set if a watch was created or
-    /// canceled. Field 11 contains events.
+    /// Handles a `WatchResponse`, whose fields 3, 4 and 11 are `created`, `canceled` and `events`.
     fn receive(&mut self, response: &[u8]) {
         let now = Instant::now();
         for (number, field) in fields(response) {
@@ -285,8 +286,8 @@ impl WatchLoad {
         if now >= self.window_start && now <= self.window_end {
             self.outcome.responses += 1;
         }
-        // Latencies are chosen by the time of the put, not of the event. Otherwise late events
-        // would not count, and a slow server would seem fast.
+        // A latency counts if the put was due in the window, regardless of when its event arrived.
+        // Otherwise late events would be ignored, and a slow server would seem fast.
         if put.due >= self.window_start && put.due <= self.window_end {
             self.outcome.latencies.record(now - put.due);
         }

@@ -1,16 +1,16 @@
-//! A gRPC client over plaintext HTTP/2 that uses as little CPU time as possible.
+//! A minimal gRPC client over plaintext HTTP/2, designed to use as little CPU time as possible.
 //!
-//! The generator shares the machine with the servers, so its own CPU time limits what it can
-//! measure. An ordinary client spends about 20 µs on a request, for a task, a dozen allocations and
-//! a header map. This client avoids them:
+//! The load generator shares the machine with the servers, so its own CPU time limits what it can
+//! measure. A regular client spends about 20 µs per request on a task, a dozen allocations and a
+//! header map. This client avoids those costs:
 //!
-//! - The headers of a request have seven bytes, or eight with a user's token. They refer to headers
-//!   of earlier requests that the server has stored (RFC 7541).
-//! - The message is encoded in advance, see [`message`](crate::message).
-//! - Responses are read in place, in the buffer that the socket has filled.
+//! - A request's headers take seven bytes, or eight with an auth token, because they are indices
+//!   into the server's HPACK table (RFC 7541).
+//! - Messages are encoded in advance. See [`message`](crate::message).
+//! - Responses are parsed in place, in the socket's read buffer.
 //!
-//! [`Connection`] is a state machine without a socket and a clock. It receives bytes, and returns
-//! events and bytes to send.
+//! [`Connection`] is a sans-I/O state machine. It consumes received bytes, and produces events and
+//! bytes to send.
 
 mod connection;
 mod frame;

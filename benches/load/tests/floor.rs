@@ -1,4 +1,5 @@
-//! Runs the members of the floor, and sends requests to them with an ordinary client.
+//! Tests the *floor*, the minimal replicated server that the `targets` benchmark uses as a lower
+//! bound, by sending it requests with a regular gRPC client.
 
 use std::fs;
 use std::path::Path;
@@ -22,8 +23,8 @@ fn address(member: &Process, prefix: &str) -> String {
     line.trim_start_matches(prefix).to_owned()
 }
 
-/// Sends each kind of request to a member. Returns how many files have the value when its put is
-/// answered.
+/// Sends a put, a transaction and a get to a member. Returns the number of log files that contain
+/// the value when the put is acknowledged.
 async fn count_copies(url: String, value: &'static str, directory: &Path) -> usize {
     let endpoint = Endpoint::from_shared(url).expect("the URL is valid");
     let mut kv = KvClient::new(endpoint.connect().await.expect("the member listens"));

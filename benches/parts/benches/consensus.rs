@@ -1,5 +1,5 @@
-//! Measures each consensus part: the time from proposals until all members have applied them.
-//! Disks and networks take no time.
+//! Benchmarks each consensus implementation by timing a batch of proposals until all members have
+//! applied it. There is no real disk or network, so only CPU time is measured.
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_m
 use server::{ConsensusPart, Parts};
 use units::{ConfState, HardState, Index, NodeId, Position, Term, Time};
 
-/// Proposals in one call. A busy member has groups of about this size.
+/// The number of proposals per call. A busy member has batches of about this size.
 const BATCH: usize = 100;
 
-/// The length of a proposal.
+/// The size of a proposal.
 const COMMAND_BYTES: usize = 300;
 
-/// The position before the first entry of a new cluster's log.
+/// The log position before a new cluster's first entry.
 const BOOTSTRAP_POSITION: Position = Position { term: Term(1), index: Index(1) };
 
 const LIMITS: Limits = Limits {
@@ -27,7 +27,7 @@ const LIMITS: Limits = Limits {
     apply_bytes_max: 1 << 20,
 };
 
-/// Members whose messages and writes take no time.
+/// A cluster in which messages are delivered and writes are persisted instantly.
 struct InMemoryCluster {
     nodes: Vec<Box<dyn Consensus>>,
     now: Time,
@@ -61,7 +61,7 @@ impl InMemoryCluster {
         this
     }
 
-    /// Advances the time until there is a leader.
+    /// Advances the simulated clock until a leader is elected.
     fn elect(&mut self) {
         while self.leader().is_none() {
             let deadlines = self.nodes.iter().filter_map(|node| node.deadline());
@@ -77,7 +77,7 @@ impl InMemoryCluster {
         self.nodes.iter().position(|node| node.status().role == Role::Leader)
     }
 
-    /// Performs the effects of all members until there are none left.
+    /// Handles the effects of all members until none are left.
     fn run_until_idle(&mut self) {
         let mut is_busy = true;
         while is_busy {

@@ -1,4 +1,4 @@
-//! Measures the operations of engines.
+//! Benchmarks each storage engine: batched writes, synced writes, point reads and range scans.
 
 use std::hint::black_box;
 use std::ops::Bound;
@@ -12,12 +12,12 @@ use tempfile::TempDir;
 const HISTORY: Table = Table { id: 1, name: "history" };
 const HEADS: Table = Table { id: 2, name: "heads" };
 
-/// Puts in one batch. A busy member applies groups of about this size.
+/// The number of puts per batch. A busy member applies batches of about this size.
 const BATCH: usize = 100;
 
 const NO_STORAGE_ERROR: &str = "storage for benchmarks does not fail";
 
-/// Writes all puts in one batch, each to both tables. Does not wait for the disk.
+/// Writes all puts in one batch, each to both tables. Does not sync.
 fn write(engine: &dyn Backend, puts: &[Put]) {
     let mut batch = Batch::new();
     for (revision, key, value) in puts {
@@ -25,11 +25,11 @@ fn write(engine: &dyn Backend, puts: &[Put]) {
         batch.put(HEADS, key.clone(), value.clone());
     }
     engine.write(batch).expect(NO_STORAGE_ERROR);
-    // A member also creates a view after each write, for its readers.
+    // A member also creates a read view after each write, so that cost is included.
     drop(black_box(engine.view()));
 }
 
-/// The total length of the values of the page that begins with the key `from`.
+/// Scans one page starting at the key `from`, and returns the total size of its values.
 fn scan_page(engine: &dyn Backend, from: &[u8]) -> usize {
     let (mut seen, mut bytes) = (0, 0);
     let bounds = (Bound::Included(from), Bound::Unbounded);

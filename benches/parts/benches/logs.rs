@@ -1,4 +1,5 @@
-//! Measures how logs append and sync entries, one at a time and many at once.
+//! Benchmarks each Raft log implementation by appending and syncing entries, one at a time and in
+//! batches.
 
 use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
@@ -7,15 +8,15 @@ use server::{LogSite, Parts};
 use tempfile::TempDir;
 use units::{ClusterId, ConfState, Entry, EntryKind, HardState, Index, NodeId, Position, Term};
 
-/// The length of an entry that puts a value of 256 bytes.
+/// The size of an entry that puts a 256-byte value.
 const ENTRY_BYTES: usize = 300;
 
-/// The log is trimmed after this number of entries, like that of a member.
+/// The log is trimmed after this many entries, as in a real member.
 const TRIM_EVERY: u64 = 10_000;
 
 const NO_STORAGE_ERROR: &str = "storage for benchmarks does not fail";
 
-/// A log that grows at its end and is trimmed regularly.
+/// Appends to a Raft log, and trims it regularly.
 struct LogWriter {
     log: Box<dyn RaftLog>,
     last: u64,

@@ -1,13 +1,14 @@
-//! Measures the disk space of engines in relation to the size of the data in use.
+//! Measures each storage engine's space amplification: its disk usage relative to the size of the
+//! live data.
 //!
 //! ```text
 //! cargo bench --package etcdd-parts-bench --bench space -- [engine] [seconds]
 //! ```
 //!
-//! The load overwrites random keys at a steady rate, with values that cannot be compressed. Every
-//! half minute it compacts the history up to the revision of half a minute before. A Kubernetes API
-//! server does the same every five minutes. A compaction reduces the size in use immediately, and
-//! the size of the files later.
+//! The workload overwrites random keys at a constant rate, with incompressible values. Every 30
+//! seconds, it compacts the history up to the revision of 30 seconds earlier. A Kubernetes API
+//! server does the same every five minutes. A compaction reduces the live data immediately, but the
+//! files shrink only later.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -55,17 +56,16 @@ fn main() {
     }
 }
 
-/// Writes to an engine like a member's keyspace.
+/// Writes to an engine in the same pattern as a member's keyspace.
 struct KeyspaceLoad<'a> {
     engine: &'a dyn Backend,
     rng: Rng,
     /// The newest revision of each key.
     heads: Vec<u64>,
     revision: u64,
-    /// Superseded versions, oldest first: the revision that superseded them, the number of the key,
-    /// and their own revision.
+    /// Superseded versions, oldest first, as `(superseding revision, key number, own revision)`.
     superseded: VecDeque<(u64, u64, u64)>,
-    /// How many versions are in use, that is, not compacted.
+    /// The number of versions that have not been compacted.
     versions: u64,
 }
 
@@ -100,8 +100,8 @@ impl<'a> KeyspaceLoad<'a> {
         }
     }
 
-    /// Deletes a batch of the versions that were superseded up to a revision. Returns whether all
-    /// of them are deleted.
+    /// Deletes one batch of the versions that were superseded at or before revision `to`. Returns
+    /// whether all of them have been deleted.
     fn compact(&mut self, to: u64) -> bool {
         let mut batch = Batch::new();
         for _ in 0..DELETE_BATCH {
@@ -119,7 +119,7 @@ impl<'a> KeyspaceLoad<'a> {
         false
     }
 
-    /// Runs the load, and returns the measured ratios of disk space to the size in use.
+    /// Runs the workload, and returns the sampled ratios of disk usage to live data size.
     fn run(mut self, time: Duration) -> Vec<f64> {
         let (start, mut puts, mut ratios) = (Instant::now(), 0, Vec::new());
         let (mut next, mut next_compact_revision) = (COMPACTION_INTERVAL, self.revision);
@@ -143,7 +143,8 @@ impl<'a> KeyspaceLoad<'a> {
             }
             std::thread::sleep(Duration::from_millis(10));
             let in_use = self.versions * (VALUE_BYTES as u64 + RECORD_BYTES);
-            // Before, the engine may still have files from the initial puts.
+            // Skip the first samples, because the engine may still have files from the initial
+            // puts.
             if start.elapsed() > COMPACTION_INTERVAL / 2 {
                 ratios.push(self.engine.stats().disk_bytes as f64 / in_use as f64);
             }

@@ -1,4 +1,5 @@
-//! Measures how transports send frames and snapshots between two members on this machine.
+//! Benchmarks each peer transport by sending frames and snapshots between two members on this
+//! machine.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::num::NonZeroU64;
@@ -24,23 +25,23 @@ use transport::{
 };
 use units::{ClusterId, NodeId};
 
-/// Frames that are sent at once. A busy member has about this number for a peer.
+/// The number of frames sent at once. A busy member has about this many queued for a peer.
 const BATCH: usize = 100;
 
-/// The length of a frame with an entry that puts a value of 256 bytes.
+/// The size of a frame with one entry that puts a 256-byte value.
 const FRAME_BYTES: usize = 300;
 
-/// The length of a heartbeat.
+/// The size of a heartbeat frame.
 const HEARTBEAT_BYTES: usize = 30;
 
-/// The size of a snapshot's pieces, and their number.
+/// The size and the number of a snapshot's chunks.
 const CHUNK_BYTES: usize = 1 << 20;
 const CHUNKS: usize = 32;
 
 /// The flow-control window of a stream and of a connection, as on a member's peer port.
 const WINDOW_BYTES: u32 = 4 << 20;
 
-/// How long to wait for sent bytes before the benchmark fails.
+/// How long to wait for bytes to arrive before the benchmark fails.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 const CLUSTER: ClusterId = ClusterId(1);
@@ -56,8 +57,8 @@ struct MemberPair {
     _runtimes: Option<[Runtime; 2]>,
 }
 
-/// The receiving side of a member. It counts the received bytes. If `back` is set, it returns
-/// heartbeats to their sender instead.
+/// The receiving side of a member, which counts the bytes that arrive. If `echo_via` is set,
+/// heartbeats are echoed to their sender instead.
 #[derive(Default)]
 struct CountingSink {
     received: ByteCounter,
@@ -95,7 +96,7 @@ impl Sink for CountingSink {
     fn removed(&self, _by: NodeId) {}
 }
 
-/// Counts the bytes that a member has received.
+/// Counts the bytes that a member has received, and lets another thread wait for them.
 #[derive(Debug, Default)]
 struct ByteCounter {
     count: Mutex<ByteCounts>,
@@ -118,7 +119,7 @@ impl ByteCounter {
         }
     }
 
-    /// Waits for this number of bytes, in addition to those of earlier calls.
+    /// Waits for `bytes` more bytes, in addition to those that earlier calls waited for.
     fn wait_for(&self, bytes: usize) {
         let mut count = self.count.lock();
         count.expected += bytes;
@@ -127,7 +128,7 @@ impl ByteCounter {
     }
 }
 
-/// A snapshot that repeats the same piece.
+/// A snapshot source that yields the same chunk repeatedly.
 struct RepeatedChunks {
     chunk: Bytes,
     left: usize,
@@ -150,7 +151,7 @@ impl MemberPair {
         self.sink_of_two.received.wait_for(frames.iter().map(Bytes::len).sum());
     }
 
-    /// Sends a heartbeat, and waits until the other member has sent it back.
+    /// Sends a heartbeat, and waits until the other member has echoed it.
     fn round_trip(&self, frame: &Bytes) {
         self.one.send(TWO, Lane::Heartbeat, frame.clone());
         self.sink_of_one.received.wait_for(frame.len());
@@ -164,14 +165,14 @@ impl MemberPair {
         self.sink_of_one.received.wait_for(1);
     }
 
-    /// Starts and connects two members with this part.
+    /// Starts two members with this transport, and connects them.
     fn start_with(component: &dyn TransportPart) -> Self {
         let directory = TempDir::new().expect("a temporary directory can be created");
         let own = self_made(directory.path(), &["127.0.0.1"], 1);
         let own = own.expect("a certificate can be created");
         let tls = Settings { own: Some(own), trusts_any_server: true, ..Settings::default() };
         let sinks = [(); 2].map(|()| Arc::<CountingSink>::default());
-        // A member has one thread for all traffic with its peers.
+        // A real member has one thread for all peer traffic.
         let runtime = |()| Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtimes = [(); 2].map(runtime).map(|built| built.expect("a thread can be started"));
         let start = |id, sink: &Arc<CountingSink>, runtime| {

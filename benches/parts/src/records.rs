@@ -2,22 +2,22 @@
 
 use fastrand::Rng;
 
-/// How many keys exist. They do not fit into the engines' caches.
+/// The number of keys. Their records do not fit into the engines' caches.
 pub const KEYS: u64 = 100_000;
-/// How many records a page contains.
+/// The number of records in a page.
 pub const PAGE: usize = 500;
-/// The length of a value.
+/// The size of a value.
 const VALUE_BYTES: usize = 256;
 
-/// A put: its revision, the key, and the value.
+/// A put, as its big-endian revision, its key and its value.
 pub type Put = ([u8; 8], Vec<u8>, Vec<u8>);
 
-/// The key with this number, in the form of Kubernetes.
+/// Returns the key with this number, in the format of a Kubernetes pod key.
 pub fn key(number: u64) -> Vec<u8> {
     format!("/registry/pods/default/{number:08}").into_bytes()
 }
 
-/// A generator of records. It returns the same records in each run.
+/// A generator of records. It produces the same records in every run.
 #[derive(Debug)]
 pub struct Records {
     rng: Rng,
@@ -31,12 +31,12 @@ impl Default for Records {
 }
 
 impl Records {
-    /// A random key.
+    /// Returns a random key.
     pub fn random_key(&mut self) -> Vec<u8> {
         key(self.rng.u64(..KEYS))
     }
 
-    /// A put of this key, with a random value that cannot be compressed.
+    /// Returns a put of this key, with a random, incompressible value.
     pub fn put(&mut self, key: Vec<u8>) -> Put {
         self.revision += 1;
         let mut value = vec![0; VALUE_BYTES];
@@ -44,7 +44,7 @@ impl Records {
         (self.revision.to_be_bytes(), key, value)
     }
 
-    /// This number of puts of random keys.
+    /// Returns `len` puts of random keys.
     pub fn puts(&mut self, len: usize) -> Vec<Put> {
         (0..len)
             .map(|_| {

@@ -1,9 +1,14 @@
-//! Checks the allocations and system calls of lone requests against recorded budgets.
+//! A regression check that compares the allocations and system calls per request with recorded
+//! budgets. Requests are sent one at a time.
 //!
-//! The result must not depend on the machine. A budget is the median of several runs with a margin,
-//! and one run within it is enough. Timers add more to a run on a slow machine, so a run above the
-//! budget is reduced by the count of an equally long time without requests. If the runs are
-//! so slow that the engine writes files during each one, the check says so and does not fail.
+//! The result must not depend on the machine:
+//!
+//! - A budget is the median of several runs plus a margin, and the check passes if any run stays
+//!   within it.
+//! - Background timers add more to a run on a slow machine. So if a run exceeds its budget, the
+//!   count of an equally long idle period is subtracted.
+//! - If the runs are so slow that the storage engine flushes during each one, the check reports
+//!   that it cannot be done, instead of reporting an exceeded budget.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -22,17 +27,17 @@ use crate::report::median;
 use crate::runner::catch_panic;
 use crate::wire::BenchError;
 
-/// The check fails after this number of runs above a budget. Usually the first run passes.
+/// The check fails after this many runs over budget. Usually the first run passes.
 const RUNS_MAX: usize = 12;
 
-/// A longer run proves no excess. The engine writes files every few seconds, and a usual run takes
-/// a fifth of this time.
+/// A run that takes longer than this does not count as over budget, because the storage engine
+/// flushes every few seconds. A typical run takes a fifth of this time.
 const RUN_TIME_MAX: Duration = Duration::from_millis(1_500);
 
-/// The check fails after this number of slow or failed runs.
+/// The check gives up after this many slow or failed runs.
 const INVALID_RUNS_MAX: usize = 4;
 
-/// The runs whose median is recorded.
+/// The number of runs whose median becomes the budget with `--record`.
 const RECORDED_RUNS: usize = 7;
 
 /// Fails if a lone request to one member exceeds its budget of allocations or system calls.
@@ -51,7 +56,7 @@ pub struct BudgetCheck {
 }
 
 impl BudgetCheck {
-    /// Prints each count with its budget. Returns whether none is exceeded.
+    /// Prints each count and its budget. Returns whether all counts are within their budgets.
     pub fn run(&self) -> Result<bool, BenchError> {
         let mut budgets = if self.record { BTreeMap::new() } else { self.read()? };
         let (cluster, leader) = start_filled(&self.tested.contender()?, 1, |_| ())?;
@@ -96,17 +101,17 @@ impl BudgetCheck {
     }
 }
 
-/// The member whose work is counted.
+/// The single-member cluster whose allocations and system calls are counted.
 struct TracedMember {
     cluster: Cluster,
     leader: String,
-    /// The client of the last run, unless that run has failed.
+    /// The client of the previous run, for reuse. `None` if that run failed.
     script: Option<RequestScript>,
 }
 
 impl TracedMember {
-    /// The events for each request of one run, and its duration. Above the budget, the events of
-    /// timers are subtracted.
+    /// Runs the script once, and returns the count per request and the duration of the run. If the
+    /// count is over budget, the count of an equally long idle period is subtracted.
     fn count(
         &mut self,
         call: RequestKind,
@@ -130,7 +135,8 @@ impl TracedMember {
                 thread::sleep(took);
                 Ok(())
             };
-            // The engine's files can be written in one of these times, which would hide an excess.
+            // Use the lower of two idle periods. The engine may flush during one, and subtracting
+            // that work would hide a regression.
             let first = counter.count(&mut self.cluster, wait)?;
             count -= first.min(counter.count(&mut self.cluster, wait)?);
         }
@@ -138,20 +144,21 @@ impl TracedMember {
     }
 }
 
-/// The budget for a usual count.
+/// Returns the budget for a typical count, which adds a margin for noise.
 fn with_margin(call: RequestKind, counter: Counter, count: f64) -> f64 {
     match (call, counter) {
-        // A run has few pages, so the lag of the counter weighs more.
+        // The allocation counter lags behind, which matters more in a run of only a few pages.
         (RequestKind::Page, Counter::Allocations) => count * 1.25,
         (_, Counter::Allocations) => count * 1.03 + 2.0,
-        // Races decide how many writes a page needs, and whether an event shares that of its put.
+        // Races decide how many socket writes a page needs, and whether a watch event shares a
+        // write with the response to its put.
         (RequestKind::Page | RequestKind::Event, _) => count + 2.6,
         _ => count + 0.6,
     }
 }
 
-/// Repeats a run until its count is within the budget. Returns the least count, or `None` if the
-/// runs are too slow. A failed run is repeated too, because requests time out when the disk stalls.
+/// Repeats `run` until its count is within the budget. Returns the lowest count, or `None` if the
+/// runs are too slow. A failed run is retried too, because requests time out when the disk stalls.
 fn retry_until_within_budget(
     budget: f64,
     mut run: impl FnMut() -> Result<(f64, Duration), BenchError>,

@@ -1,4 +1,5 @@
-//! Counts instructions with valgrind's `callgrind`. Those of the kernel are not included.
+//! Counts the instructions that members execute, using valgrind's `callgrind`, and attributes them
+//! to crates. Kernel instructions are not included.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -11,26 +12,27 @@ use crate::contender::pids;
 use crate::report::table;
 use crate::wire::BenchError;
 
-/// A crate has its own row if it has this share of the instructions of some request. That includes
-/// the ten largest of a put.
+/// A crate gets its own table row if it accounts for at least this fraction of the instructions of
+/// some request. For a put, that covers the top ten crates.
 const SHARE_MIN: f64 = 0.025;
 
-/// The row of all other crates, and of functions without symbols.
+/// The table row for all other crates, and for functions without symbols.
 const OTHERS: &str = "others";
 
-/// Instructions for one request, by crate.
+/// Instruction counts per request, by crate.
 #[derive(Debug, Default)]
 pub(super) struct Instructions(BTreeMap<String, f64>);
 
 impl Instructions {
-    /// Adds a profile of this number of requests.
+    /// Adds the counts from a callgrind profile, divided by the number of requests that it covers.
     pub(super) fn add(&mut self, profile: &str, requests: f64) {
         let (mut lines, mut owner) = (profile.lines(), OTHERS);
         while let Some(line) = lines.next() {
             if let Some(function) = line.strip_prefix("fn=") {
                 owner = crate_of(function);
             } else if line.starts_with("calls=") {
-                // The next line repeats the costs of the called function.
+                // Skip the next line: it has the cost of the callee, which is counted in its own
+                // entry.
                 lines.next();
             } else if line.starts_with(|first: char| first.is_ascii_digit())
                 && let Some(Ok(cost)) = line.split(' ').nth(1).map(str::parse::<f64>)
@@ -49,7 +51,8 @@ impl Instructions {
     }
 }
 
-/// Lets a member run in `callgrind`, which counts nothing before `instrumentation on`.
+/// Makes the member run under `callgrind`. Nothing is counted until the `instrumentation on`
+/// command.
 pub(super) fn run_under_callgrind(member: &mut Member) {
     member.set_launcher(&[
         "valgrind",
@@ -62,9 +65,9 @@ pub(super) fn run_under_callgrind(member: &mut Member) {
     ]);
 }
 
-/// Sends a monitor command of `callgrind` to all members.
+/// Sends a `callgrind` monitor command to all members.
 pub(super) fn send_command(cluster: &mut Cluster, command: &str) {
-    // An idle member needs a tenth of a second to respond.
+    // An idle member takes about 100 ms to respond, so send the commands in parallel.
     thread::scope(|scope| {
         for pid in pids(cluster) {
             let mut vgdb = Command::new("vgdb");
@@ -74,7 +77,8 @@ pub(super) fn send_command(cluster: &mut Cluster, command: &str) {
     });
 }
 
-/// The profile of each member since `zero`, after this number of earlier dumps.
+/// Dumps and returns each member's profile since the last `zero` command. The number of earlier
+/// dumps determines the file name.
 pub(super) fn dump(cluster: &mut Cluster, earlier_dumps: usize) -> Result<Vec<String>, BenchError> {
     send_command(cluster, "dump");
     let extension = format!("counts.{}", earlier_dumps + 1);
@@ -82,7 +86,7 @@ pub(super) fn dump(cluster: &mut Cluster, earlier_dumps: usize) -> Result<Vec<St
     Ok(cluster.members.iter().map(read).collect::<Result<_, _>>()?)
 }
 
-/// A table with a column for each request. The crates with the largest shares come first.
+/// Formats a Markdown table with a column per request type and a row per crate, largest first.
 pub(super) fn table_by_crate(title: &str, columns: &[(String, Instructions)]) -> String {
     let counts = || columns.iter().map(|(_, counted)| counted);
     let shares = |name| counts().map(move |counted| counted.of_crate(name) / counted.total());
@@ -103,8 +107,9 @@ pub(super) fn table_by_crate(title: &str, columns: &[(String, Instructions)]) ->
     table(&headings.collect::<Vec<_>>(), rows)
 }
 
-/// The first crate in a function's name. Generic code of the standard library counts for the crate
-/// of its type, if the name contains one.
+/// Returns the crate to which a function's instructions are attributed, which is the first crate in
+/// its name. Generic standard library code is attributed to the crate of its type parameter, if the
+/// name contains one.
 fn crate_of(function: &str) -> &str {
     let paths = function.split(|letter: char| !letter.is_alphanumeric() && !"_:".contains(letter));
     let mut crates = paths.filter_map(|path| Some(path.split_once("::")?.0));

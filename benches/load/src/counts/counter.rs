@@ -1,4 +1,4 @@
-//! Counts the events of running members.
+//! Counts the allocations, system calls or thread wake-ups of running members.
 
 use std::process::Command;
 
@@ -10,19 +10,21 @@ use crate::contender::pids;
 use crate::threads::ThreadUsage;
 use crate::wire::BenchError;
 
-/// The calls that [`Counter::IoCalls`] leaves out. Waits depend on races between threads, mappings
-/// on the allocator's timers, and readings of clocks on the machine's hardware.
+/// The `strace` filter for [`Counter::IoCalls`]. It excludes calls whose counts vary: waits depend
+/// on races between threads, memory mappings on the allocator's timers, and clock reads on the
+/// hardware.
 const STABLE_CALLS_FILTER: &str = "--trace=!futex,sched_yield,/epoll_p?wait,%memory,%clock";
 
-/// A kind of event.
+/// The kind of event to count.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Counter {
-    /// As the members report them. The number of each thread lags by up to 64 KiB of objects.
+    /// Heap allocations, as reported in `/debug/vars`. Each thread's count lags by up to 64 KiB of
+    /// allocations.
     Allocations,
     SystemCalls,
-    /// The system calls whose number does not depend on the machine.
+    /// Only the system calls whose counts do not depend on the machine.
     IoCalls,
-    /// How often a thread has slept.
+    /// Voluntary context switches, that is, how often a thread went to sleep.
     WakeUps,
 }
 
@@ -36,7 +38,7 @@ impl Counter {
         }
     }
 
-    /// The events of all members during some work.
+    /// Runs `work`, and returns the number of events in all members during that time.
     pub(super) fn count(
         self,
         cluster: &mut Cluster,
@@ -88,6 +90,6 @@ fn system_calls(
     tracer.terminate();
     tracer.wait(WAIT_MAX).map_err(BenchError)?;
     let total = |line: &String| line.strip_suffix("total")?.trim().parse().ok();
-    // Without any call, there is no summary.
+    // `strace` prints no summary if there were no calls.
     Ok(tracer.lines().iter().find_map(total).unwrap_or(0.0))
 }

@@ -1,5 +1,8 @@
-//! A fixed number of requests. A group is sent in one write, and the next group waits for all of
-//! its answers. The size of the server's batches therefore hardly depends on its speed.
+//! A client that sends a fixed number of requests, for repeatable counts.
+//!
+//! Requests are sent in groups. Each group goes out in one socket write, and the next group starts
+//! only after all responses have arrived. The server's batch sizes therefore hardly depend on its
+//! speed.
 
 use std::time::Instant;
 
@@ -15,16 +18,17 @@ use crate::request::{
 use crate::watch::{WATCH, encoded_watch};
 use crate::wire::{BenchError, Event, framed};
 
-/// The keys that gets and pages need. A member in valgrind writes them in about a second.
+/// The number of keys that gets and pages read. A member under valgrind writes them in about a
+/// second.
 pub(super) const KEYS: usize = 2_000;
 
-/// The value of a transaction: about the size of a node's lease in Kubernetes.
+/// The value size in transactions: about the size of a Kubernetes node's Lease object.
 const OBJECT_BYTES: usize = 512;
 
-/// The token of all watch streams. The token of a call is its position in the group.
+/// The token that identifies all watch streams. A unary call's token is its position in the group.
 const WATCH_TOKEN: u64 = u64::MAX;
 
-/// The number of the field `events` in a `WatchResponse`.
+/// The protobuf field number of `WatchResponse::events`.
 const EVENTS_FIELD: u64 = 11;
 
 /// A kind of request. Reads come first, so that they find the same store in each run.
@@ -42,15 +46,16 @@ pub(crate) enum RequestKind {
     Event,
 }
 
-/// A client with one connection.
+/// A client that sends groups of one kind of request over a single connection.
 pub(crate) struct RequestScript {
     call: RequestKind,
     group: usize,
     pool: Pool,
     requests: RequestEncoder,
-    /// For each position in a group, its place in the load and the revision of its object.
+    /// For each position in a group: its workload cursor, and the last revision of its object.
     clients: Vec<(Cursor, i64)>,
-    /// The prefix of the objects. No earlier script has written them.
+    /// The key prefix for transactions. It is random, so that no earlier script has written these
+    /// keys.
     object_prefix: String,
     watchers: usize,
 }
@@ -85,7 +90,8 @@ impl RequestScript {
         Ok(script)
     }
 
-    /// As [`RequestScript::open`], and sends some requests that fill the server's caches and buffers.
+    /// Like [`RequestScript::open`], but also sends some requests to warm up the server's caches
+    /// and buffers.
     pub(super) fn open_and_warm_up(
         endpoint: &str,
         call: RequestKind,
@@ -111,7 +117,7 @@ impl RequestScript {
         }
     }
 
-    /// The requests or events of [`RequestScript::run`].
+    /// Returns the number of requests or watch events in one [`RequestScript::run`].
     pub(super) fn operations_per_run(&self) -> f64 {
         (self.groups_per_run() * self.group) as f64
     }
@@ -120,7 +126,7 @@ impl RequestScript {
         (0..self.groups_per_run()).try_for_each(|_| self.send_group())
     }
 
-    /// Sends a group, and waits for its answers and events.
+    /// Sends one group of requests, and waits for its responses and watch events.
     pub(crate) fn send_group(&mut self) -> Result<(), BenchError> {
         for (position, (cursor, revision)) in self.clients.iter_mut().enumerate() {
             if self.call == RequestKind::Txn {
@@ -136,14 +142,16 @@ impl RequestScript {
         self.receive(self.clients.len() * (1 + self.watchers))
     }
 
-    /// A run takes less than a second in valgrind.
+    /// Returns the number of groups in a run, chosen so that a run takes less than a second under
+    /// valgrind.
     fn groups_per_run(&self) -> usize {
         let (groups_max, operations_max) =
             if self.call == RequestKind::Page { (20, 100) } else { (150, 1_500) };
         (operations_max / self.group).clamp(1, groups_max)
     }
 
-    /// Waits for a number of answers, events and confirmations of watchers.
+    /// Waits until the expected total of responses, watch events and watch confirmations has
+    /// arrived.
     fn receive(&mut self, expected: usize) -> Result<(), BenchError> {
         let (deadline, mut received, mut failure) = (Instant::now() + WAIT_MAX, 0, None);
         while received < expected && failure.is_none() {

@@ -1,5 +1,5 @@
-//! The clients of a round: a writer and a reader at each member. They never repeat a request, and
-//! never move to another member.
+//! The clients of a failover round: one writer and one reader per member. They never retry a
+//! request, and never switch to another member.
 
 use std::time::{Duration, Instant};
 
@@ -12,39 +12,40 @@ use crate::pool::Pool;
 use crate::request::{PUT, RANGE, STATUS, VALUE_BYTES};
 use crate::wire::{BenchError, Event, framed};
 
-/// The requests of all clients together. The clients take turns, and a client that waits for a
-/// response skips its turn.
+/// The total request rate. The clients send in round-robin order, one per tick, and a client that
+/// is still waiting for a response skips its tick.
 pub(super) const PER_SECOND: u32 = 200;
 
-/// Longer than the 7 s after which a server gives up a request, so that its own error is seen.
+/// Longer than the server's own request timeout of 7 s, so that the client sees the server's error.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A member's writer has an even number, and its reader has the next one.
+/// Each member's writer has an even client number, and its reader has the next one.
 const CLIENTS_PER_MEMBER: usize = 2;
 
-/// A surviving member is asked for its leader in every second turn, so each 10 ms.
+/// A surviving member is polled for its leader on every second tick, that is, every 10 ms.
 const TICKS_PER_STATUS: usize = 2;
 
-/// The token of a status request. Other tokens contain the numbers of the client and its request.
+/// The token of a status request. Every other token encodes a client number and a request number.
 const STATUS_TOKEN: u64 = u64::MAX;
 
-/// The error of a request whose connection breaks. It has no address, so that rounds can be summed.
+/// The error for a request whose connection breaks. It contains no address, so that the counts of
+/// different rounds can be added up.
 const DISCONNECTED: &str = "the connection is lost";
 
-/// The key of a member's clients.
+/// Returns the key that a member's writer and reader use.
 pub(super) fn key(member: usize) -> String {
     format!("failover/{member}")
 }
 
-/// All clients, with one connection to each member.
+/// All clients of a round. They share one connection per member.
 pub(super) struct FailoverClients {
     pool: Pool,
     start: Instant,
     tick: usize,
     histories: Vec<RequestHistory>,
-    /// The position of the member that the fault hits.
+    /// The position of the member into which the fault is injected.
     victim: usize,
-    /// The id of the leader before the fault.
+    /// The leader's member ID before the fault.
     leader: u64,
     status_in_flight: bool,
     new_leader: Option<Duration>,
@@ -68,28 +69,28 @@ impl FailoverClients {
         })
     }
 
-    /// The time since the start of the load.
+    /// Returns the time since the workload started.
     pub(super) fn now(&self) -> Duration {
         self.start.elapsed()
     }
 
-    /// When a surviving member has first reported another leader.
+    /// Returns the time at which a surviving member first reported a new leader.
     pub(super) fn new_leader(&self) -> Option<Duration> {
         self.new_leader
     }
 
-    /// The clients of the members that the fault does not hit.
+    /// Returns the histories of the clients of all members except the faulty one.
     pub(super) fn survivors(&self) -> impl Iterator<Item = &RequestHistory> {
         let members = self.histories.chunks(CLIENTS_PER_MEMBER).enumerate();
         members.filter(|(member, _)| *member != self.victim).flat_map(|(_, clients)| clients)
     }
 
-    /// The writer and the reader of a member.
+    /// Returns the histories of a member's writer and reader.
     pub(super) fn of_member(&self, member: usize) -> &[RequestHistory] {
         &self.histories[CLIENTS_PER_MEMBER * member..][..CLIENTS_PER_MEMBER]
     }
 
-    /// Sends the requests that are due. Then waits for a response or for the next turn.
+    /// Sends the requests that are due, and then waits for a response or for the next tick.
     pub(super) fn step(&mut self) -> Result<(), BenchError> {
         let (pace, now) = (Pace::new(self.start, PER_SECOND), Instant::now());
         while pace.due(self.tick as u64) <= now {
@@ -122,7 +123,7 @@ impl FailoverClients {
         ended.extend(lost.map(|token| (token, Err(DISCONNECTED.to_owned()))));
         for (token, result) in ended {
             if token == STATUS_TOKEN {
-                // After an error, the next member is asked.
+                // If this request failed, the next poll tries another member.
                 self.status_in_flight = false;
             } else {
                 self.histories[(token >> 32) as usize].finish_request(
@@ -149,7 +150,7 @@ impl FailoverClients {
             );
         }
         let is_open = self.pool.is_open(member);
-        // The clients of a member that has ended stop.
+        // Once the faulty member's connection is closed, its clients stop.
         if !is_open && member == self.victim {
             return;
         }

@@ -1,4 +1,5 @@
-//! The faults, and how they are caused. Each works from outside, and so alike for all servers.
+//! The faults of the failover benchmark, and how they are injected. They all act from outside the
+//! process, so they work the same way for every server.
 
 use std::process::Command;
 
@@ -10,10 +11,10 @@ use rustix::process::Signal;
 use crate::options::Choice;
 use crate::wire::BenchError;
 
-/// What `strace` prints when it traces all threads of a process.
+/// The text that `strace` prints once it has attached to all threads of a process.
 const ATTACHED: &str = "attached";
 
-/// Delays each sync for longer than a round can last.
+/// The `strace` option that delays each fsync for longer than a round can last.
 const DELAY_SYNCS: &str = "inject=fsync,fdatasync:delay_enter=20s";
 
 /// What happens to a member in a round.
@@ -44,7 +45,7 @@ impl Fault {
         matches!(self, Self::Stall | Self::FollowerStall)
     }
 
-    /// Checks that this machine has the programs and the permissions for this fault.
+    /// Checks that this machine has the tools and permissions needed to inject this fault.
     pub(super) fn check_prerequisites(self) -> Result<(), BenchError> {
         let (needs, result) = match self {
             Self::Cut => {
@@ -61,8 +62,8 @@ impl Fault {
         })
     }
 
-    /// Creates the networks for the members, if this fault needs them. Clusters that run at the
-    /// same time have the same size and different lanes.
+    /// Creates a network for each member, if this fault needs them. Concurrent clusters must have
+    /// the same size and different slots, so that their addresses do not overlap.
     pub(super) fn create_networks(
         self,
         slot: usize,
@@ -72,7 +73,8 @@ impl Fault {
         Ok((self == Self::Cut).then(make).transpose()?)
     }
 
-    /// Hits the member at this position. It does not wait, because the clients share the thread.
+    /// Injects the fault into `member`. Does not wait for it to take effect, because the clients
+    /// run on the same thread.
     pub(super) fn inject(
         self,
         member: &mut Member,
@@ -92,14 +94,14 @@ impl Fault {
     }
 }
 
-/// A fault that was caused. Dropping it ends a stall.
+/// An injected fault. Dropping it ends a disk stall.
 #[derive(Debug)]
 pub(super) struct ActiveFault {
     tracer: Option<Process>,
 }
 
 impl ActiveFault {
-    /// Whether the fault is in effect. A stall begins some milliseconds after it was caused.
+    /// Returns whether the fault has taken effect. A disk stall takes a few milliseconds to start.
     pub(super) fn is_active(&mut self) -> Result<bool, BenchError> {
         let Some(tracer) = &mut self.tracer else { return Ok(true) };
         if tracer.has_exited() {
@@ -109,7 +111,7 @@ impl ActiveFault {
     }
 }
 
-/// Starts a tracer that stalls the syncs of a process.
+/// Attaches `strace` to a process to stall its fsync calls.
 fn stall(pid: u32) -> Process {
     let mut strace = Command::new("strace");
     strace.args(["-f", "-p", &pid.to_string(), "-o", "/dev/null"]);
@@ -117,7 +119,7 @@ fn stall(pid: u32) -> Process {
     Process::spawn(&mut strace, None)
 }
 
-/// Stalls a child process that only waits for its input.
+/// Checks that `strace` can attach, using an idle child process.
 fn try_strace() -> Result<(), BenchError> {
     Command::new("strace").arg("-V").output()?;
     let idle = Process::spawn(&mut Command::new("cat"), None);

@@ -1,20 +1,21 @@
-//! The requests of a round, and what follows from them. Times count from the start of the load.
+//! Records each client's requests in a failover round, and derives pauses, error counts and
+//! expected key versions from them. All times are relative to the start of the workload.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// How long each surviving client must succeed before a round ends.
+/// How long each surviving client must run without errors before a round ends.
 pub(super) const STABLE_PERIOD: Duration = Duration::from_millis(300);
 
-/// How often each error has occurred, by its text.
+/// The number of occurrences of each error message.
 pub(super) type ErrorCounts = BTreeMap<String, usize>;
 
-/// The requests of one client. It sends a request only when the previous one has ended.
+/// The requests of one client, which has at most one request in flight.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RequestHistory {
     completed: Vec<CompletedRequest>,
-    /// When the request began that has not ended.
+    /// The start time of the request that is in flight, if any.
     in_flight: Option<Duration>,
 }
 
@@ -25,33 +26,35 @@ struct CompletedRequest {
     error: Option<String>,
 }
 
-/// A request in the plot.
+/// One request, as a point in the latency plot.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct LatencyPoint {
-    /// When the request ended, in seconds since the fault. It is negative before the fault.
+    /// When the request completed, in seconds since the fault. Negative if it completed before the
+    /// fault.
     pub(super) ended: f64,
     pub(super) ms: f64,
     pub(super) has_failed: bool,
 }
 
-/// What a group of clients has seen since the fault.
+/// The effect of the fault on a group of clients.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ClientImpact {
     /// The longest time from the start of a request to the next success of the same client.
     pub(super) pause: Duration,
     pub(super) successes: usize,
     pub(super) errors: ErrorCounts,
-    /// The requests that had waited for at least [`STABLE_PERIOD`] when the round ended.
+    /// The number of requests that had been in flight for at least [`STABLE_PERIOD`] when the round
+    /// ended.
     pub(super) hanging: usize,
 }
 
 impl RequestHistory {
-    /// The number of the open request, or else of the next one.
+    /// Returns the number of the request in flight, or of the next request if there is none.
     pub(super) fn current_number(&self) -> usize {
         self.completed.len()
     }
 
-    /// When the open request began.
+    /// Returns the start time of the request in flight.
     pub(super) fn in_flight_since(&self) -> Option<Duration> {
         self.in_flight
     }
@@ -61,7 +64,8 @@ impl RequestHistory {
         self.in_flight = Some(now);
     }
 
-    /// Ends a request. Does nothing if it has ended before, as after a timeout.
+    /// Records the result of a request. Does nothing if the request has already completed, for
+    /// example by timing out.
     pub(super) fn finish_request(
         &mut self,
         number: usize,
@@ -75,15 +79,16 @@ impl RequestHistory {
         }
     }
 
-    /// Whether the client has succeeded for [`STABLE_PERIOD`] since the cluster has recovered. All its
-    /// earlier requests have then ended.
+    /// Returns whether the client has run without errors for [`STABLE_PERIOD`] since the cluster
+    /// recovered. This implies that all its earlier requests have completed.
     pub(super) fn is_stable(&self, recovered: Duration) -> bool {
         let last_failure = self.completed.iter().rfind(|request| request.error.is_some());
         let since = last_failure.map_or(recovered, |failure| failure.ended.max(recovered));
         self.completed.last().is_some_and(|last| last.began >= since + STABLE_PERIOD)
     }
 
-    /// The versions that a writer's key can have. A put without a success may have been applied.
+    /// Returns the range of versions that this writer's key may have. A put that was not
+    /// acknowledged may still have been applied.
     pub(super) fn possible_versions(&self) -> RangeInclusive<i64> {
         let acknowledged = self.completed.iter().filter(|request| request.error.is_none()).count();
         let sent = self.completed.len() + usize::from(self.in_flight.is_some());
@@ -100,7 +105,8 @@ impl RequestHistory {
 }
 
 impl ClientImpact {
-    /// Adds a client's requests that had not ended before the fault. The round ended at `end`.
+    /// Adds the requests of a client that completed after the fault, or are still in flight. `end`
+    /// is the time at which the round ended.
     pub(super) fn add(&mut self, history: &RequestHistory, fault: Duration, end: Duration) {
         // The time between a success and the next request is not a pause: the client is idle.
         let mut waiting_since = None;

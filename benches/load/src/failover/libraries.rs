@@ -1,5 +1,6 @@
-//! What an application sees of a fault through a client library, which chooses among the members,
-//! repeats calls and resumes watchers.
+//! `failover --libraries`: measures how a fault affects an application that uses a client library.
+//! Unlike the benchmark's own clients, a library chooses among the members, retries calls and
+//! resumes watches.
 
 mod impact;
 mod rust_client;
@@ -26,21 +27,22 @@ use crate::wire::BenchError;
 
 const MEMBERS: usize = 3;
 
-/// Each member that a fault hits, with its distance from the leader's position.
+/// The roles of the member that gets the fault, each with its offset from the leader's position.
 const ROLES: [(&str, usize); 2] = [("leader", 0), ("follower", 1)];
 
-/// The load runs for one to two times this before the fault, so that timers have any phase.
+/// The workload runs for one to two times this long before the fault, so that the fault comes at a
+/// random phase of the timers.
 const WARMUP: Duration = Duration::from_secs(1);
 
-/// The deadline of a call, as in `etcdctl`.
+/// The deadline of each call. It is the same as in `etcdctl`.
 const DEADLINE: Duration = Duration::from_secs(5);
 
-/// The partition of [`Scenario::OneEndpoint`] outlasts the 100 attempts of Go's client, and the
+/// The partition in [`Scenario::OneEndpoint`] outlasts the Go client's 100 attempts, and the long
 /// deadline outlasts the partition.
 const PARTITION: Duration = Duration::from_secs(5);
 const LONG_DEADLINE: Duration = Duration::from_secs(30);
 
-/// How often a round looks for signals.
+/// How often a round checks for SIGINT and SIGTERM.
 const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A fault with a client. The usual client is Go's, with all endpoints.
@@ -68,11 +70,12 @@ pub(super) enum Scenario {
     OneEndpoint,
 }
 
-/// The rounds of several scenarios. All of them can overlap, because they mostly wait.
+/// A run of several scenarios against each server. All rounds may run concurrently, because they
+/// mostly wait.
 pub(super) struct LibraryComparison<'a> {
     pub(super) scenarios: Vec<Scenario>,
     pub(super) contenders: &'a [Contender],
-    /// The position of etcdd, as in [`Report::tested`].
+    /// The position of etcdd among the servers, as in [`Report::tested`].
     pub(super) tested: usize,
     pub(super) rounds: usize,
     pub(super) overlap: usize,
@@ -138,7 +141,7 @@ impl LibraryComparison<'_> {
 }
 
 impl Scenario {
-    /// The fault that has the same needs.
+    /// Returns the basic fault that has the same prerequisites as this scenario.
     fn fault(self) -> Fault {
         match self {
             Self::Kill | Self::Full | Self::Restart => Fault::Kill,
@@ -152,9 +155,11 @@ impl Scenario {
         if self == Self::OneEndpoint { LONG_DEADLINE } else { DEADLINE }
     }
 
-    /// Runs a round that hits the member at this distance from the leader's position.
+    /// Runs one round, and injects the fault into the member at `offset` from the leader's
+    /// position.
     fn run(self, setup: RoundSetup<'_>, offset: usize) -> Result<LibraryImpact, BenchError> {
-        // Variables are dropped in reverse order, so the members end before their disks.
+        // Variables are dropped in reverse order, so the members exit before their disks are
+        // removed.
         let (link, mut disks) = (setup.fault.create_networks(setup.slot, MEMBERS)?, Vec::new());
         let mut cluster = setup.prepare(link.as_ref());
         for member in cluster.members.iter_mut().filter(|_| self == Self::Full) {
@@ -214,13 +219,14 @@ impl Scenario {
         let calls = if go.is_some() { GoCall::read_all(cluster.path()) } else { rust.take() };
         let mut impact = LibraryImpact::new(&calls, fault, end);
         impact.violation = go.and_then(|mut go| go.run_command("revision").err());
-        // `ETCDD_KEEP` keeps this file beside the logs.
+        // With `ETCDD_KEEP` set, this file is preserved along with the members' logs.
         let name = &cluster.members[position].name;
         save(cluster.path(), "fault", &format!("{} {name} at {fault:?}: {impact}\n", self.name()))?;
         Ok(impact)
     }
 
-    /// The client's endpoints, and its proxy. The hit member is the first, so that it is in use.
+    /// Returns the client's endpoints, and the gRPC proxy if the scenario has one. The faulty
+    /// member is listed first, so that the client is using it.
     fn endpoints(self, cluster: &Cluster, position: usize) -> (Vec<String>, Option<Relay>) {
         let mut all = cluster.endpoints();
         all.rotate_left(position);

@@ -1,4 +1,4 @@
-//! The results of all rounds: as figures with their targets, as JSON, and as a plot.
+//! Reports the results of the failover benchmark as a table with targets, as JSON, and as a plot.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,28 +16,28 @@ use crate::plot::chart::{Dot, Scatter, scatters};
 use crate::report::{LoadCase, Report, median};
 use crate::runner::Runner;
 
-/// The plot has at most one dot of each kind in a field of a grid, so that its file stays small.
-/// The grid has this many columns in a panel, and this many rows for each factor of ten.
+/// To keep the SVG file small, the plot draws at most one dot of each kind per grid square. The
+/// grid has this many columns per panel, and this many rows per factor of ten.
 const COLUMNS: f64 = 80.0;
 const ROWS_PER_DECADE: f64 = 8.0;
 
-/// The rounds with one server, one size of cluster and one fault.
+/// The rounds for one combination of server, cluster size and fault.
 #[derive(Clone, Debug)]
 pub(super) struct FailoverCell {
     /// The position of the server in the report.
     pub(super) server: usize,
-    /// Whether the targets apply to the server.
+    /// Whether this is the server under test, to which the targets apply.
     pub(super) is_candidate: bool,
     pub(super) members: usize,
     pub(super) fault: Fault,
-    /// How many rounds ran at the same time.
+    /// How many rounds ran concurrently.
     pub(super) overlap: usize,
     pub(super) rounds: Vec<RoundResult>,
-    /// For each round without a result, the reason.
+    /// The error of each round that produced no result.
     pub(super) failures: Vec<String>,
 }
 
-/// The report as JSON, with the numbers of every round. Times are in seconds.
+/// Returns the report as JSON, including the values of every round. Times are in seconds.
 pub(super) fn json(report: &Report, cells: &[FailoverCell]) -> Value {
     let cell = |cell: &FailoverCell| {
         json!({
@@ -56,7 +56,8 @@ pub(super) fn json(report: &Report, cells: &[FailoverCell]) -> Value {
     json!({ "conditions": report.conditions, "cells": cells })
 }
 
-/// A panel for each fault, with the requests of all rounds and sizes. `None` without requests.
+/// Draws a scatter plot with one panel per fault, which shows the requests of all rounds and
+/// cluster sizes. Returns `None` if there are no requests.
 pub(super) fn plot(report: &Report, cells: &[FailoverCell]) -> Option<String> {
     let panel = |fault: Fault| Scatter { title: fault.name(), dots: dots(cells, fault) };
     let panels = Fault::value_variants().iter().copied().map(panel);
@@ -86,7 +87,8 @@ fn dots(cells: &[FailoverCell], fault: Fault) -> Vec<Dot> {
 }
 
 pub(super) fn settings() -> String {
-    // Writers have every second turn, and one of them is at the member that was hit.
+    // Writers send on every second tick, and one of them uses the faulty member. So up to four
+    // ticks pass before a put reaches a surviving member.
     let gap = Duration::from_secs(4) / PER_SECOND;
     format!(
         "default timers; a new cluster in each round. Each member has a client that puts and one \
@@ -103,7 +105,7 @@ pub(super) fn settings() -> String {
 }
 
 impl FailoverCell {
-    /// Adds the figures, the errors of clients, and the failures.
+    /// Adds this cell's metrics, client errors and failures to the report.
     pub(super) fn report(&self, runner: &mut Runner) {
         let load = &self.fault.name();
         runner.add(load, &self.metrics());
@@ -150,7 +152,7 @@ impl FailoverCell {
         self.pauses().reduce(f64::max)
     }
 
-    /// The errors of a group of clients in all rounds.
+    /// Sums the errors of one group of clients over all rounds.
     fn errors(&self, group: fn(&RoundResult) -> &ClientImpact) -> ErrorCounts {
         let mut errors = ErrorCounts::new();
         for (text, count) in self.rounds.iter().flat_map(|round| &group(round).errors) {
@@ -177,7 +179,8 @@ impl FailoverCell {
         self.failures.is_empty() && !self.rounds.iter().any(is_bad)
     }
 
-    /// The goals for the median and the longest pause in seconds, and for the number of errors.
+    /// Returns the goals for the median pause and the longest pause, in seconds, and for the error
+    /// count.
     fn goals(&self) -> [Goal; 3] {
         use Goal::{AtMost, Cost};
         match self.fault {
@@ -189,7 +192,7 @@ impl FailoverCell {
         }
     }
 
-    /// Whether all goals are met. `None` if none applies.
+    /// Returns whether all goals are met, or `None` if no target applies to this cell.
     fn meets_target(&self) -> Option<bool> {
         let mut alone = Report::new(vec![String::new()], "");
         alone.add(0, &LoadCase::new("", None), &self.metrics());

@@ -1,4 +1,5 @@
-//! One round: a new cluster, load, a fault, and the recovery.
+//! Runs one round of the failover benchmark: starts a cluster, applies load, injects a fault, and
+//! waits for the recovery.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
@@ -13,29 +14,30 @@ use super::history::{ClientImpact, LatencyPoint};
 use crate::contender::Contender;
 use crate::wire::BenchError;
 
-/// How long the load runs before the fault, at least.
+/// The minimum time that the workload runs before the fault.
 const WARMUP: Duration = Duration::from_millis(500);
 
-/// The default interval of heartbeats. The fault comes at a random point in it.
+/// The default heartbeat interval. The fault is injected at a random point within it.
 const HEARTBEAT: Duration = Duration::from_millis(100);
 
-/// How long a round waits for a new leader, if the fault need not cause an election.
+/// How long a round waits for a new leader if the fault does not necessarily cause an election.
 const OBSERVATION_PERIOD: Duration = Duration::from_secs(5);
 
-/// How long a round lasts after the fault, at most. It exceeds an election and a client's timeout.
+/// The maximum duration of a round after the fault. It is longer than an election plus a client
+/// timeout.
 pub(super) const RECOVERY_MAX: Duration = Duration::from_secs(15);
 
-/// About the duration of a round in which etcd waits for its timeouts. The starts of overlapping
-/// rounds are spread over it.
+/// The approximate duration of a round in which etcd waits for its timeouts. The starts of
+/// concurrent rounds are spread over this time.
 const SLOW_ROUND: Duration = Duration::from_secs(9);
 
-/// What a round needs.
+/// The parameters of one round.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RoundSetup<'a> {
     pub(super) contender: &'a Contender,
     pub(super) members: usize,
     pub(super) fault: Fault,
-    /// Rounds that run at the same time have different lanes.
+    /// A number that differs between concurrent rounds. It selects the round's network addresses.
     pub(super) slot: usize,
     pub(super) interrupted: &'a AtomicBool,
 }
@@ -43,24 +45,26 @@ pub(super) struct RoundSetup<'a> {
 /// The result of a round.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RoundResult {
-    /// The clients of the members that were not hit.
+    /// The effect on the clients of the healthy members.
     pub(super) survivors: ClientImpact,
-    /// The clients of the member that was hit.
+    /// The effect on the clients of the faulty member.
     pub(super) victim: ClientImpact,
-    /// The time from the fault until a surviving member reported another leader.
+    /// The time from the fault until a surviving member reported a new leader.
     pub(super) new_leader: Option<Duration>,
-    /// Whether the round was ended at [`RECOVERY_MAX`].
+    /// Whether the round was aborted because it reached [`RECOVERY_MAX`].
     pub(super) is_unrecovered: bool,
-    /// The keys whose versions are wrong or cannot be read.
+    /// A message for each key that has a wrong version or cannot be read.
     pub(super) violations: Vec<String>,
-    /// The requests of the surviving clients.
+    /// The request latencies of the healthy members' clients.
     pub(super) latencies: Vec<LatencyPoint>,
 }
 
 impl RoundSetup<'_> {
-    /// Runs the round. Its processes, data and networks are gone afterwards, also after a panic.
+    /// Runs the round. Its processes, data and networks are cleaned up afterwards, even after a
+    /// panic.
     pub(super) fn run(self) -> Result<RoundResult, BenchError> {
-        // Variables are dropped in reverse order: the tracer, the members, and their networks.
+        // Variables are dropped in reverse order: first `strace`, then the members, then their
+        // networks.
         let link = self.fault.create_networks(self.slot, self.members)?;
         let mut cluster = self.prepare(link.as_ref());
         cluster.start_all();
@@ -108,7 +112,7 @@ impl RoundSetup<'_> {
         Ok(round)
     }
 
-    /// A cluster in these networks that has not started.
+    /// Prepares a cluster in the networks of `link`, without starting it.
     pub(super) fn prepare(self, link: Option<&SimulatedNetwork>) -> Cluster {
         let networks = link.map_or(&[][..], SimulatedNetwork::namespaces);
         let flags: Vec<&str> = self.contender.flags.iter().map(String::as_str).collect();
@@ -116,7 +120,7 @@ impl RoundSetup<'_> {
     }
 
     /// Waits until all members agree on a leader and are connected to each other. Returns the
-    /// leader's position and id.
+    /// leader's position and member ID.
     pub(super) fn wait_until_connected(
         self,
         cluster: &mut Cluster,
@@ -137,7 +141,8 @@ impl RoundSetup<'_> {
         })
     }
 
-    /// Runs the load until a condition holds or a time has come. Returns whether it holds.
+    /// Runs the workload until `condition` holds or the time `limit` is reached. Returns whether
+    /// the condition holds.
     fn load_until(
         self,
         clients: &mut FailoverClients,
@@ -154,7 +159,8 @@ impl RoundSetup<'_> {
         Ok(false)
     }
 
-    /// Finds the writers of which a put was lost or applied twice, by reading at this URL.
+    /// Reads each writer's key from `url`, and reports those whose version shows that a put was
+    /// lost or applied twice.
     fn check_versions(self, clients: &FailoverClients, url: &str) -> Vec<String> {
         let mut reader = Client::with_timeout(vec![url.to_owned()], TIMEOUT);
         let mut violations = Vec::new();
@@ -175,7 +181,8 @@ impl RoundSetup<'_> {
     }
 }
 
-/// Calls `run` with the number and the lane of each round. Each lane has a thread.
+/// Runs rounds on `slots` threads with staggered starts. Calls `run` with each round's number and
+/// slot.
 pub(super) fn run_staggered(
     rounds: usize,
     slots: usize,
@@ -208,7 +215,7 @@ pub(super) fn check_signals(interrupted: &AtomicBool) -> Result<(), BenchError> 
     Ok(())
 }
 
-/// To how many peers a member is connected, according to its page of metrics.
+/// Returns the number of peers that a member is connected to, according to its `/metrics` response.
 fn active_peers(metrics_text: &str) -> usize {
     let lines = metrics_text.lines().filter(|line| line.starts_with("etcd_network_active_peers{"));
     let values = lines.filter_map(|line| line.rsplit_once(' ')?.1.parse::<f64>().ok());

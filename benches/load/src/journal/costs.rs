@@ -1,4 +1,5 @@
-//! The database's work for more members, and for many idle clusters.
+//! Measures the load that etcdd puts on PostgreSQL as a cluster gains members, and with many idle
+//! clusters.
 
 use std::sync::Arc;
 use std::thread;
@@ -16,41 +17,46 @@ use crate::report::format_value;
 use crate::tonic_client::Stub;
 use crate::wire::BenchError;
 
-/// The sizes to which the cluster grows.
+/// The cluster sizes to measure.
 const SIZES: [usize; 4] = [1, 3, 5, 9];
 
-/// The keys of that cluster. Few are enough, and new members catch up quickly.
+/// The number of keys in the growing cluster. A few are enough, and let new members catch up
+/// quickly.
 const KEYS: usize = 10_000;
 
-/// Requests per second, half of them updates and half gets. Two cores carry this with nine members.
+/// Requests per second, half updates and half gets. Two cores can sustain this rate with nine
+/// members.
 const RATE: u32 = 400;
 
-/// Work that grows by less than this factor counts as equal. Two equal runs differ by 15 %.
+/// Database work that grows by less than this factor counts as constant. Two identical runs differ
+/// by 15%.
 const GROWTH_MAX: f64 = 1.2;
 
-/// PostgreSQL publishes a connection's counters at the end of a transaction, at most once a second.
-/// An idle leader has two transactions a second, so its counters are complete after this time.
+/// PostgreSQL publishes a connection's statistics at the end of a transaction, at most once per
+/// second. An idle leader runs two transactions per second, so its statistics are complete after
+/// this time.
 const COUNTER_LAG: Duration = Duration::from_secs(2);
 
-/// A new follower has read the journal. These reads are counted when it closes its connection,
-/// after this time without a call.
+/// A new follower first reads the journal (the log in PostgreSQL). PostgreSQL counts these reads
+/// when the follower closes its connection, which it does after being idle for this long.
 const FOLLOWER_LAG: Duration = Duration::from_secs(5);
 
-/// The idle clusters, and how many of them start at once.
+/// The number of idle clusters, and how many of them start concurrently.
 const CLUSTERS: usize = 100;
 const CONCURRENT_STARTS: usize = 10;
 
-/// The transactions per second that all idle clusters together may cause.
+/// The target: all idle clusters together may cause this many transactions per second.
 const IDLE_TRANSACTIONS_MAX: f64 = 300.0;
 
-/// The figures of [`members`], in the order of the work of one size.
+/// The names of the metrics of [`members`], in the order of the values that [`growth`] receives for
+/// each cluster size.
 const GROWTH_METRIC_NAMES: [&str; 3] = [
     "transactions: most with 3 to 9 members / with 1",
     "rows: the same",
     "primary's CPU time: the same",
 ];
 
-/// Sends the same load to a growing cluster, spread over all its members.
+/// Sends the same workload to a growing cluster, spread over all its members.
 pub(super) fn members(
     binary: &ServerBinary,
     database: &Database,
@@ -96,7 +102,7 @@ pub(super) fn members(
     Ok(result)
 }
 
-/// Counts the transactions of clusters with one member each and without clients.
+/// Counts the database transactions of single-member clusters that have no clients.
 pub(super) fn idle(
     binary: &ServerBinary,
     database: &Database,
@@ -108,14 +114,14 @@ pub(super) fn idle(
         servers.start(&names.iter().map(String::as_str).collect::<Vec<_>>(), &[]);
     }
     rustix::fs::sync();
-    // Afterwards the counters lag equally at both ends of the measured time.
+    // After this wait, the statistics lag equally at both ends of the measurement.
     thread::sleep(COUNTER_LAG * 2);
     let (before, began) = (database.stats()?, Instant::now());
     let cpu_before = database.cpu_seconds()?;
     thread::sleep(measured * 2);
     let cpu_seconds = database.cpu_seconds()? - cpu_before;
     let (after, seconds) = (database.stats()?, began.elapsed().as_secs_f64());
-    // Clusters that have stopped would also cause few transactions.
+    // Clusters that have crashed would also cause few transactions, so check that all still serve.
     servers.check()?;
     let transactions = (after.transactions - before.transactions) / seconds;
     let metrics = vec![
@@ -126,7 +132,8 @@ pub(super) fn idle(
     Ok(RowResult { metrics, ..RowResult::default() })
 }
 
-/// For each kind of work, the most of all later sizes relative to the first size.
+/// For each kind of database work, returns the maximum over the larger cluster sizes, relative to
+/// the first size.
 fn growth(work: &[[f64; 3]]) -> Vec<Metric> {
     let metric = |(kind, name): (usize, &'static str)| {
         let most = work[1..].iter().map(|each| each[kind]).fold(0.0, f64::max);

@@ -1,4 +1,5 @@
-//! PostgreSQL with a synchronous standby, and its counters.
+//! Runs PostgreSQL with a synchronous standby for the `journal` benchmark, and reads its
+//! statistics.
 
 use harness::postgres::{PASSWORD, Postgres, ServerTls, USER};
 
@@ -6,24 +7,25 @@ use crate::report::median;
 use crate::usage::cpu_with_children;
 use crate::wire::BenchError;
 
-/// Both servers sync. kine's table fits into the buffers, no short load forces a checkpoint, and
-/// there are connections for the idle clusters.
+/// The settings of the primary and the standby. Both use fsync. kine's table fits into the shared
+/// buffers, no short workload forces a checkpoint, and there are enough connections for the idle
+/// clusters.
 const SETTINGS: [&str; 5] = [
     "fsync=on",
     "shared_buffers=512MB",
     "max_wal_size=2GB",
     "max_connections=300",
-    // The standby has no slot, and must not lose the log when a database is dropped.
+    // The standby has no replication slot, and must not lose WAL when a database is dropped.
     "wal_keep_size=512MB",
 ];
 
 /// The database that kine and etcdd use.
 const DATABASE_NAME: &str = "bench";
 
-/// The commits that [`Database::commit_ms`] times.
+/// The number of commits that [`Database::commit_ms`] times.
 const COMMITS: usize = 500;
 
-/// The fields of [`DatabaseStats`], in their order.
+/// Selects the fields of [`DatabaseStats`], in order.
 const STATS_QUERY: &str = "
     select xact_commit + xact_rollback, tables.touched, numbackends - 1, tables.size
     from pg_stat_database, (
@@ -36,21 +38,21 @@ const STATS_QUERY: &str = "
     ) as tables
     where datname = current_database()";
 
-/// The two servers. The methods that run SQL panic if it fails.
+/// A PostgreSQL primary and its standby. Methods that run SQL panic if a statement fails.
 #[derive(Debug)]
 pub(super) struct Database {
     primary: Postgres,
 }
 
-/// What the primary reports about the database.
+/// The primary's statistics for the benchmark database.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct DatabaseStats {
     pub(super) transactions: f64,
-    /// The rows of tables that were read, inserted, updated or deleted.
+    /// The number of table rows read, inserted, updated or deleted.
     pub(super) rows: f64,
-    /// The open connections, without the one that asks.
+    /// The number of open connections, excluding the one that runs this query.
     pub(super) connections: f64,
-    /// The files of all tables and their indexes, including dead rows.
+    /// The disk space of all tables and their indexes, including dead rows.
     pub(super) bytes: f64,
 }
 
@@ -63,7 +65,7 @@ impl Database {
         self.primary.sql("select split_part(current_setting('server_version'), ' ', 1)")
     }
 
-    /// Replaces the database by an empty one.
+    /// Drops the benchmark database, and creates an empty one.
     pub(super) fn reset(&self) {
         self.primary.sql(&format!(
             "drop database if exists {DATABASE_NAME} with (force); create database {DATABASE_NAME} owner {USER}"
@@ -74,7 +76,7 @@ impl Database {
         format!("postgres://{USER}:{PASSWORD}@{}/{DATABASE_NAME}", self.primary.address())
     }
 
-    /// Runs statements in the database.
+    /// Runs SQL statements in the benchmark database, and returns the output.
     pub(super) fn sql(&self, text: &str) -> String {
         self.primary.sql(&format!("\\connect {DATABASE_NAME}\n{text}"))
     }
@@ -83,13 +85,13 @@ impl Database {
         DatabaseStats::parse(&self.sql(STATS_QUERY))
     }
 
-    /// The result of a query for one number.
+    /// Runs a query that returns a single number.
     pub(super) fn query_number(&self, query: &str) -> Result<f64, BenchError> {
         let text = self.sql(query);
         text.parse().map_err(|_| BenchError(format!("`{query}` returned no number: {text:?}")))
     }
 
-    /// The median time in which one client of the database inserts a number and commits.
+    /// Returns the median time that a single client needs to insert one row and commit it.
     pub(super) fn commit_ms(&self) -> Result<f64, BenchError> {
         let inserts = "insert into commits values (1);\n".repeat(COMMITS);
         let output = self.sql(&format!(
@@ -100,7 +102,7 @@ impl Database {
             .ok_or_else(|| BenchError(format!("psql has printed no times: {output:?}")))
     }
 
-    /// The CPU time of all processes of the primary since its start.
+    /// Returns the total CPU time of the primary's processes since it started.
     pub(super) fn cpu_seconds(&self) -> Result<f64, BenchError> {
         Ok(cpu_with_children(self.primary.pids()[0])?)
     }
@@ -118,7 +120,7 @@ impl DatabaseStats {
     }
 }
 
-/// The median of the times that `psql` has printed, in milliseconds.
+/// Returns the median of the timings in `psql`'s output, in milliseconds.
 fn median_time(output: &str) -> Option<f64> {
     let time = |line: &str| line.strip_prefix("Time: ")?.split(' ').next()?.parse().ok();
     median(output.lines().map(time).collect::<Option<_>>()?)

@@ -1,4 +1,5 @@
-//! The delay from a put at one server to its event at another one.
+//! Measures watch latency across servers that share a database: the time from a put on one server
+//! to its event on another.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -23,13 +24,13 @@ use crate::tonic_client::{Stub, block_on};
 use crate::watch::prefix_watch;
 use crate::wire::BenchError;
 
-/// Puts per second. Eight seconds give sixteen events above the p99.
+/// Puts per second. An eight-second run has sixteen events above the p99.
 const RATE: u32 = 200;
 
-/// How long the watcher waits after the last put: three of kine's default intervals.
+/// How long the watcher waits after the last put: three times kine's default poll interval.
 const LAST_EVENT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// kine finds the writes of other servers by polling, by default once a second.
+/// kine detects the writes of other servers by polling, by default once per second.
 const FAST_POLL: &str = "--datastore-poll-interval=10ms";
 
 pub(super) fn measure(
@@ -54,7 +55,8 @@ pub(super) fn measure(
     Ok(result)
 }
 
-/// Writes to the first of two servers, which leads if they are members, and watches the second.
+/// Starts two servers, writes to the first, and watches on the second. With etcdd, the first is the
+/// leader.
 fn run(
     binary: &ServerBinary,
     database: &Database,
@@ -65,7 +67,7 @@ fn run(
     servers.start(&[CLUSTER], flags);
     servers.start(&[CLUSTER], flags);
     servers.wait_until_idle()?;
-    // The puts use the connection 0, and the watcher opens the next one.
+    // Connection 0 leads to the first server and carries the puts. The watcher uses connection 1.
     let destination = &servers.destination(1);
     let put = |mut stub: Stub, number: usize| async move {
         stub.put(put_new_key(number, &mut Rng::with_seed(number as u64))).await
@@ -89,7 +91,7 @@ fn run(
     outcome.require_responses()
 }
 
-/// Receives events until an instant. Returns the number of each one's key, and when it arrived.
+/// Receives events until the deadline. Returns each event's key number and arrival time.
 async fn receive(
     mut responses: Streaming<WatchResponse>,
     until: Instant,
@@ -111,8 +113,8 @@ async fn receive(
     Ok(arrivals)
 }
 
-/// The times from the planned starts of acknowledged puts to their events. A missing or a repeated
-/// event is a failure.
+/// Computes the delay from the scheduled start of each acknowledged put to its event. A missing or
+/// duplicate event is a failure.
 fn delays(
     puts: impl Iterator<Item = (usize, Instant)>,
     arrivals: &[(usize, Instant)],

@@ -1,4 +1,8 @@
-//! A long run of updates with compactions: the database's size beside the state's, and the p99.
+//! Runs updates and compactions against etcdd on PostgreSQL for a long time. Checks that the
+//! database size stays proportional to the live data, and that the p99 latency does not grow.
+//!
+//! The database holds log entries and *checkpoints*, which are full copies of the state. Results
+//! are reported for each tenth of the run.
 
 use std::sync::Arc;
 use std::thread;
@@ -22,46 +26,48 @@ use crate::tonic_client::{Destination, Stub, block_on};
 use crate::usage::MIB;
 use crate::wire::BenchError;
 
-/// Updates per second, as in the load of a control plane. Other work can run beside it.
+/// Updates per second, as in the Kubernetes workload. This leaves CPU time for other work.
 const RATE: u32 = 500;
 
-/// The samples of the sizes in a tenth of the run. In half an hour, they are six seconds apart.
+/// The number of size samples per tenth of the run. In a 30-minute run, they are six seconds apart.
 const SAMPLES_PER_TENTH: u32 = 30;
 
-/// A compaction follows this many samples: once a minute in half an hour.
+/// A compaction follows after this many samples, which is once a minute in a 30-minute run.
 const SAMPLES_PER_COMPACTION: u32 = 10;
 
-/// The timeout of a status or a compaction. Each takes less than a second.
+/// The timeout for a status request or a compaction. Each normally takes less than a second.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The database may have this multiple of the state, plus the default of
+/// The database may be this many times as large as the live data, plus the default value of
 /// `--journal-checkpoint-bytes`.
 const STATE_MULTIPLE_MAX: f64 = 3.0;
 const JOURNAL_MIB: f64 = 32.0;
 
-/// A p99 that grows by less than this factor counts as flat. It varies more than a mean does.
+/// A p99 that grows by less than this factor counts as flat. A p99 varies more than a mean.
 const P99_GROWTH_MAX: f64 = 1.5;
 
-/// The bytes of the newest checkpoint, and of the files that have held all checkpoints.
+/// Queries for the size of the newest checkpoint, and for the disk space of the table that stores
+/// all checkpoints.
 const CHECKPOINT_BYTES_QUERY: &str = "select coalesce(max(checkpoint_bytes), 0) from etcdd_heads";
 const CHECKPOINT_TABLE_QUERY: &str = "select pg_total_relation_size('etcdd_pieces')";
 
-/// The highest sizes of a tenth of the run, in MiB, and its p99.
+/// The peak sizes in MiB, and the p99 latency, for one tenth of the run.
 #[derive(Clone, Copy, Debug, Default)]
 struct TenthStats {
-    /// The keys and values of all versions that are not compacted.
+    /// The keys and values of all versions that have not been compacted.
     state: f64,
-    /// The size in use that a member reports.
+    /// The `dbSizeInUse` that a member reports.
     reported: f64,
     database: f64,
-    /// One checkpoint, at the end of the tenth.
+    /// The size of one checkpoint, at the end of the tenth.
     checkpoint: f64,
-    /// The part of the database for checkpoints, at the end of the tenth. The rest is for entries.
+    /// The size of the table of checkpoint chunks, at the end of the tenth. The rest of the
+    /// database holds log entries.
     chunks: f64,
     p99_ms: f64,
 }
 
-/// Updates the keys of three members at a steady rate.
+/// Updates the keys of a three-member cluster at a constant rate.
 pub(super) fn measure(
     binary: &ServerBinary,
     database: &Database,
@@ -96,8 +102,8 @@ pub(super) fn measure(
     Ok(result)
 }
 
-/// Samples the sizes. Like an API server, it compacts up to the revision of the last compaction's
-/// time.
+/// Samples the sizes, and compacts periodically. Like kube-apiserver, it compacts up to the
+/// revision that was current at the previous compaction.
 async fn sample(
     destination: &Destination,
     database: &Database,
@@ -107,7 +113,7 @@ async fn sample(
     let mut stub = destination.connect(0).await?;
     let version_mib = (key(PREFIX, 0).len() + VALUE_BYTES) as f64 / MIB;
     let mut tenths = [TenthStats::default(); 10];
-    // The store has one version of each key at the revision `base`.
+    // At revision `base`, the store has exactly one version of each key.
     let mut base = with_timeout(stub.status()).await?.header.map_or(0, |header| header.revision);
     let mut next = base;
     let samples = SAMPLES_PER_TENTH * 10;

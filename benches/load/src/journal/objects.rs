@@ -1,4 +1,5 @@
-//! The requests of an API server, in the forms that kine accepts, and checks of the responses.
+//! Sends kube-apiserver's requests in the forms that kine accepts, and validates the responses
+//! against the known revision of each key.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -14,22 +15,23 @@ use crate::request::{PAGE_LEN, PREFIX, VALUE_BYTES, range_from, write_if_unchang
 use crate::tonic_client::{Destination, LoadClient, Stub, block_on, random_value};
 use crate::wire::BenchError;
 
-/// The prefix of keys that puts create. It is outside the range of the objects.
+/// The prefix for newly created keys. It is outside the range of the preloaded keys.
 pub(super) const NEW_PREFIX: &str = "new/";
 
-/// A prime that divides no number of keys. Its multiples therefore reach each key once.
+/// A prime that does not divide any key count in use, so stepping by it visits each key once.
 const STRIDE: usize = 7_919;
 
-/// The last revision of each key. Only one request at a time may use a key that is updated.
+/// The last known revision of each key. A key that is being updated must not be used by another
+/// request at the same time.
 #[derive(Debug)]
 pub(super) struct KeyRevisions {
     revisions: Vec<AtomicI64>,
-    /// The revision at which the keys were read.
+    /// The store revision at which the keys were first listed.
     list_revision: i64,
 }
 
 impl KeyRevisions {
-    /// Reads all keys of a filled store, and checks them.
+    /// Lists and validates all keys of a filled store.
     pub(super) fn read(destination: &Destination, keys: usize) -> Result<Self, BenchError> {
         let all = block_on(async {
             destination.connect(0).await?.range(range_from(0, 0, 0)).await.map_err(BenchError)
@@ -45,7 +47,8 @@ impl KeyRevisions {
         Ok(Self { revisions, list_revision: all.header.map_or(0, |header| header.revision) })
     }
 
-    /// The key for the n-th request of an open loop. It recurs only after all other keys.
+    /// Returns the key number for the n-th request of an open-loop workload. A key is reused only
+    /// after all other keys.
     pub(super) fn key_for_request(&self, request: usize) -> usize {
         request * STRIDE % self.revisions.len()
     }
@@ -70,7 +73,8 @@ impl KeyRevisions {
         self.check_update(number, &stub.txn(txn).await?)
     }
 
-    /// Reads a page at the revision of the first list, as the continuation of a list does.
+    /// Reads a page at the revision of the initial list, like a Kubernetes list with a continue
+    /// token.
     async fn page(&self, stub: &mut Stub, from: usize) -> Result<(), String> {
         let page =
             stub.range(range_from(from, PAGE_LEN, self.list_revision.unsigned_abs())).await?;
@@ -91,7 +95,7 @@ impl KeyRevisions {
             self.revisions[number].store(revision, Ordering::Relaxed);
             return Ok(());
         }
-        // An earlier update can have taken effect although it has failed.
+        // An earlier update may have been applied even though it returned an error.
         if let Some(Response::ResponseRange(read)) =
             response.responses.first().and_then(|first| first.response.as_ref())
             && let Some(record) = read.kvs.first()
@@ -110,23 +114,25 @@ impl KeyRevisions {
     }
 }
 
-/// What the clients of a closed loop send.
+/// The request that the clients of a closed-loop workload send.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Operation {
-    /// A random page. kine counts the keys behind a page, so early pages alone would be unfair.
+    /// Reads a random page. kine counts the keys that follow a page, so reading only early pages
+    /// would be unfair to it.
     Page,
     Get,
-    /// Puts of new keys, for a single client. kine needs further queries if the key exists.
+    /// Puts a new key. This supports only a single client. kine would need extra queries if the key
+    /// existed.
     Create,
     Update,
 }
 
-/// A client of a closed loop.
+/// One client of a closed-loop workload.
 #[derive(Debug)]
 pub(super) struct ObjectClient {
     objects: Arc<KeyRevisions>,
     operation: Operation,
-    /// The client's number, and the number of clients.
+    /// This client's number, and the total number of clients.
     position: (usize, usize),
     created: usize,
     rng: Rng,
@@ -143,7 +149,7 @@ impl ObjectClient {
         Self { objects, operation, position: (number, clients), created: 0, rng }
     }
 
-    /// A random key that no other client uses, so that updates do not conflict.
+    /// Picks a random key that no other client uses, so that updates do not conflict.
     fn own_key(&mut self) -> usize {
         let (number, clients) = self.position;
         number + clients * self.rng.usize(..self.objects.revisions.len() / clients)
@@ -165,7 +171,7 @@ impl LoadClient for ObjectClient {
     }
 }
 
-/// A put of the key with this number below [`NEW_PREFIX`].
+/// Builds a put for the key with this number under [`NEW_PREFIX`].
 pub(super) fn put_new_key(number: usize, rng: &mut Rng) -> PutRequest {
     let (key, value) = (key(NEW_PREFIX, number).into(), random_value(VALUE_BYTES, rng));
     PutRequest { key, value, ..PutRequest::default() }

@@ -1,4 +1,4 @@
-//! The measurements, and the result of one.
+//! The measurements of the `journal` benchmark, which `--rows` selects, and their results.
 
 use clap::ValueEnum;
 
@@ -30,30 +30,32 @@ pub(crate) enum JournalRow {
 }
 
 impl JournalRow {
-    /// Whether kine is measured too.
+    /// Returns whether this measurement also runs against kine.
     pub(super) fn includes_kine(self) -> bool {
         self.shares_store() || self == Self::Events
     }
 
-    /// Whether the row uses the store with 100,000 keys and one server.
+    /// Returns whether this measurement uses the shared store, which has one server and 100,000
+    /// keys.
     pub(super) fn shares_store(self) -> bool {
         matches!(self, Self::Pages | Self::Gets | Self::Put | Self::Updates)
     }
 }
 
-/// What a row has found for one server.
+/// The result of one measurement for one server.
 #[derive(Debug, Default)]
 pub(super) struct RowResult {
     pub(super) metrics: Vec<Metric>,
-    /// Markdown that follows the table.
+    /// Markdown to append after the table.
     pub(super) details: String,
     pub(super) failed: u64,
-    /// The reason of the last failed request.
+    /// The error of the last failed request.
     pub(super) last_failure: Option<String>,
 }
 
 impl RowResult {
-    /// Adds the result of the current server. Failed requests of kine are only shown.
+    /// Adds this result to the report for the current server. kine's failed requests are shown, but
+    /// do not fail the run.
     pub(super) fn report(self, row: JournalRow, runner: &mut Runner) {
         let load = &row.name();
         runner.add(load, &self.metrics);
@@ -69,7 +71,7 @@ impl RowResult {
         }
     }
 
-    /// Adds the failed requests of a load.
+    /// Adds the failed requests of a workload.
     pub(super) fn count_failures(&mut self, outcome: &LoadOutcome) {
         self.failed += outcome.failed;
         self.last_failure = outcome.last_failure.clone().or(self.last_failure.take());

@@ -1,4 +1,4 @@
-//! Processes of kine or etcdd on an empty database.
+//! Starts and manages kine or etcdd processes on an empty PostgreSQL database.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -20,19 +20,19 @@ use crate::tonic_client::Destination;
 use crate::usage::Usage;
 use crate::wire::BenchError;
 
-/// The name of the cluster in rows that have only one.
+/// The cluster name in measurements that have only one cluster.
 pub(super) const CLUSTER: &str = "bench";
 
-/// Where `integration/setup kine` installs it, in the folder of the tools.
+/// Where `integration/setup kine` installs kine, relative to the tools directory.
 const INSTALLED_KINE: &str = "kine-0.17.8/kine";
 
-/// What kine logs when it serves clients.
+/// The line that kine logs when it is ready for clients.
 const KINE_READY_LINE: &str = "Kine available at";
 
-/// The longest wait for earlier work to end. kine lists all keys after its start.
+/// The maximum wait for background work to finish. kine lists all keys after it starts.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A server that keeps its data in PostgreSQL.
+/// The binary of a server that stores its data in PostgreSQL.
 #[derive(Clone, Debug)]
 pub(super) enum ServerBinary {
     Etcdd(PathBuf),
@@ -40,7 +40,8 @@ pub(super) enum ServerBinary {
 }
 
 impl ServerBinary {
-    /// kine at a path, or the installed one. Also returns its name for the table.
+    /// Locates kine at `path`, or else in the tools directory. Also returns its name for the
+    /// report.
     pub(super) fn kine(
         path: Option<&Path>,
         connections: usize,
@@ -76,7 +77,8 @@ impl ServerBinary {
                 let mut command = Command::new(path);
                 command.arg(format!("--endpoint={database}")).arg("--metrics-bind-address=0");
                 command.arg(format!("--listen-address={address}"));
-                // By default, kine opens a connection for each request until the database refuses.
+                // By default, kine opens a connection per request until the database rejects
+                // further ones.
                 command.arg(format!("--datastore-max-open-connections={connections}"));
                 command.arg(format!("--datastore-max-idle-connections={connections}"));
                 command
@@ -92,7 +94,7 @@ impl ServerBinary {
     }
 }
 
-/// The processes of one program, in the order of their starts. Dropping it kills them.
+/// The running processes of one server binary, in start order. They are killed on drop.
 #[derive(Debug)]
 pub(super) struct ServerProcesses<'a> {
     binary: &'a ServerBinary,
@@ -101,13 +103,13 @@ pub(super) struct ServerProcesses<'a> {
 }
 
 impl<'a> ServerProcesses<'a> {
-    /// Empties the database. No other servers may be running.
+    /// Resets the database, and starts no process yet. No other servers may be running.
     pub(super) fn new(binary: &'a ServerBinary, database: &'a Database) -> Self {
         database.reset();
         Self { binary, database, running: Vec::new() }
     }
 
-    /// One server with this number of keys, which are read back and checked.
+    /// Starts one server with `keys` keys, and reads them back to validate them.
     pub(super) fn start_filled(
         binary: &'a ServerBinary,
         database: &'a Database,
@@ -116,7 +118,8 @@ impl<'a> ServerProcesses<'a> {
         let mut servers = Self::new(binary, database);
         servers.start(&[CLUSTER], &[]);
         if let ServerBinary::Kine { .. } = binary {
-            // kine has created its table. It is stopped, so that it keeps no plans for few rows.
+            // kine has now created its table. Restart it around the insert, so that it does not
+            // keep query plans made for an almost empty table.
             servers.running.clear();
             database.sql(&kine_insert_sql(keys));
             servers.start(&[CLUSTER], &[]);
@@ -129,7 +132,7 @@ impl<'a> ServerProcesses<'a> {
         Ok((servers, Arc::new(objects)))
     }
 
-    /// Starts a server for each of these clusters, and waits until all answer a linearizable get.
+    /// Starts a server for each cluster name, and waits until all of them serve a linearizable get.
     /// kine ignores the names.
     pub(super) fn start(&mut self, clusters: &[&str], flags: &[&str]) {
         let (first, url) = (self.running.len(), self.database.url());
@@ -145,7 +148,7 @@ impl<'a> ServerProcesses<'a> {
         }
     }
 
-    /// Checks that each server answers a linearizable get at once.
+    /// Checks that each server serves a linearizable get on the first attempt.
     pub(super) fn check(&self) -> Result<(), BenchError> {
         self.running.iter().try_for_each(|(process, setup)| {
             let failed =
@@ -163,7 +166,7 @@ impl<'a> ServerProcesses<'a> {
         self.running.iter().map(|(process, _)| process.pid()).collect()
     }
 
-    /// Waits until the servers, the database and the disk have finished earlier work.
+    /// Waits until the servers, the database and the disk have finished their background work.
     pub(super) fn wait_until_idle(&self) -> Result<(), BenchError> {
         let pids = self.pids();
         wait_for_idle_within(IDLE_TIMEOUT, || {
@@ -176,8 +179,8 @@ fn get(setup: &MemberSetup) -> Result<(), RequestError> {
     Client::new(vec![setup.client_url.clone()]).get(PREFIX, Consistency::Linearizable).map(drop)
 }
 
-/// Statements that store the same rows as kine does when it creates these keys. kine accepts only
-/// one key in a transaction, so its API would need a commit for each row.
+/// Returns SQL that inserts the same rows as kine would when creating the keys. kine accepts only
+/// one key per transaction, so using its API would need a commit per row.
 fn kine_insert_sql(keys: usize) -> String {
     format!(
         "insert into kine (name, created, deleted, create_revision, prev_revision, lease, value)

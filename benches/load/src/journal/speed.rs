@@ -1,4 +1,5 @@
-//! The closed loops on one server with 100,000 keys.
+//! Measures the throughput and latency of one kine or etcdd server on PostgreSQL, with 100,000 keys
+//! and closed-loop clients.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use crate::targets::loads::{CLIENTS, CONNECTIONS, WARMUP};
 use crate::tonic_client::run_clients;
 use crate::wire::BenchError;
 
-/// Measures one of the rows that share a store.
+/// Runs one of the measurements that use the shared store.
 pub(super) fn measure(
     row: JournalRow,
     servers: &ServerProcesses<'_>,
@@ -56,7 +57,8 @@ pub(super) fn measure(
     Ok(result)
 }
 
-/// Runs a load. Also returns the CPU microseconds of the database's primary for each response.
+/// Runs a workload. Also returns the CPU time of the PostgreSQL primary per response, in
+/// microseconds.
 fn run(
     servers: &ServerProcesses<'_>,
     objects: &Arc<KeyRevisions>,

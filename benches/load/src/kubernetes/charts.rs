@@ -1,4 +1,5 @@
-//! Plots the measurements of a run over time: a panel for each series, with a line for each system.
+//! Plots the samples of the Kubernetes workload over time, with one panel per series and one line
+//! per server.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,8 +9,8 @@ use crate::plot::chart::{LIGHT_GREY, Panel, Scale, panels};
 use crate::report::Report;
 use crate::usage::MIB;
 
-/// Each panel: its title, its series, the factor between the units of the series and the title, and
-/// its scale.
+/// For each panel: its title, its series, the divisor that converts samples to the unit in the
+/// title, and its scale.
 const PANELS: [(&str, &str, f64, Scale); 9] = [
     ("updates, p99 ms", series::UPDATE_P99, 1.0, Scale::Logarithmic),
     ("pages of 500 objects, p99 ms", series::LIST_P99, 1.0, Scale::Logarithmic),
@@ -22,8 +23,8 @@ const PANELS: [(&str, &str, f64, Scale); 9] = [
     ("CPU seconds since the start", series::CPU_SECONDS, 1.0, Scale::Linear),
 ];
 
-/// Draws the samples of the report's servers. Values of members are the mean of all members. A
-/// vertical line marks each restart.
+/// Draws the samples of the report's servers as SVG. Per-member series show the mean over all
+/// members. A vertical line marks each restart.
 pub(super) fn draw(report: &Report, samples: &[Sample], interval: Duration) -> Option<String> {
     let restarts = samples.iter().filter(|sample| sample.series == series::RESTART);
     let marks = restarts.map(|sample| (sample.at.as_secs_f64() / 60.0, String::new(), LIGHT_GREY));
@@ -39,7 +40,7 @@ pub(super) fn draw(report: &Report, samples: &[Sample], interval: Duration) -> O
     panels(title, &report.servers, &all)
 }
 
-/// The mean of each interval, with its time in minutes.
+/// Returns a point for each sampling interval: its time in minutes, and the mean of its samples.
 fn points(
     samples: &[Sample],
     system: usize,

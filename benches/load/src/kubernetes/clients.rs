@@ -1,5 +1,5 @@
-//! The clients of one system: API servers that update, list, watch and compact. They reconnect when
-//! a member has restarted.
+//! The event loop that simulates the API servers of one cluster (a *system*). They update, list,
+//! watch and compact, and reconnect after a member restarts.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -22,23 +22,23 @@ use crate::pool::{Disconnect, Pool};
 use crate::request::STATUS;
 use crate::wire::{BenchError, CallFailure, Event, framed};
 
-/// How many updates may wait for a response. It limits the generator's memory while a member is
-/// stopped.
+/// The maximum number of updates in flight. This bounds the generator's memory while a member is
+/// down.
 const IN_FLIGHT_MAX: usize = 500;
 
-/// How many updates wait for a response at a time while the objects are created.
+/// The number of updates in flight while the initial objects are created.
 const CREATES_IN_FLIGHT: usize = 50;
 
-/// The timeout of a request. It is longer than the timeout of etcd itself, 7 s.
+/// The request timeout. It is longer than etcd's own timeout of 7 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How often the clients check connections, watches, lists and the compactor.
+/// The interval for periodic work on connections, watches, lists and the compactor.
 const TICK: Duration = Duration::from_millis(20);
 
-/// How often the clients try to connect to a member that is stopped.
+/// How often the clients try to reconnect to a member that is down.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(200);
 
-/// All measurements of the clients of a system.
+/// The latencies, errors and violations that a system's clients have recorded.
 #[derive(Debug, Default)]
 pub(super) struct ClientResults {
     pub(super) updates: Histogram,
@@ -68,11 +68,11 @@ pub(super) struct SystemClients {
     lists: PagedLister,
     compactor: Compactor,
     pub(super) watches: Watches,
-    /// The response to [`RequestPurpose::Direct`].
+    /// The response to the last [`RequestPurpose::Direct`] request.
     pub(super) direct_response: Option<Result<Vec<u8>, String>>,
     pub(super) measured: ClientResults,
     messages: Sender<ThreadMessage>,
-    /// When the measurement began.
+    /// When the measurement started.
     start: Instant,
 }
 
@@ -108,7 +108,8 @@ impl SystemClients {
         })
     }
 
-    /// Creates the objects, waits for the start of the measurement, and measures until its end.
+    /// Creates the initial objects, waits for the start time, and then runs the workload and the
+    /// final checks.
     pub(super) fn run(mut self, start: &Receiver<Instant>) -> Result<ClientResults, BenchError> {
         for object in 0..self.updates.initial_objects() {
             self.updates.create(object, &mut self.outbox);
@@ -141,7 +142,7 @@ impl SystemClients {
                 self.updates.update(next, pace.due(next), &mut self.outbox);
                 next += 1;
             }
-            // `turn` does its own maintenance at the same times, and then resets `maintained`.
+            // `poll` does its own periodic work on the same schedule, and then resets `last_tick`.
             if self.last_tick.elapsed() >= TICK {
                 self.lists.tick(self.updates.acknowledged, &mut self.outbox);
                 self.compactor.tick(&mut self.outbox);
@@ -156,7 +157,7 @@ impl SystemClients {
         Ok(())
     }
 
-    /// Sends queued requests, and handles the events that arrive. Returns at `until` at the latest.
+    /// Sends queued requests, and handles the responses that arrive. Returns no later than `until`.
     pub(super) fn poll(&mut self, until: Instant) -> Result<(), BenchError> {
         let now = Instant::now();
         if now - self.last_tick >= TICK {
@@ -171,7 +172,7 @@ impl SystemClients {
         }
         self.send_queued(now);
         let until = until.min(now + TICK);
-        // The events are stored first, because the pool is borrowed while it passes them on.
+        // The events are buffered first, because the pool stays borrowed during the callback.
         let mut events = Vec::new();
         let disconnects = self.pool.poll_with_disconnects(until, &mut |event, _| match event {
             Event::Message { token, body } => events.push((token, Ok(Some(body.to_vec())))),
@@ -186,8 +187,8 @@ impl SystemClients {
         role as usize * self.members + member
     }
 
-    /// Sends each queued request to the next member that is connected. Without any, the requests
-    /// stay in the queue.
+    /// Sends each queued request to the next connected member. If no member is connected, the
+    /// request stays queued.
     fn send_queued(&mut self, now: Instant) {
         for request in mem::take(&mut self.outbox.0) {
             let QueuedRequest { role, member, path, ref message, .. } = request;
@@ -205,14 +206,14 @@ impl SystemClients {
                     self.calls.insert(self.next_token, sent);
                     self.next_token += 1;
                 }
-                // The status of a member that is stopped is skipped.
+                // A status request for a member that is down is dropped.
                 None if matches!(request.call, RequestPurpose::Status(_)) => {}
                 None => self.outbox.0.push_back(request),
             }
         }
     }
 
-    /// Tries to open the connections that are closed.
+    /// Tries to reopen closed connections.
     fn reconnect(&mut self, now: Instant) {
         if now - self.last_reconnect < RECONNECT_INTERVAL {
             return;
@@ -220,13 +221,13 @@ impl SystemClients {
         self.last_reconnect = now;
         for connection in 0..self.members * ConnectionRole::COUNT {
             if !self.pool.is_open(connection) {
-                // On an error the member may still be stopped. The next attempt follows.
+                // An error means that the member is probably still down. This is retried later.
                 drop(self.pool.reopen(connection));
             }
         }
     }
 
-    /// Ends requests that have no response after [`REQUEST_TIMEOUT`].
+    /// Fails the requests that have had no response for [`REQUEST_TIMEOUT`].
     fn expire_requests(&mut self, now: Instant) {
         // Tokens increase with time, so the first call is the oldest.
         while let Some(oldest) = self.calls.first_entry()
@@ -237,7 +238,7 @@ impl SystemClients {
         }
     }
 
-    /// Handles a broken connection. The outcome of its calls is unknown.
+    /// Handles a broken connection. The outcome of its in-flight calls is unknown.
     fn handle_disconnect(&mut self, disconnect: &Disconnect) {
         for &token in &disconnect.tokens {
             if token & WATCH_STREAM_BIT != 0 {
@@ -248,7 +249,7 @@ impl SystemClients {
         }
     }
 
-    /// Handles a message, or the end of a call (`Ok(None)` or an error).
+    /// Handles a response message, or the completion of a call, which is `Ok(None)` or an error.
     fn handle_event(&mut self, token: u64, event: Result<Option<Vec<u8>>, CallFailure>) {
         let findings = &mut self.measured.findings;
         if token & WATCH_STREAM_BIT != 0 {
@@ -262,7 +263,8 @@ impl SystemClients {
             }
             return;
         }
-        // A call is removed with its response, so its successful end finds none.
+        // A call is removed when its response arrives, so it is already gone when its successful
+        // completion follows.
         let Some(sent) = self.calls.remove(&token) else { return };
         let response = match event {
             Ok(Some(response)) => response,
@@ -298,7 +300,7 @@ impl SystemClients {
                 self.updates.handle_lease_grant(kind, None, findings, &mut self.outbox)
             }
             RequestPurpose::Page => self.lists.handle_failure(),
-            // The next compaction also removes the history that this one would have removed.
+            // A failed compaction needs no retry, because the next one also covers its revisions.
             RequestPurpose::CompactionClaim
             | RequestPurpose::Compaction
             | RequestPurpose::Status(_) => {}
@@ -310,7 +312,7 @@ impl SystemClients {
         findings.add_error(format!("{method}: {reason}"));
     }
 
-    /// Sends the measurements since the last sample, and requests the status of all members.
+    /// Reports the measurements since the previous sample, and requests the status of all members.
     fn sample(&mut self) {
         let interval = [
             ("update", mem::take(&mut self.updates.latencies), &mut self.measured.updates),
@@ -351,16 +353,16 @@ impl SystemClients {
     fn send_sample(&self, member: Option<usize>, series: String, value: f64) {
         let (at, system) = (self.start.elapsed(), self.system);
         let sample = Sample { at, system, member, series, value };
-        // The receiver is dropped only if the whole run fails. `run` returns that error.
+        // The receiver is dropped only if the whole run fails, and `run` reports that error.
         drop(self.messages.send(ThreadMessage::Sample(sample)));
     }
 
-    /// Whether an update waits for its response.
+    /// Returns whether any update is waiting for its response.
     pub(super) fn has_updates_in_flight(&self) -> bool {
         self.updates.in_flight > 0
     }
 
-    /// How many members the system has.
+    /// Returns the number of members in the system.
     pub(super) fn members(&self) -> usize {
         self.members
     }

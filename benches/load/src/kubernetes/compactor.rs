@@ -1,6 +1,7 @@
-//! Compaction in the way of kube-apiserver. In each interval, API servers try to update a key, and
-//! compare its version. The one that succeeds compacts the history, up to a revision that was
-//! current some intervals ago.
+//! Compacts history the way kube-apiserver does.
+//!
+//! In each interval, the API servers race to update a key with a compare-and-swap on its version.
+//! The winner compacts up to a revision that was current a few intervals ago.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -19,16 +20,16 @@ use crate::maintenance::COMPACT;
 use crate::request::{TXN, write_or_read};
 use crate::wire::framed;
 
-/// The compactor of one system.
+/// The compactor for one cluster.
 #[derive(Debug)]
 pub(super) struct Compactor {
     interval: Duration,
     next_due: Instant,
-    /// The last known version of the key.
+    /// The last known version of the compaction key.
     version: i64,
-    /// The revisions of the last intervals, oldest first.
+    /// The revisions recorded in recent intervals, oldest first.
     revisions: VecDeque<i64>,
-    /// How many intervals of history are kept.
+    /// How many intervals of history are retained.
     intervals_retained: usize,
 }
 
@@ -48,7 +49,7 @@ impl Compactor {
         self.next_due = start + self.interval;
     }
 
-    /// Tries to update the key if the next compaction is due.
+    /// Sends the compare-and-swap on the compaction key if the next compaction is due.
     pub(super) fn tick(&mut self, outbox: &mut Outbox) {
         if Instant::now() < self.next_due {
             return;
@@ -63,8 +64,8 @@ impl Compactor {
         outbox.push(ConnectionRole::Updates, TXN, framed(&claim), RequestPurpose::CompactionClaim);
     }
 
-    /// Handles the response to that update. Compacts if it succeeded, otherwise reads the key's
-    /// current version.
+    /// Handles the response to the compare-and-swap. Compacts if it succeeded, and otherwise takes
+    /// the key's current version from the response.
     pub(super) fn handle_response(
         &mut self,
         response: &[u8],
@@ -76,7 +77,7 @@ impl Compactor {
             return;
         };
         if !response.succeeded {
-            // An earlier update has succeeded, although its response was lost.
+            // An earlier update succeeded, but its response was lost.
             if let Some(Response::ResponseRange(range)) =
                 response.responses.first().and_then(|response| response.response.as_ref())
             {

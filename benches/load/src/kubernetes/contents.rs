@@ -1,9 +1,9 @@
-//! The contents of objects. Like those of Kubernetes, they consist of field names that repeat, and
-//! of data that differs between objects. LZ4 compresses them to about half.
+//! Generates values that resemble Kubernetes objects: repeated field names mixed with data that
+//! differs between objects. LZ4 compresses them to about half their size.
 
 use crate::message::RandomText;
 
-/// Field names of a pod, from the `managedFields` of its metadata.
+/// Field names from the `managedFields` in a pod's metadata.
 const FIELDS: &[u8] = br#"{"f:metadata":{"f:annotations":{".":{}},"f:labels":{".":{},"f:app":{}},
 "f:ownerReferences":{".":{}}},"f:spec":{"f:containers":
 {"k:{\"name\":\"main\"}":{".":{},"f:image":{},"f:imagePullPolicy":{},
@@ -14,7 +14,7 @@ const FIELDS: &[u8] = br#"{"f:metadata":{"f:annotations":{".":{}},"f:labels":{".
 /// Values alternate between this many bytes of field names, and this many random bytes.
 const CHUNK_LAYOUT: (usize, usize) = (40, 24);
 
-/// Fills a value with such contents.
+/// Fills `value` with alternating field names and random bytes.
 pub(super) fn fill(value: &mut [u8], noise: &mut RandomText) {
     let mut fields = FIELDS.iter().cycle();
     for chunk in value.chunks_mut(CHUNK_LAYOUT.0 + CHUNK_LAYOUT.1) {

@@ -1,5 +1,5 @@
-//! The checks after the load has ended: all watchers have received all acknowledged writes, the
-//! store contains them, and all members have the same data.
+//! The consistency checks at the end of the Kubernetes workload: all watchers have received all
+//! acknowledged writes, the store contains these writes, and all members have the same data.
 
 use std::time::{Duration, Instant};
 
@@ -14,20 +14,20 @@ use crate::wire::{BenchError, framed};
 
 const HASH_KV: &str = "/etcdserverpb.Maintenance/HashKV";
 
-/// The prefix of all objects. The key of the compactors has another one.
+/// The prefix of all Kubernetes objects. The compaction key is outside it.
 const REGISTRY_PREFIX: &str = "/registry/";
 
 /// Keys with these prefixes are deleted when their lease expires.
 const EXPIRING_PREFIXES: [&[u8]; 2] = [b"/registry/events/", b"/registry/masterleases/"];
 
-/// How long to wait for the last events, and for a response.
+/// How long to wait for the last watch events, and for each response.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How often the condition is checked during these waits.
+/// How often a condition is checked while waiting.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl SystemClients {
-    /// Waits for open updates and for the last events, and runs all checks.
+    /// Waits for in-flight updates and the last watch events, and then runs all checks.
     pub(super) fn run_final_checks(&mut self) -> Result<(), BenchError> {
         let deadline = Instant::now() + TIMEOUT;
         while self.has_updates_in_flight() && Instant::now() < deadline {
@@ -64,7 +64,7 @@ impl SystemClients {
         })
     }
 
-    /// Checks that the store contains exactly the keys that exist according to the events.
+    /// Checks that the store contains exactly the keys that exist according to the watch events.
     fn compare_keys(&mut self, newest: &RangeResponse) {
         let (keys, findings) = (&self.watches.histories.keys, &mut self.measured.findings);
         let mut found = 0;
@@ -90,7 +90,7 @@ impl SystemClients {
         }
     }
 
-    /// Checks that all members have the same hash of all data up to a revision.
+    /// Checks that all members return the same `HashKV` result for `revision`.
     fn compare_hashes(&mut self, revision: i64) -> Result<(), BenchError> {
         let mut hashes = Vec::new();
         let deadline = Instant::now() + TIMEOUT;

@@ -1,25 +1,29 @@
-//! Problems that clients find: failed requests, and violations of guarantees.
+//! Collects the problems that the Kubernetes workload detects: failed requests, and violations of
+//! etcd's guarantees.
 
 use std::collections::BTreeMap;
 
 use prost::Message;
 
-/// The texts of further violations are dropped. The first ones usually explain the others.
+/// Violations beyond this number are counted but not described. The first ones usually explain the
+/// rest.
 const DESCRIPTIONS_MAX: usize = 20;
 
-/// Errors and violations of one system.
+/// The errors and violations of one cluster.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Findings {
-    /// The number of failed requests for each reason. Failures are normal while a member restarts.
+    /// The number of failed requests, by error message. Failures are normal while a member
+    /// restarts.
     pub(super) errors: BTreeMap<String, u64>,
     /// Descriptions of the first violations.
     pub(super) descriptions: Vec<String>,
-    /// How many violations there are.
+    /// The total number of violations.
     pub(super) violations: u64,
 }
 
 impl Findings {
-    /// Decodes the response to a request. A malformed one is a violation.
+    /// Decodes a response. A malformed response is recorded as a violation, with `request` as its
+    /// context.
     pub(super) fn decode<M: Message + Default>(
         &mut self,
         request: &str,
@@ -40,7 +44,7 @@ impl Findings {
         }
     }
 
-    /// How many requests failed, for any reason.
+    /// Returns the total number of failed requests.
     pub(super) fn total_errors(&self) -> u64 {
         self.errors.values().sum()
     }

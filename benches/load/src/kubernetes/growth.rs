@@ -1,27 +1,28 @@
-//! Finds unlimited growth by comparing the last third of a run with the middle third.
+//! Detects unbounded growth of disk space, memory or file descriptors, by comparing the last third
+//! of a run with the middle third.
 
 use std::time::Duration;
 
 use super::samples::{Sample, mean, series, values};
 use crate::usage::MIB;
 
-/// Shorter runs are not checked, because logs, history and events need this time to reach their
-/// final size.
+/// Shorter runs are not checked, because the Raft log, the key history and the Event objects take
+/// this long to reach their steady-state size.
 pub(super) const DURATION_MIN: Duration = Duration::from_secs(15 * 60);
 
 /// The last third may be larger than the middle one by this factor.
 const FACTOR_MAX: f64 = 1.2;
 
-/// Additional tolerances for normal variation: one file of the log, the buffers of an engine, and a
-/// few connections.
+/// Absolute tolerances for normal variation, on top of the factor: one WAL segment, the storage
+/// engine's buffers, and a few connections.
 const ALLOWANCES: [(&str, &str, f64); 3] = [
     (series::DATA_BYTES, "bytes on disk", 64.0 * MIB),
     (series::RESIDENT_BYTES, "bytes of resident memory", 16.0 * MIB),
     (series::DESCRIPTORS, "file descriptors", 16.0),
 ];
 
-/// Descriptions of the resources whose use has grown by more than the tolerance. It compares the
-/// means of all members and samples.
+/// Returns a description of each resource whose usage has grown by more than the tolerance. It
+/// compares means over all members and samples.
 pub(super) fn find(samples: &[Sample], system: usize, duration: Duration) -> Vec<String> {
     if duration < DURATION_MIN {
         return Vec::new();
@@ -29,7 +30,7 @@ pub(super) fn find(samples: &[Sample], system: usize, duration: Duration) -> Vec
     let third = duration / 3;
     let grown = ALLOWANCES.iter().filter_map(|&(series, label, allowance)| {
         let middle = mean(values(samples, system, series, third..third * 2))?;
-        // The last samples are taken a moment after the end.
+        // The last samples are taken slightly after the end of the run.
         let last = mean(values(samples, system, series, third * 2..duration * 2))?;
         let grows = last > middle * FACTOR_MAX + allowance;
         let text =
@@ -46,7 +47,7 @@ mod tests {
     use super::{MIB, find};
     use crate::kubernetes::samples::{Sample, series};
 
-    /// Samples of a run of 30 minutes, one a minute.
+    /// Builds one sample per minute for a 30-minute run.
     fn samples(mib: impl Fn(u64) -> f64) -> Vec<Sample> {
         let sample = |minute| Sample {
             at: Duration::from_secs(minute * 60),

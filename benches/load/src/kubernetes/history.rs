@@ -1,9 +1,9 @@
-//! The history of the store according to its watchers, and a check that all watchers agree.
+//! Reconstructs the store's history from watch events, and checks that all watchers agree on it.
 //!
-//! Several watchers watch the same prefix at different members. The first one that receives an
-//! event appends it to the prefix's history. All others must then receive the same event in this
-//! place. The prefixes cover all keys, so the histories together must contain each revision and
-//! each acknowledged write.
+//! Several watchers watch the same prefix on different members. The first to receive an event
+//! appends it to the prefix's history. All others must then receive the same event at the same
+//! position. The prefixes cover all keys, so together the histories must contain every revision and
+//! every acknowledged write.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::findings::Findings;
 
-/// A change of one key.
+/// A put or a deletion of one key.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct Change {
     pub(super) revision: i64,
@@ -19,12 +19,13 @@ pub(super) struct Change {
     pub(super) is_deletion: bool,
 }
 
-/// The changes below one prefix.
+/// The sequence of changes under one prefix.
 #[derive(Debug, Default)]
 struct PrefixHistory {
     /// The position of the first change in `changes`. Earlier ones were trimmed.
     first: usize,
-    /// The changes since the last trim. They include all changes that a watcher must still receive.
+    /// The changes since the last trim. They include every change that some watcher has yet to
+    /// receive.
     changes: VecDeque<Change>,
 }
 
@@ -32,19 +33,19 @@ struct PrefixHistory {
 #[derive(Debug)]
 pub(super) struct WatchHistories {
     by_prefix: Vec<PrefixHistory>,
-    /// The keys that exist, with the revision of their last change.
+    /// The keys that currently exist, each with the revision of its last change.
     pub(super) keys: BTreeMap<Bytes, i64>,
-    /// Acknowledged writes that no watcher has received, by revision.
+    /// Acknowledged writes that no watcher has received yet, by revision.
     awaiting_event: BTreeMap<i64, Bytes>,
-    /// Changes whose write has not been acknowledged, by revision.
+    /// Received changes whose writes have not been acknowledged yet, by revision.
     awaiting_ack: BTreeMap<i64, Bytes>,
     /// The histories contain all revisions up to this one.
     complete_up_to: i64,
-    /// The later revisions that the histories contain.
+    /// The revisions above `complete_up_to` that the histories contain.
     later_revisions: BTreeSet<i64>,
 }
 
-/// The revision of an empty store. No event belongs to it.
+/// The revision of an empty store, which has no event.
 const FIRST_REVISION: i64 = 1;
 
 impl WatchHistories {
@@ -59,12 +60,12 @@ impl WatchHistories {
         }
     }
 
-    /// Adds a change that a watcher has received after `position` earlier ones. Returns whether it
-    /// is the first watcher that receives this change.
+    /// Records a change that a watcher has received after `position` earlier ones. Returns whether
+    /// this watcher is the first to receive it.
     ///
     /// # Errors
     ///
-    /// If another watcher has received a different change in this place.
+    /// Fails if another watcher has received a different change at this position.
     pub(super) fn receive(
         &mut self,
         prefix: usize,
@@ -73,8 +74,8 @@ impl WatchHistories {
         findings: &mut Findings,
     ) -> Result<bool, String> {
         let history = &mut self.by_prefix[prefix];
-        // No watcher is before `first`, because only changes that all watchers have received are
-        // trimmed.
+        // `position` is never below `first`, because only changes that all watchers have received
+        // are trimmed.
         if let Some(expected) = history.changes.get(position - history.first) {
             if *expected == change {
                 return Ok(false);
@@ -102,7 +103,7 @@ impl WatchHistories {
         }
     }
 
-    /// Adds a write that a member has acknowledged.
+    /// Records a write that a member has acknowledged.
     pub(super) fn acknowledge(&mut self, revision: i64, key: &Bytes, findings: &mut Findings) {
         match self.awaiting_ack.remove(&revision) {
             Some(received) => check_same_key(revision, key, &received, findings),
@@ -110,33 +111,35 @@ impl WatchHistories {
         }
     }
 
-    /// The revision of the change at this position. `None` if no watcher has received it.
+    /// Returns the revision of the change at `position`, or `None` if no watcher has received it
+    /// yet.
     pub(super) fn next_revision(&self, prefix: usize, position: usize) -> Option<i64> {
         let history = &self.by_prefix[prefix];
         history.changes.get(position - history.first).map(|change| change.revision)
     }
 
-    /// How many changes the history of a prefix has, including those that were trimmed.
+    /// Returns the number of changes in a prefix's history, including trimmed ones.
     pub(super) fn len(&self, prefix: usize) -> usize {
         let history = &self.by_prefix[prefix];
         history.first + history.changes.len()
     }
 
-    /// The position after the last change up to a revision. A watcher that has missed changes
-    /// continues there.
+    /// Returns the position after the last change at or before `revision`. A watcher that has
+    /// missed changes continues there.
     pub(super) fn position_after(&self, prefix: usize, revision: i64) -> usize {
         let history = &self.by_prefix[prefix];
         history.first + history.changes.partition_point(|change| change.revision <= revision)
     }
 
-    /// Removes the changes before a position. All watchers must have received them.
+    /// Removes the changes before `position`. All watchers must have received them.
     pub(super) fn trim(&mut self, prefix: usize, position: usize) {
         let history = &mut self.by_prefix[prefix];
         history.changes.drain(..position - history.first);
         history.first = position;
     }
 
-    /// Whether the histories contain all revisions up to this one, and all acknowledged writes.
+    /// Returns whether the histories contain all revisions up to `revision`, and all acknowledged
+    /// writes.
     pub(super) fn is_complete(&self, revision: i64) -> bool {
         self.complete_up_to >= revision && self.awaiting_event.is_empty()
     }

@@ -1,5 +1,5 @@
-//! etcd leases as kube-apiserver uses them: keys with the same lifetime share a lease if they are
-//! written within a short time.
+//! Reuses etcd leases the way kube-apiserver does: keys with the same lifetime share a lease if
+//! they are written within a short time of each other.
 
 use std::mem;
 use std::time::{Duration, Instant};
@@ -14,25 +14,25 @@ pub(super) const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 /// kube-apiserver attaches a lease to at most this many keys.
 const KEYS_MAX: u32 = 1_000;
 
-/// A lease that was granted.
+/// A granted lease that several keys may share.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SharedLease {
     pub(super) id: i64,
-    /// The lease must not expire before.
+    /// The lease must not expire before this time.
     pub(super) earliest_expiry: Instant,
-    /// No further key is attached after this time.
+    /// No more keys are attached after this time.
     reusable_until: Instant,
     keys: u32,
 }
 
-/// The leases of keys with one lifetime, and the writes that wait for the next lease.
+/// The current lease for keys of one lifetime, and the writes that are waiting for the next lease.
 #[derive(Debug)]
 pub(super) struct LeasePool<W> {
     lifetime: Duration,
-    /// How long a lease is attached to further keys. Its TTL is longer by this time.
+    /// How long a lease is reused for further keys. Its TTL is extended by the same amount.
     reuse_period: Duration,
     current: Option<SharedLease>,
-    /// When the next lease was requested.
+    /// When the pending grant request was sent, if there is one.
     requested: Option<Instant>,
     waiting: Vec<W>,
 }
@@ -42,7 +42,7 @@ impl<W> LeasePool<W> {
         Self { lifetime, reuse_period, current: None, requested: None, waiting: Vec::new() }
     }
 
-    /// The lease for a key that is written at this time. `None` if a new one is needed.
+    /// Returns the lease for a key that is written at `now`, or `None` if a new lease is needed.
     pub(super) fn attach(&mut self, now: Instant) -> Option<SharedLease> {
         let lease = self.current.as_mut()?;
         if now >= lease.reusable_until || lease.keys >= KEYS_MAX {
@@ -52,8 +52,8 @@ impl<W> LeasePool<W> {
         Some(*lease)
     }
 
-    /// Stores a write until the next lease is granted. Returns the request for that lease, unless
-    /// it was already sent.
+    /// Queues a write until the next lease is granted. Returns the grant request to send, unless
+    /// one is already in flight.
     pub(super) fn enqueue(&mut self, write: W, now: Instant) -> Option<Vec<u8>> {
         self.waiting.push(write);
         if self.requested.is_some() {
@@ -64,11 +64,12 @@ impl<W> LeasePool<W> {
         Some(framed(&LeaseGrantRequest { ttl, id: 0 }))
     }
 
-    /// Handles the response to the request. Returns the writes that waited for the lease.
+    /// Handles the response to the grant request. Returns the writes that were waiting for the
+    /// lease.
     ///
     /// # Errors
     ///
-    /// If the response grants no lease.
+    /// Fails if the response does not grant a lease.
     pub(super) fn handle_grant(&mut self, response: &[u8], now: Instant) -> Result<Vec<W>, String> {
         let response = LeaseGrantResponse::decode(response).map_err(|error| error.to_string())?;
         let requested = self.requested.take().ok_or("a lease was granted without a request")?;
@@ -77,7 +78,7 @@ impl<W> LeasePool<W> {
         }
         self.current = Some(SharedLease {
             id: response.id,
-            // The TTL begins after the request was sent, so the lease exists at least until this
+            // The TTL starts after the request was sent, so the lease lives at least until this
             // time.
             earliest_expiry: requested + self.lifetime + self.reuse_period,
             reusable_until: now + self.reuse_period,
@@ -86,7 +87,7 @@ impl<W> LeasePool<W> {
         Ok(mem::take(&mut self.waiting))
     }
 
-    /// Handles the failure of the request. Returns the writes that waited for the lease.
+    /// Handles a failed grant request. Returns the writes that were waiting for the lease.
     pub(super) fn handle_failure(&mut self) -> Vec<W> {
         self.requested = None;
         mem::take(&mut self.waiting)

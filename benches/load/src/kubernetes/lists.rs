@@ -1,5 +1,6 @@
-//! Paged lists in the form that kube-apiserver uses. The first page has the newest revision. The
-//! others have the same revision and begin after the last key.
+//! Sends and validates paged lists the way kube-apiserver does. The first page is read at the
+//! newest revision. Each later page uses that same revision, and starts after the last key
+//! received.
 
 use std::time::{Duration, Instant};
 
@@ -13,29 +14,29 @@ use crate::request::RANGE;
 use crate::watch::prefix_end;
 use crate::wire::framed;
 
-/// Objects on a page.
+/// The number of objects per page.
 pub(super) const PAGE_LEN: i64 = 500;
 
-/// How often a page is requested, unless the last one takes longer.
+/// How often a page is requested, unless the previous one takes longer.
 const PAGE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The resources that controllers list most often.
 const LISTED_PREFIXES: [&str; 3] = ["/registry/pods/", "/registry/events/", "/registry/leases/"];
 
-/// One client that lists the resources in turn.
+/// A client that lists the resource types in round-robin order.
 #[derive(Debug)]
 pub(super) struct PagedLister {
     resource: usize,
     /// The first key that the next page may contain.
     from: Bytes,
-    /// The revision of the list; 0 before its first page.
+    /// The revision of the current list, or 0 before its first page has arrived.
     revision: i64,
-    /// The revision of the last write that was acknowledged before the list began. The list must
-    /// contain it.
+    /// The revision of the last write that was acknowledged before the list started. The list must
+    /// include this write.
     revision_min: i64,
-    /// The number of objects according to the first page, minus those received.
+    /// The object count from the first page, minus the objects received so far.
     remaining: i64,
-    /// When the current page was requested. `None` if there is no open request.
+    /// When the current page was requested, or `None` if no request is in flight.
     sent_at: Option<Instant>,
     next_due: Instant,
     pub(super) latencies: Histogram,
@@ -77,7 +78,7 @@ impl PagedLister {
         outbox.push(ConnectionRole::Lists, RANGE, framed(&request), RequestPurpose::Page);
     }
 
-    /// Checks a page, and begins the next list after the last page.
+    /// Validates a page. After the last page, starts the next list.
     pub(super) fn handle_response(&mut self, response: &[u8], findings: &mut Findings) {
         let took = self.sent_at.take().map_or(Duration::ZERO, |sent_at| sent_at.elapsed());
         self.latencies.record(took);
@@ -100,7 +101,7 @@ impl PagedLister {
                     format!("a list of revision {revision} has {key:?} of {changed} out of order")
                 });
             }
-            // This is the first possible key after the current one.
+            // Appending a zero byte gives the smallest key after this one.
             self.from = [&kv.key[..], b"\0"].concat().into();
         }
         self.remaining -= page.kvs.len() as i64;

@@ -1,4 +1,5 @@
-//! Measures the processes and files of a system's members, and restarts members regularly.
+//! Samples the CPU time, memory, file descriptors and disk space of a cluster's members during the
+//! Kubernetes workload, and restarts members at regular intervals.
 
 use std::io;
 use std::sync::mpsc::{Receiver, Sender};
@@ -11,23 +12,23 @@ use super::samples::{Sample, series};
 use super::{Scenario, ThreadMessage};
 use crate::usage::{Usage, directory_bytes, engine_bytes, open_descriptors};
 
-/// The member to restart.
+/// Which member to restart.
 #[derive(Clone, Copy, Debug)]
 enum RestartTarget {
     Leader,
     Follower,
 }
 
-/// How the process of a member is ended.
+/// How a member's process is stopped.
 #[derive(Clone, Copy, Debug)]
 enum StopMethod {
-    /// By SIGTERM.
+    /// With SIGTERM.
     Terminate,
-    /// By SIGKILL.
+    /// With SIGKILL.
     Kill,
 }
 
-/// The restarts of a run. They repeat from the start, and are the same for all systems.
+/// The sequence of restarts. It repeats, and is the same for all clusters.
 const RESTARTS: [(RestartTarget, StopMethod); 4] = [
     (RestartTarget::Leader, StopMethod::Terminate),
     (RestartTarget::Follower, StopMethod::Kill),
@@ -35,7 +36,7 @@ const RESTARTS: [(RestartTarget, StopMethod); 4] = [
     (RestartTarget::Leader, StopMethod::Kill),
 ];
 
-/// Measures and restarts members from the start of the measurement until its end.
+/// Waits for the measurement to start, and then samples and restarts members until it ends.
 pub(super) fn sample_and_restart(
     system: usize,
     cluster: &mut Cluster,
@@ -43,7 +44,7 @@ pub(super) fn sample_and_restart(
     messages: &Sender<ThreadMessage>,
     start: &Receiver<Instant>,
 ) -> io::Result<()> {
-    // The channel is closed if the measurement is canceled before its start.
+    // The channel is closed if the measurement is canceled before it starts.
     let Ok(start) = start.recv() else { return Ok(()) };
     let members = cluster.members.len();
     let mut monitor = MemberMonitor {
@@ -78,16 +79,16 @@ struct MemberMonitor<'a> {
     system: usize,
     start: Instant,
     messages: &'a Sender<ThreadMessage>,
-    /// The CPU time of each member: that of its earlier processes, and that of the current one.
+    /// For each member, the CPU time of its earlier processes and of its current process.
     cpu_seconds: Vec<(f64, f64)>,
-    /// The member that was restarted and may not serve clients yet.
+    /// The member that was restarted last, if it may not be serving clients yet.
     starting: Option<usize>,
 }
 
 impl MemberMonitor<'_> {
     /// Restarts a member, without waiting until it serves clients.
     fn restart(&mut self, cluster: &mut Cluster, number: usize) -> io::Result<()> {
-        // Without this member and the next one, the cluster would have no quorum.
+        // If the previously restarted member were still down, the cluster would lose its quorum.
         self.wait_until_ready(cluster);
         let (member, method) = RESTARTS[number % RESTARTS.len()];
         let leader = cluster.leader();
@@ -139,7 +140,7 @@ impl MemberMonitor<'_> {
     fn send_sample(&self, member: usize, series: &str, value: f64) {
         let (at, series) = (self.start.elapsed(), series.to_owned());
         let sample = Sample { at, system: self.system, member: Some(member), series, value };
-        // The receiver is dropped only if the whole run fails. `run` returns that error.
+        // The receiver is dropped only if the whole run fails, and `run` reports that error.
         drop(self.messages.send(ThreadMessage::Sample(sample)));
     }
 }

@@ -1,11 +1,11 @@
-//! The objects of a Kubernetes cluster, and the choice of the object that an update writes.
+//! Models the objects of a Kubernetes cluster, and chooses which object each update writes.
 
 use std::ops::Range;
 
 use bytes::Bytes;
 use fastrand::Rng;
 
-/// Resources whose objects are written rarely.
+/// Resource types whose objects are rarely written.
 const OTHER_RESOURCES: [&str; 45] = [
     "apiregistration.k8s.io/apiservices",
     "apiextensions.k8s.io/customresourcedefinitions",
@@ -54,39 +54,41 @@ const OTHER_RESOURCES: [&str; 45] = [
     "storageclasses",
 ];
 
-/// The key that the compactors of the API servers update to agree on which of them compacts.
+/// The key that the API servers update to agree on which of them compacts.
 pub(super) const COMPACTION_KEY: &str = "compact_rev_key";
 
-/// Objects of each of the [`OTHER_RESOURCES`].
+/// The number of objects of each of the [`OTHER_RESOURCES`].
 const OBJECTS_PER_OTHER_RESOURCE: usize = 50;
 
-/// Pods: ten pages of a list.
+/// The number of pods. Listing them takes ten pages.
 const PODS: usize = 5_000;
 
-/// API servers, each with a key that it rewrites.
+/// The number of API servers. Each one rewrites its own master lease key.
 pub(super) const API_SERVERS: usize = 4;
 
-/// How often a node lease and an API server's key are rewritten.
+/// How often each node lease and each master lease key is rewritten.
 const RENEWAL_SECONDS: u64 = 10;
 
-/// The share of updates that delete a pod or one of the [`OTHER_RESOURCES`]. The next update creates it.
+/// The percentage of updates to pods and [`OTHER_RESOURCES`] that delete the object. Its next
+/// update creates it again.
 const DELETED_PERCENT: u32 = 5;
 
-/// The kind of an object. It determines the size and the lifetime.
+/// The kind of an object, which determines its size and lifetime.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum ObjectKind {
-    /// The address of an API server. It has an etcd lease, and is rewritten before that expires.
+    /// The key that advertises an API server's address. It has an etcd lease, and is rewritten
+    /// before the lease expires.
     MasterLease,
-    /// The heartbeat of a Kubernetes node. It has no etcd lease.
+    /// A Kubernetes node's heartbeat object. Despite its name, it has no etcd lease.
     NodeLease,
     Pod,
     Other,
-    /// A Kubernetes event. It is written once, and deleted when its etcd lease expires.
+    /// A Kubernetes Event. It is written once, and deleted when its etcd lease expires.
     Event,
 }
 
 impl ObjectKind {
-    /// The typical sizes of values in bytes.
+    /// Returns the range of typical value sizes, in bytes.
     fn sizes(self) -> Range<usize> {
         match self {
             Self::MasterLease => 80..120,
@@ -102,22 +104,23 @@ impl ObjectKind {
     }
 }
 
-/// The state of an object according to the API server that writes it.
+/// The state of an object, as known to the API server that writes it.
 #[derive(Debug)]
 pub(super) struct Object {
     pub(super) key: Bytes,
     pub(super) kind: ObjectKind,
-    /// The revision of the last acknowledged update. 0 if the object does not exist.
+    /// The revision of the last acknowledged update, or 0 if the object does not exist.
     pub(super) revision: i64,
-    /// The revision before that one. 0 if there is none.
+    /// The object's revision before that update, or 0 if there is none.
     pub(super) previous_revision: i64,
-    /// Whether an update of the object waits for its response.
+    /// Whether an update of this object is waiting for its response.
     pub(super) is_in_flight: bool,
-    /// Whether the outcome of an update since the last acknowledged one is unknown.
+    /// Whether an update with an unknown outcome was sent after the last acknowledged one.
     pub(super) is_uncertain: bool,
 }
 
-/// All objects. The choices are random with a fixed seed, so that all systems have similar loads.
+/// All objects of the cluster. Random choices use a fixed seed, so that all compared servers get
+/// similar workloads.
 #[derive(Debug)]
 pub(super) struct Objects {
     pub(super) all: Vec<Object>,
@@ -129,7 +132,8 @@ pub(super) struct Objects {
 }
 
 impl Objects {
-    /// The objects of a cluster with this rate of updates. None of them has been written yet.
+    /// Creates the model of a cluster with this update rate. None of its objects has been written
+    /// yet.
     pub(super) fn new(updates_per_second: u32) -> Self {
         let updates_per_second = u64::from(updates_per_second);
         let mut objects = Self {
@@ -142,7 +146,8 @@ impl Objects {
         };
         let masters = (1..=API_SERVERS).map(|n| format!("/registry/masterleases/10.0.0.{n}"));
         objects.add(ObjectKind::MasterLease, masters);
-        // Four of ten updates renew a node lease, so this many leases are renewed in each interval.
+        // Four in ten updates renew a node lease, so this many nodes can be renewed in each
+        // interval.
         let nodes = updates_per_second * RENEWAL_SECONDS * 4 / 10;
         let nodes = (0..nodes).map(|n| format!("/registry/leases/kube-node-lease/node-{n:05}"));
         objects.node_leases = objects.add(ObjectKind::NodeLease, nodes);
@@ -169,7 +174,7 @@ impl Objects {
         first..self.all.len()
     }
 
-    /// The object that the n-th update writes. No update of it is in flight.
+    /// Chooses the object that the n-th update writes. The object has no update in flight.
     pub(super) fn choose(&mut self, n: u64) -> usize {
         let (tens, digit) = (n / 10, n % 10);
         let chosen = match digit {
@@ -180,7 +185,7 @@ impl Objects {
             }
             4..=6 => self.any_idle(self.pods.clone()),
             7 => None,
-            // The API servers' keys are written one after the other at the start of each interval.
+            // The master lease keys are written one after the other at the start of each interval.
             9 if ((tens % self.updates_per_second) as usize) < API_SERVERS => {
                 let master = (tens % self.updates_per_second) as usize;
                 (!self.all[master].is_in_flight).then_some(master)
@@ -204,7 +209,8 @@ impl Objects {
         candidates.into_iter().find(|&object| !self.all[object].is_in_flight)
     }
 
-    /// The size of the next value of an object. `None` if the update deletes the object.
+    /// Chooses the size of the object's next value. Returns `None` if the update should delete the
+    /// object.
     pub(super) fn next_value_bytes(&mut self, object: usize) -> Option<usize> {
         let Object { kind, revision, .. } = self.all[object];
         let can_be_deleted = kind.is_deleted_by_updates() && revision > 0;
@@ -213,7 +219,7 @@ impl Objects {
     }
 }
 
-/// The 50 prefixes that an API server watches. The last one is the key of the compactors.
+/// Returns the 50 prefixes that an API server watches. The last one is the compaction key.
 pub(super) fn watched_prefixes() -> Vec<String> {
     let names = ["masterleases", "leases", "pods", "events"].into_iter().chain(OTHER_RESOURCES);
     let prefixes = names.map(|name| format!("/registry/{name}/"));

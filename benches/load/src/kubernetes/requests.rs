@@ -1,12 +1,13 @@
-//! Requests that wait to be sent, each with its purpose.
+//! The queue of outgoing requests in the Kubernetes workload. Each request is tagged with its
+//! purpose, so that its response can be dispatched.
 
 use std::collections::VecDeque;
 
 use super::objects::ObjectKind;
 use super::updates::Update;
 
-/// The purpose of a connection. Separate connections prevent that large responses delay small ones.
-/// API servers also have a connection for each resource.
+/// The kind of traffic on a connection. Separate connections keep large responses from delaying
+/// small ones. Real API servers likewise have a connection per resource type.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum ConnectionRole {
     Updates,
@@ -15,16 +16,16 @@ pub(super) enum ConnectionRole {
 }
 
 impl ConnectionRole {
-    /// How many roles there are.
+    /// The number of roles.
     pub(super) const COUNT: usize = 3;
 }
 
-/// The purpose of a request. It determines which component handles the response.
+/// The purpose of a request, which determines the component that handles its response.
 #[derive(Debug)]
 pub(super) enum RequestPurpose {
     /// An update of an object.
     Update(Update),
-    /// A lease for keys of this kind.
+    /// A lease grant for keys of this kind.
     Lease(ObjectKind),
     /// The next page of a list.
     Page,
@@ -32,17 +33,17 @@ pub(super) enum RequestPurpose {
     CompactionClaim,
     /// A compaction.
     Compaction,
-    /// The status of the member with this position.
+    /// A status request for the member at this position.
     Status(usize),
-    /// A request whose sender waits for the response.
+    /// A request whose sender blocks until the response arrives.
     Direct,
 }
 
-/// A request that has not been sent.
+/// A request that has not been sent yet.
 #[derive(Debug)]
 pub(super) struct QueuedRequest {
     pub(super) role: ConnectionRole,
-    /// The member that receives the request. `None` for any.
+    /// The member to send the request to, or `None` if any member will do.
     pub(super) member: Option<usize>,
     pub(super) path: &'static str,
     pub(super) message: Vec<u8>,
@@ -54,7 +55,7 @@ pub(super) struct QueuedRequest {
 pub(super) struct Outbox(pub(super) VecDeque<QueuedRequest>);
 
 impl Outbox {
-    /// Adds a request to any member.
+    /// Queues a request for any member.
     pub(super) fn push(
         &mut self,
         role: ConnectionRole,
@@ -65,7 +66,7 @@ impl Outbox {
         self.0.push_back(QueuedRequest { role, member: None, path, message, call });
     }
 
-    /// Adds a request to a certain member.
+    /// Queues a request for a specific member.
     pub(super) fn push_to_member(
         &mut self,
         member: usize,

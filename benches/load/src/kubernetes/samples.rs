@@ -1,4 +1,5 @@
-//! Measurements over time, and the CSV file that contains them.
+//! The time series that the Kubernetes workload records, and the CSV file to which they are
+//! written.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -21,20 +22,20 @@ pub(super) mod series {
     pub(crate) const RESTART: &str = "restart";
 }
 
-/// A number that was measured at a certain time.
+/// One value of a time series.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Sample {
-    /// The time since the measurement began.
+    /// The time since the measurement started.
     pub(super) at: Duration,
-    /// The position of the system.
+    /// The position of the sampled cluster among the compared ones.
     pub(super) system: usize,
-    /// The position of the member; `None` if the number is about the whole system.
+    /// The position of the member, or `None` if the value applies to the whole cluster.
     pub(super) member: Option<usize>,
     pub(super) series: String,
     pub(super) value: f64,
 }
 
-/// All samples, in memory and in a file.
+/// All samples, stored both in memory and in a CSV file.
 #[derive(Debug)]
 pub(super) struct Samples {
     pub(super) all: Vec<Sample>,
@@ -52,7 +53,7 @@ impl Samples {
     pub(super) fn add(&mut self, sample: Sample) -> io::Result<()> {
         let Sample { at, system, member, series, value } = &sample;
         let member = member.map_or_else(String::new, |member| format!("m{member}"));
-        // The reason of an error may contain commas and quotes.
+        // A series name can include an error message, which may contain commas and quotes.
         let series = series.replace('"', "'");
         let (seconds, system) = (at.as_secs_f64(), &self.systems[*system]);
         writeln!(self.file, "{seconds:.1},{system},{member},\"{series}\",{value}")?;
@@ -66,7 +67,7 @@ impl Samples {
     }
 }
 
-/// The numbers of one series of one system between two times.
+/// Returns the values of one cluster's series within a time range.
 pub(super) fn values<'a>(
     samples: &'a [Sample],
     system: usize,
@@ -79,7 +80,7 @@ pub(super) fn values<'a>(
     samples.iter().filter(fits).map(|sample| sample.value)
 }
 
-/// The mean of the values. `None` if there are none.
+/// Returns the mean of the values, or `None` if there are none.
 pub(super) fn mean(values: impl Iterator<Item = f64>) -> Option<f64> {
     let (count, sum) = values.fold((0_u32, 0.0), |(count, sum), value| (count + 1, sum + value));
     (count > 0).then(|| sum / f64::from(count))

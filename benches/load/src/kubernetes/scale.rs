@@ -1,9 +1,10 @@
-//! The load of Kubernetes' largest clusters, with mTLS. One server runs at a time.
+//! `kubernetes --scale`: runs the workload of the largest Kubernetes clusters over mTLS, against
+//! one server at a time.
 //!
 //! ```text
-//!   comparison, endurance    what happens to the members, and what is measured
-//!      ├──► Site             the members
-//!      └──► Traffic          updates, watches and compactions; finds lost writes and events
+//!   comparison, endurance    the scenarios: what happens to the members, and what is measured
+//!      ├──► Deployment       the members
+//!      └──► Traffic          updates, watches and compactions; detects lost writes and events
 //!              └──► Values   pods from a real kube-apiserver, or random bytes
 //! ```
 
@@ -61,7 +62,8 @@ pub(super) enum ScaleRun {
 }
 
 impl ScaleOptions {
-    /// Prints the report. Returns whether no write or event was lost, and no step failed.
+    /// Runs the scenario, and prints its report. Returns whether all steps succeeded and no write
+    /// or event was lost.
     pub(super) fn run(
         &self,
         run: ScaleRun,
@@ -85,7 +87,8 @@ impl ScaleOptions {
             self.values.name()
         );
         let workload = Workload { pods, values, updates_per_second };
-        // etcd has no scheduled backups, and does not support a store of that size.
+        // The other scenarios do not run against etcd, which has no scheduled backups, and does not
+        // support a store of 10 million pods.
         let is_compared = matches!(run, ScaleRun::Cluster | ScaleRun::Memory);
         let contenders = if is_compared { contenders } else { &contenders[contenders.len() - 1..] };
         let mut runner = Runner::new(Report::new(names(contenders), &settings));

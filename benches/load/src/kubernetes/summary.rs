@@ -1,4 +1,4 @@
-//! The results of a run as a table, and the decision whether it was successful.
+//! Summarizes a run of the Kubernetes workload as a table, and decides whether it passed.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -11,8 +11,8 @@ use crate::metric::{Goal, Metric};
 use crate::report::{LoadCase, Report, format_clock};
 use crate::usage::MIB;
 
-/// The figures, errors and violations of all systems. The only target is that the candidate has
-/// violated no guarantee, and has stopped growing.
+/// Builds a report with the metrics, errors and violations of all clusters. The only target is that
+/// the server under test violated no guarantee, and that its resource usage stopped growing.
 pub(super) fn report(
     servers: Vec<String>,
     scenario: Scenario,
@@ -48,7 +48,8 @@ pub(super) fn report(
     report
 }
 
-/// Passes the resources of a system's members to `add_metric`, each with its load and its name.
+/// Summarizes the resource usage of a cluster's members. Calls `add_metric` with each row label,
+/// metric name and value.
 fn summarize_members(
     system: usize,
     samples: &[Sample],
@@ -85,7 +86,7 @@ fn summarize_members(
     add_metric("all members", "CPU s", cpu_seconds);
 }
 
-/// A line for the log: the progress of the run, and the recent measurements of each system.
+/// Formats a log line with the progress of the run and each cluster's recent measurements.
 pub(super) fn progress_line(
     names: &[String],
     samples: &[Sample],

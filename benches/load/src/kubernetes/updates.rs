@@ -1,6 +1,7 @@
-//! Updates in the form that kube-apiserver uses. A transaction writes an object if its revision has
-//! not changed since it was read, and reads it otherwise. After such a conflict the update is sent
-//! again, with the revision that was read.
+//! Sends and validates updates the way kube-apiserver does.
+//!
+//! A transaction writes an object if its revision has not changed since it was read, and reads it
+//! otherwise. After such a conflict, the update is retried with the revision that was read.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -21,36 +22,36 @@ use crate::message::RandomText;
 use crate::request::{TXN, write_if_unchanged};
 use crate::wire::framed;
 
-/// Values begin with the number of the update that wrote them. This is the number of its digits.
+/// Each value starts with the number of the update that wrote it, padded to this many digits.
 const NUMBER_DIGITS: usize = 20;
 
-/// The number in values that are written before the measurement begins.
+/// The update number in values that are written before the measurement starts.
 const UNMEASURED: u64 = u64::MAX;
 
-/// The lifetime of an API server's key, and how long a lease is attached to further keys. The key
-/// is rewritten every ten seconds.
+/// The lifetime of an API server's master lease key, and how long its etcd lease is reused for
+/// further keys. The key is rewritten every ten seconds.
 const MASTER_LEASE: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(1));
 
-/// One in this number of updates compares with the revision before the current one, like an API
-/// server with an outdated cache. Its first attempt must fail.
+/// One in this many updates expects the object's previous revision, like an API server with a stale
+/// cache. Its first attempt must fail.
 const STALE_ONE_IN: u32 = 100;
 
-/// An update that has not ended.
+/// An update that is in progress.
 #[derive(Clone, Debug)]
 pub(super) struct Update {
-    /// Its number; [`UNMEASURED`] before the measurement.
+    /// The update's sequence number, or [`UNMEASURED`] before the measurement starts.
     number: u64,
     due: Instant,
     object: usize,
-    /// The size of the new value; `None` to delete the object.
+    /// The size of the new value, or `None` to delete the object.
     value_bytes: Option<usize>,
     /// The revision that the object must still have.
     expected_revision: i64,
-    /// When the lease attached to the new value may expire.
+    /// The earliest time at which the new value's lease may expire.
     earliest_expiry: Option<Instant>,
 }
 
-/// All updates of one system.
+/// Sends the updates for one cluster, and tracks their results.
 #[derive(Debug)]
 pub(super) struct Updater {
     objects: Objects,
@@ -58,18 +59,19 @@ pub(super) struct Updater {
     rng: Rng,
     event_leases: LeasePool<Update>,
     master_leases: LeasePool<Update>,
-    /// Keys with a lease: the revision of the last write, and how long the key must exist.
+    /// For each key with a lease: the revision of its last write, and the time until which it must
+    /// exist.
     leased_keys: BTreeMap<Bytes, (i64, Instant)>,
-    /// The time from when each update was due until its response.
+    /// The time from each update's scheduled start to its response.
     pub(super) latencies: Histogram,
-    /// Updates that have not ended.
+    /// The number of updates in progress.
     pub(super) in_flight: usize,
     /// The highest revision of an acknowledged write.
     pub(super) acknowledged: i64,
 }
 
 impl Updater {
-    /// Prepares updates at this rate, with this lifetime of Kubernetes events.
+    /// Creates an updater with this rate, and this time to live for Kubernetes Events.
     pub(super) fn new(per_second: u32, event_lifetime: Duration) -> Self {
         Self {
             objects: Objects::new(per_second),
@@ -84,7 +86,7 @@ impl Updater {
         }
     }
 
-    /// How many objects exist before the measurement.
+    /// Returns the number of objects to create before the measurement.
     pub(super) fn initial_objects(&self) -> usize {
         self.objects.all.len()
     }
@@ -94,7 +96,7 @@ impl Updater {
         self.start_update(UNMEASURED, Instant::now(), object, outbox);
     }
 
-    /// Sends the update with this number, which was due at this time.
+    /// Sends the update with this sequence number, which was scheduled for `due`.
     pub(super) fn update(&mut self, number: u64, due: Instant, outbox: &mut Outbox) {
         let object = self.objects.choose(number);
         self.start_update(number, due, object, outbox);
@@ -189,8 +191,8 @@ impl Updater {
         self.finish_update(&update, false);
     }
 
-    /// Handles a conflict: the object has another revision than the update expected. Sends the
-    /// update again.
+    /// Handles a conflict, in which the object's revision differs from the expected one, and
+    /// retries the update.
     fn retry_after_conflict(
         &mut self,
         mut update: Update,
@@ -213,7 +215,7 @@ impl Updater {
         let object = &mut self.objects.all[update.object];
         let has_expired = current == 0 && update.earliest_expiry.is_some();
         let is_explained = object.is_uncertain || has_expired;
-        // If the object still has the compared revision, the update should have succeeded.
+        // If the object still has the expected revision, the update should have succeeded.
         if (current != object.revision && !is_explained) || current == update.expected_revision {
             let (key, known, expected) = (&object.key, object.revision, update.expected_revision);
             findings.add_violation(|| {
@@ -232,7 +234,7 @@ impl Updater {
         self.send(update, outbox);
     }
 
-    /// Handles an update that failed or has no response. The server may still have applied it.
+    /// Handles an update that failed or timed out. The server may still have applied it.
     pub(super) fn handle_failure(&mut self, update: &Update) {
         self.finish_update(update, true);
     }
@@ -243,7 +245,7 @@ impl Updater {
         self.in_flight -= 1;
     }
 
-    /// Handles the response to the request for a lease. `None` if the request failed.
+    /// Handles the response to a lease grant. `response` is `None` if the request failed.
     pub(super) fn handle_lease_grant(
         &mut self,
         kind: ObjectKind,
@@ -275,11 +277,11 @@ impl Updater {
         });
     }
 
-    /// Checks the deletion of a key. Keys with a lease are only deleted when the lease expires, and
-    /// this must not be too early.
+    /// Checks that a key with a lease was not deleted too early. Such keys are only deleted when
+    /// their lease expires.
     pub(super) fn check_deletion(&mut self, deletion: &Change, findings: &mut Findings) {
         let Some(&(revision, until)) = self.leased_keys.get(&deletion.key) else { return };
-        // This deletion came before the last write, so it is about an earlier lease.
+        // This deletion precedes the last write, so it was caused by an earlier lease.
         if deletion.revision < revision {
             return;
         }
@@ -293,7 +295,8 @@ impl Updater {
     }
 }
 
-/// The number of the update that wrote a value. `None` if it was written before the measurement.
+/// Returns the number of the update that wrote a value, or `None` if it was written before the
+/// measurement.
 pub(super) fn update_number_in(value: &[u8]) -> Option<u64> {
     let digits = std::str::from_utf8(value.get(..NUMBER_DIGITS)?).ok()?;
     digits.parse().ok().filter(|&number| number != UNMEASURED)

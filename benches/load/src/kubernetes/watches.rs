@@ -1,9 +1,9 @@
-//! API servers that watch all resources. If their member stops, they continue at another one.
+//! Simulates API servers that watch all resource types, and validates the events. If an API
+//! server's member stops, its watches resume on another member.
 //!
-//! Each API server has one stream with a watch for each prefix. A watch that is created again
-//! begins after the last revision whose events it has received completely. Each event is checked
-//! against the prefix's history. Each progress notification is checked too: all earlier events must
-//! have arrived.
+//! Each API server has one stream, with one watch per prefix. A recreated watch starts after the
+//! last revision whose events it has fully received. Each event is checked against the prefix's
+//! history. Each progress notification is checked too: all earlier events must have arrived.
 
 use std::time::{Duration, Instant};
 
@@ -22,44 +22,43 @@ use crate::pool::Pool;
 use crate::watch::{WATCH, prefix_end};
 use crate::wire::{StreamId, framed};
 
-/// This bit is set in the tokens of watch streams. The other bits are the position of the API
-/// server.
+/// This bit is set in the tokens of watch streams. The other bits hold the API server's index.
 pub(super) const WATCH_STREAM_BIT: u64 = 1 << 63;
 
-/// How often an API server asks for the progress of its stream. Kubernetes does so while clients
+/// How often an API server requests a progress notification. Kubernetes does this while clients
 /// wait for a consistent list.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A prefix's history is trimmed when the number of events of a watcher is a multiple of this.
+/// A prefix's history is trimmed whenever a watcher's event count is a multiple of this number.
 const TRIM_EVERY: usize = 256;
 
 #[derive(Debug)]
 struct WatchState {
-    /// All events before this revision have been received. None of them may be received again.
+    /// All events before this revision have been received, and none of them may arrive again.
     next_revision: i64,
     /// How many events the watch has received.
     position: usize,
-    /// Whether its creation was requested on the current stream.
+    /// Whether the create request has been sent on the current stream.
     is_requested: bool,
 }
 
 #[derive(Debug)]
 struct ApiServer {
-    /// The connection, and the stream on it. `None` while there is no stream.
+    /// The connection index and the stream ID, or `None` while no stream is open.
     stream: Option<(usize, StreamId)>,
     watches: Vec<WatchState>,
 }
 
-/// All watches of one system.
+/// All watches on one cluster.
 #[derive(Debug)]
 pub(super) struct Watches {
     prefixes: Vec<String>,
     servers: Vec<ApiServer>,
     pub(super) histories: WatchHistories,
     progress_due: Instant,
-    /// When the measured updates are due. `None` before the measurement.
+    /// The schedule of the measured updates, or `None` before the measurement starts.
     pub(super) pace: Option<Pace>,
-    /// The time from when an update was due until a watcher received its event.
+    /// The time from an update's scheduled start until a watcher received its event.
     pub(super) delays: Histogram,
 }
 
@@ -79,8 +78,8 @@ impl Watches {
         }
     }
 
-    /// Creates the missing watches. New streams use the connection from `connections` that has the
-    /// fewest. Requests progress notifications when they are due.
+    /// Creates missing watches, and requests progress notifications when they are due. A new stream
+    /// uses the connection in `connections` that has the fewest streams.
     pub(super) fn tick(&mut self, pool: &mut Pool, connections: &[usize]) {
         let is_progress_due = Instant::now() >= self.progress_due;
         if is_progress_due {
@@ -123,7 +122,7 @@ impl Watches {
         }
     }
 
-    /// Handles the end of a stream. [`Watches::tick`] opens another one.
+    /// Handles the end of a stream. [`Watches::tick`] opens a new one.
     pub(super) fn handle_stream_end(&mut self, token: u64) {
         let server = &mut self.servers[(token & !WATCH_STREAM_BIT) as usize];
         server.stream = None;
@@ -141,7 +140,7 @@ impl Watches {
         let server = (token & !WATCH_STREAM_BIT) as usize;
         let Some(response) = findings.decode::<WatchResponse>("a watch", message) else { return };
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
-        // The ID -1 stands for all watches of the stream.
+        // Watch ID -1 marks a progress notification for all watches on the stream.
         if response.watch_id == -1 && !response.canceled {
             for prefix in 0..self.prefixes.len() {
                 self.handle_progress(server, prefix, revision, findings);
@@ -163,7 +162,7 @@ impl Watches {
                 self.handle_event(server, prefix, event, updates, findings);
             }
             let watch = &mut self.servers[server].watches[prefix];
-            // This follows the loop, because several events of a response can have the same
+            // Advance only after the loop, because several events in a response can have the same
             // revision.
             watch.next_revision = watch.next_revision.max(next_revision);
             if watch.position.is_multiple_of(TRIM_EVERY) {
@@ -175,8 +174,8 @@ impl Watches {
         }
     }
 
-    /// Handles a watch that the member has canceled. It is created again and continues after its
-    /// last event. This fails if that revision is compacted, and then events are lost.
+    /// Handles a watch that the member has canceled. The watch is recreated, and resumes after its
+    /// last event. If that revision has been compacted, events are lost, which is a violation.
     fn handle_cancel(
         &mut self,
         server: usize,
@@ -197,8 +196,8 @@ impl Watches {
         watch.position = self.histories.position_after(prefix, compacted - 1);
     }
 
-    /// Handles a progress notification: the member says that it has sent all events up to a
-    /// revision.
+    /// Handles a progress notification, in which the member claims to have sent all events up to
+    /// `revision`.
     fn handle_progress(
         &mut self,
         server: usize,
@@ -266,7 +265,7 @@ impl Watches {
         }
     }
 
-    /// Whether all watchers have received all events up to a revision.
+    /// Returns whether all watchers have received all events up to `revision`.
     pub(super) fn is_complete(&self, revision: i64) -> bool {
         let has_all = |server: &ApiServer| {
             let mut watches = server.watches.iter().enumerate();
@@ -275,7 +274,7 @@ impl Watches {
         self.histories.is_complete(revision) && self.servers.iter().all(has_all)
     }
 
-    /// Reports the events up to a revision that watchers have not received.
+    /// Reports the events up to `revision` that watchers have not received.
     pub(super) fn report_missing(&self, revision: i64, findings: &mut Findings) {
         self.histories.report_missing(revision, findings);
         for (position, server) in self.servers.iter().enumerate() {
@@ -292,7 +291,7 @@ impl Watches {
     }
 }
 
-/// Checks the previous revision of the key in an event. It is missing if it is compacted.
+/// Checks the revision of an event's `prev_kv`, which is absent if it has been compacted.
 fn check_previous_revision(
     change: &Change,
     known: Option<i64>,
@@ -306,7 +305,7 @@ fn check_previous_revision(
     }
 }
 
-/// The request for a watch. Its ID is the position of the prefix, counted from 1.
+/// Encodes the request that creates a watch. The watch ID is the prefix's position plus one.
 fn create_request(prefix: &str, position: usize, start_revision: i64) -> Vec<u8> {
     let range_end = if prefix == COMPACTION_KEY { Vec::new() } else { prefix_end(prefix) };
     let create = WatchCreateRequest {

@@ -1,4 +1,5 @@
-//! The measurements of one combination with a certain number of members, and their file format.
+//! One cell of the component matrix: the results for one combination of components at one cluster
+//! size, and the JSON file that stores them.
 
 use serde_json::{Value, json};
 
@@ -10,32 +11,32 @@ use crate::report::{MetricRow, Report, plural};
 use crate::setting::Setting;
 use crate::versus::compare;
 
-/// The measurements of one combination with a certain number of members.
+/// The results for one combination of components at one cluster size.
 #[derive(Clone, Debug)]
 pub(super) struct MatrixCell {
     pub(super) combination: Combination,
     pub(super) members: usize,
     pub(super) conditions: String,
-    /// Each figure, with the name of its load.
+    /// Each metric, with the name of its workload.
     pub(super) metrics: Vec<(String, Metric)>,
     pub(super) failures: Vec<String>,
 }
 
-/// The name of the cell, and of its file. It contains the number of keys, because a combination has
-/// several cells that differ in it.
+/// Returns the name of a cell and of its file. It includes the key count, because some cells of a
+/// combination differ only in that.
 pub(super) fn name(combination: Combination, members: usize, plan: &Plan) -> String {
     let far = if plan.settings == [Setting::BadLink] { ", far apart" } else { "" };
     let (name, members) = (combination.name(), plural(members, "member"));
     dashed(&format!("{name}, {members}, {} keys{far}", plan.keys_max))
 }
 
-/// A name with dashes instead of commas and spaces, for the name of a file.
+/// Replaces commas and spaces with dashes, for use in a file name.
 pub(super) fn dashed(name: &str) -> String {
     name.replace(", ", "-").replace(' ', "-")
 }
 
 impl MatrixCell {
-    /// Runs a plan that has one size of cluster.
+    /// Measures a cell. The plan must have exactly one cluster size.
     pub(super) fn measure(contender: &Contender, combination: Combination, plan: &Plan) -> Self {
         let contender =
             Contender { name: combination.name(), flags: combination.flags(), ..contender.clone() };
@@ -52,7 +53,7 @@ impl MatrixCell {
         Self { combination, members, conditions, metrics, failures }
     }
 
-    /// The content of the cell's file.
+    /// Serializes the cell for its file.
     pub(super) fn to_json(&self) -> String {
         let sample = |(load, Metric(name, value, _)): &(String, Metric)| json!([load, name, value]);
         let value = json!({
@@ -65,7 +66,7 @@ impl MatrixCell {
         format!("{value:#}\n")
     }
 
-    /// Reads the content of a cell's file. The error describes what is malformed.
+    /// Parses a cell's file. The error describes what is malformed.
     pub(super) fn from_json(text: &str) -> Result<Self, String> {
         let value: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
         let name = value["combination"].as_str().ok_or("the cell has no combination")?;

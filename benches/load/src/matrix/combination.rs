@@ -1,8 +1,9 @@
-//! Combinations of parts, with the names that the server's flags use.
+//! The combinations of pluggable components that the `matrix` benchmark compares. Components are
+//! named as in the server's flags.
 
 use std::iter::once;
 
-/// The parts of a server.
+/// One implementation for each of the server's pluggable components.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Combination {
     /// `--raft-log`
@@ -24,14 +25,14 @@ const ENGINES: [&str; 5] = ["redb", "rocksdb", "fjall", "sled", "memory"];
 const TRANSPORTS: [&str; 1] = ["quic"];
 const CONSENSUS: [&str; 2] = ["raftrs", "solo"];
 
-/// The log and the engine that lose all data when the process ends.
+/// The name of the Raft log and the storage engine that lose all data when the process exits.
 const IN_MEMORY: &str = "memory";
 
-/// The consensus that supports clusters of one member only.
+/// The consensus implementation that supports only single-member clusters.
 const SOLO: &str = "solo";
 
-/// The default combination, then those with one other part, then common combinations of several
-/// others.
+/// Returns the default combination, then those that change one component, and then some common ones
+/// that change several.
 pub(crate) fn combinations() -> Vec<Combination> {
     let mut all = vec![DEFAULT];
     all.extend(LOGS.map(|log| Combination { log, ..DEFAULT }));
@@ -43,8 +44,8 @@ pub(crate) fn combinations() -> Vec<Combination> {
     all
 }
 
-/// Every durable log with every durable engine and every transport. The default combination comes
-/// first.
+/// Returns all combinations of a durable log, a durable engine and a transport. The default
+/// combination comes first.
 pub(super) fn durable_combinations() -> Vec<Combination> {
     let mut all = Vec::new();
     for log in once(DEFAULT.log).chain(LOGS) {
@@ -63,7 +64,7 @@ pub(super) fn durable_combinations() -> Vec<Combination> {
 }
 
 impl Combination {
-    /// The parts that differ from the default combination, as text.
+    /// Returns a name that lists the components that differ from the default.
     pub(crate) fn name(self) -> String {
         let components = [
             ("log", self.log, DEFAULT.log),
@@ -77,7 +78,7 @@ impl Combination {
         if words.is_empty() { "usual".to_owned() } else { words.join(", ") }
     }
 
-    /// The server's flags for this combination.
+    /// Returns the server flags that select this combination.
     pub(crate) fn flags(self) -> Vec<String> {
         vec![
             format!("--raft-log={}", self.log),
@@ -87,7 +88,7 @@ impl Combination {
         ]
     }
 
-    /// The sizes of clusters for which it makes sense to measure this combination.
+    /// Returns the cluster sizes at which this combination is worth measuring.
     pub(crate) fn cluster_sizes(self) -> &'static [usize] {
         if self.consensus == SOLO {
             &[1]
@@ -98,17 +99,17 @@ impl Combination {
         }
     }
 
-    /// Whether a member loses data when it restarts.
+    /// Returns whether a member loses data when it restarts.
     pub(crate) fn is_volatile(self) -> bool {
         [self.log, self.engine].contains(&IN_MEMORY)
     }
 
-    /// Whether this combination differs from the default one at most in the engine.
+    /// Returns whether all components other than the engine are the defaults.
     pub(crate) fn differs_only_in_engine(self) -> bool {
         Self { engine: DEFAULT.engine, ..self } == DEFAULT
     }
 
-    /// Whether this combination differs from the default one at most in the transport.
+    /// Returns whether all components other than the transport are the defaults.
     pub(crate) fn differs_only_in_transport(self) -> bool {
         Self { transport: DEFAULT.transport, ..self } == DEFAULT
     }

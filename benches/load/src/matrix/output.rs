@@ -1,4 +1,5 @@
-//! The matrix as Markdown, as JSON, and as a self-contained HTML page with colours and plots.
+//! Formats the results of the `matrix` benchmark as Markdown, as JSON, and as a self-contained HTML
+//! page with colours and plots.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,7 @@ const STYLE: &str = "body{font:14px sans-serif;margin:2em;max-width:110em}\
     .g2{background:#86efac}.g1{background:#dcfce7}.b1{background:#fee2e2}.b2{background:#fca5a5}\
     svg{display:inline-block;width:34em;height:auto;margin:.5em}";
 
-/// The figures that have plots.
+/// The metrics that get a bar chart.
 const PLOTTED_METRICS: [&str; 5] = ["per second", "p50 ms", "p99 ms", "seconds", "resident MiB"];
 
 /// Explains the reference and the empty cells of a table.
@@ -28,7 +29,7 @@ const EMPTY_CELL_NOTE: &str = "The reference is the first combination. \
      compared with 10,000,000 keys, on one member. Transports need more than one member, and solo \
      supports only one.";
 
-/// The columns of [`by_combination`]: heading, load and figure.
+/// The columns of [`by_combination`], each as a heading, a workload name and a metric name.
 const SUMMARY_COLUMNS: [(&str, &str, &str); 7] = [
     ("puts per second", "put, 1000 clients", "per second"),
     ("their p99", "put, 1000 clients", "p99 ms"),
@@ -47,7 +48,7 @@ pub(super) fn markdown(cells: &[MatrixCell], conditions: &str) -> String {
     text + &format_failures(&failures(cells))
 }
 
-/// A table with a row for each cell. Its numbers are divided by those of the first cell.
+/// Formats a table with one row per cell. Its values are relative to those of the first cell.
 pub(super) fn by_combination(cells: &[MatrixCell]) -> String {
     let report = report(cells.iter());
     let row = |(server, cell): (usize, &MatrixCell)| {
@@ -108,13 +109,13 @@ pub(super) fn html(cells: &[MatrixCell], conditions: &str) -> String {
     text + "</html>\n"
 }
 
-/// A report for each size of cluster.
+/// Builds one report per cluster size.
 fn reports(cells: &[MatrixCell]) -> impl Iterator<Item = (usize, Report)> {
     let sizes: BTreeSet<usize> = cells.iter().map(|cell| cell.members).collect();
     sizes.into_iter().map(|size| (size, report(cells.iter().filter(|cell| cell.members == size))))
 }
 
-/// A report whose servers are combinations. The cells of a combination follow each other.
+/// Builds a report with one column per combination. The cells of a combination must be adjacent.
 fn report<'a>(cells: impl Iterator<Item = &'a MatrixCell>) -> Report {
     let cells: Vec<&MatrixCell> = cells.collect();
     let columns = || cells.chunk_by(|one, next| one.combination == next.combination);
@@ -132,8 +133,8 @@ fn failures(cells: &[MatrixCell]) -> Vec<String> {
     cells.iter().flat_map(|cell| cell.failures.clone()).collect()
 }
 
-/// The CSS class of a cell: green (`g`) if it is better than the default combination, red (`b`) if
-/// it is worse.
+/// Returns the CSS class of a table cell: green (`g`) if it is better than the default combination,
+/// and red (`b`) if it is worse.
 fn css_class(gain: Option<f64>) -> &'static str {
     match gain {
         Some(gain) if gain >= 1.5 => "g2",
@@ -144,7 +145,7 @@ fn css_class(gain: Option<f64>) -> &'static str {
     }
 }
 
-/// A plot with a bar for each combination.
+/// Draws a chart with one bar per combination.
 fn bar_chart(names: &[String], line: &MetricRow) -> String {
     let numbers = names.iter().zip(0..).filter_map(|(name, at)| Some((name, line.median(at)?)));
     let rows = numbers.enumerate().map(|(position, (name, number))| Bar {

@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 use super::*;
 use crate::metric::Metric;
 
-/// A cell with this throughput and latency of puts.
+/// Builds a cell with this put throughput and latency.
 fn cell(combination: Combination, per_second: f64, p99_ms: f64) -> MatrixCell {
     let metric = |name, value| ("put, 1 client".to_owned(), Metric::by_name(name, value).unwrap());
     let metrics = vec![metric("per second", per_second), metric("p99 ms", p99_ms)];

@@ -1,5 +1,8 @@
-//! The greedy clients. They use [`wire`](crate::wire), so that the cores are busy with the server's
-//! work and not with theirs. They repeat each request at once, also after a refusal.
+//! The greedy clients of the `neighbours` benchmark, which try to overload the server in different
+//! ways.
+//!
+//! They use the [`wire`](crate::wire) client, so that the cores are busy with the server's work and
+//! not with theirs. They send each request again as soon as it completes, even if it was rejected.
 
 use std::net::Ipv4Addr;
 use std::thread;
@@ -18,31 +21,32 @@ use crate::users::{AUTHENTICATE, CLIENT, authenticate_request};
 use crate::watch::{WATCH, WATCHED_PREFIX, encoded_watch};
 use crate::wire::{AuthToken, BenchError, Event, StreamId, Streams, framed};
 
-/// The keys of the store. A range of all of them has 29 MB.
+/// The number of keys in the store. A range over all of them returns 29 MB.
 pub(super) const KEYS: usize = 100_000;
 
-/// The address of all greedy clients.
+/// The source address of all greedy clients.
 const SOURCE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 
-/// The limit of every second sorted range. The others return all keys.
+/// The limit of every second sorted range request. The others return all keys.
 const SORTED_LIMIT: usize = 500;
 
-/// The keys of a range that is never read. All these ranges together exceed the member's memory.
+/// The number of keys in a range whose response is never read. Together, these responses exceed the
+/// member's memory.
 const UNREAD_KEYS: usize = 10_000;
 
-/// The length of the values in a flood of puts. The open puts have 16 MB together.
+/// The value size in a flood of puts. The puts in flight total 16 MB.
 const FLOOD_VALUE_BYTES: usize = 16_000;
 
-/// The progress requests that are sent at once, the time between two such bursts, and the watchers
-/// of their stream.
+/// The number of progress requests in a burst, the time between bursts, and the number of watchers
+/// on their stream.
 const BURST: usize = 20_000;
 const BURST_EVERY: Duration = Duration::from_secs(1);
 const BURST_WATCHERS: usize = 100;
 
-/// The longest time for which a client does not check whether it must stop.
+/// How often a client checks whether it must stop.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The numbers of two fields of a `WatchResponse`.
+/// Protobuf field numbers in `WatchResponse`.
 const CANCELED_FIELD: u64 = 4;
 const EVENTS_FIELD: u64 = 11;
 
@@ -73,7 +77,7 @@ pub(crate) enum GreedyKind {
 }
 
 impl GreedyKind {
-    /// The clients of this kind. Each one gets a thread.
+    /// Returns the individual clients that this kind runs. Each one gets its own thread.
     pub(super) fn clients(self) -> Vec<Self> {
         let single = Self::value_variants()
             .iter()
@@ -82,7 +86,7 @@ impl GreedyKind {
         single.filter(|kind| self == Self::Together || self == *kind).collect()
     }
 
-    /// What [`GreedyStats::done`] counts.
+    /// Returns the name under which [`GreedyStats::done`] is reported.
     pub(super) fn metric_name(self) -> &'static str {
         match self {
             Self::Absent | Self::Together | Self::Shared => "greedy requests",
@@ -96,7 +100,7 @@ impl GreedyKind {
         }
     }
 
-    /// The connections of a single client, and the open calls of each.
+    /// Returns the number of connections of one client, and the number of calls in flight on each.
     fn connections_and_calls(self) -> (usize, usize) {
         match self {
             Self::Absent | Self::Together | Self::Shared => (0, 0),
@@ -110,18 +114,18 @@ impl GreedyKind {
     }
 }
 
-/// What a greedy client has achieved.
+/// The operations that a greedy client has completed, and those that were rejected.
 #[derive(Clone, Debug)]
 pub(super) struct GreedyStats {
     pub(super) kind: GreedyKind,
     pub(super) done: usize,
-    /// Calls that have failed, watchers that were canceled, and connections that were closed.
+    /// The number of failed calls, canceled watchers and closed connections.
     pub(super) rejected: usize,
-    /// The reason of the last of them.
+    /// The reason for the last rejection.
     pub(super) last_rejection: Option<String>,
 }
 
-/// Runs a single greedy client on this thread until `stop`.
+/// Runs one greedy client on the current thread until `stop` is reached.
 pub(super) fn run(
     kind: GreedyKind,
     endpoint: &str,
@@ -153,7 +157,7 @@ pub(super) fn run(
             client.record_rejection(disconnect.reason.to_string());
         }
         for number in 0..connections {
-            // Connecting fails if the member was killed, and `stop` is then reached.
+            // Reconnecting fails if the member was killed, in which case `stop` ends the loop.
             if !pool.is_open(number) && pool.reopen(number).is_ok() {
                 client.start_calls(number, token, pool.streams(number));
             }
@@ -162,24 +166,25 @@ pub(super) fn run(
     Ok(client.stats)
 }
 
-/// A range of `keys` keys that begins at the key with the number `from`.
+/// Builds a range request for `keys` keys, starting at key number `from`.
 pub(super) fn range_of(from: usize, keys: usize) -> RangeRequest {
     RangeRequest { range_end: key(PREFIX, from + keys).into(), ..range_from(from, 0, 0) }
 }
 
-/// The calls of a client. The token of a call is its position among all of them.
+/// The state of one greedy client. Each call's token is its index among the client's calls.
 struct GreedyClient {
     stats: GreedyStats,
     put: RequestTemplate,
     noise: RandomText,
-    /// For each call that is a watch: its stream, and the events of its newest watcher.
+    /// For each call that is a watch: its stream, and the number of events that its newest watcher
+    /// has received.
     watches: Vec<Option<(StreamId, usize)>>,
 }
 
 impl GreedyClient {
     fn new(kind: GreedyKind) -> Self {
         let (connections, calls) = kind.connections_and_calls();
-        // The puts have their own keys, so that the other clients' ranges keep their size.
+        // The puts use their own keys, so that the other clients' ranges keep their size.
         let value = placeholder(FLOOD_VALUE_BYTES).into();
         let put = PutRequest { key: key(WATCHED_PREFIX, 0).into(), value, ..template_put(0) };
         Self {
@@ -190,9 +195,9 @@ impl GreedyClient {
         }
     }
 
-    /// Begins all calls of a new connection.
+    /// Starts all calls on a new connection.
     fn start_calls(&mut self, connection: usize, token: Option<&str>, streams: &mut Streams) {
-        // A client that logs in has no token yet.
+        // A client that logs in has no auth token yet.
         if let Some(token) = token.filter(|_| self.stats.kind != GreedyKind::Logins) {
             streams.set_token(AuthToken(token.to_owned()));
         }
@@ -269,7 +274,7 @@ impl GreedyClient {
                 streams.send(*stream, &encoded_watch(PREFIX, 1));
             }
         } else if fields(body).all(|(number, _)| number <= 2) {
-            // A progress response has only a header and an ID.
+            // A progress response has only a header and a watch ID.
             self.stats.done += 1;
         }
         if is_canceled {

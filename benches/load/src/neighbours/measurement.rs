@@ -1,4 +1,5 @@
-//! The result of one server beside one kind of greedy client, and its goals.
+//! The result of running the quiet client alongside one kind of greedy client, and the targets that
+//! apply to it.
 
 use std::time::Duration;
 
@@ -9,28 +10,28 @@ use crate::outcome::LoadOutcome;
 use crate::runner::Runner;
 use crate::usage::MIB;
 
-/// The memory limit of each member of the tested server.
+/// The memory limit for each etcdd member.
 pub(super) const LIMIT_MIB: u64 = 512;
 
-/// A figure for each kind of the quiet client's requests, in the order in which it sends them.
+/// A metric name for each kind of request that the quiet client sends, in sending order.
 pub(super) const QUIET_REQUESTS: [&str; 4] =
     ["p99 of ranges, ms", "p99 of gets, ms", "p99 of puts, ms", "p99 of keep-alives, ms"];
 
-/// The quiet client's p99 must stay below this time.
+/// The target: the quiet client's p99 latency must stay below this.
 const P99_MAX_MS: f64 = 50.0;
 
-/// The result of one server beside one kind of greedy client.
+/// The result for one server and one kind of greedy client.
 #[derive(Debug, Default)]
 pub(super) struct NeighbourResult {
     pub(super) quiet: LoadOutcome,
-    /// The same requests, divided into the [`QUIET_REQUESTS`].
+    /// The quiet client's results, split into the [`QUIET_REQUESTS`].
     pub(super) by_request_kind: [LoadOutcome; QUIET_REQUESTS.len()],
     pub(super) greedy: Vec<GreedyStats>,
-    /// How long the greedy clients have run.
+    /// How long the greedy clients ran.
     pub(super) measured: Duration,
-    /// The most resident memory of one member since its start.
+    /// The highest peak resident memory of any member.
     pub(super) peak_bytes: u64,
-    /// Whether the members were killed because of their memory.
+    /// Whether the members were killed for using too much memory.
     pub(super) was_killed: bool,
 }
 
@@ -55,10 +56,10 @@ impl NeighbourResult {
     fn metrics(&self, kind: GreedyKind) -> Vec<Metric> {
         let [p50, Metric(name, p99, _), longest] = Metric::latencies(&self.quiet.latencies);
         let p99 = if self.quiet.responses > 0 { p99 } else { f64::INFINITY };
-        // No time is promised beside all kinds together.
+        // There is no absolute latency target when all kinds of greedy clients run together.
         let goal = if kind == GreedyKind::Together { Goal::Cost } else { Goal::Below(P99_MAX_MS) };
         let mut metrics = vec![p50, Metric(name, p99, goal), longest];
-        // Without a greedy client, the order of two short latencies says nothing.
+        // Without a greedy client, both latencies are short, and it does not matter which is lower.
         if kind != GreedyKind::Absent {
             metrics.push(Metric("p99 beside the reference's, ms", p99, Goal::BelowReference));
         }

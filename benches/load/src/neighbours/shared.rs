@@ -1,4 +1,5 @@
-//! Small answers beside large ones on one connection of Go's client, as in a Kubernetes API server.
+//! Measures how large responses delay small ones when they share one connection of etcd's Go
+//! client, as in a Kubernetes API server.
 
 use std::process::Command;
 use std::time::Duration;
@@ -13,10 +14,10 @@ use crate::request::{PAGE_LEN, PREFIX};
 use crate::setting::GO_BENCH_BINARY;
 use crate::wire::BenchError;
 
-/// A page of such values has 5 MB.
+/// A page of values of this size is 5 MB.
 const OBJECT_BYTES: usize = 10_000;
 
-/// Fills an empty member, and runs the load of `integration/clients/bench/shared.go`.
+/// Fills an empty member, and runs the workload in `integration/clients/bench/shared.go`.
 pub(super) fn measure(endpoint: &str, time: Duration) -> Result<[Metric; 5], BenchError> {
     fill(&mut Pool::open(&[endpoint.to_owned()], 1)?, 0, PAGE_LEN, OBJECT_BYTES, &[])?;
     let mut client = Command::new(installed(GO_BENCH_BINARY));

@@ -1,4 +1,4 @@
-//! The forms of chart, as SVG: panels with lines or dots, and horizontal bars.
+//! Draws SVG charts with `plotters`: grids of line or scatter panels, and horizontal bar charts.
 
 use std::error::Error;
 use std::ops::Range;
@@ -7,7 +7,7 @@ use plotters::coord::Shift;
 use plotters::coord::ranged1d::{AsRangedCoord, ValueFormatter};
 use plotters::prelude::*;
 
-/// The colours of the servers. The candidate, the last server, has the first colour.
+/// The colours of the servers. The server under test is listed last, and gets the first colour.
 pub(crate) const COLOURS: [RGBColor; 4] =
     [RGBColor(194, 65, 12), RGBColor(29, 78, 216), RGBColor(15, 118, 110), RGBColor(124, 58, 237)];
 pub(crate) const LIGHT_GREY: RGBColor = RGBColor(212, 212, 212);
@@ -15,11 +15,11 @@ const FONT: (&str, u32) = ("sans-serif", 13);
 
 const PANEL_SIZE: (u32, u32) = (320, 220);
 const PANELS_ACROSS: usize = 3;
-/// The height of a chart's title, with the names of the servers.
+/// The height of a chart's title and legend.
 const HEADER_HEIGHT: u32 = 44;
 const BAR_HEIGHT: u32 = 15;
 
-/// Smaller values are drawn as this one on a logarithmic axis, which has no zero.
+/// Smaller values are clamped to this one on a logarithmic axis, which has no zero.
 const LOGARITHMIC_MIN: f64 = 0.001;
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
@@ -28,27 +28,27 @@ type DrawResult = Result<(), Box<dyn Error>>;
 /// The scales of a panel's axes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Scale {
-    /// Both axes are linear, and begin at zero.
+    /// Both axes are linear, and start at zero.
     Linear,
     /// The vertical axis is logarithmic.
     Logarithmic,
     BothLogarithmic,
-    /// Like `Logarithmic`. The horizontal axis shows quantiles in *nines*: `-log10(1 - quantile)`.
-    /// So 90 % is 1 and 99 % is 2.
+    /// Like `Logarithmic`, but the horizontal axis shows quantiles in *nines*: `-log10(1 -
+    /// quantile)`. So 90% is 1, and 99% is 2.
     Quantiles,
 }
 
-/// One of the small charts in [`panels`].
+/// One line chart in the grid that [`panels`] draws.
 pub(crate) struct Panel {
     pub(crate) title: String,
-    /// The points of each line, with the position of its server.
+    /// For each line, the position of its server and its points.
     pub(crate) lines: Vec<(usize, Vec<(f64, f64)>)>,
-    /// Vertical lines, with their names.
+    /// Vertical marker lines, each with its x value, label and colour.
     pub(crate) marks: Vec<(f64, String, RGBColor)>,
     pub(crate) scale: Scale,
 }
 
-/// One of the small charts in [`scatters`]. Its vertical axis is logarithmic.
+/// One scatter plot in the grid that [`scatters`] draws. Its vertical axis is logarithmic.
 pub(crate) struct Scatter {
     pub(crate) title: String,
     pub(crate) dots: Vec<Dot>,
@@ -56,7 +56,7 @@ pub(crate) struct Scatter {
 
 /// A point in a [`Scatter`].
 pub(crate) struct Dot {
-    /// The position of its server.
+    /// The position of the server, which determines the colour.
     pub(crate) server: usize,
     pub(crate) x: f64,
     pub(crate) y: f64,
@@ -67,7 +67,7 @@ pub(crate) struct Dot {
 pub(crate) struct Bar {
     pub(crate) name: String,
     pub(crate) span: Range<f64>,
-    /// The text beside the bar.
+    /// The text next to the bar.
     pub(crate) label: String,
     pub(crate) colour: RGBColor,
 }
@@ -76,7 +76,7 @@ pub(crate) fn colour(servers: &[String], server: usize) -> RGBColor {
     COLOURS[(servers.len() - 1 - server) % COLOURS.len()]
 }
 
-/// Draws panels in rows, or nothing if there are none.
+/// Draws a grid of line charts. Returns `None` if there are no panels.
 pub(crate) fn panels(title: &str, servers: &[String], panels: &[Panel]) -> Option<String> {
     grid(title, servers, panels, |area, panel| {
         let points = || panel.lines.iter().flat_map(|(_, points)| points);
@@ -89,7 +89,8 @@ pub(crate) fn panels(title: &str, servers: &[String], panels: &[Panel]) -> Optio
     })
 }
 
-/// Draws panels with dots in rows, or nothing if there are none. All have the same vertical axis.
+/// Draws a grid of scatter plots that share the same vertical axis. Returns `None` if there are no
+/// panels.
 pub(crate) fn scatters(title: &str, servers: &[String], panels: &[Scatter]) -> Option<String> {
     let y = span(panels.iter().flat_map(|panel| &panel.dots).map(|dot| dot.y));
     grid(title, servers, panels, |area, panel| {
@@ -111,7 +112,7 @@ pub(crate) fn scatters(title: &str, servers: &[String], panels: &[Scatter]) -> O
     })
 }
 
-/// Draws bars below each other, with their names on the left.
+/// Draws a horizontal bar chart, with the names on the left.
 pub(crate) fn bars<X>(title: &str, servers: &[String], axis: X, bars: &[Bar]) -> String
 where
     X: AsRangedCoord<Value = f64, CoordDescType: ValueFormatter<f64>>,
@@ -173,14 +174,14 @@ impl Panel {
     }
 }
 
-/// A chart with the title and the margins of a panel.
+/// Returns a chart builder with the title and the margins of a panel.
 fn builder<'a, 'b>(area: &'a Area<'b>, title: &str) -> ChartBuilder<'a, 'static, SVGBackend<'b>> {
     let mut builder = ChartBuilder::on(area);
     builder.caption(title, FONT).margin_right(20).x_label_area_size(30).y_label_area_size(45);
     builder
 }
 
-/// A document with panels in rows, or nothing if there are none.
+/// Creates an SVG document with a grid of panels. Returns `None` if there are no panels.
 fn grid<P>(
     title: &str,
     servers: &[String],
@@ -197,7 +198,8 @@ fn grid<P>(
     }))
 }
 
-/// A document with a title, the names of the servers in their colours, and an area of this size.
+/// Creates an SVG document with a title, a legend of the servers, and a drawing area of the given
+/// size.
 fn svg(
     title: &str,
     servers: &[String],
@@ -221,18 +223,19 @@ fn svg(
     text
 }
 
-/// A range of positive numbers that is not empty, and contains the values.
+/// Returns a non-empty range of positive numbers that covers the values.
 fn span(values: impl Iterator<Item = f64> + Clone) -> Range<f64> {
     let most = values.clone().fold(LOGARITHMIC_MIN, f64::max);
     values.fold(most, f64::min).max(LOGARITHMIC_MIN)..most * 1.05
 }
 
-/// A logarithmic axis that ends at powers of ten, because only those are sure to have labels.
+/// Returns a logarithmic axis that is extended to powers of ten, because only those are sure to get
+/// labels.
 fn log_axis(Range { start, end }: Range<f64>) -> LogCoord<f64> {
     (10_f64.powf(start.log10().floor())..10_f64.powf(end.log10().ceil())).log_scale().into()
 }
 
-/// The label of a tick, without the errors of rounding.
+/// Formats a tick label. Converting to `f32` hides rounding errors.
 fn tick_label(value: &f64) -> String {
     (*value as f32).to_string()
 }

@@ -31,7 +31,7 @@ fn there_is_a_plot_for_each_kind_of_data() {
     }
     assert!(plots[0].1.contains("put, 1000 clients, 1 member, per second"));
     assert!(plots[0].1.contains("\n2.50\n"));
-    // Each server's colour appears in its name and in its line.
+    // Each server's colour appears once in the legend, and once in its line.
     assert_eq!(["#C2410C", "#1D4ED8"].map(|rgb| plots[1].1.matches(rgb).count()), [2, 2]);
 }
 

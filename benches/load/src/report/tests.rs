@@ -1,6 +1,6 @@
 use super::*;
 
-/// A report with one figure, and these rounds of each server.
+/// Builds a report with one metric, from each server's values per round.
 fn report(goal: Goal, rounds: &[&[f64]]) -> Report {
     let names = ["old", "new", "floor"].map(str::to_owned);
     let mut report = Report::new(names[..rounds.len()].to_vec(), "here");

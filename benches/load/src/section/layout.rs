@@ -1,9 +1,10 @@
-//! Shortens the printed reports of benchmarks to the figures of a page.
+//! Parses the Markdown reports that benchmarks print, and reformats selected metrics as a table for
+//! the documentation.
 
 use crate::plot;
 use crate::report::table;
 
-/// Where a table has its figures.
+/// Whether a table has a row per metric, a column per metric, or only medians and ratios.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Layout {
     Rows,
@@ -11,18 +12,20 @@ pub(super) enum Layout {
     Summary,
 }
 
-/// The chosen parts of reports that have the same first servers.
+/// The selected rows of one or more reports. The reports must list their common servers first, in
+/// the same order.
 #[derive(Debug, Default)]
 pub(super) struct ParsedReports {
     servers: Vec<String>,
-    /// Each row has a load, a figure, and a cell for each server.
+    /// Each row has a workload name, a metric name, and one cell per server.
     rows: Vec<Vec<String>>,
-    /// Tables of other shapes, and failures.
+    /// Tables in other formats, and failure messages, which are copied unchanged.
     verbatim: String,
 }
 
 impl ParsedReports {
-    /// Adds these figures of a report. Returns whether it has any, or a table of another shape.
+    /// Adds the named metrics from a printed report. Returns whether the report has any of them, or
+    /// has a table in another format.
     pub(super) fn add(&mut self, report: &str, metrics: &[String]) -> bool {
         let (known, mut has_table) = (self.rows.len(), false);
         let cells = |line: &str| -> Vec<String> {
@@ -46,7 +49,7 @@ impl ParsedReports {
         has_table || self.rows.len() > known
     }
 
-    /// The tables, with empty lines around them.
+    /// Formats the tables, surrounded by blank lines.
     pub(super) fn markdown(&self, layout: Layout, metrics: &[String]) -> String {
         let first = match layout {
             _ if self.rows.is_empty() => String::new(),
@@ -57,7 +60,7 @@ impl ParsedReports {
         format!("\n{first}{}", self.verbatim)
     }
 
-    /// The second server's gain in the first figure of each load.
+    /// Draws how many times better the second server is in the first metric of each workload.
     pub(super) fn chart(&self) -> Option<String> {
         let gain = |rows: &[Vec<String>]| {
             let [load, metric, _, cell, ..] = &rows[0][..] else { return None };
@@ -100,7 +103,8 @@ impl ParsedReports {
         table(&headings, rows)
     }
 
-    /// A cell has the median of each server, without the range of the rounds and the ratio.
+    /// Formats a table with one column per metric. Each cell has the servers' medians, without
+    /// ranges or ratios.
     fn columns_table(&self, metrics: &[String]) -> String {
         let corner = self.servers.join(" → ");
         let headings: Vec<&str> = [&corner].into_iter().chain(metrics).map(|s| &**s).collect();

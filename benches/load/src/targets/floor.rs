@@ -1,10 +1,13 @@
-//! The floor: the least that a durable, replicated server on etcdd's libraries must do.
+//! The *floor*: a minimal server that does only what any durable, replicated server built on
+//! etcdd's libraries must do. It gives a lower bound for latency and CPU time.
 //!
-//! Each member is a process of this program, and serves gRPC with the crate `listen`. It does not
-//! decode requests. It has no keys, no elections and no checks, and its answers are constant. A
-//! write is answered when a majority has synced its bytes. A get is answered after a round trip to
-//! another member. If the floor misses a target, the generator, HTTP/2, the kernel and the disk
-//! already take more time than the target allows.
+//! Each member is an `etcdd-load` process that serves gRPC with the `listen` crate. It does not
+//! decode requests. It has no keys, elections or validation, and its responses are constant. It
+//! responds to a write once a majority has synced the request's bytes, and to a get after a round
+//! trip to another member.
+//!
+//! If even the floor misses a target, then the generator, HTTP/2, the kernel and the disk already
+//! take more time than the target allows.
 
 mod replica;
 mod service;
@@ -22,11 +25,11 @@ use tempfile::TempDir;
 use crate::wire::BenchError;
 use replica::{FloorMember, LogFile, ThreadGroup};
 
-/// The size of a member's file, as that of a segment of etcd's log. It is many times the bytes of
+/// The size of a member's log file, which matches etcd's WAL segments. It is many times the size of
 /// all requests in flight.
 const FILE_BYTES: usize = 64 << 20;
 
-/// A member prints these words before its addresses.
+/// The prefixes of the lines in which a member prints its addresses.
 const PEERS_AT: &str = "peers at ";
 const CLIENTS_AT: &str = "clients at ";
 
@@ -45,7 +48,7 @@ pub struct FloorOptions {
 }
 
 impl FloorOptions {
-    /// Prints the member's addresses, and serves until the file or a connection to a peer fails.
+    /// Prints the member's addresses, and serves until the log file or a peer connection fails.
     pub fn run(&self) -> Result<bool, BenchError> {
         let file = LogFile::create(&self.file, FILE_BYTES)?;
         let (failures, failed) = mpsc::channel();
@@ -65,7 +68,7 @@ impl FloorOptions {
     }
 }
 
-/// The running members of the floor. They are killed when this is dropped.
+/// A running cluster of floor members. They are killed on drop.
 pub(super) struct FloorCluster {
     /// The leader comes first.
     members: Vec<Process>,
@@ -90,7 +93,7 @@ impl FloorCluster {
         Ok(Self { members, _directory: directory })
     }
 
-    /// The URLs for clients, with the leader's first.
+    /// Returns the client URLs, with the leader's first.
     pub(super) fn endpoints(&self) -> Result<Vec<String>, BenchError> {
         self.members.iter().map(|member| wait_for_address(member, CLIENTS_AT)).collect()
     }
@@ -100,7 +103,8 @@ impl FloorCluster {
     }
 }
 
-/// Waits for the line that begins with these words, and returns its rest.
+/// Waits until the member prints a line that starts with `prefix`, and returns the rest of the
+/// line.
 fn wait_for_address(member: &Process, prefix: &str) -> Result<String, BenchError> {
     let line = member.wait_for_line(prefix, WAIT_MAX).map_err(BenchError)?;
     Ok(line.trim_start_matches(prefix).to_owned())

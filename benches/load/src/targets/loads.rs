@@ -1,4 +1,5 @@
-//! The loads that need only the addresses of members, and the figures of their outcomes.
+//! The workloads of the `targets` benchmark that need only the members' addresses, and the metrics
+//! derived from their outcomes.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -17,42 +18,44 @@ use crate::tonic_client::{self, Destination, Stub};
 use crate::usage::Usage;
 use crate::wire::BenchError;
 
-/// The keys of a store with small values.
+/// The number of keys in a store with small values.
 pub(crate) const KEYS: usize = 100_000;
 
-/// The values of transactions, and of the store with many versions.
+/// The value size in transactions, and in the store with many versions.
 pub(crate) const LARGE_VALUE_BYTES: usize = 4_000;
 
-/// The clients of a full load, and the connections that they share, as in `versus`.
+/// The number of clients in a saturating workload, and the number of connections that they share,
+/// as in `versus`.
 pub(crate) const CLIENTS: usize = 1_000;
 pub(crate) const CONNECTIONS: usize = 20;
 
 /// Puts per second of [`TargetRow::Steady`].
 const STEADY_PUTS: u32 = 1_000;
 
-/// How long a load runs before it is measured.
+/// How long a workload runs before it is measured.
 pub(crate) const WARMUP: Duration = Duration::from_secs(1);
 
-/// The timeout of a snapshot, a compaction, a restore, and a step of filling. Each takes seconds.
+/// The timeout for a snapshot, a compaction, a restore, or one step of filling a store. Each
+/// normally takes seconds.
 pub(super) const OPERATION_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Servers have finished the work of earlier loads if they use less than this share of a core in an
-/// interval. The measurement begins anyway after [`IDLE_TIMEOUT`], so that a round stays short.
+/// Servers count as idle if they use less than this fraction of a core during one interval. The
+/// measurement starts anyway after [`IDLE_TIMEOUT`], so that a round stays short.
 const IDLE_CPU_FRACTION: f64 = 0.15;
 const IDLE_INTERVAL: Duration = Duration::from_millis(250);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The name of the figure that a profile divides.
+/// The name of the metric that a CPU profile breaks down.
 const SERVERS_CPU: &str = "servers' CPU µs each";
 
-/// How each load is measured.
+/// How long each workload is measured, and whether it is profiled.
 #[derive(Clone, Copy)]
 pub(super) struct MeasureOptions {
     pub(super) time: Duration,
     pub(super) has_profile: bool,
 }
 
-/// Sends loads to running members, and measures their processes.
+/// Sends workloads to running members, and measures their processes.
 pub(super) struct LoadRunner {
     /// The URLs of the members, with the leader's first.
     pub(super) endpoints: Vec<String>,
@@ -62,7 +65,7 @@ pub(super) struct LoadRunner {
 }
 
 impl LoadRunner {
-    /// Measures a row that consists of a load.
+    /// Measures a row that only sends a workload, and needs no access to data directories.
     pub(super) fn measure(&self, row: TargetRow) -> Result<Vec<Metric>, BenchError> {
         if !self.options.has_profile {
             return self.send_load(row);
@@ -116,8 +119,9 @@ impl LoadRunner {
             .require_responses()
     }
 
-    /// Sends puts at a steady rate: for the time `baseline`, and then during `work`. Returns the
-    /// outcomes of both periods. Only the second one has the time and the resources.
+    /// Sends puts at a constant rate, first for the `baseline` period, and then while `work` runs.
+    /// Returns the outcomes of both periods. Only the second includes the duration and the resource
+    /// usage.
     pub(super) fn puts_during(
         &self,
         per_second: u32,
@@ -163,12 +167,13 @@ impl LoadRunner {
     }
 }
 
-/// Waits until the servers and the disk have finished the work of earlier loads.
+/// Waits until the servers and the disk have finished the background work of earlier workloads.
 pub(super) fn wait_for_idle(pids: &[u32]) -> Result<(), BenchError> {
     wait_for_idle_within(IDLE_TIMEOUT, || Ok(Usage::of(pids)?.cpu_seconds))
 }
 
-/// As [`wait_for_idle`], with another limit, for servers whose CPU time this function returns.
+/// Like [`wait_for_idle`], but with a custom timeout, and a function that returns the servers' CPU
+/// time.
 pub(crate) fn wait_for_idle_within(
     limit: Duration,
     cpu_seconds: impl Fn() -> Result<f64, BenchError>,
@@ -195,15 +200,16 @@ fn latency_metrics(outcome: &LoadOutcome, target: f64) -> Vec<Metric> {
     with_cpu_metrics(p50, outcome, Goal::Cost)
 }
 
-/// A figure, and the CPU times of a request. The cores divided by the sum of these times are the
-/// highest possible throughput.
+/// Returns `first`, followed by the servers' and the generator's CPU time per request. The number
+/// of cores divided by the sum of these times is the highest possible throughput.
 fn with_cpu_metrics(first: Metric, outcome: &LoadOutcome, cpu: Goal) -> Vec<Metric> {
     let servers = Metric(SERVERS_CPU, outcome.cpu_per_thousand() * 1_000.0, cpu);
     let own = Metric("generator's CPU µs each", outcome.generator_cpu_us(), Goal::Cost);
     [first, servers, own].into_iter().chain(failure_metric(outcome)).collect()
 }
 
-/// The number of failed requests, if there are any. Prints the last reason to stderr.
+/// Returns the number of failed requests as a metric, if there are any. Prints the last error to
+/// stderr.
 pub(super) fn failure_metric(outcome: &LoadOutcome) -> Option<Metric> {
     let reason = outcome.last_failure.as_ref()?;
     eprintln!("{} requests failed, the last one with: {reason}", outcome.failed);

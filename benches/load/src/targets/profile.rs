@@ -1,7 +1,8 @@
-//! Divides the CPU time of running servers among the kernel, the libraries and all other code.
+//! Breaks down the CPU time of running servers into the kernel, groups of libraries, and all other
+//! code.
 //!
-//! `perf` (Debian's package `linux-perf`) samples the function that runs. Inlined code counts for
-//! the function that contains it, so the parts are estimates.
+//! `perf` (Debian package `linux-perf`) samples the running function. Inlined code is attributed to
+//! the function that contains it, so the breakdown is an estimate.
 
 use std::process::Command;
 use std::time::Duration;
@@ -11,13 +12,14 @@ use tempfile::TempDir;
 use crate::metric::{Goal, Metric};
 use crate::wire::BenchError;
 
-/// Samples per second of each running thread. A prime number does not coincide with timers.
+/// Samples per second for each running thread. A prime number avoids sampling in lockstep with
+/// timers.
 const FREQUENCY: u32 = 997;
 
 const KERNEL: &str = "· in the kernel";
 const OTHER: &str = "· in all other code";
 
-/// The parts for libraries, each with the beginnings of the names of its functions.
+/// The library categories, each with the name prefixes of its functions.
 const LIBRARIES: [(&str, &[&str]); 3] = [
     ("· copying and allocating", &["__memcpy", "__memmove", "__memset", "mi_", "_mi_", "bytes::"]),
     ("· in HTTP/2 and Tokio", &["h2::", "http::", "hyper", "mio::", "slab::", "tokio", "tonic"]),
@@ -27,19 +29,20 @@ const LIBRARIES: [(&str, &[&str]); 3] = [
     ),
 ];
 
-/// The part of each sample.
+/// A CPU profile, stored as the category of each sample.
 #[derive(Debug)]
 pub(super) struct CpuProfile(Vec<&'static str>);
 
 impl CpuProfile {
-    /// Samples these processes for a while. This needs the permission to trace them and the kernel.
+    /// Samples the processes for `duration`. This needs permission to trace them and the kernel.
     pub(super) fn record(pids: &[u32], duration: Duration) -> Result<Self, BenchError> {
         let directory = TempDir::with_prefix("etcdd-profile-")?;
         let file = directory.path().join("samples").display().to_string();
         let pids: Vec<String> = pids.iter().map(u32::to_string).collect();
         perf(&[
             "record",
-            // Without this event, `perf` would omit the kernel if it may not trace it.
+            // Without this explicit event, `perf` would silently omit the kernel if it is not
+            // allowed to trace it.
             "--event=cpu-clock:uk",
             "--no-buildid",
             &format!("--freq={FREQUENCY}"),
@@ -52,7 +55,8 @@ impl CpuProfile {
         Self::parse(&perf(&["script", "--fields=ip,sym,dso", &format!("--input={file}")])?)
     }
 
-    /// Divides a CPU time in proportion to the samples. Parts without samples have no figure.
+    /// Splits a CPU time among the categories, in proportion to their samples. Categories without
+    /// samples are omitted.
     pub(super) fn break_down(&self, time: f64) -> Vec<Metric> {
         let Self(samples) = self;
         let metric = |category: &'static str| {
@@ -64,7 +68,8 @@ impl CpuProfile {
         [KERNEL].into_iter().chain(libraries).chain([OTHER]).filter_map(metric).collect()
     }
 
-    /// Each line has an address, a function, and its file in parentheses.
+    /// Parses the output of `perf script`. Each line has an address, a function, and its binary in
+    /// parentheses.
     fn parse(lines: &str) -> Result<Self, BenchError> {
         let samples = lines.lines().filter_map(|line| line.trim().split_once(' '));
         let samples: Vec<_> = samples.map(|(_, function)| category_of(function)).collect();
@@ -79,7 +84,7 @@ fn category_of(function: &str) -> &'static str {
     if function.ends_with("([kernel.kallsyms])") {
         return KERNEL;
     }
-    // The method of a trait counts for the crate of its type: `<type as trait>::method`.
+    // A trait method, `<type as trait>::method`, is attributed to the crate of its type.
     let function = function.trim_start_matches('<');
     let contains = |prefixes: &[&str]| prefixes.iter().any(|name| function.starts_with(name));
     LIBRARIES

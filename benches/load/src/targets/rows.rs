@@ -1,4 +1,5 @@
-//! The measurements, and the stores that they share.
+//! The measurements of the `targets` benchmark, which `--rows` selects, and the data sets that they
+//! share.
 
 use clap::ValueEnum;
 
@@ -41,21 +42,22 @@ pub(crate) enum TargetRow {
     Txn,
 }
 
-/// A new cluster with certain data.
+/// The size and the initial data of a new cluster.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum DataSet {
-    /// One member with many large versions.
+    /// One member, with many versions of large values.
     History,
-    /// This number of members with small values.
+    /// This many members, with small values.
     Small(usize),
-    /// One member with many keys that were written in random order.
+    /// One member, with many keys that were written in random order.
     Shuffled,
-    /// One member on which those keys are overwritten, and that has further keys.
+    /// One member, with many keys that were overwritten in random order, and further keys that are
+    /// never read.
     Overwritten,
 }
 
 impl TargetRow {
-    /// The name in reports.
+    /// Returns the row's name in reports.
     pub(super) fn title(self) -> &'static str {
         match self {
             Self::Snapshot => "snapshot of 0.8 GB",

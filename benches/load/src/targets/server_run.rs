@@ -1,4 +1,5 @@
-//! One server with one store, and the measurements on it.
+//! Runs the `targets` benchmark for one server and one data set: starts and fills a cluster, and
+//! measures the rows that use this data.
 
 use std::fs::File;
 use std::io;
@@ -26,39 +27,38 @@ use crate::request::{Load, PAGE_CLIENTS, PAGE_LEN, RANGE, VALUE_BYTES, range_fro
 use crate::usage::{MIB, cpu_with_children, directory_bytes, engine_bytes};
 use crate::wire::{BenchError, framed};
 
-/// The keys of [`DataSet::Shuffled`].
+/// The number of keys in [`DataSet::Shuffled`].
 const SHUFFLED_KEYS: usize = 400_000;
 
-/// The keys of [`DataSet::Overwritten`] that no page reads.
+/// The number of keys in [`DataSet::Overwritten`] that are never read.
 const OTHER_KEYS: usize = 100_000;
 
-/// [`DataSet::History`] has 200,000 versions of 4 kB, which are 0.8 GB.
+/// [`DataSet::History`] has 200,000 versions of 4 kB, which total 0.8 GB.
 const HISTORY_KEYS: usize = 20_000;
 const VERSIONS: usize = 10;
 
-/// The large keys that are written at once, and again after a failure.
+/// The number of large keys written in one step. A step that fails is retried as a whole.
 const STEP_KEYS: usize = 2_000;
 
-/// The disk alone writes the values of so many transactions, which takes about a second.
+/// The raw disk baseline writes the values of this many transactions, which takes about a second.
 const DISK_TRANSACTIONS: usize = 20_000;
 
 /// Puts per second during a snapshot or a compaction.
 const MAINTENANCE_PUTS: u32 = 500;
 
-/// A server and its tools.
+/// A server and its command-line tools.
 #[derive(Clone, Debug)]
 pub(super) struct ServerBinaries {
-    /// The server.
     contender: Contender,
-    /// The program that saves a snapshot.
+    /// The binary that saves a snapshot.
     etcdctl: PathBuf,
-    /// The program that restores a snapshot.
+    /// The binary that restores a snapshot.
     etcdutl: PathBuf,
 }
 
 impl ServerBinaries {
-    /// Uses the given `etcdctl` and `etcdutl`, or those beside the server. Checks that the tools of
-    /// these rows exist.
+    /// Uses the `etcdctl` and `etcdutl` in `overrides`, or else those next to the server. Fails if
+    /// a tool that one of the rows needs is missing.
     pub(super) fn find(
         contender: &Contender,
         overrides: [&Option<PathBuf>; 2],
@@ -80,7 +80,7 @@ impl ServerBinaries {
     }
 }
 
-/// A running cluster with the data of a store.
+/// A running cluster that is filled with one data set.
 pub(super) struct ServerRun<'a> {
     binaries: &'a ServerBinaries,
     cluster: Cluster,
@@ -90,7 +90,7 @@ pub(super) struct ServerRun<'a> {
 }
 
 impl<'a> ServerRun<'a> {
-    /// Starts and fills the store that these rows share.
+    /// Starts a cluster, and writes the data set that the rows share.
     pub(super) fn start(
         binaries: &'a ServerBinaries,
         rows: &[TargetRow],
@@ -128,7 +128,8 @@ impl<'a> ServerRun<'a> {
         }
         let pids = pids(&mut cluster);
         let run = Self { binaries, cluster, pids, keys, options };
-        // The file must be saved before a compaction, so that it has all versions.
+        // The snapshot to restore must be saved before any compaction, so that it contains all
+        // versions.
         if rows.contains(&TargetRow::Restore) && !rows.contains(&TargetRow::Snapshot) {
             run.save_snapshot()?;
         }
@@ -164,7 +165,7 @@ impl<'a> ServerRun<'a> {
     fn measure_transactions(&mut self) -> Result<Vec<Metric>, BenchError> {
         let mut metrics = self.runner().measure(TargetRow::Txn)?;
         wait_for_idle(&self.pids)?;
-        // Each member writes a value to its log and to its engine.
+        // Each member writes a value twice: to its Raft log and to its storage engine.
         let bytes = DISK_TRANSACTIONS * self.pids.len() * 2 * LARGE_VALUE_BYTES;
         let micros = seconds_to_write(bytes as u64)? * 1e6 / DISK_TRANSACTIONS as f64;
         metrics.push(Metric("the disk alone, µs for the values of each", micros, Goal::Cost));
@@ -182,7 +183,8 @@ impl<'a> ServerRun<'a> {
         Ok(metrics)
     }
 
-    /// Measures some work and the puts beside it. `target` is the goal for the ratio of its speed.
+    /// Measures a maintenance operation, and the latency of concurrent puts. `target` is how many
+    /// times faster than the reference server the operation should be.
     fn measure_maintenance(
         &mut self,
         target: f64,
@@ -224,8 +226,8 @@ impl<'a> ServerRun<'a> {
         let member = &mut self.cluster.members[0];
         member.kill();
         member.wipe();
-        // etcd's `etcdctl` leaves its file in the kernel's cache, and etcdd's does not. Both
-        // restores must read from the same place.
+        // etcd's `etcdctl` leaves its file in the page cache, and etcdd's does not. Read the file
+        // once, so that both restores start with it cached.
         io::copy(&mut File::open(&file)?, &mut io::sink())?;
         rustix::fs::sync();
         let (cpu_before, began) = (cpu_with_children(process::id())?, Instant::now());
@@ -262,7 +264,7 @@ impl<'a> ServerRun<'a> {
     }
 }
 
-/// Runs a tool, which must succeed.
+/// Runs a tool, and fails unless it exits successfully.
 fn run_tool(command: &mut Command) -> Result<(), BenchError> {
     let mut process = Process::spawn(command, None);
     if process.wait(OPERATION_TIMEOUT).map_err(BenchError)?.success() {

@@ -1,4 +1,5 @@
-//! An HTTP/2 connection with many streams.
+//! The client side of an HTTP/2 connection that carries gRPC calls. It handles framing, streams and
+//! flow control, but does no I/O.
 
 use std::collections::BTreeMap;
 use std::{fmt, mem};
@@ -8,32 +9,32 @@ use prost::Message;
 use super::frame::{self, FrameHeader, flag, kind};
 use super::header::{AuthToken, Decoder, Encoder};
 
-/// The first bytes that a client sends (RFC 9113, §3.4).
+/// The client connection preface (RFC 9113, §3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// The flow-control window of each stream, and of the connection. The largest response, with
-/// 100,000 keys, fits into it, so that flow control does not affect the measurement.
+/// The receive window of each stream, and of the connection. The largest response, with 100,000
+/// keys, fits into it, so flow control does not affect the measurement.
 const WINDOW_BYTES: u32 = 64 << 20;
 
-/// The initial windows of the protocol.
+/// The initial window size that HTTP/2 specifies.
 const WINDOW_BYTES_INITIAL: u32 = 65_535;
 
-/// Responses are much smaller. A longer message means that the data is corrupt.
+/// Real responses are much smaller, so a longer message means that the data is corrupt.
 const MESSAGE_BYTES_MAX: usize = 1 << 30;
 
-/// The length of the prefix of a gRPC message: a flag for compression, and the message's length.
+/// The size of a gRPC message prefix, which holds a compression flag and the message length.
 const PREFIX_LEN: usize = 5;
 
-/// Identifiers of settings (§6.5.2).
+/// HTTP/2 setting identifiers (§6.5.2).
 const ENABLE_PUSH: u16 = 2;
 const MAX_CONCURRENT_STREAMS: u16 = 3;
 const INITIAL_WINDOW_SIZE: u16 = 4;
 
-/// A stream's number in its connection.
+/// An HTTP/2 stream ID.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct StreamId(u32);
 
-/// A connection or a measurement failed. The text contains the reason.
+/// The error type of all benchmarks. It describes why a connection or a measurement failed.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{0}")]
 pub struct BenchError(pub(crate) String);
@@ -50,7 +51,7 @@ impl From<integration::RequestError> for BenchError {
     }
 }
 
-/// The failure of a call.
+/// The error of a single gRPC call.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct CallFailure {
     /// The gRPC status code, if the server sent one.
@@ -67,16 +68,16 @@ impl fmt::Display for CallFailure {
     }
 }
 
-/// An event of a call. The token identifies the call. The caller has chosen it.
+/// An event on a call. `token` is the number that the caller chose to identify the call.
 #[derive(Debug)]
 pub(crate) enum Event<'a> {
     /// The server sent a message.
     Message { token: u64, body: &'a [u8] },
-    /// The call has ended. No further event follows for it.
+    /// The call has completed. This is its last event.
     Ended { token: u64, result: Result<(), CallFailure> },
 }
 
-/// Encodes a message with the prefix that gRPC requires.
+/// Encodes a message with gRPC's length prefix.
 pub(crate) fn framed(message: &impl Message) -> Vec<u8> {
     let mut bytes = vec![0; PREFIX_LEN];
     message.encode(&mut bytes).expect("a vector grows as needed");
@@ -85,26 +86,27 @@ pub(crate) fn framed(message: &impl Message) -> Vec<u8> {
     bytes
 }
 
-/// The receiving half of a connection, which contains the sending half.
+/// An HTTP/2 client connection. It holds the receive state, and owns the sending half.
 #[derive(Debug)]
 pub(crate) struct Connection {
-    /// The sending half. Callbacks for events receive it too, so that they can send the next
+    /// The sending half. Event callbacks also get access to it, so that they can send the next
     /// request immediately.
     pub(crate) streams: Streams,
     decoder: Decoder,
-    /// The start of an incomplete frame.
+    /// The bytes received so far of an incomplete frame.
     partial_frame: Vec<u8>,
-    /// The largest buffer of an ended stream. New memory for each long response would cost more
-    /// than receiving it.
+    /// The largest buffer of any finished stream, for reuse. Allocating new memory for each long
+    /// response would cost more than receiving it.
     spare_buffer: Vec<u8>,
-    /// An incomplete block of headers: its stream, whether it ends the stream, and its start.
+    /// A header block that awaits a CONTINUATION frame: its stream ID, whether it ends the stream,
+    /// and its bytes so far.
     partial_headers: Option<(u32, bool, Vec<u8>)>,
     /// Bytes received since the last window update for the connection.
     received: u32,
 }
 
 impl Connection {
-    /// Creates the state of a new connection. [`Streams::unsent`] contains its first bytes.
+    /// Creates the state of a new connection, and queues its preface in [`Streams::unsent`].
     pub(crate) fn new(authority: String) -> Self {
         let mut out = PREFACE.to_vec();
         let mut settings = Vec::new();
@@ -129,7 +131,7 @@ impl Connection {
         Self { streams, decoder, partial_frame, spare_buffer, partial_headers: None, received: 0 }
     }
 
-    /// Processes received bytes, and passes the events to `on_event`.
+    /// Processes received bytes, and passes the resulting events to `on_event`.
     pub(crate) fn receive(
         &mut self,
         mut bytes: &[u8],
@@ -225,7 +227,7 @@ impl Connection {
         }
     }
 
-    /// Processes data of a stream. It may contain several messages, and incomplete ones.
+    /// Processes a DATA frame, which may contain several messages, and fragments of messages.
     fn process_data(
         &mut self,
         header: FrameHeader,
@@ -235,7 +237,8 @@ impl Connection {
         let Self { streams, received, spare_buffer, .. } = self;
         // Flow control counts the whole payload, including its padding (RFC 9113, §6.1).
         update_receive_window(&mut streams.out, 0, received, header.len as u32);
-        // Data may still arrive for a stream that has ended. It only counts for the window.
+        // Data may still arrive for a stream that has ended. It only counts against the
+        // connection's window.
         let Some(stream) = streams.open.get_mut(&header.stream) else { return Ok(()) };
         let ends = header.has(flag::END_STREAM);
         if !ends {
@@ -247,9 +250,9 @@ impl Connection {
             );
         }
         let token = stream.token;
-        // The buffer is taken out of the stream, because `on_event` may change all streams.
+        // The buffer is moved out of the stream, because `on_event` may modify any stream.
         let mut partial = mem::take(&mut stream.partial);
-        // Without an incomplete message from earlier frames, messages are read without a copy.
+        // Unless an earlier frame left an incomplete message, messages are read without a copy.
         let in_place = partial.is_empty();
         if !in_place {
             partial.extend_from_slice(payload);
@@ -285,8 +288,8 @@ impl Connection {
         block: &[u8],
         on_event: &mut impl FnMut(Event<'_>, &mut Streams),
     ) -> Result<(), BenchError> {
-        // The first headers of a response are not needed, and a block that contains only indices
-        // does not change the table. So it can be skipped without decoding.
+        // A response's initial headers are not needed, and a block that contains only indices does
+        // not change the HPACK table. So such a block can be skipped without decoding.
         if !ends && block.iter().all(|&byte| byte & 0x80 != 0 && byte != 0xff) {
             return Ok(());
         }
@@ -318,7 +321,7 @@ impl Connection {
     }
 }
 
-/// Counts received bytes. Sends a window update when half of the window is used.
+/// Counts received bytes, and queues a WINDOW_UPDATE frame when half of the window is used.
 fn update_receive_window(out: &mut Vec<u8>, stream: u32, received: &mut u32, increment: u32) {
     *received += increment;
     if *received >= WINDOW_BYTES / 2 {
@@ -327,7 +330,7 @@ fn update_receive_window(out: &mut Vec<u8>, stream: u32, received: &mut u32, inc
     }
 }
 
-/// The first message. `None` if it is incomplete.
+/// Returns the body of the first gRPC message in `bytes`, or `None` if it is incomplete.
 fn first_message(bytes: &[u8]) -> Result<Option<&[u8]>, BenchError> {
     let Some((&[compressed, l0, l1, l2, l3], rest)) = bytes.split_first_chunk::<PREFIX_LEN>()
     else {
@@ -351,47 +354,47 @@ pub(crate) struct Streams {
     /// The ID of the next stream.
     next_id: u32,
     open: BTreeMap<u32, Stream>,
-    /// How many open streams the server allows.
+    /// The server's limit on concurrent streams.
     open_max: usize,
-    /// How many bytes the server accepts on all streams together.
+    /// The connection's send window.
     window: i64,
-    /// The window of a new stream.
+    /// The initial send window of a new stream.
     window_initial: i64,
 }
 
 #[derive(Debug)]
 struct Stream {
     token: u64,
-    /// How many bytes the server accepts on this stream. Negative if the server has reduced the
-    /// initial window since.
+    /// The stream's send window. It can become negative if the server reduces the initial window
+    /// size.
     window: i64,
-    /// Data that waits for a larger window.
+    /// Data that is blocked by flow control.
     waiting: Vec<u8>,
-    /// Whether the stream ends after `waiting`.
+    /// Whether to send END_STREAM with the last byte of `waiting`.
     closing: bool,
-    /// The received part of a message that is not complete yet.
+    /// The bytes received so far of an incomplete message.
     partial: Vec<u8>,
     /// Bytes received since the last window update for this stream.
     received: u32,
 }
 
 impl Streams {
-    /// Makes all further calls for the user that has this token.
+    /// Attaches this auth token to all further calls.
     pub(crate) fn set_token(&mut self, token: AuthToken) {
         self.encoder.set_token(token);
     }
 
-    /// Makes a call with a single message.
+    /// Starts a call with a single request message. `token` identifies the call in its events.
     pub(crate) fn call(&mut self, path: &'static str, message: &[u8], token: u64) {
         self.start_stream(path, message, token, true);
     }
 
-    /// Makes a call to which [`Streams::send`] can add messages.
+    /// Starts a streaming call, to which [`Streams::send`] can add messages.
     pub(crate) fn open(&mut self, path: &'static str, message: &[u8], token: u64) -> StreamId {
         self.start_stream(path, message, token, false)
     }
 
-    /// Sends another message of a call. Does nothing if the call has ended.
+    /// Sends another message on a streaming call. Does nothing if the call has completed.
     pub(crate) fn send(&mut self, StreamId(id): StreamId, message: &[u8]) {
         if let Some(stream) = self.open.get_mut(&id) {
             stream.waiting.extend_from_slice(message);
@@ -399,12 +402,12 @@ impl Streams {
         }
     }
 
-    /// The tokens of the calls that have not ended.
+    /// Returns the tokens of the calls in flight.
     pub(crate) fn tokens(&self) -> Vec<u64> {
         self.open.values().map(|stream| stream.token).collect()
     }
 
-    /// The bytes to write to the socket. The caller must remove the bytes that it has written.
+    /// Returns the bytes to write to the socket. The caller must remove those that it has written.
     pub(crate) fn unsent(&mut self) -> &mut Vec<u8> {
         &mut self.out
     }
@@ -448,7 +451,7 @@ impl Streams {
         StreamId(id)
     }
 
-    /// Sends the waiting data of a stream, as much as the windows allow.
+    /// Sends as much of a stream's blocked data as the send windows allow.
     fn drain(&mut self, id: u32) {
         let Some(stream) = self.open.get_mut(&id) else { return };
         let mut sent = 0;
@@ -497,8 +500,8 @@ impl Streams {
                     self.window_initial += change;
                     self.open.values_mut().for_each(|stream| stream.window += change);
                 }
-                // The other settings need no change: the encoder uses little of the header table,
-                // and the frames have the default size.
+                // The other settings can be ignored: the encoder uses little of the header table,
+                // and frames never exceed the default maximum size.
                 _ => {}
             }
         }

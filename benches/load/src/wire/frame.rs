@@ -1,9 +1,9 @@
-//! HTTP/2 frames (RFC 9113, §4.1).
+//! Encodes and parses HTTP/2 frames (RFC 9113, §4.1).
 
-/// The length of a frame's header: length, kind, flags and stream.
+/// The size of a frame header, which holds the length, type, flags and stream ID.
 pub(super) const HEADER_LEN: usize = 9;
 
-/// The longest payload without another setting. It applies to both directions.
+/// The default maximum payload size (`SETTINGS_MAX_FRAME_SIZE`). It is used in both directions.
 pub(super) const PAYLOAD_MAX: usize = 16_384;
 
 pub(super) mod kind {
@@ -25,7 +25,7 @@ pub(super) mod flag {
     pub(crate) const PRIORITY: u8 = 0x20;
 }
 
-/// A frame's header.
+/// An HTTP/2 frame header.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct FrameHeader {
     pub(super) len: usize,
@@ -35,7 +35,7 @@ pub(super) struct FrameHeader {
 }
 
 impl FrameHeader {
-    /// Reads the header at the start of `bytes`. `None` if it is incomplete.
+    /// Parses the header at the start of `bytes`. Returns `None` if it is incomplete.
     pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
         let [l0, l1, l2, kind, flags, s0, s1, s2, s3] = *bytes.first_chunk::<HEADER_LEN>()?;
         Some(Self {
@@ -61,8 +61,8 @@ pub(super) fn write(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload
     out.extend_from_slice(payload);
 }
 
-/// The content of a frame of data or headers, without padding and priority. `None` if the frame is
-/// malformed.
+/// Returns the content of a DATA or HEADERS frame, without padding and priority fields. Returns
+/// `None` if the frame is malformed.
 pub(super) fn unpadded(header: FrameHeader, payload: &[u8]) -> Option<&[u8]> {
     let mut payload = payload;
     if header.has(flag::PADDED) {

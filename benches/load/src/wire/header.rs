@@ -1,5 +1,5 @@
-//! HPACK (RFC 7541): both sides store headers in a table. A header that was sent before is replaced
-//! by its index in the table.
+//! HTTP/2 header compression (HPACK, RFC 7541) for the minimal gRPC client. Both endpoints store
+//! headers in a table, and a header that was sent before is replaced by its index.
 
 use std::fmt;
 
@@ -16,30 +16,32 @@ const SCHEME_HTTP: u8 = 6;
 const CONTENT_TYPE: u8 = 31;
 const USER_AGENT: u8 = 58;
 
-/// The start of a header that is stored in the table. An index of a name follows, or the name.
+/// The prefix of a literal header with incremental indexing, which the receiver adds to its table.
+/// It is followed by the index of a name, or by a literal name.
 const WITH_INDEXING: u8 = 0x40;
 
-/// A token that tells the server for which user a request is made.
+/// The token that authenticates a user's requests.
 #[derive(Clone)]
 pub(crate) struct AuthToken(pub(crate) String);
 
-/// Does not show the token.
+/// Redacts the token.
 impl fmt::Debug for AuthToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Token")
     }
 }
 
-/// Encodes the headers of gRPC requests to one authority. It never removes entries from the table,
-/// because there are few paths.
+/// Encodes the headers of gRPC requests to one server (`:authority`). It never evicts table
+/// entries, because there are only a few paths.
 #[derive(Debug)]
 pub(super) struct Encoder {
     authority: String,
-    /// The entries of the server's table, oldest first. `Some` for those that are paths.
+    /// The entries of the server's dynamic table, oldest first. Paths are `Some`, and other headers
+    /// are `None`.
     entries: Vec<Option<&'static str>>,
-    /// A token that no request has contained yet.
+    /// An auth token that has not been sent yet.
     new_token: Option<AuthToken>,
-    /// The position of the current token in `entries`.
+    /// The position of the current auth token in `entries`.
     token_entry: Option<usize>,
 }
 
@@ -53,7 +55,7 @@ impl Encoder {
         Self { authority, entries: Vec::new(), new_token: None, token_entry: None }
     }
 
-    /// Adds a token to all further requests.
+    /// Attaches an auth token to all further requests.
     pub(super) fn set_token(&mut self, token: AuthToken) {
         self.new_token = Some(token);
     }
@@ -88,14 +90,16 @@ impl Encoder {
         }
     }
 
-    /// The byte that refers to an entry. The newest entry has the lowest index.
+    /// Encodes a reference to the entry at `position` as one byte. The newest entry has the lowest
+    /// index.
     fn indexed_field(&self, position: usize) -> u8 {
         let index = FIRST_DYNAMIC_INDEX + self.entries.len() - 1 - position;
         assert!(index < 0x7f, "the header index {index} does not fit into one byte");
         0x80 | index as u8
     }
 
-    /// Appends a header that the server stores. The name is encoded, and begins with [`WITH_INDEXING`].
+    /// Appends a literal header that the server adds to its table. `name` must be encoded already,
+    /// and start with [`WITH_INDEXING`].
     fn add_literal(
         &mut self,
         block: &mut Vec<u8>,
@@ -121,7 +125,7 @@ impl fmt::Debug for Decoder {
     }
 }
 
-/// The headers of a response that this client uses.
+/// The response headers that this client uses.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(super) struct ResponseStatus {
     /// `grpc-status`, if there is one.
@@ -133,7 +137,7 @@ pub(super) struct ResponseStatus {
 }
 
 impl Decoder {
-    /// Decodes a block of headers. `None` if it is malformed.
+    /// Decodes a header block. Returns `None` if it is malformed.
     pub(super) fn decode(&mut self, block: &[u8]) -> Option<ResponseStatus> {
         let mut status = ResponseStatus::default();
         self.0.decode_with_cb(block, |name, value| status.add_header(&name, &value)).ok()?;

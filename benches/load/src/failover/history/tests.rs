@@ -6,7 +6,7 @@ fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-/// Each request has its start, its end, and its error or an empty text.
+/// Builds a history from `(start ms, end ms, error)` tuples. An empty error means success.
 fn history(requests: &[(u64, u64, &str)]) -> RequestHistory {
     let mut history = RequestHistory::default();
     for (number, &(began, ended, error)) in requests.iter().enumerate() {
@@ -20,7 +20,7 @@ fn history(requests: &[(u64, u64, &str)]) -> RequestHistory {
     history
 }
 
-/// The experience in a round with a fault at 500 ms and an end at 9 s.
+/// Evaluates a history for a round with the fault at 500 ms and the end at 9 s.
 fn impact_of(history: &RequestHistory) -> ClientImpact {
     let mut impact_of = ClientImpact::default();
     impact_of.add(history, ms(500), ms(9_000));

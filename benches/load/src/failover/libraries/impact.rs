@@ -1,4 +1,5 @@
-//! The errors of calls and the delays of watchers after a fault, with their targets.
+//! Evaluates a round of `failover --libraries`: which calls failed after the fault, how long
+//! watchers lagged behind, and whether the targets were met.
 
 use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};
@@ -9,46 +10,49 @@ use crate::failover::history::ErrorCounts;
 use crate::metric::{Goal, Metric};
 use crate::runner::Runner;
 
-/// Half of the calls write, so about ten writes begin within [`LAG_MAX`].
+/// The call rate. Half of the calls are writes, so about ten writes start within [`LAG_MAX`].
 pub(super) const PER_SECOND: u32 = 20;
 
-/// With this many, each member has watchers of both kinds.
+/// With this many watchers, each member has one that requires a leader and one that does not.
 pub(super) const WATCHERS: usize = 10;
 
-/// Calls count if they begin at most this long after the fault. It exceeds etcd's request timeout.
+/// Only calls that start within this time after the fault are counted. It is longer than etcd's
+/// request timeout.
 pub(super) const COUNTING_WINDOW: Duration = Duration::from_secs(8);
 
-/// A watcher is current while it has a write that began at most this long ago.
+/// A watcher is caught up if it has received a write that started at most this long ago.
 pub(super) const LAG_MAX: Duration = Duration::from_secs(1);
 
-/// No call may fail that begins this long after the fault, or later.
+/// Calls that start this long after the fault, or later, must not fail.
 const GRACE: Duration = Duration::from_millis(2_500);
 
-/// The seconds after the fault from which all watchers must be current.
+/// All watchers must have caught up within this many seconds of the fault.
 const CATCH_UP_GOAL: Goal = Goal::AtMost(3.0);
 
-/// The result of a round. Times count from the fault.
+/// The result of one round. Times are relative to the fault.
 #[derive(Debug, Default)]
 pub(super) struct LibraryImpact {
-    /// The errors of calls that began before the end of [`GRACE`], and of the others.
+    /// The errors of calls that started within [`GRACE`], and of calls that started later.
     early_errors: Vec<String>,
     late_errors: Vec<String>,
     late_calls: usize,
-    /// From when all watchers stay current; the end of the round if one is behind then.
+    /// The time from which all watchers stay caught up, or the end of the round if one is still
+    /// behind.
     caught_up_at: Duration,
     watchers_behind: usize,
-    /// When the first watcher got `no leader`.
+    /// When a watcher first received a `no leader` error.
     no_leader: Option<Duration>,
-    /// A guarantee of watches that was broken, or a write that was applied twice.
+    /// Describes a violated watch guarantee, or a write that was applied twice.
     pub(super) violation: Option<String>,
 }
 
-/// The time since 1970, which the Go program records too.
+/// Returns the time since the Unix epoch, which is also the Go client's clock.
 pub(super) fn now() -> Duration {
     UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
-/// Targets apply to sums and to the worst round, because a median would hide a miss.
+/// Returns the metrics of several rounds. Targets apply to totals and to the worst round, because a
+/// median would hide a missed target.
 pub(super) fn metrics(rounds: &[LibraryImpact]) -> Vec<Metric> {
     let Some(worst) = rounds.iter().map(|impact| impact.caught_up_at).max() else {
         return Vec::new();
@@ -77,7 +81,8 @@ pub(super) fn one_endpoint_metrics(rounds: &[LibraryImpact]) -> Vec<Metric> {
     metrics
 }
 
-/// Adds the texts of errors as notes. A violation by the tested server is a failure.
+/// Adds the error messages to the report as notes. A violation by the server under test counts as a
+/// failure.
 pub(super) fn report_errors(rounds: &[LibraryImpact], load: &str, runner: &mut Runner) {
     let mut errors = ErrorCounts::new();
     for text in
@@ -93,10 +98,10 @@ pub(super) fn report_errors(rounds: &[LibraryImpact], load: &str, runner: &mut R
 }
 
 impl LibraryImpact {
-    /// Evaluates calls and events, which are in the order of their ends.
+    /// Evaluates the calls and watch events of a round, which must be sorted by completion time.
     pub(super) fn new(calls: &[GoCall], fault: Duration, end: Duration) -> Self {
         let mut impact = Self::default();
-        // For each watcher, when the newest write began that it has received.
+        // For each watcher, the start time of the newest write that it has received.
         let mut newest = [fault; WATCHERS];
         for call in calls {
             let ended = call.started_at + call.latency;
@@ -164,7 +169,7 @@ mod tests {
     #[test]
     fn a_watcher_is_caught_up_while_it_has_a_recent_write() {
         let mut calls = Vec::new();
-        // The last write is slow itself, which does not put a watcher behind.
+        // The last write is slow to commit, which must not count as watcher lag.
         for (started_at, ended) in [(100, 2_000), (1_900, 2_100), (2_500, 2_600), (200, 2_900)] {
             calls.extend((0..WATCHERS).map(|number| call(Some(number), started_at, ended, None)));
         }

@@ -1,4 +1,5 @@
-//! A load like that of the Go program, on etcdd's client.
+//! The workload of `failover --libraries` on etcdd's Rust client. It mirrors the workload of the Go
+//! test client, so that their results can be compared.
 
 use std::mem;
 use std::sync::Arc;
@@ -11,18 +12,18 @@ use tokio::time::{interval, sleep};
 
 use super::impact::{PER_SECOND, WATCHERS, now};
 
-/// Its value is the time at which its write began, in microseconds.
+/// The only key. Its value is the start time of the put that wrote it, in microseconds.
 const KEY: &str = "key";
 
-/// The pause of a watcher after an error, as in the Go program.
+/// How long a watcher waits before it retries after an error, as in the Go client.
 const WATCH_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The calls and events so far, in the form in which the Go program records them.
+/// Runs the workload, and records its calls and watch events in the same format as the Go client.
 #[derive(Clone, Default)]
 pub(super) struct CallRecorder(Arc<Mutex<Vec<GoCall>>>);
 
 impl CallRecorder {
-    /// Starts the load on the current runtime. It ends with the runtime.
+    /// Spawns the workload on the current Tokio runtime. It runs until the runtime is dropped.
     pub(super) fn start(
         &self,
         mut endpoints: Vec<String>,

@@ -7,7 +7,7 @@ use crate::failover::round::RoundResult;
 use crate::report::Report;
 use crate::runner::Runner;
 
-/// A cell of the candidate, with a round for each pause.
+/// Builds a cell for the server under test, with one round for each pause.
 fn cell(fault: Fault, pauses_ms: &[u64]) -> FailoverCell {
     let round = |&ms: &u64| {
         let pause = Duration::from_millis(ms);
@@ -111,7 +111,8 @@ fn the_plot_has_a_panel_for_each_fault_and_merges_equal_dots() {
     cells.push(cell(Fault::Stall, &[700]));
     let plot = plot(&report(&[]), &cells).expect("there are requests");
     assert!(plot.contains("\nkill\n") && plot.contains("\nstall\n") && !plot.contains("freeze"));
-    // Before the fault: one for each server and panel. After it: the candidate's four requests.
+    // Before the fault, there is one dot per server and panel. After it, there is one for each of
+    // the tested server's four requests.
     assert_eq!(plot.matches("<circle").count(), 3 + 4, "{plot}");
     assert_eq!(dots(&cells, Fault::Kill).iter().filter(|dot| dot.is_cross).count(), 1);
 }

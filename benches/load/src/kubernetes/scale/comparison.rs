@@ -1,4 +1,5 @@
-//! Measures the steady load, and how members catch up under it.
+//! The large-scale Kubernetes scenarios that run against both etcd and etcdd. They measure the
+//! steady state, how members catch up under load, and the effect of a memory limit.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -13,10 +14,11 @@ use crate::runner::Runner;
 use crate::usage::MIB;
 use crate::wire::BenchError;
 
-/// The time for the background work of the previous step.
+/// How long to wait for the previous step's background work.
 const SETTLE_TIME: Duration = Duration::from_secs(10);
 
-/// The steady load runs this long before its compaction, and as long from then on.
+/// The steady-state measurement runs for this long before its compaction starts, and for this long
+/// after.
 const HALF_PERIOD: Duration = Duration::from_secs(30);
 
 /// How long a follower is stopped.
@@ -24,12 +26,12 @@ const DOWNTIME: Duration = Duration::from_secs(20);
 
 const RECEIVED_BYTES: &str = "etcd_network_peer_received_bytes_total";
 
-/// The results of the steady load that other figures are compared with.
+/// The steady-state results, with which other measurements are compared.
 pub(super) struct SteadyCost {
     compaction_seconds: f64,
     cpu_seconds: f64,
     p99_ms: f64,
-    /// The p99 of writes before the compaction.
+    /// The p99 write latency before the compaction.
     pub(super) baseline_p99_ms: f64,
 }
 
@@ -67,7 +69,7 @@ pub(super) fn run_cluster(
     traffic.take_latencies();
     let took = catch_up(&mut deployment, stopped);
     runner.add("stopped follower", &step_metrics(took, &traffic.take_latencies(), baseline_p99_ms));
-    // The other follower has received the same entries, once each.
+    // The other follower has received each missed entry exactly once, so it serves as the baseline.
     let missed = deployment.scrape_metric(other, RECEIVED_BYTES)? - before;
     let ratio = deployment.scrape_metric(stopped, RECEIVED_BYTES)? / missed;
     runner.add("stopped follower", &[Metric("received ÷ missed", ratio, Goal::Neutral)]);
@@ -104,7 +106,7 @@ pub(super) fn run_memory(
     Ok(())
 }
 
-/// Measures a minute of the load, with a compaction in its middle.
+/// Measures one minute of the workload, with a compaction in the middle.
 pub(super) fn measure_steady_state(
     runner: &mut Runner,
     load: &str,
@@ -143,7 +145,7 @@ pub(super) fn measure_steady_state(
     Ok(cost)
 }
 
-/// The duration of a step, and its effect on writes.
+/// Returns metrics for the duration of a step and its effect on writes.
 pub(super) fn step_metrics(
     took: Duration,
     during: &Latencies,

@@ -1,4 +1,5 @@
-//! The members under the load, and what an operator does to them.
+//! The cluster of a large-scale Kubernetes scenario, and the operations that the scenario performs
+//! on it, such as limiting a member's memory or replacing a member.
 
 use std::process;
 use std::time::{Duration, Instant};
@@ -10,7 +11,7 @@ use crate::mtls::{HttpsClient, MtlsCluster};
 use crate::usage::Usage;
 use crate::wire::BenchError;
 
-/// The longest step of a run, such as a backup of 20 GB.
+/// The timeout for one step of a scenario, such as a backup of 20 GB.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 pub(super) struct Deployment {
@@ -20,7 +21,7 @@ pub(super) struct Deployment {
 }
 
 impl Deployment {
-    /// A cluster that is not started yet.
+    /// Prepares a cluster without starting it.
     pub(super) fn prepare(
         contender: &Contender,
         members: usize,
@@ -36,7 +37,7 @@ impl Deployment {
         &mut self.secured.cluster.members[position]
     }
 
-    /// Limits a member's memory, including the page cache, from its next start on.
+    /// Limits a member's memory, including its page cache. This takes effect at its next start.
     pub(super) fn limit_memory(&mut self, position: usize, mib: usize) -> Result<(), BenchError> {
         let cgroup = Cgroup::new(&format!("etcdd-load-{}-{position}", process::id()), mib);
         let cgroup =
@@ -46,7 +47,7 @@ impl Deployment {
         Ok(())
     }
 
-    /// The client URLs of the running members, with the leader's first.
+    /// Returns the client URLs of the running members, with the leader's first.
     pub(super) fn endpoints_leader_first(&mut self) -> Vec<String> {
         let leader = self.secured.cluster.leader();
         let mut running = self.secured.cluster.running();
@@ -59,7 +60,7 @@ impl Deployment {
         self.secured.cluster.running().into_iter().filter(|it| *it != leader).collect()
     }
 
-    /// The usage of all running members together.
+    /// Returns the total resource usage of the running members.
     pub(super) fn usage(&mut self) -> Result<Usage, BenchError> {
         let running = self.secured.cluster.running().into_iter();
         let pids: Vec<u32> = running.map(|it| self.member(it).process().pid()).collect();
@@ -86,7 +87,7 @@ impl Deployment {
         self.secured.cluster.add(JoinMode::AsVoter)
     }
 
-    /// The sum of all series of a member's metric.
+    /// Reads a Prometheus metric from a member, and returns the sum of all its series.
     pub(super) fn scrape_metric(&self, position: usize, name: &str) -> Result<f64, BenchError> {
         let url = &self.secured.cluster.members[position].client_url;
         let body = HttpsClient::connect(&self.secured.http_connector, url)?.get("/metrics")?;

@@ -1,4 +1,5 @@
-//! Checks that etcdd stays correct over a long time, and with a store far larger than its memory.
+//! The large-scale Kubernetes scenarios that run only against etcdd. They check that it stays
+//! correct over a long run, and with a store far larger than its memory.
 
 use std::path::Path;
 use std::thread::sleep;
@@ -18,16 +19,17 @@ use crate::runner::Runner;
 use crate::usage::{MIB, Usage, directory_bytes, open_descriptors, peak_resident};
 use crate::wire::BenchError;
 
-/// A long run has so many periods, each with a compaction. In 90 minutes they have Kubernetes'
-/// interval of five minutes.
+/// A long run is divided into this many periods, each with one compaction. In a 90-minute run, that
+/// matches Kubernetes' compaction interval of five minutes.
 const PERIODS: u32 = 18;
 const SAMPLES_PER_PERIOD: u32 = 10;
 
 /// Each third of a long run has one rolling restart, so that the thirds can be compared.
 const PERIODS_PER_RESTART: u32 = PERIODS / 3;
 
-/// Backups are kept for two periods, and expire with their chain. A chain grows for two periods,
-/// and the full backup after it can take three, with the pause before it.
+/// The maximum time between the oldest and the newest backup. Backups are retained for two periods,
+/// and expire together with their chain (a full backup and its increments). A chain grows for two
+/// periods, and the next full backup can take three, including the pause before it.
 const RETAINED_PERIODS_MAX: u32 = 7;
 
 const LARGE_MEMORY_MIB: usize = 4 << 10;
@@ -44,7 +46,7 @@ pub(super) fn run_long(
     let flags = [
         format!("--backup-target={}", target.path().display()),
         format!("--backup-interval={}s", period.as_secs()),
-        // With a single period, no backup would be incremental.
+        // With a retention of only one period, no backup would be incremental.
         format!("--backup-keep-for={}s", 2 * period.as_secs()),
     ];
     let mut deployment = Deployment::prepare(contender, 3, &flags.each_ref().map(String::as_str))?;
@@ -81,7 +83,7 @@ pub(super) fn run_long(
     runner.add("writes", &[Metric("failed", latencies.failed_writes as f64, Goal::Neutral)]);
     report_growth(runner, &samples, duration);
     traffic.finish(&mut deployment)?;
-    // The members stop first, so that they do not prune the backups meanwhile.
+    // Stop the members first, so that they do not prune backups during the verification.
     let endpoints = deployment.secured.cluster.endpoints();
     for position in deployment.secured.cluster.running() {
         deployment.member(position).terminate();
@@ -118,7 +120,7 @@ pub(super) fn run_large(
     let peak_mib = peak_resident(deployment.member(0).process().pid())? as f64 / MIB;
     runner.add("backup", &[Metric("peak resident MiB", peak_mib, Goal::Cost)]);
 
-    // The disk need not hold the backup and the second member at once.
+    // Delete the backup first, so that the disk need not hold both it and the second member.
     deployment.member(0).terminate();
     deployment.member(0).remove_flags("--backup-target");
     target.close()?;
@@ -165,7 +167,7 @@ fn report_backups(
     Ok(())
 }
 
-/// The backups that a member has saved since its last start.
+/// Returns the number of backups that a member has saved since it last started.
 fn backups_saved(deployment: &mut Deployment, position: usize) -> usize {
     let lines = deployment.member(position).process().lines();
     lines.iter().filter(|line| line.contains(BACKUP_SAVED)).count()

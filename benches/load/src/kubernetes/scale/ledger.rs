@@ -1,32 +1,35 @@
-//! What the clients know about the objects of one resource type. It detects lost writes and events.
+//! Tracks the expected revisions of the objects of one resource type, to detect lost writes and
+//! lost watch events.
 
 use std::collections::HashSet;
 
 use proto::mvccpb::KeyValue;
 
-/// The revision of each object's last acknowledged write, and of each watcher's last event for it.
+/// For each object, the revision of its last acknowledged write, and of the last event that each
+/// watcher has received for it.
 pub(super) struct ObjectLedger {
     acknowledged: Vec<i64>,
     watched: Vec<Vec<i64>>,
     in_flight: HashSet<usize>,
-    /// The objects with a failed update, which may still have been applied.
+    /// The objects whose last update failed, but may still have been applied.
     uncertain: HashSet<usize>,
 }
 
 impl ObjectLedger {
-    /// `revisions` are those that created the objects.
+    /// Creates a ledger from the revisions at which the objects were created.
     pub(super) fn new(revisions: Vec<i64>, watchers: usize) -> Self {
         let watched = vec![revisions.clone(); watchers];
         let (in_flight, uncertain) = Default::default();
         Self { acknowledged: revisions, watched, in_flight, uncertain }
     }
 
-    /// Returns the revision to compare with, unless another update of the object is in flight.
+    /// Marks an update as in flight, and returns the revision for its compare-and-swap. Returns
+    /// `None` if the object already has an update in flight.
     pub(super) fn begin_update(&mut self, object: usize) -> Option<i64> {
         self.in_flight.insert(object).then(|| self.acknowledged[object])
     }
 
-    /// `revision` is `None` if the request failed.
+    /// Records the result of an update. `revision` is `None` if the request failed.
     pub(super) fn end_update(&mut self, object: usize, revision: Option<i64>) {
         self.in_flight.remove(&object);
         if let Some(revision) = revision {
@@ -37,7 +40,7 @@ impl ObjectLedger {
         }
     }
 
-    /// Checks the revision that the store has returned for an object.
+    /// Checks a revision that the store has returned for an object against the acknowledged one.
     pub(super) fn check_stored(&self, object: usize, stored: i64) -> Result<(), String> {
         let known = self.acknowledged[object];
         if stored == known || stored > known && self.uncertain.contains(&object) {
@@ -46,7 +49,8 @@ impl ObjectLedger {
         Err(format!("object {object} has revision {stored}, but {known} was acknowledged"))
     }
 
-    /// Checks that an event directly follows the watcher's last one for the object.
+    /// Records a watch event, and checks that it directly follows this watcher's previous event for
+    /// the object.
     pub(super) fn check_event(
         &mut self,
         watcher: usize,
@@ -62,7 +66,7 @@ impl ObjectLedger {
         Err(format!("watcher {watcher}: event {revision} follows {previous:?} instead of {last}"))
     }
 
-    /// Whether every watcher has the event of every acknowledged write.
+    /// Returns whether every watcher has received the event of every acknowledged write.
     pub(super) fn are_watchers_caught_up(&self) -> bool {
         let is_current =
             |seen: &Vec<i64>| seen.iter().zip(&self.acknowledged).all(|(seen, last)| seen >= last);

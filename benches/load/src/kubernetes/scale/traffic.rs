@@ -1,5 +1,7 @@
-//! The requests of API servers. Updates are compare-and-swap transactions at a fixed arrival rate,
-//! and each resource type has its own connection to each member.
+//! Simulates the API servers of a very large Kubernetes cluster.
+//!
+//! Updates are compare-and-swap transactions that arrive at a fixed rate. Each resource type has
+//! its own connection to each member.
 
 use std::mem;
 use std::sync::Arc;
@@ -38,14 +40,15 @@ use crate::request::write_if_unchanged;
 use crate::watch::prefix_end;
 use crate::wire::BenchError;
 
-/// The most nodes that Kubernetes supports, and the size of a node's lease object.
+/// The maximum number of nodes that Kubernetes supports, and the size of a node's Lease object.
 const NODES: usize = 5_000;
 const NODE_LEASE_BYTES: usize = 450;
 
-/// One for each API server.
+/// There is one watcher per API server.
 const WATCHERS: usize = 3;
 
-/// Limits the generator's memory while a server falls behind. The wait counts as latency.
+/// The maximum number of updates in flight. This bounds the generator's memory when a server falls
+/// behind. Time spent waiting for a permit counts as latency.
 const IN_FLIGHT_MAX: u32 = 500;
 
 /// The size and the concurrency of the transactions that create the objects.
@@ -53,7 +56,8 @@ const FILL_BYTES: usize = 200_000;
 const FILL_PUTS_MAX: usize = 128;
 const FILL_REQUESTS: usize = 8;
 
-/// The keys in a page of the final check. It stays below gRPC's usual message limit.
+/// The number of keys per page in the final check. Such a page stays below gRPC's default message
+/// size limit.
 const PAGE_KEYS: i64 = 20_000;
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -62,11 +66,11 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 pub(super) struct Workload {
     pub(super) pods: usize,
     pub(super) values: Values,
-    /// The rate for pods, and again for node leases.
+    /// The update rate for pods. Node leases are updated at the same rate, in addition.
     pub(super) updates_per_second: u32,
 }
 
-/// What the clients have measured in a period. Latencies count from when a write was due.
+/// The clients' measurements for one period. Latencies are measured from a write's scheduled start.
 #[derive(Default)]
 pub(super) struct Latencies {
     pub(super) writes: Histogram,
@@ -74,7 +78,7 @@ pub(super) struct Latencies {
     pub(super) failed_writes: u64,
 }
 
-/// A running load.
+/// A running workload.
 pub(super) struct Traffic {
     runtime: Runtime,
     connector: Connector,
@@ -86,7 +90,7 @@ pub(super) struct Traffic {
 #[derive(Default)]
 struct SharedState {
     latencies: Mutex<Latencies>,
-    /// The first lost write or event.
+    /// A description of the first lost write or event.
     violation: Mutex<Option<String>>,
     /// The last revision that each watcher has received.
     watched: [AtomicI64; WATCHERS],
@@ -99,14 +103,14 @@ struct ResourceLoad {
     values: Values,
     origin: Instant,
     channels: Mutex<Vec<Channel>>,
-    /// The position of the channel for updates. It advances after a failure.
+    /// The index of the channel that carries updates. It advances after a failure.
     write_channel: AtomicUsize,
     ledger: Mutex<ObjectLedger>,
     shared: Arc<SharedState>,
 }
 
 impl Traffic {
-    /// Creates the objects, compacts, and starts the load.
+    /// Creates the objects, compacts the history, and starts the workload.
     pub(super) fn start(
         deployment: &mut Deployment,
         workload: &Workload,
@@ -150,7 +154,7 @@ impl Traffic {
         Ok(this)
     }
 
-    /// Uses the running members from now on, and sends the updates to their leader.
+    /// Reconnects to the members that are currently running, and directs updates to their leader.
     pub(super) fn connect(&self, deployment: &mut Deployment) -> Result<(), BenchError> {
         let urls = deployment.endpoints_leader_first();
         let _entered = self.runtime.enter();
@@ -167,24 +171,24 @@ impl Traffic {
         Ok(())
     }
 
-    /// The measurements since the last call.
+    /// Returns and resets the measurements since the previous call.
     pub(super) fn take_latencies(&self) -> Latencies {
         mem::take(&mut self.shared.latencies.lock())
     }
 
-    /// The newest revision that all watchers have received.
+    /// Returns the newest revision that all watchers have received.
     pub(super) fn watched_revision(&self) -> i64 {
         self.shared.watched.iter().map(|last| last.load(Relaxed)).fold(i64::MAX, i64::min)
     }
 
-    /// Compacts, and returns the time until the member has removed the history.
+    /// Runs a physical compaction, and returns its duration.
     pub(super) fn compact(&self, revision: i64) -> Result<Duration, BenchError> {
         let (began, request) = (Instant::now(), CompactionRequest { revision, physical: true });
         self.runtime.block_on(self.resources[0].client().compact(request)).map_err(bench_error)?;
         Ok(began.elapsed())
     }
 
-    /// Stops the load. Fails if a write or an event was lost, or if the members' hashes differ.
+    /// Stops the workload. Fails if a write or an event was lost, or if the members' hashes differ.
     pub(super) fn finish(mut self, deployment: &mut Deployment) -> Result<(), BenchError> {
         self.shared.is_stopping.store(true, Relaxed);
         for writer in mem::take(&mut self.writers) {
@@ -205,7 +209,8 @@ impl Traffic {
 }
 
 impl ResourceLoad {
-    /// Neighboring objects are in different namespaces, so keys are not created in their order.
+    /// Returns an object's key. Consecutive objects are in different namespaces, so keys are not
+    /// created in sorted order.
     fn key(&self, object: usize) -> Bytes {
         format!("{}namespace-{:03}/object-{object:010}", self.prefix, object % 500).into()
     }
@@ -246,7 +251,7 @@ impl ResourceLoad {
         Ok(last)
     }
 
-    /// Updates random objects until the load stops, and waits for the last responses.
+    /// Updates random objects until the workload stops, and then waits for the last responses.
     async fn write(self: Arc<Self>, pace: Pace) {
         let mut rng = fastrand::Rng::with_seed(2);
         let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX as usize));
@@ -299,7 +304,8 @@ impl ResourceLoad {
     /// Watches all objects, and resumes at the next member whenever the stream breaks.
     async fn watch(self: Arc<Self>, watcher: usize) {
         for position in watcher.. {
-            // Members are stopped on purpose. `finish` notices a watcher that cannot resume.
+            // Errors are expected, because members are stopped on purpose. `finish` detects a
+            // watcher that cannot resume.
             drop(self.watch_on_channel(self.channel(position), watcher).await);
             sleep(RETRY_DELAY).await;
         }

@@ -1,4 +1,5 @@
-//! The values that the load writes.
+//! Generates the values for the large-scale Kubernetes scenarios: real pods as kube-apiserver
+//! stores them, or random bytes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,13 +18,14 @@ use crate::request::RANGE;
 use crate::watch::prefix_end;
 use crate::wire::BenchError;
 
-/// The number of different values. No server compresses across so many, so they may repeat.
+/// The number of distinct values. No server compresses across this many values, so they can be
+/// reused.
 const SAMPLES: usize = 256;
 
 const PODS_PATH: &str = "/api/v1/namespaces/default/pods";
 pub(super) const PODS_PREFIX: &str = "/registry/pods/";
 
-/// The environment variables of each container. They bring a stored pod to about 10 kB.
+/// The number of environment variables per container. They bring a stored pod to about 10 kB.
 const ENV_VARS: usize = 18;
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
@@ -43,7 +45,7 @@ impl Values {
         Self((0..SAMPLES).map(|_| (0..bytes).map(|_| rng.u8(..)).collect()).collect())
     }
 
-    /// Creates pods through a kube-apiserver, and reads what it has stored.
+    /// Creates pods through a real kube-apiserver, and reads back the values that it has stored.
     pub(super) fn from_api_server(contender: &Contender) -> Result<Self, BenchError> {
         let store = MtlsCluster::start(contender)?;
         let flags = ["--disable-admission-plugins=ServiceAccount"];
@@ -69,19 +71,19 @@ impl Values {
         self.0.iter().map(Bytes::len).sum::<usize>() / self.0.len()
     }
 
-    /// A value, followed by the time at which its write is due.
+    /// Returns one of the values, with the scheduled time of its write appended.
     pub(super) fn with_timestamp(&self, number: usize, due: Duration) -> Bytes {
         let stamp = (due.as_micros() as u64).to_le_bytes();
         [&self.0[number % self.0.len()][..], &stamp].concat().into()
     }
 }
 
-/// The time in a [stamped](Values::with_timestamp) value.
+/// Extracts the time that [`Values::with_timestamp`] has appended.
 pub(super) fn timestamp_of(value: &[u8]) -> Option<Duration> {
     Some(Duration::from_micros(u64::from_le_bytes(*value.last_chunk()?)))
 }
 
-/// A pod of a Deployment, with a sidecar.
+/// Builds a pod that belongs to a Deployment, and has a sidecar.
 fn pod(name: &str, rng: &mut Rng) -> Value {
     json!({
         "metadata": {
@@ -121,7 +123,7 @@ fn container(name: &str, port: u16, rng: &mut Rng) -> Value {
     })
 }
 
-/// What a kubelet reports for a running pod.
+/// Builds the status that a kubelet would report for a running pod.
 fn status(pod: &Value, rng: &mut Rng) -> Value {
     let time = &pod["metadata"]["creationTimestamp"];
     let conditions = ["Initialized", "Ready", "ContainersReady", "PodScheduled"]

@@ -1,18 +1,20 @@
-//! The floor's log and its connections between members.
+//! Replication for the *floor*, a minimal server that benchmarks use as a lower bound. This module
+//! has its log and its peer connections.
 //!
-//! On each connection one member sends batches, each with its length before it. The other member
-//! answers with positions: how many bytes of all batches are done. A follower has four connections.
+//! On each connection, one member sends length-prefixed batches. The other acknowledges them with a
+//! position, which is the total number of bytes that are done. Each follower has four connections
+//! to the leader:
 //!
 //! | batches | sender | done when |
 //! |---|---|---|
 //! | the log | leader | the follower has synced them |
 //! | forwarded writes | follower | a majority has synced them |
-//! | a byte for each get | follower | the leader has received them |
-//! | a byte for each get | leader | the follower has received them |
+//! | a one-byte ping for each get | follower | the leader has received them |
+//! | a one-byte ping for each get | leader | the follower has received them |
 //!
-//! The thread that has something to send writes it, and the thread that reads something handles it.
-//! So no thread is woken only to pass data on. The leader sends each batch of the log before it
-//! syncs it. It waits for a slow follower only when that follower's socket is full.
+//! The thread that has data to send writes it, and the thread that reads data handles it. So no
+//! thread is woken only to pass data on. The leader sends each log batch before it syncs it. It
+//! waits for a slow follower only when that follower's socket buffer is full.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -26,14 +28,14 @@ use std::{mem, thread};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
-/// The bytes of a length or a position.
+/// The encoded size of a length or a position.
 const NUMBER_BYTES: usize = size_of::<usize>();
 
-/// The most bytes of one read. A thousand clients have 4 MB in flight.
+/// The size of the read buffer. A thousand clients have 4 MB in flight.
 const READ_BYTES_MAX: usize = 8 << 20;
 
-/// A new file is filled in pieces of this size. Larger pieces would make the kernel cache it in
-/// larger units, and each small write would take longer.
+/// A new file is filled in chunks of this size. With larger chunks, the page cache would use larger
+/// folios, and each small write would take longer.
 const PAGE_BYTES: usize = 4 << 10;
 
 /// Starts threads, and collects their errors.
@@ -57,17 +59,18 @@ impl ThreadGroup {
 
     fn report_error(&self, result: io::Result<()>) {
         if let Err(error) = result {
-            // The receiver is gone only if the member has ended already.
+            // The receiver is gone only if the member is already exiting.
             drop(self.failures.send(error));
         }
     }
 }
 
-/// A file that is filled with zeros, so that a sync writes no metadata. Writes wrap around.
+/// A log file that is prefilled with zeros, so that a sync writes no metadata. Writes wrap around
+/// at its end.
 pub(super) struct LogFile {
     file: File,
     len: usize,
-    /// The bytes of all writes so far.
+    /// The total number of bytes written so far.
     synced: usize,
 }
 
@@ -96,10 +99,10 @@ impl LogFile {
     }
 }
 
-/// One member.
+/// One member of the floor cluster, which is either the leader or a follower.
 pub(super) struct FloorMember {
     writes: WriteRoute,
-    /// `None` in a cluster of one member.
+    /// The channel for the round trips of gets. `None` in a single-member cluster.
     gets: Option<Arc<PeerChannel>>,
 }
 
@@ -109,7 +112,7 @@ enum WriteRoute {
 }
 
 impl FloorMember {
-    /// Accepts the connections of so many followers, and starts the leader's threads.
+    /// Accepts the connections of `followers` followers, and starts the leader's threads.
     pub(super) fn start_leader(
         file: LogFile,
         listener: &TcpListener,
@@ -170,7 +173,8 @@ impl FloorMember {
         })
     }
 
-    /// Begins a write of at least one byte. It is done when a majority has synced the bytes.
+    /// Starts a write, which must not be empty. The receiver completes once a majority has synced
+    /// the bytes.
     pub(super) fn write(&self, bytes: &[u8]) -> oneshot::Receiver<()> {
         match &self.writes {
             WriteRoute::Forwarded(channel) => channel.send(bytes),
@@ -182,15 +186,15 @@ impl FloorMember {
         }
     }
 
-    /// Begins the round trip of a linearizable get, if there is another member.
+    /// Starts the round trip for a linearizable get. Returns `None` if there is no other member.
     pub(super) fn start_read_round_trip(&self) -> Option<oneshot::Receiver<()>> {
         self.gets.as_ref().map(|channel| channel.send(&[0]))
     }
 }
 
-/// Bytes that are not sent yet, and the waiters for bytes that are not done yet.
+/// The next batch to send, and the waiters for all bytes that are not done yet.
 struct BatchQueue<W> {
-    /// Empty, or room for the length and then the bytes.
+    /// Either empty, or space for the length prefix followed by the queued bytes.
     batch: Vec<u8>,
     /// The position after the last byte.
     end: usize,
@@ -204,7 +208,7 @@ impl<W> Default for BatchQueue<W> {
 }
 
 impl<W> BatchQueue<W> {
-    /// Returns whether these bytes begin a batch.
+    /// Queues bytes and their waiter. Returns whether they start a new batch.
     fn push(&mut self, bytes: &[u8], waiter: W) -> bool {
         let is_first = self.batch.is_empty();
         if is_first {
@@ -216,7 +220,8 @@ impl<W> BatchQueue<W> {
         is_first
     }
 
-    /// Exchanges the batch for a used buffer. The batch must not be empty.
+    /// Swaps the batch with a reusable buffer, and fills in its length prefix. The batch must not
+    /// be empty.
     fn take(&mut self, buffer: &mut Vec<u8>) {
         buffer.clear();
         mem::swap(&mut self.batch, buffer);
@@ -224,7 +229,7 @@ impl<W> BatchQueue<W> {
         buffer[..NUMBER_BYTES].copy_from_slice(&len.to_le_bytes());
     }
 
-    /// Removes the waiters whose bytes are all before this position.
+    /// Removes and returns the waiters whose bytes end at or before `position`.
     fn release(&mut self, position: usize) -> Vec<W> {
         let count = self.waiters.partition_point(|(end, _)| *end <= position);
         self.waiters.drain(..count).map(|(_, waiter)| waiter).collect()
@@ -233,7 +238,7 @@ impl<W> BatchQueue<W> {
 
 enum LogWaiter {
     Client(oneshot::Sender<()>),
-    /// A follower waits for its forwarded writes up to this position.
+    /// A follower that is waiting for its forwarded writes up to this position.
     Follower {
         follower: usize,
         position: usize,
@@ -241,10 +246,10 @@ enum LogWaiter {
 }
 
 struct LeaderLog {
-    /// The writes, and the position that each member has synced. The leader comes first.
+    /// The queued writes, and the position that each member has synced, with the leader's first.
     state: Mutex<(BatchQueue<LogWaiter>, Vec<usize>)>,
     has_bytes: Condvar,
-    /// The connection on which each follower forwards writes.
+    /// For each follower, the connection on which its forwarded writes are acknowledged.
     forward_acks: Vec<Mutex<TcpStream>>,
 }
 
@@ -256,7 +261,8 @@ impl LeaderLog {
         }
     }
 
-    /// Sends and syncs all writes that have arrived during the previous sync, again and again.
+    /// Runs the group commit loop: sends and syncs all writes that arrived during the previous
+    /// sync.
     fn run(&self, mut file: LogFile, followers: &[TcpStream]) -> io::Result<()> {
         let mut batch = Vec::new();
         loop {
@@ -271,7 +277,8 @@ impl LeaderLog {
         }
     }
 
-    /// Answers the writes that a majority has synced, with one message for each follower.
+    /// Records a member's synced position, and completes the writes that a majority has synced.
+    /// Each follower gets at most one acknowledgement.
     fn record_synced(&self, member: usize, position: usize) -> io::Result<()> {
         let released = {
             let (queue, synced) = &mut *self.state.lock();
@@ -296,17 +303,17 @@ impl LeaderLog {
     }
 }
 
-/// Whether a batch is sent before the previous one is done.
+/// Whether a batch may be sent before the previous one is done.
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Pipelining {
     Overlapping,
     OneInFlight,
 }
 
-/// Sends the requests of this member's clients to another member.
+/// Batches the requests of this member's clients, and sends them to another member.
 struct PeerChannel {
     queue: Mutex<BatchQueue<oneshot::Sender<()>>>,
-    /// The connection, and the buffer of the last batch.
+    /// The connection, and the reusable buffer of the previous batch.
     writer: Mutex<(TcpStream, Vec<u8>)>,
     pipelining: Pipelining,
     threads: ThreadGroup,
@@ -335,7 +342,8 @@ impl PeerChannel {
         let (waiter, done) = oneshot::channel();
         let is_first = self.queue.lock().push(bytes, waiter);
         if is_first {
-            // The task runs on this thread, after the connections that are ready have had a turn.
+            // The task runs on this thread after the other ready connections, so their requests
+            // join the batch.
             let channel = Arc::clone(self);
             tokio::spawn(async move { channel.threads.report_error(channel.flush()) });
         }
@@ -362,7 +370,8 @@ fn wake(waiter: oneshot::Sender<()>) {
     waiter.send(()).unwrap_or_default();
 }
 
-/// Opens the connections between the leader and a follower, in the order of the table above.
+/// Opens the four connections between the leader and a follower, in the order of the table in the
+/// module documentation.
 fn open_connections(open: impl Fn() -> io::Result<TcpStream>) -> io::Result<[TcpStream; 4]> {
     let streams = [open()?, open()?, open()?, open()?];
     for stream in &streams {
@@ -371,12 +380,13 @@ fn open_connections(open: impl Fn() -> io::Result<TcpStream>) -> io::Result<[Tcp
     Ok(streams)
 }
 
-/// Answers the round trips of another member.
+/// Acknowledges another member's pings as soon as they arrive.
 fn acknowledge_pings(stream: &TcpStream) -> io::Result<()> {
     read_batches(stream, |_, position| write_position(stream, position))
 }
 
-/// Passes the bytes of all batches that have arrived to `handle`, with the position after them.
+/// Reads batches in a loop. Passes the bytes of all batches that have arrived to `handle`, with the
+/// position after them.
 fn read_batches(
     stream: &TcpStream,
     mut handle: impl FnMut(&[u8], usize) -> io::Result<()>,

@@ -1,4 +1,5 @@
-//! The floor's gRPC service: three methods with constant answers.
+//! The gRPC service of the *floor*, a minimal server that benchmarks use as a lower bound. It
+//! implements `Put`, `Txn` and `Range` with constant responses.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -27,7 +28,7 @@ use crate::message::key;
 use crate::request::{PREFIX, PUT, RANGE, TXN, VALUE_BYTES};
 use crate::wire::framed;
 
-/// The defaults of etcd.
+/// etcd's default keepalive settings.
 const KEEPALIVE: Keepalive =
     Keepalive { interval: Duration::from_secs(7_200), timeout: Duration::from_secs(20) };
 
@@ -36,7 +37,7 @@ const OK: &str = "0";
 const UNIMPLEMENTED: &str = "12";
 const UNAVAILABLE: &str = "14";
 
-/// Serves clients on a free port, and passes its address to `report`. Returns only with an error.
+/// Serves clients on a free port, and passes the address to `report`. Returns only on an error.
 pub(super) fn serve(replica: FloorMember, report: impl FnOnce(SocketAddr)) -> io::Result<()> {
     let service = for_all_clients(FloorService(Arc::new(Methods::new(replica))));
     Builder::new_current_thread().enable_all().build()?.block_on(async {
@@ -81,7 +82,7 @@ impl<B: Body<Data = Bytes, Error: Send> + Send + 'static> Service<Request<B>> fo
     }
 }
 
-/// The member, and the encoded answer of each method.
+/// The floor member, and the pre-encoded response of each gRPC method.
 struct Methods {
     replica: FloorMember,
     put: Bytes,
@@ -111,7 +112,7 @@ impl Methods {
         Self { replica, put, txn, range }
     }
 
-    /// The answer's message, or a status code.
+    /// Handles a request, and returns the encoded response or a gRPC status code.
     async fn respond<B>(&self, path: &str, body: B) -> Result<Bytes, &'static str>
     where
         B: Body<Data = Bytes, Error: Send> + Send,
@@ -131,8 +132,8 @@ impl Methods {
     }
 }
 
-/// The bytes of a request, or `None` if it is incomplete or empty. Most requests have one frame,
-/// and are not copied.
+/// Reads a request body. Returns `None` if it is incomplete or empty. Most requests have a single
+/// frame, which is not copied.
 async fn read<B: Body<Data = Bytes, Error: Send> + Send>(body: B) -> Option<Bytes> {
     let (mut body, mut bytes) = (pin!(body), Bytes::new());
     while let Some(frame) = poll_fn(|context| body.as_mut().poll_frame(context)).await {
@@ -146,7 +147,7 @@ async fn read<B: Body<Data = Bytes, Error: Send> + Send>(body: B) -> Option<Byte
     (!bytes.is_empty()).then_some(bytes)
 }
 
-/// A message, and then trailers with a status code.
+/// A response body with one message, followed by trailers with the status code.
 #[derive(Default)]
 struct ConstantBody {
     message: Option<Bytes>,

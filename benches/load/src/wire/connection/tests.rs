@@ -1,10 +1,10 @@
 use super::super::frame::{self, FrameHeader, flag, kind};
 use super::{CallFailure, Connection, Event, PREFACE, StreamId, WINDOW_BYTES, framed};
 
-/// `grpc-status: 0` as a literal that is not stored in the table.
+/// `grpc-status: 0`, as an HPACK literal without indexing.
 const OK: &[u8] = b"\x00\x0bgrpc-status\x010";
 
-/// An event with its own copy of the data.
+/// An [`Event`] that owns its data.
 #[derive(Debug, Eq, PartialEq)]
 enum OwnedEvent {
     Message(u64, Vec<u8>),
@@ -31,7 +31,7 @@ fn receive(connection: &mut Connection, bytes: &[u8]) -> Vec<OwnedEvent> {
     seen
 }
 
-/// The frames that wait to be sent.
+/// Removes and parses the frames that are queued for sending.
 fn sent_frames(connection: &mut Connection) -> Vec<(FrameHeader, Vec<u8>)> {
     let out = std::mem::take(connection.streams.unsent());
     let mut frames = Vec::new();
@@ -48,7 +48,7 @@ fn message(body: &[u8]) -> Vec<u8> {
     [&[0], &(body.len() as u32).to_be_bytes()[..], body].concat()
 }
 
-/// The frames of a response with one message.
+/// Encodes the frames of a successful response with one message.
 fn response(stream: u32, body: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     frame::write(&mut bytes, kind::HEADERS, flag::END_HEADERS, stream, &[0x88]);

@@ -18,7 +18,8 @@ fn a_repeated_header_is_replaced_by_its_index() {
     assert_eq!(sizes[2], 7);
 }
 
-/// The values of the headers that a server decodes from the next request, and their size.
+/// Encodes the next request, and decodes it as a server would. Returns the header values, and the
+/// size of the block.
 fn received(encoder: &mut Encoder, server: &mut Decoder, path: &'static str) -> (String, usize) {
     let mut block = Vec::new();
     encoder.encode(path, &mut block);
