@@ -1,16 +1,16 @@
-//! Generates the reference pages, and checks the examples in `--help`.
+//! Generates the command-line reference in `docs/reference`, and checks the examples in `--help`.
 
 use std::path::Path;
 use std::{env, fs};
 
 use crate::help::{help_text, subcommands};
 
-/// Compares a file in `docs/reference` with its generated text. With `ETCDD_WRITE_DOCS`, it writes
-/// the file first.
+/// Asserts that the file `name` in `docs/reference` equals the generated `text`. If the
+/// `ETCDD_WRITE_DOCS` environment variable is set, the file is rewritten first.
 ///
 /// # Panics
 ///
-/// If they differ.
+/// Panics if the file is out of date.
 pub fn assert_generated(name: &str, text: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference").join(name);
     if env::var_os("ETCDD_WRITE_DOCS").is_some() {
@@ -20,7 +20,7 @@ pub fn assert_generated(name: &str, text: &str) {
     assert!(is_current, "{name} is outdated; run: ETCDD_WRITE_DOCS=1 cargo test reference");
 }
 
-/// A Markdown page with the help of every command of a binary.
+/// Returns a Markdown page with the help text of every command of a binary.
 #[must_use]
 pub fn command_reference(binary: &Path, name: &str) -> String {
     let fenced = |help: &str| {
@@ -43,11 +43,12 @@ pub fn command_reference(binary: &Path, name: &str) -> String {
     text
 }
 
-/// Checks that a command has examples, and that each names this command with valid flags.
+/// Asserts that a command's help has examples, and that each example invokes that command with
+/// valid flags.
 ///
 /// # Panics
 ///
-/// If not.
+/// Panics if there is no example, or if an example is invalid.
 pub fn assert_valid_examples(binary: &Path, command: &str) {
     let help = help_text(binary, &format!("{command} --help"));
     let (_, rest) =

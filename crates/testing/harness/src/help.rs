@@ -1,15 +1,15 @@
-//! Reads the commands and the flags of a program from its help.
+//! Extracts the commands and flags of a binary from its `--help` output.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
-/// All commands without subcommands, such as `get` and `lease grant`.
+/// Returns all commands that have no subcommands, such as `get` and `lease grant`.
 pub fn leaf_commands(binary: &Path) -> BTreeSet<String> {
     let (mut leaves, mut pending) = (BTreeSet::new(), vec![String::new()]);
     while let Some(command) = pending.pop() {
         let help = help_text(binary, &format!("{command} --help"));
-        // Before 3.6, the first page lists all leaves.
+        // Before etcd 3.6, the top-level help lists all leaf commands.
         if let Some((_, list)) = help.split_once("\nCOMMANDS:\n") {
             let names = list.lines().map_while(|row| row.split('\t').nth(1));
             return names.map(str::to_owned).collect();
@@ -24,7 +24,7 @@ pub fn leaf_commands(binary: &Path) -> BTreeSet<String> {
     leaves
 }
 
-/// The commands that the help of a command lists, each after the name of that command.
+/// Returns the subcommands listed in the help text of `command`, each prefixed with `command`.
 pub fn subcommands(help: &str, command: &str) -> impl DoubleEndedIterator<Item = String> {
     let (_, usage) = help.split_once("Usage:\n").unwrap_or_default();
     let is_list = |section: &&str| {
@@ -36,24 +36,25 @@ pub fn subcommands(help: &str, command: &str) -> impl DoubleEndedIterator<Item =
     Vec::from_iter(names.map(|name| format!("{command} {name}").trim().to_owned())).into_iter()
 }
 
-/// The flags on a page except `--help`, each with its short name, its type and its default.
+/// Returns the flags in the help text that `arguments` prints, except `--help`. Each entry includes
+/// the flag's short name, type and default value.
 pub fn flags(binary: &Path, arguments: &str) -> BTreeSet<String> {
     let help = help_text(binary, arguments);
     let rows = help.lines().filter_map(|row| row.trim().split_once("   "));
     let rows = rows.filter(|(names, _)| names.starts_with('-') && !names.ends_with("--help"));
     rows.map(|(names, about)| {
         let default = about.rfind(" (default ").map_or("", |at| &about[at..]);
-        // Our programs have one type for all integers.
+        // Our binaries show signed and unsigned integer flags with the same type.
         names.replace(" uint", " int") + default
     })
     .collect()
 }
 
-/// What a program prints for arguments such as `get --help`.
+/// Runs a binary with arguments such as `get --help`, and returns its stdout and stderr.
 ///
 /// # Panics
 ///
-/// If the program fails.
+/// Panics if the binary fails.
 pub fn help_text(binary: &Path, arguments: &str) -> String {
     let mut command = Command::new(binary);
     let output = command.env_clear().args(arguments.split_whitespace()).output().expect("it runs");

@@ -1,13 +1,14 @@
-//! What the tests of all crates share.
+//! Test support shared by all crates in the workspace.
 //!
-//! - [`MemberSetup`] gives a member free addresses, a folder and its flags, and starts it.
-//! - [`Process`] runs a program and collects its output.
-//! - [`postgres`] starts servers of PostgreSQL, their standbys, and PgBouncer.
-//! - [`eventually`], [`within`] and [`soon`] wait for a condition or an event.
-//! - [`installed`] finds genuine etcd and other programs, and [`help`] reads their commands.
+//! - [`MemberSetup`] gives a member free addresses, a temporary directory and flags, and starts it.
+//! - [`Process`] runs a child process and collects its output.
+//! - [`postgres`] starts PostgreSQL servers, standbys and PgBouncer.
+//! - [`eventually`], [`within`] and [`soon`] wait for a condition or a future, with a timeout.
+//! - [`installed`] locates upstream etcd and other external tools, and [`help`] parses their
+//!   `--help` output.
 //!
-//! This crate depends on no other crate of the workspace, so that every crate can use it in its
-//! tests. The crate `integration` builds clusters and gRPC clients on it.
+//! This crate depends on no other workspace crate, so every crate can use it in its tests. The
+//! `integration` crate builds its clusters and gRPC clients on top of it.
 
 pub mod docs;
 pub mod help;

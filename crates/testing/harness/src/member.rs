@@ -1,4 +1,4 @@
-//! The addresses, the folder and the flags of a member.
+//! Gives a member under test its addresses, its temporary directory and its flags.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,44 +9,45 @@ use tempfile::TempDir;
 use crate::process::Process;
 use crate::wait::WAIT_MAX;
 
-/// What etcdd, and etcd from 3.5 on, log when they serve clients.
+/// The log message with which etcdd, and etcd 3.5 or later, report that they are serving clients.
 pub const READY_LINE: &str = "ready to serve client requests";
 
-/// The first port of [`free_address`]. Linux assigns ports from 32,768 on by itself.
+/// The first port that [`free_address`] returns. Linux's ephemeral ports start at 32,768.
 const FIRST_PORT: u16 = 10_000;
 
-/// What a member needs to start, in this process or as a program. Dropping it removes its data.
+/// The name, directory and URLs that a member needs to start, whether embedded or as a child
+/// process. Dropping the setup removes the member's data.
 #[derive(Debug)]
 pub struct MemberSetup {
     /// The member's name.
     pub name: String,
-    /// A temporary folder that contains the data directory.
+    /// A temporary directory that contains the data directory.
     pub dir: TempDir,
-    /// The URL for clients.
+    /// The client URL.
     pub client_url: String,
-    /// The URL for the other members.
+    /// The peer URL.
     pub peer_url: String,
 }
 
 impl MemberSetup {
-    /// A member with free addresses and an empty folder.
+    /// Creates a setup with free addresses and an empty temporary directory.
     pub fn new(name: &str) -> Self {
         let dir = TempDir::with_prefix("etcdd-test-").expect("a folder can be created");
         let [client_url, peer_url] = [(); 2].map(|()| format!("http://{}", free_address()));
         Self { name: name.to_owned(), dir, client_url, peer_url }
     }
 
-    /// The data directory. The member creates it.
+    /// Returns the path of the data directory, which the member creates when it starts.
     pub fn data_dir(&self) -> PathBuf {
         self.dir.path().join("data")
     }
 
-    /// The member's entry in `--initial-cluster`.
+    /// Returns the member's `name=URL` entry for `--initial-cluster`.
     pub fn initial_cluster_entry(&self) -> String {
         format!("{}={}", self.name, self.peer_url)
     }
 
-    /// The member's flags, with `cluster` as `--initial-cluster`.
+    /// Returns the member's flags, with `cluster` as the value of `--initial-cluster`.
     pub fn flags(&self, cluster: &str) -> Vec<String> {
         let mut flags =
             member_flags(&self.name, &self.data_dir(), &self.client_url, &self.peer_url);
@@ -54,16 +55,16 @@ impl MemberSetup {
         flags
     }
 
-    /// Runs a server program as the only member of a cluster.
+    /// Spawns a server binary as a single-member cluster.
     pub fn spawn(&self, server: &mut Command) -> Process {
         Process::spawn(server.args(self.flags(&self.initial_cluster_entry())), None)
     }
 
-    /// As [`Self::spawn`], and waits until the member serves clients.
+    /// Like [`Self::spawn`], but also waits until the member serves clients.
     ///
     /// # Panics
     ///
-    /// If the program exits first.
+    /// Panics if the process exits first, or the wait times out.
     pub fn start(&self, server: &mut Command) -> Process {
         let process = self.spawn(server);
         process.wait_for_line(READY_LINE, WAIT_MAX).unwrap_or_else(|error| panic!("{error}"));
@@ -71,7 +72,7 @@ impl MemberSetup {
     }
 }
 
-/// The flags that give a member its name, its data directory and its addresses.
+/// Returns the flags that set a member's name, data directory and URLs.
 pub fn member_flags(name: &str, data_dir: &Path, client_url: &str, peer_url: &str) -> Vec<String> {
     vec![
         format!("--name={name}"),
@@ -83,8 +84,8 @@ pub fn member_flags(name: &str, data_dir: &Path, client_url: &str, peer_url: &st
     ]
 }
 
-/// The flags with which a member uses the files `NAME.pem` and `NAME-key.pem` of a folder, and
-/// requires certificates that `ca.pem` has signed from clients and peers.
+/// Returns the flags for mutual TLS with clients and peers. The member uses `NAME.pem` and
+/// `NAME-key.pem` in `dir`, and requires certificates signed by `ca.pem`.
 pub fn member_tls_flags(dir: &Path, name: &str) -> Vec<String> {
     let dir = dir.display();
     let flags_with_prefix = |side| {
@@ -98,7 +99,8 @@ pub fn member_tls_flags(dir: &Path, name: &str) -> Vec<String> {
     ["", "peer-"].map(flags_with_prefix).concat()
 }
 
-/// The flags with which `etcdctl` uses such files. The first one names the authority.
+/// Returns the `etcdctl` flags for the file layout of [`member_tls_flags`]. The first flag is
+/// `--cacert`.
 pub fn client_tls_flags(dir: &Path, name: &str) -> Vec<String> {
     let dir = dir.display();
     vec![
@@ -108,10 +110,11 @@ pub fn client_tls_flags(dir: &Path, name: &str) -> Vec<String> {
     ]
 }
 
-/// An address that no other process uses, even while its owner does not listen on it.
+/// Returns a `host:port` address that no other process uses, even while nothing listens on it.
 ///
-/// Each test process counts the ports of its [own host](loopback_ip) upwards, so the port of a stopped
-/// member stays free. The kernel takes the local ends of outgoing connections from 127.0.0.1.
+/// Each test process allocates increasing ports on its [own loopback address](loopback_ip), so the
+/// port of a stopped member stays free. Outgoing connections cannot take it either, because the
+/// kernel binds them to 127.0.0.1.
 pub fn free_address() -> String {
     static NEXT: AtomicU16 = AtomicU16::new(FIRST_PORT);
     let port = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -119,7 +122,7 @@ pub fn free_address() -> String {
     format!("{}:{port}", loopback_ip())
 }
 
-/// The loopback address of this test process. It is made from the process id.
+/// Returns a loopback IP address that is unique to this test process, derived from its PID.
 pub fn loopback_ip() -> String {
     let [_, high, middle, low] = std::process::id().to_be_bytes();
     format!("127.{}.{middle}.{low}", 64 + high % 64)

@@ -1,7 +1,8 @@
-//! Real servers of PostgreSQL, from the programs that `integration/setup` installs.
+//! Runs real PostgreSQL servers for tests, using the binaries that `integration/setup` installs.
 //!
 //! Clients connect to a free loopback address as [`USER`] with [`PASSWORD`]. That user owns the
-//! database `postgres` and may create others, but is no superuser. [`Postgres::sql`] is one.
+//! `postgres` database and may create others, but is not a superuser. [`Postgres::sql`] runs
+//! statements as the superuser.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
@@ -17,14 +18,14 @@ use crate::process::{Process, output};
 use crate::tools::installed;
 use crate::wait::{WAIT_MAX, eventually, until};
 
-/// The user in all URLs.
+/// The user name in all connection URLs.
 pub const USER: &str = "etcdd";
 
-/// Its password. No other text contains it, so a test can search for it in logs.
+/// The password of [`USER`]. The string appears nowhere else, so a test can search logs for leaks.
 pub const PASSWORD: &str = "pw-7c1f09b4e2";
 
-/// Settings for a quick and small server. A killed server loses nothing without `fsync`, because
-/// the kernel has its writes. JIT needs a library that is not installed.
+/// Settings for a fast, small server. Killing the server loses no data even with `fsync=off`,
+/// because its writes are in the page cache. JIT needs a library that is not installed.
 const DEFAULTS: [&str; 7] = [
     "fsync=off",
     "shared_buffers=16MB",
@@ -38,21 +39,22 @@ const DEFAULTS: [&str; 7] = [
 /// How many lines of the server's log a failing test prints.
 const TAIL_LINES: usize = 12;
 
-/// A server, running or not. Dropping it kills its processes and removes its data.
+/// A PostgreSQL server, running or stopped. Dropping it kills its processes and removes its data.
 ///
 /// All methods block, and panic if they fail.
 #[derive(Debug)]
 pub struct Postgres {
     address: String,
-    /// A process in whose network namespace the server runs; `None` for that of this process.
+    /// The process whose network namespace the server joins, or `None` for the test's namespace.
     netns_pid: Option<u32>,
     process: Option<Process>,
     dir: TempDir,
-    /// The standby of [`Self::with_standby`].
+    /// The standby added by [`Self::with_standby`].
     standby: Option<Box<Self>>,
 }
 
-/// PgBouncer in transaction mode, before a server without TLS. Dropping it kills its process.
+/// PgBouncer in transaction pooling mode, in front of a server without TLS. Dropping it kills the
+/// process.
 #[derive(Debug)]
 pub struct PgBouncer {
     address: String,
@@ -60,23 +62,24 @@ pub struct PgBouncer {
     _dir: TempDir,
 }
 
-/// What a server demands of its clients' connections.
+/// The TLS requirements of a server for client connections.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ServerTls {
-    /// The server has no TLS.
+    /// TLS is disabled.
     Off,
     /// Clients must use TLS.
     Required,
-    /// Clients must use TLS and show a certificate, besides their password.
+    /// Clients must use TLS, and present a client certificate in addition to their password.
     Mutual,
 }
 
-/// When a standby receives a transaction.
+/// The replication mode of a standby.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Replication {
-    /// Before its commit is acknowledged. Commits wait while the standby is down.
+    /// The standby receives a transaction before the commit is acknowledged. Commits block while
+    /// the standby is down.
     Synchronous,
-    /// At any later time.
+    /// Commits do not wait for the standby.
     Asynchronous,
 }
 
@@ -121,13 +124,13 @@ impl Postgres {
         server
     }
 
-    /// Starts a copy of this server that follows it, and waits until it does so.
+    /// Starts a standby of this server, and waits until it is streaming.
     pub fn standby(&self, replication: Replication) -> Self {
         let mut standby = Self::empty();
         let mut copy = self.client("pg_basebackup");
         copy.args(["--no-sync", "--no-manifest", "--checkpoint=fast", "--pgdata"]);
         run(copy.arg(standby.data_dir()), "").expect("pg_basebackup succeeds");
-        // After a promotion, the copy must not wait for the standbys of this server.
+        // If the standby is promoted, it must not wait for this server's synchronous standbys.
         standby.write("postgresql.auto.conf", "");
         standby.write("standby.signal", "");
         let (host, port) = split_address(&self.address);
@@ -156,18 +159,19 @@ impl Postgres {
         self
     }
 
-    /// The host and the port.
+    /// Returns the server's address as `host:port`.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// The URL of the database `postgres`, with the password and without parameters.
+    /// Returns the URL of the `postgres` database, with the password and without parameters.
     pub fn url(&self) -> String {
         url_for(&[&self.address])
     }
 
-    /// The data directory. With TLS, it contains the authority `ca.pem`, and the files `client.pem`
-    /// and `client-key.pem` for [`USER`]. The server's certificate names the host of its address.
+    /// Returns the data directory. With TLS, it contains the CA certificate `ca.pem`, and
+    /// `client.pem` and `client-key.pem` for [`USER`]. The server's certificate is valid for the
+    /// host in [`Self::address`].
     pub fn data_dir(&self) -> PathBuf {
         self.dir.path().join("data")
     }
@@ -182,18 +186,18 @@ impl Postgres {
         }
     }
 
-    /// As [`Self::sql`].
+    /// Like [`Self::sql`], but returns an error instead of panicking.
     ///
     /// # Errors
     ///
-    /// The message of the first statement that fails.
+    /// Returns the error message of the first statement that fails.
     pub fn try_sql(&self, text: &str) -> Result<String, String> {
         let mut psql = self.client("psql");
         psql.args(["--no-psqlrc", "--quiet", "--tuples-only", "--no-align"]);
         run(psql.args(["--set=ON_ERROR_STOP=1", "--file=-"]), text)
     }
 
-    /// Waits until a query has this result.
+    /// Waits until `query` returns `expected`.
     #[track_caller]
     pub fn wait_for(&self, query: &str, expected: &str) {
         eventually(WAIT_MAX, query, || {
@@ -208,32 +212,32 @@ impl Postgres {
         self.wait_for(&format!("show {name}"), value);
     }
 
-    /// The statements with which [`Self::sql`] restores the database to its present state.
+    /// Returns an SQL dump. Passing it to [`Self::sql`] restores the database to its current state.
     pub fn dump(&self) -> String {
         let mut dump = self.client("pg_dump");
         run(dump.args(["--clean", "--if-exists"]), "").expect("pg_dump succeeds")
     }
 
-    /// Waits until a standby has replayed all that this server has committed.
+    /// Waits until a standby has replayed everything that this server has committed.
     pub fn wait_for_replay(&self, standby: &Self) {
         let position = self.sql("select pg_current_wal_flush_lsn()");
         standby.wait_for(&format!("select pg_last_wal_replay_lsn() >= '{position}'"), "t");
     }
 
-    /// Makes a standby a primary, and waits until it accepts writes.
+    /// Promotes this standby to primary, and waits until it accepts writes.
     pub fn promote(&self) {
         self.sql("select pg_promote(false)");
         self.wait_for("select pg_is_in_recovery()", "f");
     }
 
-    /// Kills all processes of the server with SIGKILL, and waits until they have ended.
+    /// Kills all server processes with SIGKILL, and waits until they have exited.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             kill_server(&mut process);
         }
     }
 
-    /// Kills the server if it runs, starts it, and waits until it accepts connections.
+    /// Kills the server if it is running, starts it, and waits until it accepts connections.
     pub fn restart(&mut self) {
         self.kill();
         let (host, port) = split_address(&self.address);
@@ -249,8 +253,9 @@ impl Postgres {
         self.process = Some(start_server(&mut command, ready));
     }
 
-    /// Restarts the server and its own standby in the network namespace of a process, with the same
-    /// addresses. This needs root. [`Self::sql`] still reaches the server.
+    /// Restarts the server, and the standby that it owns, in the network namespace of process
+    /// `pid`. The addresses stay the same, and [`Self::sql`] still reaches the server. Requires
+    /// root.
     pub fn move_to_network_of(&mut self, pid: u32) {
         self.netns_pid = Some(pid);
         self.restart();
@@ -259,24 +264,24 @@ impl Postgres {
         }
     }
 
-    /// Pauses all processes of the server. Its connections stay open, and get no answers.
+    /// Pauses all server processes with SIGSTOP. Connections stay open, but get no responses.
     pub fn freeze(&self) {
         let postmaster = self.pids()[0];
         signal(postmaster, Signal::STOP);
-        // Until it has stopped, it can start further processes.
+        // The postmaster can fork new processes until it has stopped.
         until("a paused postmaster", || {
             process_status(postmaster).is_some_and(|(state, _)| state == 'T')
         });
         self.pids().into_iter().for_each(|pid| signal(pid, Signal::STOP));
     }
 
-    /// Continues a frozen server.
+    /// Resumes a server that [`Self::freeze`] has paused.
     pub fn thaw(&self) {
         self.pids().into_iter().for_each(|pid| signal(pid, Signal::CONT));
     }
 
-    /// The ids of the running server's processes. The first is the postmaster. The file
-    /// `postmaster.pid` does not have its id, because the server runs in a namespace.
+    /// Returns the PIDs of the running server's processes, starting with the postmaster. The
+    /// `postmaster.pid` file is of no use here, because the server runs in its own PID namespace.
     pub fn pids(&self) -> Vec<u32> {
         let unshare = self.process.as_ref().expect("the server was started and not killed");
         let mut pids = children(unshare.pid());
@@ -289,13 +294,13 @@ impl Postgres {
         Self { address: free_address(), netns_pid: None, process: None, dir, standby: None }
     }
 
-    /// The URL of [`USER`] by the server's Unix socket.
+    /// Returns a URL that connects as [`USER`] over the server's Unix socket.
     pub fn socket_url(&self) -> String {
         let (dir, port) = (self.dir.path().display(), split_address(&self.address).1);
         format!("postgres://{USER}@/?host={dir}&port={port}")
     }
 
-    /// A client program that connects as the superuser, by the socket in the server's folder.
+    /// Returns a command for a client tool that connects as the superuser over the Unix socket.
     fn client(&self, name: &str) -> Command {
         let mut command = Command::new(postgres_binary(name));
         command.arg("--host").arg(self.dir.path());
@@ -303,7 +308,7 @@ impl Postgres {
         command
     }
 
-    /// Appends lines to `postgresql.conf`. The last line of a setting counts.
+    /// Appends lines to `postgresql.conf`. If a setting appears twice, the last line wins.
     fn configure(&self, settings: &[&str]) {
         let file = OpenOptions::new().append(true).open(self.data_dir().join("postgresql.conf"));
         let written = file.and_then(|mut file| writeln!(file, "{}", settings.join("\n")));
@@ -325,8 +330,8 @@ impl Drop for Postgres {
 }
 
 impl PgBouncer {
-    /// Starts it. It discards the state of a session after each transaction, so a client that
-    /// relies on such state fails at once and not by chance.
+    /// Starts PgBouncer. It resets the session state after each transaction, so a client that
+    /// relies on session state fails deterministically.
     pub fn start(server: &Postgres) -> Self {
         let dir = TempDir::with_prefix("etcdd-pgbouncer-").expect("a folder can be created");
         let address = free_address();
@@ -354,7 +359,7 @@ impl PgBouncer {
         Self { address, process: start_server(&mut command, "process up"), _dir: dir }
     }
 
-    /// As [`Postgres::url`].
+    /// Like [`Postgres::url`], but connects through PgBouncer.
     pub fn url(&self) -> String {
         url_for(&[&self.address])
     }
@@ -366,12 +371,12 @@ impl Drop for PgBouncer {
     }
 }
 
-/// The URL of the database `postgres` at several addresses, with the password.
+/// Returns a multi-host URL for the `postgres` database, including the password.
 pub fn url_for(addresses: &[&str]) -> String {
     format!("postgres://{USER}:{PASSWORD}@{}/postgres", addresses.join(","))
 }
 
-/// The same URL without [`PASSWORD`].
+/// Returns `url` with [`PASSWORD`] removed.
 pub fn without_password(url: &str) -> String {
     url.replace(&format!(":{PASSWORD}@"), "@")
 }
@@ -380,9 +385,9 @@ fn postgres_binary(name: &str) -> PathBuf {
     installed(&format!("postgresql/bin/{name}"))
 }
 
-/// PostgreSQL and PgBouncer refuse to run as root. So `unshare` starts a program as another user,
-/// who still may read the files of the user that runs this test. All processes and the shared
-/// memory of the program end with its first process.
+/// Returns a command that runs `binary` as an unprivileged user, because PostgreSQL and PgBouncer
+/// refuse to run as root. `unshare` maps the test's user to `daemon`, so the test's files stay
+/// readable. When the first process exits, its children and shared memory are removed too.
 fn unprivileged(binary: &Path) -> Command {
     let mut command = Command::new("unshare");
     command.args(["--map-user=daemon", "--map-group=daemon", "--pid", "--ipc", "--kill-child"]);
@@ -390,20 +395,21 @@ fn unprivileged(binary: &Path) -> Command {
     command
 }
 
-/// Starts a server, and waits until it logs this text.
+/// Starts a server, and waits until it logs a line that contains `ready`.
 fn start_server(command: &mut Command, ready: &str) -> Process {
     let process = Process::spawn(command, None);
     process.wait_for_line(ready, WAIT_MAX).unwrap_or_else(|error| panic!("{command:?}: {error}"));
     process
 }
 
-/// Kills the child of `unshare`, which exits only when the kernel has ended the whole namespace.
+/// Kills the child of `unshare`, and waits for `unshare`, which exits only after the kernel has
+/// killed every process in the namespace.
 fn kill_server(unshare: &mut Process) {
     children(unshare.pid()).into_iter().for_each(|pid| signal(pid, Signal::KILL));
     unshare.wait(WAIT_MAX).expect("the server was killed");
 }
 
-/// Creates the authority `ca`, and the certificates `server` and `client`, in a folder.
+/// Creates a CA (`ca.pem`) and the `server` and `client` certificates in `dir`.
 fn create_certificates(dir: &Path) {
     let create = |name: &str, subject: &str, extra_args: &[&str]| {
         let mut command = Command::new(installed("bin/openssl"));
@@ -419,21 +425,21 @@ fn create_certificates(dir: &Path) {
     create("client", USER, &signed);
 }
 
-/// Runs a command. Returns its output, or its message if it fails.
+/// Runs a command. Returns its stdout on success, and its stderr on failure.
 fn run(command: &mut Command, input: &str) -> Result<String, String> {
     let result = output(command, input, WAIT_MAX);
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     if result.status.success() { Ok(text(&result.stdout)) } else { Err(text(&result.stderr)) }
 }
 
-/// The host and the port of an address.
+/// Splits an address into host and port.
 fn split_address(address: &str) -> (&str, &str) {
     address.split_once(':').expect("an address has a port")
 }
 
 fn signal(pid: u32, signal: Signal) {
     let pid = Pid::from_raw(pid.cast_signed()).expect("a process id is positive");
-    // The process of a connection may have exited in the meantime.
+    // A backend process may have exited in the meantime.
     if let Err(error) = kill_process(pid, signal) {
         assert_eq!(error, rustix::io::Errno::SRCH, "signal {signal:?} to {pid:?}");
     }
@@ -445,7 +451,7 @@ fn children(parent: u32) -> Vec<u32> {
     pids.filter(|&pid| process_status(pid).is_some_and(|(_, found)| found == parent)).collect()
 }
 
-/// The state and the parent of a process, or `None` if it has exited.
+/// Returns the state and the parent PID of a process, or `None` if it has exited.
 fn process_status(pid: u32) -> Option<(char, u32)> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let mut fields = text.rsplit_once(") ")?.1.split(' ');

@@ -1,4 +1,4 @@
-//! Child processes, whose output is collected line by line.
+//! Runs child processes, and collects their output line by line.
 
 use std::fs::OpenOptions;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -16,8 +16,8 @@ use crate::wait::WAIT_MAX;
 /// A child process and every line that it has printed to standard output or standard error.
 /// Dropping it kills the process.
 ///
-/// Threads read both streams all the time, so the child never blocks on a full pipe. If this
-/// process dies, the pipes break, which makes most children exit.
+/// Background threads read both streams continuously, so the child never blocks on a full pipe. If
+/// the test process dies, the pipes break, which makes most children exit.
 #[derive(Debug)]
 pub struct Process {
     child: Child,
@@ -36,7 +36,7 @@ struct Output {
     lines: Vec<String>,
     /// The number of lines that [`Process::next_lines`] has returned.
     consumed: usize,
-    /// The number of streams that have not ended. At 0, `lines` is complete.
+    /// The number of streams that have not reached EOF. At 0, `lines` is complete.
     open_streams: usize,
 }
 
@@ -45,7 +45,7 @@ impl Process {
     ///
     /// # Panics
     ///
-    /// If the command cannot be started.
+    /// Panics if the command cannot be started.
     pub fn spawn(command: &mut Command, log: Option<&Path>) -> Self {
         Self::spawn_with(command.stderr(Stdio::piped()), log)
     }
@@ -78,7 +78,7 @@ impl Process {
         Self { child, stdin, shared }
     }
 
-    /// The process id.
+    /// Returns the process ID.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
@@ -98,17 +98,17 @@ impl Process {
         self.stdin = None;
     }
 
-    /// All lines that the process has printed so far.
+    /// Returns all lines that the process has printed so far.
     pub fn lines(&self) -> Vec<String> {
         self.shared.lock().lines.clone()
     }
 
-    /// Waits until there is at least one line from this position on, and returns all lines from
-    /// there. Returns none if the output has ended.
+    /// Waits until the line at index `position` has been printed, and returns all lines from there
+    /// on. Returns an empty list if the output ends before that line.
     ///
     /// # Panics
     ///
-    /// If the process prints nothing until the timeout.
+    /// Panics if the wait times out.
     pub fn lines_from(&self, position: usize, timeout: Duration) -> Vec<String> {
         let (lines, open) = self.shared.wait_for_lines(position, timeout);
         assert!(!lines.is_empty() || !open, "no output for {timeout:?} after:\n{}", self.tail(20));
@@ -119,7 +119,7 @@ impl Process {
     ///
     /// # Panics
     ///
-    /// If the process exits first, or the wait times out.
+    /// Panics if the process exits first, or the wait times out.
     pub fn next_lines(&self, count: usize) -> Vec<String> {
         let first = self.shared.lock().consumed;
         let is_closed = self.lines_from(first + count - 1, WAIT_MAX).is_empty();
@@ -129,20 +129,21 @@ impl Process {
         output.lines[first..first + count].to_vec()
     }
 
-    /// Waits for a line that contains this text.
+    /// Waits for a line that contains `text`, and returns it.
     ///
     /// # Errors
     ///
-    /// If the process exits first, or the wait times out. The error contains the last lines.
+    /// Fails if the process exits first, or the wait times out. The error includes the last lines
+    /// of output.
     pub fn wait_for_line(&self, text: &str, timeout: Duration) -> Result<String, String> {
         self.wait_for_line_with(&[text], timeout)
     }
 
-    /// Waits for a line that contains all of these texts.
+    /// Waits for a line that contains all of `texts`, and returns it.
     ///
     /// # Errors
     ///
-    /// As [`Self::wait_for_line`].
+    /// Fails like [`Self::wait_for_line`].
     pub fn wait_for_line_with(&self, texts: &[&str], timeout: Duration) -> Result<String, String> {
         let deadline = Instant::now() + timeout;
         let mut position = 0;
@@ -161,7 +162,7 @@ impl Process {
         }
     }
 
-    /// The last lines that the process printed.
+    /// Returns the last lines that the process has printed, at most `lines_max`.
     pub fn tail(&self, lines_max: usize) -> String {
         let output = self.shared.lock();
         let lines = &output.lines;
@@ -192,7 +193,7 @@ impl Process {
     ///
     /// # Panics
     ///
-    /// If the wait times out.
+    /// Panics if the wait times out.
     pub fn wait_for_exit(mut self) -> Option<i32> {
         self.close_stdin();
         self.wait(WAIT_MAX).unwrap_or_else(|error| panic!("{error}")).code()
@@ -209,7 +210,8 @@ impl Process {
     ///
     /// # Errors
     ///
-    /// If the process is still running after the timeout. The error contains the last lines.
+    /// Fails if the process is still running after the timeout. The error includes the last lines
+    /// of output.
     pub fn wait(&mut self, timeout: Duration) -> Result<ExitStatus, String> {
         let deadline = Instant::now() + timeout;
         loop {
@@ -229,7 +231,7 @@ impl Process {
 ///
 /// # Panics
 ///
-/// If the command cannot be started, or is still running after the timeout.
+/// Panics if the command cannot be started, or is still running after the timeout.
 pub fn output(command: &mut Command, input: &str, timeout: Duration) -> std::process::Output {
     let mut child = spawn_isolated(command.stderr(Stdio::piped()));
     // This fails if the command exits without reading its input.
@@ -281,8 +283,8 @@ impl SharedOutput {
         self.changed.notify_all();
     }
 
-    /// Waits until there are lines from this position on, or until the output has ended. Returns
-    /// these lines, and whether more lines may follow.
+    /// Waits until the line at index `position` exists, the output ends, or the timeout expires.
+    /// Returns the lines from that index on, and whether more may follow.
     fn wait_for_lines(&self, position: usize, timeout: Duration) -> (Vec<String>, bool) {
         let mut output = self.lock();
         let must_wait =
@@ -292,14 +294,13 @@ impl SharedOutput {
     }
 
     fn wait_for_eof(&self, timeout: Duration) {
-        // The wait has a timeout, because a child of the process may keep the streams open for
-        // long.
+        // The timeout is needed because a child of the process may keep the streams open.
         self.changed.wait_while_for(&mut self.lock(), |output| output.open_streams > 0, timeout);
     }
 }
 
-/// Starts a command without the inherited variables that would change a test: the programs of etcd
-/// and PostgreSQL read their settings from variables, and most clients would connect to a proxy.
+/// Starts a command without the inherited environment variables that could affect a test. etcd and
+/// PostgreSQL binaries read settings from the environment, and most clients honor proxy variables.
 fn spawn_isolated(command: &mut Command) -> Child {
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy().to_ascii_uppercase();

@@ -1,23 +1,25 @@
-//! What a test needs from the machine: the tools that `integration/setup` installs, and root.
+//! Checks a test's prerequisites: the external tools that `integration/setup` installs, and root
+//! privileges.
 
 use std::env;
 use std::path::PathBuf;
 
-/// The environment variable in which a suite lists the tools that it has installed. A test may use
-/// no others, so that an incomplete list also fails on a machine that has all tools.
+/// The environment variable in which a test suite lists the tools that it has installed. A test may
+/// use no other tool, so that an incomplete list fails even on a machine that has every tool.
 pub const SUITE_TOOLS: &str = "ETCDD_SUITE_TOOLS";
 
-/// The folder into which `integration/setup` installs: `ETCDD_TOOLS`, or one in the user's cache.
+/// Returns the directory into which `integration/setup` installs tools: `$ETCDD_TOOLS`, or
+/// `~/.cache/etcdd-tools` by default.
 pub fn tools_dir() -> PathBuf {
     let home = || PathBuf::from(env::var_os("HOME").expect("HOME or ETCDD_TOOLS is set"));
     env::var_os("ETCDD_TOOLS").map_or_else(|| home().join(".cache/etcdd-tools"), PathBuf::from)
 }
 
-/// A path in the [`tools_dir`], such as `etcd-3.5.1/bin/etcd`.
+/// Resolves a path such as `etcd-3.5.1/bin/etcd` relative to [`tools_dir`].
 ///
 /// # Panics
 ///
-/// If the tool is not installed, or the running suite does not list it.
+/// Panics if the tool is not installed, or the running suite does not list it.
 pub fn installed(relative: &str) -> PathBuf {
     let tool = relative.trim_start_matches("bin/").split('/').next().unwrap_or(relative);
     if let Ok(listed) = env::var(SUITE_TOOLS) {

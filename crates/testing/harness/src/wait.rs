@@ -1,23 +1,23 @@
-//! Waits for conditions and events.
+//! Waits for conditions and futures in tests, with a timeout.
 
 use std::fmt::Display;
 use std::panic::Location;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The time after which a test gives up waiting. It only ends a test that hangs, and is not a part
-/// of what the test proves.
+/// The timeout for any wait in a test. It only stops a test that hangs; no test makes a claim about
+/// timing with it.
 pub const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// The interval between two checks of a condition. It is much shorter than an election and much
-/// longer than a status request.
+/// The polling interval for conditions. It is much shorter than an election, and much longer than a
+/// status request.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Calls `check` until it succeeds, and returns its result. `what` describes the condition.
 ///
 /// # Panics
 ///
-/// If `check` still fails when the time is over. The message contains its last error.
+/// Panics if `check` still fails after the timeout. The message includes its last error.
 #[track_caller]
 pub fn eventually<T, E: Display>(
     timeout: Duration,
@@ -40,23 +40,23 @@ pub fn eventually<T, E: Display>(
 ///
 /// # Panics
 ///
-/// After [`WAIT_MAX`].
+/// Panics after [`WAIT_MAX`].
 #[track_caller]
 pub fn until(what: &str, mut condition: impl FnMut() -> bool) {
     eventually(WAIT_MAX, what, || condition().then_some(()).ok_or("the condition is false"));
 }
 
-/// Waits for an event that must happen.
+/// Awaits a future that must complete. `what` describes it in the panic message.
 ///
 /// # Panics
 ///
-/// After [`WAIT_MAX`].
+/// Panics after [`WAIT_MAX`].
 pub async fn within<F: Future>(what: impl Display, future: F) -> F::Output {
     let result = tokio::time::timeout(WAIT_MAX, future).await;
     result.unwrap_or_else(|_| panic!("{what}: timed out after {WAIT_MAX:?}"))
 }
 
-/// As [`within`], and the line of the call describes the event.
+/// Like [`within`], but identifies the future by the caller's source location.
 #[track_caller]
 pub fn soon<F: Future>(future: F) -> impl Future<Output = F::Output> {
     within(Location::caller(), future)
