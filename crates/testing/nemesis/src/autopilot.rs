@@ -1,19 +1,22 @@
-//! The flags of members with the autopilot, and what `etcdctl autopilot status` says about them.
+//! Support for clusters that run with `--autopilot`, which adds, replaces and removes members
+//! automatically: their flags, and a check of `etcdctl autopilot status`.
 
 use serde_json::Value;
 
 use crate::machine::{Machine, Role};
 
-/// The folder of the scheduled backups.
+/// The directory for scheduled backups.
 pub(crate) const BACKUPS: &str = "backups";
 
-/// Long faults outlast the silence after which a member is replaced, and short ones do not.
+/// The replacement delay is chosen so that long faults get a member replaced, and short ones do
+/// not.
 const FLAGS: [&str; 3] = ["--autopilot", "--autopilot-replace-after=4s", "--backup-interval=3s"];
 
 /// The output of `etcdctl autopilot status -w json`.
 pub(crate) struct AutopilotStatus(pub(crate) Value);
 
-/// The flags of all machines. The first ones are the founders.
+/// Returns the flags that all machines share. The first `bootstrap_count` machines bootstrap the
+/// cluster.
 pub(crate) fn flags(machines: &[Machine], bootstrap_count: usize) -> Vec<String> {
     let urls: Vec<_> = machines.iter().map(|machine| &*machine.peer_url).collect();
     let mut flags = FLAGS.map(str::to_owned).to_vec();
@@ -24,8 +27,8 @@ pub(crate) fn flags(machines: &[Machine], bootstrap_count: usize) -> Vec<String>
 }
 
 impl AutopilotStatus {
-    /// Checks that this many voters and all other enabled machines serve, and that no other member
-    /// is listed. Gives the machines their roles.
+    /// Checks that the cluster has exactly `voters` voters, that every enabled machine is a healthy
+    /// member, and that no other member is listed. Updates each machine's role from the status.
     pub(crate) fn assign_roles(
         &self,
         machines: &mut [Machine],

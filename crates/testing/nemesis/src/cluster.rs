@@ -1,5 +1,5 @@
-//! The machines of a run, with their network, database, proxy and clients. All files of the run are
-//! in the current directory.
+//! The cluster under test in one nemesis run: its machines, network, PostgreSQL server, gRPC proxy
+//! and clients. All files of the run are in the current directory.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -17,14 +17,16 @@ use crate::autopilot::{self, AutopilotStatus};
 use crate::machine::{Machine, Role, ServerBinary};
 use crate::plan::{Pacing, Security, Setup, SetupKind};
 
-/// The folder with all certificates.
+/// The directory that holds all certificates.
 pub(crate) const TLS_DIR: &str = "tls";
 pub(crate) const PASSWORD: &str = "secret";
-/// Most refusals last for seconds, and each attempt starts programs or connections.
+/// The pause between retries. Most failures last for seconds, and each attempt starts processes or
+/// opens connections.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(400);
 const PROXY: &str = "127.0.0.1:23790";
 
-/// The log is trimmed so often that a member needs a snapshot after some seconds of absence.
+/// The default member flags. The Raft log is trimmed so often that a member needs a snapshot after
+/// a few seconds of downtime.
 const FLAGS: [&str; 5] = [
     "--snapshot-count=40",
     "--snapshot-catchup-entries=10",
@@ -44,18 +46,19 @@ const CATCH_UP_FLAGS: [&str; 4] = [
 pub(crate) struct Cluster {
     pub(crate) setup: Setup,
     pub(crate) clients: GoClients,
-    /// The flags of all members, besides those that the setup needs.
+    /// The flags for all members, in addition to those that the setup requires.
     pub(crate) flags: &'static [&'static str],
     proxy: Option<Process>,
-    /// One of them is spare. With the autopilot, that one is a replica.
+    /// All machines, including one spare. With the autopilot, the spare runs a read replica.
     pub(crate) machines: Vec<Machine>,
     pub(crate) database: Option<Postgres>,
     pub(crate) network: SimulatedNetwork,
-    /// The program to which members can go back, until an upgrade or a migration is finished.
+    /// The binary to which members can roll back until an upgrade or migration is finished.
     pub(crate) rollback_binary: Option<ServerBinary>,
-    /// The cluster's token, or its name in the journal. A restore changes it.
+    /// The initial cluster token, or the cluster's name in the PostgreSQL journal. A restore
+    /// changes it.
     pub(crate) token: String,
-    /// Whether the operator expects commands to fail, and so gives them up early.
+    /// Whether commands are expected to fail, in which case `etcdctl` uses short timeouts.
     pub(crate) expects_failures: bool,
     ca: Authority,
     bin_dir: PathBuf,
@@ -101,7 +104,7 @@ impl Cluster {
         }
     }
 
-    /// Starts the voters and the proxy, and enables authentication.
+    /// Starts the voters, and enables authentication and the proxy if the setup has them.
     pub(crate) fn bootstrap(&mut self) {
         self.write_certificates();
         for (at, machine) in self.machines[..self.setup.voters].iter_mut().enumerate() {
@@ -130,7 +133,8 @@ impl Cluster {
         }
     }
 
-    /// Adds 3 MB of history, because a leader keeps no more log for a peer than its store's size.
+    /// Writes 3 MB of history, because the log that a leader retains for a lagging peer is limited
+    /// to the size of its store.
     pub(crate) fn add_history(&self) {
         let value: String = iter::repeat_with(fastrand::alphanumeric).take(100_000).collect();
         for command in iter::repeat_n(&*format!("put history {value}"), 30).chain(["del history"]) {
@@ -138,7 +142,7 @@ impl Cluster {
         }
     }
 
-    /// The positions of the machines that are not spare.
+    /// Returns the indexes of the machines that are not spare.
     pub(crate) fn members(&self) -> Vec<usize> {
         (0..self.machines.len()).filter(|&at| self.machines[at].role != Role::Spare).collect()
     }
@@ -147,7 +151,7 @@ impl Cluster {
         (0..self.machines.len()).filter(|&at| self.machines[at].role == role).collect()
     }
 
-    /// The members that run etcd or the last release.
+    /// Returns the members that run etcd or an earlier etcdd release.
     pub(crate) fn not_upgraded(&self) -> Vec<usize> {
         let members = self.members().into_iter();
         members.filter(|&at| self.machines[at].binary != ServerBinary::Current).collect()
@@ -157,12 +161,12 @@ impl Cluster {
         positions.iter().map(|&at| &*self.machines[at].client_url).collect::<Vec<_>>().join(",")
     }
 
-    /// The endpoints of the clients.
+    /// Returns the endpoints that the clients connect to.
     pub(crate) fn endpoints(&self) -> String {
         if self.setup.has_proxy { PROXY.to_owned() } else { self.urls(&self.members()) }
     }
 
-    /// The flags that name the cluster, for a start or a restore.
+    /// Returns the flags that identify the cluster, for starting a member or restoring a snapshot.
     pub(crate) fn identity_flags(&self) -> [String; 2] {
         let token = &self.token;
         if let Some(database) = &self.database {
@@ -180,7 +184,7 @@ impl Cluster {
         ]
     }
 
-    /// Starts a member if it is enabled and does not run.
+    /// Starts a member if it is enabled and not running.
     pub(crate) fn supervise(&mut self, at: usize) {
         if self.machines[at].is_running() || !self.machines[at].is_enabled {
             return;
@@ -213,7 +217,7 @@ impl Cluster {
         self.machines.iter_mut().for_each(|machine| machine.stop(Signal::KILL));
     }
 
-    /// Waits until all members serve. Returns the leader's position.
+    /// Waits until all members serve requests. Returns the index of the leader.
     pub(crate) fn wait_until_healthy(&mut self) -> usize {
         let command = format!("ready {}", self.urls(&self.members()));
         eventually(WAIT_MAX, "all members serve without faults", || {
@@ -229,26 +233,26 @@ impl Cluster {
         })
     }
 
-    /// Checks that the autopilot has reached this many voters, and has nothing left to do.
+    /// Checks that the autopilot has reached `voters` voters, and has nothing left to do.
     pub(crate) fn check_reconciled(&mut self, voters: usize) -> Result<(), String> {
         let status = self.etcdctl(&self.members(), "autopilot status -w json")?;
         let status = AutopilotStatus(serde_json::from_str(&status).expect("the status is JSON"));
         status.assign_roles(&mut self.machines, voters)
     }
 
-    /// Sends a command to the clients that must succeed.
+    /// Sends a command to the Go clients, and panics if it fails.
     pub(crate) fn command_clients(&mut self, command: &str) -> String {
         self.clients.run_command(command).unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// Sends a command to the clients that may fail, but not with a violation of safety.
+    /// Sends a command to the Go clients. The command may fail, but a safety violation panics.
     pub(crate) fn try_command_clients(&mut self, command: &str) -> Result<String, String> {
         self.clients
             .run_command(command)
             .inspect_err(|why| assert!(!why.contains("violation"), "{why}"))
     }
 
-    /// Runs our `etcdctl` as root against these members.
+    /// Runs our `etcdctl` as the root user against the members at `positions`.
     pub(crate) fn etcdctl(&self, positions: &[usize], arguments: &str) -> Result<String, String> {
         let mut command = Command::new(self.bin_dir.join("etcdctl"));
         command.arg(format!("--endpoints={}", self.urls(positions)));
@@ -278,7 +282,7 @@ impl Cluster {
         let dir = Path::new(TLS_DIR);
         fs::create_dir(dir).expect("the folder is writable");
         fs::write(dir.join("ca.pem"), self.ca.certificate()).expect("it is writable");
-        // A proxy refuses to use a certificate with a common name.
+        // The proxy rejects a client certificate that has a common name, so `client` has none.
         for (file, name) in [("root", "root"), ("proxy", "proxy"), ("client", "")] {
             self.ca.certify(Subject::here(name)).write(dir, file);
         }
@@ -308,7 +312,7 @@ impl Cluster {
     }
 }
 
-/// Returns the output of a command, or the last line of its errors.
+/// Runs a command. Returns its stdout on success, and the last line of its stderr on failure.
 fn run(command: &mut Command) -> Result<String, String> {
     let result = output(command, "", WAIT_MAX);
     let [out, err] = [&result.stdout, &result.stderr].map(|bytes| String::from_utf8_lossy(bytes));

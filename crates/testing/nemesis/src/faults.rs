@@ -1,4 +1,4 @@
-//! Begins and ends faults, and checks what must work meanwhile.
+//! Injects and heals faults, and checks that the cluster stays available while they are active.
 
 use std::time::{Duration, Instant};
 use std::{hint, thread};
@@ -11,13 +11,14 @@ use crate::cluster::Cluster;
 use crate::machine::Role;
 use crate::plan::Fault;
 
-/// Longer than an election timeout, and short enough for other runs on the same processors.
+/// How long the CPUs are saturated: longer than an election timeout, but short enough not to break
+/// other runs on the same host.
 const BUSY_TIME: Duration = Duration::from_millis(1_500);
 
 const SLOW: LinkQuality =
     LinkQuality { lost_percent: 5, delay: Duration::from_millis(150), seed: 0 };
 
-/// The present faults, each with the position of a machine that it hits.
+/// The active faults, each with the index of a machine that it affects.
 #[derive(Default)]
 pub(crate) struct ActiveFaults(Vec<(Fault, usize)>);
 
@@ -28,7 +29,8 @@ impl ActiveFaults {
         let (machine, network) = (&mut cluster.machines[at], &cluster.network);
         machine.may_exit |= match fault {
             Fault::Terminate | Fault::DiskErrors => true,
-            // Only a running member with the default parts promises to wait for room.
+            // Only a started member with the default components is guaranteed to wait for free
+            // space instead of exiting.
             Fault::FullDisk => !cluster.setup.components.is_empty() || !machine.has_started(),
             _ => false,
         };
@@ -40,7 +42,7 @@ impl ActiveFaults {
             Fault::Pause => machine.signal(Signal::STOP),
             Fault::Restart => {
                 machine.stop(Signal::KILL);
-                // A start can fail on a faulty disk.
+                // Startup can fail if the disk has a fault.
                 machine.may_exit |= !self.is_usable(at);
                 cluster.supervise(at);
             }
@@ -58,7 +60,7 @@ impl ActiveFaults {
             Fault::PowerCut | Fault::PowerCutOfAll | Fault::KillAll => {
                 affected = if fault == Fault::PowerCut { affected } else { all };
                 let machines = &mut cluster.machines[affected.clone()];
-                // No member may notice the end of another one.
+                // Pause all members first, so that none of them sees another one die.
                 machines.iter_mut().for_each(|machine| machine.signal(Signal::STOP));
                 for machine in machines {
                     if fault == Fault::KillAll {
@@ -80,14 +82,15 @@ impl ActiveFaults {
         self.0.extend(affected.map(|at| (fault, at)));
     }
 
-    /// Whether a machine's process and disk have no fault, so that the operator can work on it.
+    /// Whether a machine's process and disk are free of faults, so that the operator can work on
+    /// it.
     pub(crate) fn is_usable(&self, machine: usize) -> bool {
         use Fault::{CutOneLink, DropIncoming, DropOutgoing, Isolate, SlowLinks};
         let network_faults = [Isolate, DropIncoming, DropOutgoing, CutOneLink, SlowLinks];
         self.0.iter().all(|(fault, at)| *at != machine || network_faults.contains(fault))
     }
 
-    /// Whether a quorum has no fault, and is not `changing`.
+    /// Whether a majority of the voters are neither affected by a fault nor listed in `changing`.
     pub(crate) fn has_healthy_quorum(&self, cluster: &Cluster, changing: &[usize]) -> bool {
         let mut voters = cluster.with_role(Role::Voter);
         let count = voters.len();
@@ -97,10 +100,11 @@ impl ActiveFaults {
         voters.len() > count / 2
     }
 
-    /// Checks a cluster with a healthy quorum.
+    /// Checks that a cluster with a healthy quorum keeps serving clients.
     pub(crate) fn check_liveness(&self, cluster: &mut Cluster, changing: &[usize]) {
         use Fault::{Isolate, Kill, Pause, PowerCut, Restart, Terminate};
-        // Other programs promise less: for example, their leader stays when its disk stalls.
+        // etcd and earlier releases guarantee less. For example, their leader does not step down
+        // when its disk stalls.
         if !cluster.not_upgraded().is_empty() {
             let is_clean_failure =
                 |fault| [Isolate, Kill, Pause, PowerCut, Restart].contains(&fault);
@@ -109,7 +113,7 @@ impl ActiveFaults {
             }
             return;
         }
-        // Go's client does not leave a frozen member.
+        // The Go client does not fail over from a paused member, so some calls may keep failing.
         let may_block_clients = self.has(Pause) && !cluster.setup.has_proxy;
         cluster.command_clients(if may_block_clients { "progress" } else { "served" });
         let mut alive = cluster.members();

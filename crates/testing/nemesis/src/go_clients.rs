@@ -1,5 +1,5 @@
-//! Clients on etcd's own library. `integration/clients/nemesis/main.go` lists their flags and
-//! commands.
+//! Controls the workload process, whose clients use etcd's Go library.
+//! `integration/clients/nemesis/main.go` lists its flags and commands.
 
 use std::fs;
 use std::path::Path;
@@ -8,28 +8,29 @@ use std::time::Duration;
 
 use harness::{Process, WAIT_MAX, installed};
 
-/// The program with the clients. Dropping it kills the program.
+/// The process that runs the Go clients. Dropping this value kills the process.
 #[derive(Debug)]
 pub struct GoClients {
     process: Process,
     response_count: usize,
 }
 
-/// A call, a write's arrival at a watcher, or the error of a watcher.
+/// A record of a client call, of a write arriving at a watcher, or of a watcher's error.
 #[derive(Clone, Debug)]
 pub struct GoCall {
-    /// The number of the watcher; `None` for a call.
+    /// The index of the watcher, or `None` for a call.
     pub watcher: Option<usize>,
-    /// When the call began, since 1970.
+    /// The start time of the call, since the Unix epoch.
     pub started_at: Duration,
-    /// The time from then until the answer, the event or the error.
+    /// The time from the start of the call until the response, event or error.
     pub latency: Duration,
-    /// The error, in quotes.
+    /// The quoted error message, if any.
     pub error: Option<String>,
 }
 
 impl GoClients {
-    /// Starts the program, which records its calls in this folder. The command `begin` starts them.
+    /// Starts the process, which records its calls in `dir`. The clients stay idle until the
+    /// `begin` command.
     pub fn spawn(dir: &Path, flags: &[String]) -> Self {
         let mut command = Command::new(installed("bin/client-nemesis"));
         command.arg("--folder").arg(dir).args(flags);
@@ -41,10 +42,10 @@ impl GoClients {
     ///
     /// # Errors
     ///
-    /// If the command fails, or the clients have seen a violation of a guarantee.
+    /// Fails if the command fails, or if the clients have observed a violated guarantee.
     pub fn run_command(&mut self, command: &str) -> Result<String, String> {
         self.process.write_line(command);
-        // A command has several waits, each with its own bound.
+        // A command may wait several times, each time with its own timeout.
         let response = self.process.lines_from(self.response_count, 5 * WAIT_MAX).join("\n");
         self.response_count += 1;
         let result = response.strip_prefix("ok").map(|result| result.trim().to_owned());
@@ -53,7 +54,7 @@ impl GoClients {
 }
 
 impl GoCall {
-    /// The complete rows that [`GoClients`] has written to this folder so far.
+    /// Reads the complete rows that [`GoClients`] has written to `dir` so far.
     pub fn read_all(dir: &Path) -> Vec<Self> {
         let text = fs::read_to_string(dir.join("calls.tsv")).unwrap_or_default();
         text.lines().filter_map(Self::parse).collect()

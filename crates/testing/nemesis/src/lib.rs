@@ -1,5 +1,6 @@
-//! What `cargo xtask nemesis` shares with the benchmarks: a network with faults between members,
-//! and clients on etcd's own library. `main.rs` describes the program.
+//! The code that `cargo xtask nemesis`, the fault injection tool, shares with the benchmarks: a
+//! simulated network with packet loss and delay between members, and a workload that uses etcd's Go
+//! client. `main.rs` describes the tool itself.
 
 mod go_clients;
 mod link;

@@ -1,6 +1,6 @@
-//! Simulates members that are far from each other. The traffic between them passes a router that
-//! drops and delays packets. The kernel can do this too (`netem`), but not every machine has that
-//! module.
+//! A simulated wide-area network between members. Peer traffic passes through a user-space router
+//! that drops and delays packets. The kernel's `netem` can do the same, but not every machine has
+//! that module. Clients, such as the load generator, bypass the router.
 //!
 //! ```text
 //!   member 0 ── tun ──┐                 ┌── tun ── member 1      each in its own network namespace
@@ -23,14 +23,14 @@ use integration::MemberNetwork;
 use parking_lot::{Condvar, Mutex};
 use tun::{Configuration, Device};
 
-/// Packet loss and delay between members.
+/// The packet loss and delay of a link between members.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct LinkQuality {
     /// The percentage of packets that are lost, in each direction.
     pub lost_percent: u32,
     /// The delay of a packet, in each direction.
     pub delay: Duration,
-    /// The seed for the choice of lost packets.
+    /// The seed that decides which packets are lost.
     pub seed: u64,
 }
 
@@ -39,46 +39,47 @@ impl LinkQuality {
     pub const BAD: Self = Self { lost_percent: 2, delay: Duration::from_millis(25), seed: 2_024 };
     /// Neither loss nor delay.
     pub const PERFECT: Self = Self { lost_percent: 0, delay: Duration::ZERO, seed: 0 };
-    /// No packet arrives.
+    /// All packets are lost.
     pub const DOWN: Self = Self { lost_percent: 100, ..Self::PERFECT };
 }
 
-/// Networks for the members of a cluster. Dropping it removes them. All processes in them must have
-/// ended before.
+/// One network namespace per member, and the router that connects them. Dropping this value removes
+/// the namespaces, so all processes in them must have exited by then.
 #[derive(Debug)]
 pub struct SimulatedNetwork {
-    /// The number of the first network. Names and addresses are made from these numbers.
+    /// The number of the first namespace. Names and addresses are derived from these numbers.
     first: usize,
     namespaces: Vec<MemberNetwork>,
     router: Arc<Router>,
     threads: Vec<JoinHandle<()>>,
 }
 
-/// The MTU after [`SimulatedNetwork::enable_jumbo_frames`]: that of jumbo frames. The default is 1,500.
+/// The MTU after [`SimulatedNetwork::enable_jumbo_frames`]. The default MTU is 1,500.
 const PACKET_BYTES_MAX: usize = 9_000;
 
-/// The packets in the queue of a device after [`SimulatedNetwork::enable_jumbo_frames`]: more than all windows of TCP.
+/// The transmit queue length with jumbo frames, in packets. It exceeds all TCP windows.
 const LARGE_QUEUE_LEN: usize = 10_000;
 
-/// How often each thread checks whether it must end.
+/// How often each router thread checks whether it must exit.
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How many packets the router stores. It drops further ones, like any router with a full queue.
+/// The most packets that the router queues. It drops any more, like a real router with a full
+/// queue.
 const IN_FLIGHT_MAX: usize = 100_000;
 
 impl SimulatedNetwork {
-    /// Creates a network for each member. This needs root privileges, the program `ip` and
-    /// `/dev/net/tun`.
+    /// Creates a network namespace for each member. This needs root privileges, the `ip` command
+    /// and `/dev/net/tun`.
     ///
     /// # Errors
     ///
-    /// If one of them is missing.
+    /// Fails if one of these requirements is not met.
     pub fn create(members: usize, quality: LinkQuality) -> io::Result<Self> {
         Self::create_from(0, members, quality)
     }
 
-    /// As [`SimulatedNetwork::create`], with networks that are numbered from `first`. Links that exist at the
-    /// same time need different numbers, all below 64.
+    /// Like [`Self::create`], but numbers the namespaces from `first`. Networks that exist at the
+    /// same time must use different numbers, all below 64.
     pub fn create_from(first: usize, members: usize, quality: LinkQuality) -> io::Result<Self> {
         let (namespaces, threads) = (Vec::new(), Vec::new());
         let mut this = Self { first, namespaces, router: Arc::default(), threads };
@@ -98,16 +99,17 @@ impl SimulatedNetwork {
         Ok(this)
     }
 
-    /// The network and the addresses of each member.
+    /// Returns the namespace and addresses of each member.
     pub fn namespaces(&self) -> &[MemberNetwork] {
         &self.namespaces
     }
 
-    /// Enlarges packets and queues, so that the router loses no burst and takes less CPU time.
+    /// Raises the MTU and the queue length, so that the router drops no bursts and uses less CPU
+    /// time.
     ///
     /// # Errors
     ///
-    /// If `ip` fails.
+    /// Fails if the `ip` command fails.
     pub fn enable_jumbo_frames(&self) -> io::Result<()> {
         let (mtu, queue) = (PACKET_BYTES_MAX.to_string(), LARGE_QUEUE_LEN.to_string());
         (self.first..self.first + self.namespaces.len()).map(name).try_for_each(|name| {
@@ -115,37 +117,38 @@ impl SimulatedNetwork {
         })
     }
 
-    /// Drops all further packets between this member and the others. The generator still reaches
-    /// it.
+    /// Partitions `member` from all other members. Clients can still reach it.
     pub fn isolate(&self, member: usize) {
         self.set(LinkQuality::DOWN, |from, to| from == member || to == member);
     }
 
-    /// Resets the TCP connections between this member and the others.
+    /// Resets the TCP connections between `member` and the other members.
     ///
     /// # Errors
     ///
-    /// If `ss` fails.
+    /// Fails if the `ss` command fails.
     pub fn reset_connections(&self, member: usize) -> io::Result<()> {
         let (name, host) = (name(self.first + member), &self.namespaces[member].peer_host);
         ip(&["netns", "exec", &name, "ss", "--kill", "--tcp", "--numeric", "src", host])
     }
 
-    /// Changes the loss and the delay for each sender and receiver that `applies` accepts.
+    /// Sets the loss and delay of every direction for which `applies(from, to)` returns true.
     pub fn set(&self, quality: LinkQuality, applies: impl Fn(usize, usize) -> bool) {
         self.router.set(self.namespaces.len(), quality, applies);
     }
 
-    /// Creates a network with one device to the router and one to the generator.
+    /// Creates a member's namespace, with a TUN device to the router and a veth pair to the
+    /// clients.
     fn add_namespace(&mut self, member: usize) -> io::Result<Device> {
         let (name, veth) = (name(self.first + member), veth_name(self.first + member));
-        // The router finds a member by this address. Only the networks of this link contain it.
+        // The router derives the member's index from this address. The address exists only inside
+        // this network's namespaces, so it need not be offset by `first`.
         let (peer_ip, ..) = addresses(member);
         let (_, host_ip, client_ip) = addresses(self.first + member);
         ip(&["netns", "add", &name])?;
         let prefix = ["ip", "netns", "exec", &name].map(str::to_owned).to_vec();
         let (client_host, peer_host) = (client_ip.to_string(), peer_ip.to_string());
-        // `drop` removes the networks in `places`, also if one of the following steps fails.
+        // Record the namespace now, so that `drop` removes it even if a later step fails.
         self.namespaces.push(MemberNetwork { prefix, client_host, peer_host });
         ip(&["-n", &name, "link", "set", "lo", "up"])?;
         ip(&["link", "add", &veth, "type", "veth", "peer", "name", "near", "netns", &name])?;
@@ -172,8 +175,8 @@ impl Drop for SimulatedNetwork {
             }
         }
         for member in self.first..self.first + self.namespaces.len() {
-            // Deleting the namespace also deletes its devices, but later. The next `Link` uses the
-            // same names, so the device is deleted first.
+            // Deleting the namespace also deletes its devices, but asynchronously. The next network
+            // uses the same names, so the device is deleted explicitly first.
             let deleted = ip(&["link", "del", &veth_name(member)]);
             if let Err(error) = deleted.and(ip(&["netns", "del", &name(member)])) {
                 eprintln!("cannot remove the network {}: {error}", name(member));
@@ -182,19 +185,20 @@ impl Drop for SimulatedNetwork {
     }
 }
 
-/// The name of a member's network. It contains the process ID, so that two runs at the same time do
+/// Returns the name of a member's namespace. It contains the process ID, so that concurrent runs do
 /// not collide.
 fn name(member: usize) -> String {
     format!("ed{:x}-{member}", id() & 0xff_ffff)
 }
 
-/// The generator's device for a member. The name of a device has at most 15 bytes.
+/// Returns the name of the host's end of a member's veth pair. Device names are limited to 15
+/// bytes.
 fn veth_name(member: usize) -> String {
     format!("{}-n", name(member))
 }
 
-/// Three addresses: the member's address for other members, the generator's address for this
-/// member, and the member's address for the generator.
+/// Returns a member's peer address, the address of the host's end of its veth pair, and its client
+/// address.
 fn addresses(member: usize) -> (Ipv4Addr, Ipv4Addr, Ipv4Addr) {
     let member = u8::try_from(member).expect("a cluster has fewer than 256 members");
     let net = id().to_be_bytes()[3];
@@ -211,12 +215,12 @@ fn ip(arguments: &[&str]) -> io::Result<()> {
     Err(io::Error::other(format!("ip {}: {}", arguments.join(" "), stderr.trim())))
 }
 
-/// Stores packets until they are due.
+/// Forwards packets between members, and queues delayed packets until they are due.
 #[derive(Debug, Default)]
 struct Router {
     in_flight: Mutex<BinaryHeap<Reverse<Packet>>>,
     packet_queued: Condvar,
-    /// The weather by sender and receiver, where it has changed.
+    /// The link quality by sender and receiver, for directions that have been set explicitly.
     overrides: Mutex<BTreeMap<(usize, usize), LinkQuality>>,
     is_stopped: AtomicBool,
 }
@@ -231,7 +235,7 @@ struct Packet {
 }
 
 impl Router {
-    /// Receives the packets that a member sends.
+    /// Receives the packets that member `from` sends, and drops, delivers or queues each one.
     fn listen(&self, from: usize, devices: &[Arc<Device>], quality: LinkQuality, mut rng: Rng) {
         let mut buffer = [0; PACKET_BYTES_MAX];
         let mut number = 0;
@@ -244,7 +248,8 @@ impl Router {
             if rng.u32(..100) < quality.lost_percent {
                 continue;
             }
-            // On a busy machine, one thread for all packets would fall behind by seconds.
+            // Deliver undelayed packets directly. On a busy machine, a single delivery thread for
+            // all packets would fall seconds behind.
             if quality.delay.is_zero() {
                 deliver(devices, to, &buffer[..len]);
                 continue;
@@ -274,7 +279,7 @@ impl Router {
             let due = in_flight.peek().map(|Reverse(packet)| packet.due);
             if due.is_some_and(|due| due <= now) {
                 let Some(Reverse(packet)) = in_flight.pop() else { continue };
-                // The threads that receive packets need this lock while the packet is sent.
+                // Release the lock while sending, because the receiving threads need it.
                 drop(in_flight);
                 deliver(devices, packet.to, &packet.bytes);
                 in_flight = self.in_flight.lock();
@@ -293,7 +298,8 @@ fn deliver(devices: &[Arc<Device>], to: usize, packet: &[u8]) {
     }
 }
 
-/// The position of the member to which an IPv4 packet is addressed. `None` for other packets.
+/// Returns the index of the member to which an IPv4 packet is addressed, or `None` for other
+/// packets.
 fn destination(packet: &[u8]) -> Option<usize> {
     const VERSION_4: u8 = 4;
     let host = (packet.first()? >> 4 == VERSION_4).then(|| packet.get(19).copied())??;

@@ -1,4 +1,4 @@
-//! A machine: a network namespace and a disk, on which a member may run.
+//! A simulated machine: a network namespace and a faulty disk, on which a member can run.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -32,11 +32,11 @@ pub(crate) struct Machine {
     pub(crate) namespace: MemberNetwork,
     pub(crate) client_url: String,
     pub(crate) peer_url: String,
-    /// The flags that say how the member finds its cluster and its data.
+    /// The flags that tell the member how to join its cluster and recover its data.
     pub(crate) join_flags: Vec<String>,
     /// Whether the operator wants the member to run.
     pub(crate) is_enabled: bool,
-    /// Whether a fault or a step gives the process a reason to exit.
+    /// Whether a fault or an operator action gives the process a legitimate reason to exit.
     pub(crate) may_exit: bool,
     process: Option<Process>,
     pub(crate) disk: Disk,
@@ -74,9 +74,11 @@ impl Machine {
         self.process = Some(Process::spawn(&mut command, Some(&log)));
     }
 
+    /// Whether the member's process is running.
+    ///
     /// # Panics
     ///
-    /// If the member has exited without a reason.
+    /// Panics if the member has exited unexpectedly.
     pub(crate) fn is_running(&mut self) -> bool {
         if let Some(mut exited) = self.process.take_if(|process| process.has_exited()) {
             let (status, name) = (exited.wait(WAIT_MAX), &self.name);
@@ -87,7 +89,7 @@ impl Machine {
         self.process.is_some()
     }
 
-    /// Whether the process runs, and has served clients.
+    /// Whether the process is running and has logged that it serves clients.
     pub(crate) fn has_started(&mut self) -> bool {
         self.is_running()
             && self.process.iter().flat_map(Process::lines).any(|line| line.contains(READY_LINE))
@@ -99,7 +101,7 @@ impl Machine {
         }
     }
 
-    /// Ends the process with this signal.
+    /// Sends `signal` to the process, and waits until it exits.
     pub(crate) fn stop(&mut self, signal: Signal) {
         self.signal(signal);
 
@@ -121,7 +123,7 @@ impl Machine {
     }
 
     pub(crate) fn cut_power(&mut self) {
-        // The last release does not sync all its directories, and etcd is not under test.
+        // The earlier release does not fsync all its directories, and etcd is not under test.
         if self.binary != ServerBinary::Current {
             return self.stop(Signal::KILL);
         }
@@ -129,7 +131,7 @@ impl Machine {
     }
 
     pub(crate) fn assign(&mut self, role: Role, binary: ServerBinary) {
-        // A power cut must not blame one program for the missing syncs of another.
+        // Flush the disk, so that a power cut cannot blame one binary for another's missing fsyncs.
         self.disk.write_back();
         (self.role, self.binary) = (role, binary);
     }
@@ -140,7 +142,7 @@ impl Machine {
         self.disk.write_back();
     }
 
-    /// Kills the member, and copies its files into the folder of the run.
+    /// Kills the member, and copies its files into the run's directory for debugging.
     pub(crate) fn save_data(&mut self) {
         self.heal_disk();
         self.process = None;

@@ -1,16 +1,20 @@
-//! Runs real members and etcd's own clients under random faults and operators' steps.
+//! The nemesis: runs real members and etcd's Go client under random faults and operator actions.
 //!
-//! A seed chooses a setup and rounds (`plan`). In each round the operator begins a step, several
-//! faults hit, the operator continues, and the faults end (`run`). Each member has a network
-//! namespace behind a router (`link`), and a disk of `powercut`. The clients and their checks
-//! are in `integration/clients/nemesis`. `parity` uses the same clusters to compare with etcd.
+//! A seed determines a cluster setup and a sequence of rounds (`plan`). In each round, a simulated
+//! operator starts a procedure such as replacing a member, several faults are injected, the
+//! operator continues, and the faults are healed (`run`). Each member has its own network namespace
+//! behind a simulated router (`link`), and a `powercut` disk. The clients and their consistency
+//! checks are in `integration/clients/nemesis`. `parity` uses the same clusters to compare etcdd
+//! with etcd.
 //!
 //! # Invariants
 //!
-//! - Each run has its own network, mounts and processes, so runs cannot meet or leave anything.
-//! - A verdict waits for conditions, with bounds of a minute. Only `--server=both` compares times.
-//! - At most one member has lost its data at a time.
-//! - A seed repeats the schedule, but not the timing.
+//! - Each run has its own network, mount and PID namespaces, so runs cannot interfere with each
+//!   other or leave anything behind.
+//! - Checks wait for conditions, with a timeout of one minute. Only `--server=both` compares
+//!   latencies.
+//! - At most one member is without its data at any time.
+//! - A seed reproduces the schedule, but not the timing.
 
 mod autopilot;
 mod cluster;
@@ -97,14 +101,16 @@ struct Totals {
     failures: usize,
 }
 
+/// Runs a set of seeds in parallel, and adds up their results.
 struct Campaign {
     options: Options,
-    /// Copies of the programs, because a build may replace them meanwhile.
+    /// Copies of the binaries, because a build may replace the originals during the campaign.
     bin_dir: TempDir,
     totals: Mutex<Totals>,
 }
 
-/// The harm by which two runs of one server differ easily: the calls of a second.
+/// The difference in failed or late calls that is normal between two runs of the same server: about
+/// one second's worth of calls.
 const DISRUPTION_NOISE: usize = 20;
 
 fn main() -> io::Result<ExitCode> {
@@ -116,7 +122,7 @@ fn main() -> io::Result<ExitCode> {
         let setup = if options.server == Servers::Etcd { setup.for_etcd() } else { setup };
         let pace = if options.server == Servers::Etcdd { Pacing::Adaptive } else { Pacing::Fixed };
         println!("seed {seed}: {setup:?}");
-        // For the details of faults.
+        // The global generator chooses the details of each fault.
         fastrand::seed(seed);
         run::run_rounds(
             Cluster::new(setup, seed, pace, &source),
@@ -173,7 +179,7 @@ impl Options {
         plan::generate(seed, self.chosen_kind().map_or(plan::KINDS, |(kind, _)| kind))
     }
 
-    /// The kind of setup that a flag has chosen, and that flag.
+    /// Returns the setup kind selected by `--autopilot` or `--catch-up`, together with that flag.
     fn chosen_kind(&self) -> Option<(&'static [SetupKind], &'static str)> {
         match (self.autopilot, self.catch_up) {
             (true, _) => Some((&[SetupKind::Autopilot], "--autopilot")),
@@ -220,7 +226,8 @@ impl Campaign {
         }
     }
 
-    /// Returns the folder of a run that has passed, and the harm to its clients.
+    /// Runs one seed in a child process. If the run passes, returns its directory and the number of
+    /// failed or late client calls.
     fn run_seed(&self, seed: u64, server: Servers) -> Option<(TempDir, usize)> {
         let dir = TempDir::with_prefix(format!("etcdd-nemesis-{seed}-")).expect("it is created");
         let mut command = isolated_in(dir.path());
@@ -243,7 +250,7 @@ impl Campaign {
         if has_passed {
             return Some((dir, disruptions));
         }
-        // In a comparison, a failure of etcd is none of ours.
+        // In a comparison, a failed run of etcd does not count as a failure.
         totals.failures += usize::from(server == self.options.server);
         let lines: Vec<_> = rest.lines().collect();
         println!("  FAILED:\n    {}", lines[lines.len().saturating_sub(12)..].join("\n    "));
@@ -251,7 +258,7 @@ impl Campaign {
         None
     }
 
-    /// Adds the plot and the command that repeats the run to its folder.
+    /// Writes the timeline plot and the command that reproduces the run into the run's directory.
     fn save_artifacts(&self, seed: u64, dir: &Path) {
         let flags = self.flags(self.options.server).join(" ");
         let command = format!("cargo xtask nemesis --seeds={seed} {flags}\n");

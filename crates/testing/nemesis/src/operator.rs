@@ -1,5 +1,5 @@
-//! The operator's steps. Each is a list of actions that can be repeated after a failure, so faults
-//! can begin and end between any two of them.
+//! The simulated operator. Each maintenance step, such as replacing a member, is a list of actions
+//! that can be retried after a failure, so faults can start and stop between any two actions.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -16,10 +16,10 @@ use crate::machine::{Role, ServerBinary};
 use crate::plan::{Order, Security, SetupKind, Step};
 use crate::timeline::record_event;
 
-/// A step in progress.
+/// An operator step in progress.
 #[derive(Default)]
 pub(crate) struct Procedure {
-    /// The remaining actions, each with the position of its machine.
+    /// The remaining actions, each with the index of its target machine.
     actions: VecDeque<(Action, usize)>,
     /// The machines that the step can take out of service.
     pub(crate) changing: Vec<usize>,
@@ -67,7 +67,7 @@ impl Procedure {
         let actions = match (step, cluster.rollback_binary) {
             (Step::Move, _) => {
                 procedure = Self::join(cluster, role, binary, order);
-                // A sole voter that stopped before its removal would take the quorum with it.
+                // Stopping the only voter before it is removed would lose the quorum.
                 let early = if cluster.setup.voters == 1 { Remove } else { Stop };
                 let leave = by_order(&[Remove], &[early, Remove]);
                 [&leave[..], &[Stop, Wipe, Assign(Role::Spare, binary)]].concat()
@@ -76,7 +76,8 @@ impl Procedure {
             (Step::Wipe, _) if cluster.setup.voters == 1 => vec![Stop, Start],
             (Step::Replace | Step::Wipe, _) => {
                 let add = if role == Role::Voter { AddVoter } else { AddLearner };
-                // An emptied etcd would vote, and could lose writes.
+                // A wiped etcd member would still vote, which could lose writes, so it is not
+                // restarted.
                 let early = if binary == ServerBinary::Current { Start } else { Stop };
                 let leave = by_order(&[Remove], &[Stop, Wipe, early, Remove]);
                 [&leave[..], &[Stop, Wipe, add, Start]].concat()
@@ -118,7 +119,8 @@ impl Procedure {
         procedure
     }
 
-    /// In the wrong order, the operator takes the step back without waiting for the autopilot.
+    /// Returns the procedure for an autopilot step. With [`Order::Wrong`], the operator undoes the
+    /// step without waiting for the autopilot.
     fn with_autopilot(cluster: &Cluster, step: Step, order: Order, at: usize) -> Self {
         use Action::{AwaitVoters, Drain, EndDrain, SetVoters, Start, Stop};
         let (few, all) = (cluster.setup.voters, cluster.machines.len());
@@ -136,7 +138,7 @@ impl Procedure {
         Self { actions, changing, certificate: None }
     }
 
-    /// Adds a member on a spare machine.
+    /// Returns the procedure that adds a member on a spare machine.
     pub(crate) fn join(cluster: &Cluster, role: Role, binary: ServerBinary, order: Order) -> Self {
         use Action::{AddLearner, Assign, Promote, Start, Wipe};
         let at = cluster.with_role(Role::Spare)[0];
@@ -149,7 +151,7 @@ impl Procedure {
         Self { actions, changing: vec![at], certificate: None }
     }
 
-    /// Carries out this percentage of the remaining actions, in a cluster without faults.
+    /// Performs `percent` percent of the remaining actions. The cluster must be free of faults.
     pub(crate) fn advance(&mut self, cluster: &mut Cluster, percent: usize) {
         for _ in 0..(self.actions.len() * percent + 50) / 100 {
             eventually(WAIT_MAX, &format!("{:?} without faults", self.actions[0]), || {
@@ -159,7 +161,7 @@ impl Procedure {
         }
     }
 
-    /// Carries out actions until one fails, or needs a machine that is not usable.
+    /// Performs actions until one fails, or targets a machine that is not usable.
     pub(crate) fn advance_during_faults(
         &mut self,
         cluster: &mut Cluster,
@@ -187,7 +189,8 @@ impl Procedure {
     fn perform(&self, cluster: &mut Cluster, action: Action, at: usize) -> Result<(), String> {
         use Action::*;
         let machine = &mut cluster.machines[at];
-        // A member exits if it is unknown, removed or emptied, or starts with half a certificate.
+        // A member exits if it is unknown to the cluster, removed or wiped, or if it starts with a
+        // certificate and key that do not match.
         machine.may_exit |= matches!(action, Wipe | Remove | WriteKey | WriteCertificate);
         let certificate = || self.certificate.as_ref().expect("the step has made a certificate");
         let write = |file: String, text: &str| {
@@ -209,7 +212,7 @@ impl Procedure {
             Assign(role, binary) => machine.assign(role, binary),
             AllowRepair => machine.join_flags.push("--auto-repair".to_owned()),
             ChangePort => machine.peer_url = with_other_port(&machine.peer_url),
-            // Members with a journal register themselves.
+            // With a PostgreSQL journal, members register themselves.
             AddLearner | AddVoter | Promote | Remove | UpdateUrl if cluster.database.is_some() => {}
             AddLearner | AddVoter | Promote | Remove | UpdateUrl => {
                 self.change_members(cluster, action, at)?;
@@ -225,7 +228,7 @@ impl Procedure {
             FinishTooEarly => assert!(finish(cluster).is_err(), "finished beside an old member"),
             FillLog => drop(cluster.try_command_clients("fill")?),
             Compact => drop(cluster.try_command_clients("compact")?),
-            // Its work has a low priority, and takes long on a busy machine.
+            // Defragmentation runs at low priority, so it is slow on a busy machine.
             Defragment => drop(cluster.etcdctl(&[at], "defrag --command-timeout=50s")?),
             BackUp => back_up(cluster)?,
             Drain => run_etcdctl(cluster, &format!("member drain m{at}"))?,
@@ -243,7 +246,8 @@ impl Procedure {
         Ok(())
     }
 
-    /// Reads the list first, because a change that has failed may have taken effect.
+    /// Makes a membership change. It reads the member list first, because an earlier attempt may
+    /// have taken effect even though it reported an error.
     fn change_members(&self, cluster: &Cluster, action: Action, at: usize) -> Result<(), String> {
         let mut voters = cluster.with_role(Role::Voter);
         if voters.len() > 1 {
@@ -269,7 +273,7 @@ impl Procedure {
             }
             _ => return Ok(()),
         };
-        // etcd forwards a promotion to the leader only with a token.
+        // etcd forwards a promotion to the leader only if the request carries an auth token.
         if cluster.setup.security == Security::TlsAndUsers {
             command += &format!(" --user=root:{PASSWORD}");
         }
@@ -277,7 +281,7 @@ impl Procedure {
     }
 }
 
-/// Adds the setup's replicas that the cluster lacks.
+/// Adds read replicas until the cluster has as many as its setup specifies.
 pub(crate) fn add_replicas(cluster: &mut Cluster) {
     for _ in cluster.with_role(Role::Replica).len()..cluster.setup.replicas {
         let mut join = Procedure::join(cluster, Role::Replica, ServerBinary::Current, Order::Right);
@@ -286,7 +290,7 @@ pub(crate) fn add_replicas(cluster: &mut Cluster) {
     }
 }
 
-/// Replaces the cluster with one from the last backup, and returns the backup's revision.
+/// Replaces the cluster with one restored from the last backup. Returns the backup's revision.
 pub(crate) fn restore(cluster: &mut Cluster) -> u64 {
     record_event("step", "Restore");
     for machine in &mut cluster.machines {
@@ -320,7 +324,7 @@ pub(crate) fn restore(cluster: &mut Cluster) -> u64 {
     revision_of_backup(cluster)
 }
 
-/// Waits until the scheduled backups have all writes that are acknowledged at present.
+/// Waits until the scheduled backups contain every write acknowledged so far.
 pub(crate) fn await_backup(cluster: &mut Cluster) {
     record_event("check", "backups");
     let acknowledged: u64 =
@@ -338,7 +342,7 @@ fn run_etcdctl(cluster: &Cluster, arguments: &str) -> Result<(), String> {
     cluster.etcdctl(&cluster.members(), arguments).map(drop)
 }
 
-/// Continues the cluster's backups, and merges them into the file `backup.db`.
+/// Takes an incremental backup, and merges the cluster's backups into `backup.db`.
 fn back_up(cluster: &mut Cluster) -> Result<(), String> {
     let acknowledged: u64 =
         cluster.command_clients("revision").parse().expect("a revision is a number");

@@ -1,8 +1,10 @@
-//! Compares how often applications with default settings fail on etcd and on etcdd.
+//! Compares how often applications with default client settings fail on etcd and on etcdd.
 //!
-//! Each trial is one fault in a new cluster of three members, with all applications side by side
-//! (`integration/clients/nemesis/parity.go`). Clients without a login need a cluster of their own.
-//! Chance decides some cells, so a fault is repeated while etcdd has done worse in one every time.
+//! Each trial injects one fault into a new three-member cluster, while all applications run
+//! concurrently (`integration/clients/nemesis/parity.go`). Unauthenticated clients need a separate
+//! cluster. A trial produces a table, and each cell counts the failures of one case. Some cells
+//! depend on chance, so trials are repeated as long as there is a cell in which etcdd has done
+//! worse every time.
 
 mod api_server;
 mod fault;
@@ -24,14 +26,14 @@ use crate::cluster::Cluster;
 use crate::plan::{Pacing, Security, Setup, SetupKind};
 use crate::run::isolated_in;
 
-/// etcdd fails a cell if it does worse so often in a row. Among the hundred cells that chance
-/// decides, that takes hundreds of runs to happen by chance.
+/// etcdd fails a cell if it does worse than etcd in this many trials in a row. With about a hundred
+/// cells that depend on chance, a false alarm happens once in hundreds of runs.
 const TRIALS_MAX: usize = 10;
 
 /// How long the applications run before and after the fault.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 
-/// The file in which a trial leaves its table.
+/// The file to which a trial writes its table.
 const OUTCOMES: &str = "outcomes.json";
 
 /// Compares applications with default settings on etcd and on etcdd, under fixed faults
@@ -67,7 +69,7 @@ pub(crate) enum ServerKind {
     Etcd,
 }
 
-/// The outcomes in one cell of the table.
+/// The failure count and the total count in one cell of the table.
 #[derive(Default)]
 struct Tally {
     failed: u64,
@@ -75,7 +77,7 @@ struct Tally {
 }
 
 impl Parity {
-    /// Runs the comparison on this many pairs of clusters at a time.
+    /// Runs the comparison on `jobs` pairs of clusters at a time.
     pub(crate) fn run(&self, bin_dir: &Path, jobs: u8) -> ExitCode {
         let faults =
             if self.faults.is_empty() { ParityFault::value_variants() } else { &self.faults };
@@ -93,7 +95,7 @@ impl Parity {
         if worse == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 
-    /// Runs one trial, and ends this process.
+    /// Runs one trial in this process, and exits.
     pub(crate) fn run_trial(&self, server: ServerKind, bin_dir: &Path) -> ! {
         let (fault, clients) = (self.faults[0], self.clients[0]);
         let kind = if server == ServerKind::Etcd { SetupKind::Etcd } else { SetupKind::Raft };
@@ -102,7 +104,7 @@ impl Parity {
         let setup =
             Setup { kind, voters: 3, replicas: 0, has_proxy: false, security, components: &[] };
         let mut cluster = Cluster::new(setup, fastrand::u64(..), Pacing::Fixed, bin_dir);
-        // Hundreds of clients share the members' processors.
+        // Hundreds of clients share the CPUs with the members, so password hashing must be cheap.
         cluster.flags = &["--bcrypt-cost=4"];
         cluster.bootstrap();
         let members = fault.members_by_target(&mut cluster);
@@ -122,12 +124,13 @@ impl Parity {
         process::exit(0)
     }
 
-    /// Prints the cells with failures. Returns the number in which etcdd has always done worse.
+    /// Compares both servers under one fault, and prints the cells with failures. Returns the
+    /// number of cells in which etcdd did worse in every trial.
     fn compare(&self, bin_dir: &Path, fault: ParityFault, clients: Clients) -> usize {
         let (mut sums, mut trials) = (BTreeMap::<String, [Tally; 2]>::new(), 0);
         let mut passed = BTreeSet::new();
         while trials < self.trials.max(1) || passed.len() < sums.len() && trials < TRIALS_MAX {
-            // Both run at once, so that they share any disturbance of the machine.
+            // Run both servers concurrently, so that noise on the host affects them equally.
             let [ours, theirs] = thread::scope(|scope| {
                 let run = |one| scope.spawn(move || spawn_trial(bin_dir, one, fault, clients));
                 [ServerKind::Etcdd, ServerKind::Etcd]

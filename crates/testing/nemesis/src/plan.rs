@@ -1,4 +1,5 @@
-//! What a seed chooses: the setup, and the faults and the operator's step of each round.
+//! Generates the plan of a nemesis run from a seed: the cluster setup, and each round's faults and
+//! operator step.
 
 use std::iter;
 use std::time::Duration;
@@ -12,7 +13,7 @@ pub(crate) struct Setup {
     pub(crate) replicas: usize,
     pub(crate) has_proxy: bool,
     pub(crate) security: Security,
-    /// The flags that choose other parts than the defaults.
+    /// The flags that select non-default components, such as another storage engine.
     pub(crate) components: &'static [&'static str],
 }
 
@@ -22,11 +23,11 @@ pub(crate) enum SetupKind {
     Journal,
     /// All machines run with `--autopilot` and the same flags.
     Autopilot,
-    /// Members keep their logs as they do by default, and snapshots take several seconds.
+    /// Members retain their Raft logs as they do by default, and snapshots take several seconds.
     CatchUp,
-    /// All founders but one run etcd.
+    /// All bootstrap members but one run etcd.
     MixedWithEtcd,
-    /// All founders but one run an earlier release.
+    /// All bootstrap members but one run an earlier etcdd release.
     MixedWithRelease,
     /// All members run etcd, for comparison.
     Etcd,
@@ -39,13 +40,14 @@ pub(crate) enum Security {
     TlsAndUsers,
 }
 
-/// Members are chosen by rank. The leader has rank 0, and ranks wrap around.
+/// One round of faults, overlapping with one operator step. Targets are given by rank: the leader
+/// has rank 0, and ranks wrap around.
 #[derive(Clone, Debug)]
 pub(crate) struct Round {
     pub(crate) faults: Vec<(Fault, usize)>,
     /// The time between two faults.
     pub(crate) gap: Duration,
-    /// The least time for which all faults last.
+    /// The minimum time for which all faults stay active together.
     pub(crate) hold: Duration,
     pub(crate) step: (Step, Order, usize),
     /// The percentage of the step's actions that precede the faults.
@@ -57,7 +59,7 @@ pub(crate) enum Fault {
     Kill,
     KillAll,
     Terminate,
-    /// A kill, and a start at once.
+    /// Kills the member, and restarts it immediately.
     Restart,
     Pause,
     Isolate,
@@ -81,14 +83,15 @@ pub(crate) enum Step {
     Move,
     /// Removes a member, and adds it again without its data.
     Replace,
-    /// Empties a member's disk, and lets the member repair itself.
+    /// Wipes a member's disk, and lets the member repair itself.
     Wipe,
     /// Keeps a member down until only the leader's log has the entries that it needs.
     FallBehind,
     UpdateUrl,
-    /// Replaces etcd or the last release on a member, and finishes after the last one.
+    /// Upgrades one member from etcd or the earlier release. Once all members are upgraded,
+    /// finishes the upgrade.
     Upgrade,
-    /// Takes that back.
+    /// Rolls one member back to etcd or the earlier release.
     Downgrade,
     Compact,
     Defragment,
@@ -99,21 +102,21 @@ pub(crate) enum Step {
     LoseMachine,
     /// Drains a member, and restarts it or ends the drain.
     Drain,
-    /// Asks the autopilot for more voters, and then for the former number.
+    /// Raises the autopilot's voter count, and then lowers it again.
     Resize,
 }
 
-/// Whether the operator follows the manual.
+/// Whether the operator performs a step's actions in the documented order.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Order {
     Right,
     Wrong,
 }
 
-/// Whether a run adapts to the speed of its machine.
+/// Whether a run adapts to the speed of the host.
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub(crate) enum Pacing {
-    /// Faults last until the checks of liveness pass, and clients slow down if answers are late.
+    /// Faults last until the liveness checks pass, and clients slow down if responses are late.
     Adaptive,
     /// Faults last for the planned time, and calls have a fixed rate, so that runs can be compared.
     Fixed,
@@ -128,13 +131,14 @@ const COMPONENT_FLAGS: [&[&str]; 6] = [
     &["--consensus=raftrs"],
 ];
 
-/// The kinds of setups without a flag of their own. A change gives the seeds other plans.
+/// The setup kinds that are used unless a flag selects one. Changing this list changes the plan of
+/// every seed.
 pub(crate) const KINDS: &[SetupKind] = {
     use SetupKind::{Journal, MixedWithEtcd, MixedWithRelease, Raft};
     &[Raft, Raft, Raft, Raft, Journal, MixedWithEtcd, MixedWithRelease]
 };
 
-/// The setup and the endless rounds of a seed.
+/// Returns the setup of a seed, and an endless sequence of rounds.
 pub(crate) fn generate(
     seed: u64,
     kinds: &'static [SetupKind],
@@ -159,7 +163,7 @@ pub(crate) fn generate(
     let (faults, steps) = (setup.faults(), setup.steps());
     let rounds = iter::repeat_with(move || {
         let rng = &mut rng;
-        // Faults often share a member, so that many rounds keep a quorum.
+        // Faults often target the same member, so that many rounds keep a quorum.
         let common_target = rng.usize(..3);
         let rank = |rng: &mut Rng| if rng.bool() { common_target } else { rng.usize(..7) };
         let mut round = Round {
@@ -170,7 +174,8 @@ pub(crate) fn generate(
             head_start: rng.usize(..100),
         };
         if kind == Autopilot && round.step.0 == Step::Wipe {
-            // A wipe precedes the faults. During a replacement, it could hit one of two voters.
+            // Wipe before the faults start. While the autopilot replaces a member, a wipe could hit
+            // one of only two voters.
             round.head_start = round.head_start.max(50);
         }
         if kind == CatchUp {
@@ -183,7 +188,7 @@ pub(crate) fn generate(
 }
 
 impl Setup {
-    /// The nearest setup that etcd has.
+    /// Returns the closest setup that etcd supports.
     pub(crate) fn for_etcd(self) -> Self {
         Self { kind: SetupKind::Etcd, replicas: 0, components: &[], ..self }
     }
@@ -192,7 +197,7 @@ impl Setup {
         use Fault::*;
         let mut faults = vec![Kill, KillAll, Terminate, Restart, Pause, BusyProcessors];
         faults.extend([FullDisk, StalledDisk, DiskErrors]);
-        // After a power cut, these parts may refuse their data, also on a majority.
+        // These Raft logs may reject their data after a power cut, even on a majority of members.
         if !self.components.iter().any(|flag| flag.starts_with("--raft-log")) {
             faults.extend([PowerCut, PowerCutOfAll]);
         }

@@ -1,4 +1,4 @@
-//! The run of one seed, in its own namespaces. A failed check is a panic.
+//! Runs one seed in its own namespaces. A failed check panics.
 
 use std::fs::File;
 use std::panic::{self, AssertUnwindSafe};
@@ -13,8 +13,8 @@ use crate::operator::{Procedure, add_replicas, await_backup, restore};
 use crate::plan::{Pacing, Round, SetupKind, Step};
 use crate::timeline::record_event;
 
-/// A command that runs its arguments with a network, mounts and processes of their own. The kernel
-/// removes all of these when it ends.
+/// Returns a command that runs its arguments in new network, mount and PID namespaces. The kernel
+/// cleans up all of them when the command exits.
 pub(crate) fn isolated() -> Command {
     let prepare = "mount -t tmpfs run /run && ip link set lo up && \"$@\"";
     let mut command = Command::new("unshare");
@@ -22,17 +22,17 @@ pub(crate) fn isolated() -> Command {
     command
 }
 
-/// Like [`isolated`], in this directory and with its output in `run.log` there.
+/// Like [`isolated`], but runs in `directory` and writes the output to `run.log` there.
 pub(crate) fn isolated_in(directory: &Path) -> Command {
     let log = File::create(directory.join("run.log")).expect("the directory is writable");
     let mut command = isolated();
-    // The last lines of the log must be the reason of a failure.
+    // Disable backtraces, so that the last lines of the log show the reason for a failure.
     command.current_dir(directory).env("TMPDIR", "/run").env("RUST_BACKTRACE", "0");
     command.stderr(log.try_clone().expect("a file can be shared")).stdout(log);
     command
 }
 
-/// Plays the rounds, and ends this process.
+/// Bootstraps the cluster, runs the rounds, and exits the process.
 pub(crate) fn run_rounds(
     mut cluster: Cluster,
     rounds: impl Iterator<Item = Round>,
@@ -46,7 +46,7 @@ pub(crate) fn run_rounds(
         }
         cluster.command_clients(&format!("begin {}", cluster.endpoints()));
         if cluster.setup.kind == SetupKind::CatchUp {
-            // A new member needs a snapshot only after a trim.
+            // A new member needs a snapshot only if the Raft log has been trimmed.
             cluster.command_clients("fill");
         }
         rounds.for_each(|round| run_round(&mut cluster, &round, pacing));
@@ -71,7 +71,7 @@ fn run_round(cluster: &mut Cluster, round: &Round, pacing: Pacing) {
     let (step, order, rank) = round.step;
     let mut procedure = Procedure::new(cluster, step, order, ranked[rank % ranked.len()]);
     procedure.advance(cluster, round.head_start);
-    // A member that joins gets faults, too.
+    // A joining member can be the target of faults too.
     ranked.extend(procedure.changing.first().filter(|at| !ranked.contains(at)));
     let mut faults = ActiveFaults::default();
     for &(fault, rank) in &round.faults {
@@ -106,7 +106,7 @@ fn run_round(cluster: &mut Cluster, round: &Round, pacing: Pacing) {
     }
 }
 
-/// Resets a member's connections a few times, because they outlast the partitions of a round.
+/// Resets a member's TCP connections a few times, because they survive a round's short partitions.
 fn interrupt_catch_up(cluster: &mut Cluster, at: usize) {
     for _ in 0..3 {
         cluster.supervise_all();

@@ -1,4 +1,5 @@
-//! What has happened in a run: its faults and steps, and how the clients have fared.
+//! The record of a nemesis run: its faults, its operator actions, and the latency and errors of its
+//! client calls.
 
 use std::fs;
 use std::path::Path;
@@ -6,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use nemesis::GoCall;
 
-/// A call or an event that takes longer counts like an error. An election takes less.
+/// A call or watch event that takes longer than this counts as an error. An election takes less.
 const LATE: Duration = Duration::from_secs(3);
 
 pub(crate) struct RunTimeline {
@@ -15,7 +16,7 @@ pub(crate) struct RunTimeline {
     pub(crate) calls: Vec<GoCall>,
 }
 
-/// Prints a line that the timeline shows.
+/// Prints a timestamped line to the run's log, from which the timeline is built.
 pub(crate) fn record_event(kind: &str, text: &str) {
     let now = UNIX_EPOCH.elapsed().expect("the clock is after 1970");
     println!("{:.3} {kind} {text}", now.as_secs_f64());
@@ -27,18 +28,19 @@ impl RunTimeline {
         Self { log, calls: GoCall::read_all(dir) }
     }
 
-    /// The number of notes of a kind.
+    /// Returns the number of recorded events of a kind, such as `fault`.
     pub(crate) fn count(&self, kind: &str) -> usize {
         self.events().filter(|(_, text)| text.starts_with(kind)).count()
     }
 
-    /// The number of calls that have failed, and of calls and events that were late.
+    /// Returns the number of calls that failed, plus the calls and watch events that were late.
     pub(crate) fn disruptions(&self) -> usize {
         let has_failed = |call: &GoCall| call.error.is_some() && call.watcher.is_none();
         self.calls.iter().filter(|call| has_failed(call) || call.latency > LATE).count()
     }
 
-    /// An SVG file. Time runs downwards, so that each note has a line.
+    /// Renders the timeline as SVG. Time runs downwards, so that each event has its own line of
+    /// text.
     pub(crate) fn plot(&self) -> String {
         let mut text = String::new();
         self.draw(&mut text).expect("drawing into a String does not fail");

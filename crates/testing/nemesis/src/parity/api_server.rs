@@ -1,4 +1,5 @@
-//! A real kube-apiserver with one endpoint, as kubeadm configures it.
+//! Runs a real kube-apiserver with a single etcd endpoint, as kubeadm configures it, and counts its
+//! failed watches.
 
 use std::fs;
 use std::path::Path;
@@ -18,7 +19,8 @@ pub(super) struct ApiServer {
 }
 
 impl ApiServer {
-    /// Waits until the API server is ready, and compacts the history behind its quiet watches.
+    /// Starts the API server and waits until it is ready. Then compacts the history past the
+    /// revisions of its idle watches.
     pub(super) fn start(cluster: &Cluster, member: usize) -> Self {
         fs::write("tokens.csv", "token,admin,1,system:masters\n").expect("it is writable");
         let mut command = Command::new(installed("kubernetes/bin/kube-apiserver"));
@@ -28,7 +30,7 @@ impl ApiServer {
             "--service-account-issuer=https://issuer.invalid",
         ]);
         command.args(["--advertise-address=192.0.2.1", "--bind-address=127.0.0.1"]);
-        // It logs a compacted watch only from this level on.
+        // The API server logs a compacted watch only at this verbosity or higher.
         command.arg("--vmodule=watcher=2");
         command.arg(format!("--service-account-key-file={TLS_DIR}/root.pem"));
         command.arg(format!("--service-account-signing-key-file={TLS_DIR}/root-key.pem"));
@@ -45,7 +47,7 @@ impl ApiServer {
         Self { process, watches: watches.filter(|count| *count > 0).expect("it has watches") }
     }
 
-    /// The table with the number of failed watches, as JSON.
+    /// Returns the trial's table as JSON, with the failed and total numbers of watches.
     pub(super) fn outcomes(self) -> String {
         wait_until_ready();
         let failed = self.process.lines().iter().filter(|line| line.contains(FAILED_WATCH)).count();

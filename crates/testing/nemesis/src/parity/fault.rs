@@ -1,4 +1,4 @@
-//! The faults of the comparison with etcd.
+//! The faults under which `cargo xtask nemesis parity` compares etcdd with etcd.
 
 use std::thread;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::timeline::record_event;
 
 const SHORT: Duration = Duration::from_secs(3);
 
-/// Longer than each timeout and TTL of the applications.
+/// Longer than every timeout and TTL that the applications use.
 const LONG: Duration = Duration::from_secs(15);
 
 const LOSSY: LinkQuality = LinkQuality { lost_percent: 25, ..LinkQuality::PERFECT };
@@ -38,14 +38,14 @@ pub(super) enum ParityFault {
 }
 
 impl ParityFault {
-    /// The members, beginning with the one that the fault hits.
+    /// Returns the members, starting with the target of the fault.
     pub(super) fn members_by_target(self, cluster: &mut Cluster) -> Vec<usize> {
         let (leader, mut members) = (cluster.wait_until_healthy(), cluster.members());
         members.sort_by_key(|&at| (at == leader) != (self == Self::Drain));
         members
     }
 
-    /// Returns when the fault has ended.
+    /// Injects the fault, and blocks until it has been healed.
     pub(super) fn inject(self, cluster: &mut Cluster, members: &[usize]) {
         let target = members[0];
         record_event("fault", &format!("{self:?} m{target}"));
@@ -61,7 +61,7 @@ impl ParityFault {
                 for &at in members {
                     cluster.machines[at].stop(Signal::TERM);
                     cluster.wait_until_healthy();
-                    // Go's client needs a moment to reconnect.
+                    // The Go client needs a moment to reconnect.
                     thread::sleep(SHORT);
                 }
                 return;
