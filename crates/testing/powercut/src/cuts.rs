@@ -1,4 +1,7 @@
-//! Which power cuts a test tries.
+//! Chooses the power cuts that a test tries.
+//!
+//! By default, tests run in a short form with a few fixed seeds. Setting `ETCDD_POWER_CUTS` selects
+//! the long form, which tries random seeds at every sync.
 
 use std::{env, fmt, thread};
 
@@ -6,37 +9,41 @@ use crate::device::Image;
 use crate::disk::Disk;
 use crate::loss::{KEEP_NAMES, KILL_ONLY, LOSE_ALL};
 
-/// The variable with the number of new seeds for each image.
+/// The environment variable that sets the number of random seeds per image.
 const SEED_COUNT_ENV: &str = "ETCDD_POWER_CUTS";
-/// The number of power cuts of a log or an engine in the short form. They take about a second.
+/// The number of power cuts that [`check_recovery`] tries in the short form. They take about a
+/// second.
 const RECOVERY_CUTS_SHORT: usize = 15;
 
-/// A power cut whose result is on the disk. If the test panics, this value prints itself.
+/// A power cut whose result is currently loaded on the disk. If the test panics, dropping this
+/// value prints which cut it was.
 pub struct Cut<'a> {
-    /// The state before the power cut.
+    /// The disk's state before the power cut.
     pub image: &'a Image,
-    /// The seed that has decided what is lost.
+    /// The seed that decided what was lost.
     pub seed: u64,
 }
 
-/// Whether `ETCDD_POWER_CUTS` asks for the long form of the tests.
+/// Whether `ETCDD_POWER_CUTS` is set, which selects the long form of the tests.
 #[must_use]
 pub fn is_long_run() -> bool {
     env::var_os(SEED_COUNT_ENV).is_some()
 }
 
-/// The first seed of a test that counts its seeds itself. The long form prints a new one.
+/// Returns the first seed for a test that iterates over seeds itself. The long form picks a random
+/// seed, and prints it.
 #[must_use]
 pub fn first_seed() -> u64 {
     let new = is_long_run().then(|| fastrand::u32(..).into());
     new.inspect(|seed| println!("the first seed is {seed}")).unwrap_or(LOSE_ALL)
 }
 
-/// Loads one power cut after the other onto the disk, beginning with the last image.
+/// Returns an iterator that loads one power cut after another onto the disk, starting with the last
+/// image.
 ///
-/// The short form takes at most `short_max` images, evenly spread, each with one fixed seed. The
-/// long form takes all, each with as many new seeds as `ETCDD_POWER_CUTS` says, and with as many
-/// of the three extremes.
+/// The short form uses at most `short_max` evenly spaced images, each with one fixed seed. The long
+/// form uses every image. With `ETCDD_POWER_CUTS=N`, each image gets `N` random seeds, and up to
+/// `N` of the three extreme seeds.
 pub fn cuts<'a>(
     disk: &'a Disk,
     images: &'a [Image],
@@ -52,12 +59,13 @@ pub fn cuts<'a>(
     })
 }
 
-/// Ends the recording, calls `check` after each of its [power cuts](cuts()), and prints the totals.
-/// An error of `check` is the reason for which a log or an engine refuses its data.
+/// Stops recording, calls `check` after each [power cut](cuts()), and prints the totals. `check`
+/// returns an error if the Raft log or storage engine under test refuses to open its data.
 ///
 /// # Panics
 ///
-/// If the part refuses although the disk has lost nothing, or after most power cuts.
+/// Panics if the data is rejected although the disk has lost nothing, or if it is rejected after
+/// half of the power cuts or more.
 pub fn check_recovery(disk: &Disk, mut check: impl FnMut(&Cut<'_>) -> Result<(), String>) {
     let (images, mut count, mut rejected) = (disk.images(), 0, 0);
     for cut in cuts(disk, &images, RECOVERY_CUTS_SHORT) {

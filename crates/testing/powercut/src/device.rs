@@ -1,4 +1,5 @@
-//! The state of a disk: its files, its power, its faults and its recording.
+//! The state of a simulated disk: its files, its power, the injected faults and the recorded
+//! images.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -10,25 +11,25 @@ use crate::loss::{KILL_ONLY, LossModel};
 use crate::names::Inode;
 use crate::tree::{ROOT, Tree};
 
-/// A member takes a disk of this size for an ample one.
+/// The default capacity. It is large enough that a member does not consider the disk low on space.
 const CAPACITY_BYTES: u64 = 16 << 30;
 
-/// The calls that a fault affects. Each variant includes those before it.
+/// The file system calls that a fault affects. Each variant includes those before it.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum IoCalls {
     /// Syncs of files and directories.
     Syncs,
-    /// Also all changes of files and names.
+    /// Syncs, and all changes to files and directories.
     Writes,
-    /// Also reads, unless the kernel answers them from its cache.
+    /// Syncs, changes and reads, except for reads that the kernel serves from its cache.
     All,
 }
 
-/// The state of a disk at one moment, with its synced and its unsynced data. It displays that
-/// moment.
+/// A point-in-time copy of a disk, with both its synced and its unsynced data. `Display` describes
+/// when it was taken.
 #[derive(Clone)]
 pub struct Image {
-    /// The number of syncs that were complete.
+    /// The number of syncs that had completed.
     pub syncs: u64,
     /// The file or directory that was being synced, relative to the mount point.
     pub syncing: Option<PathBuf>,
@@ -44,26 +45,27 @@ impl fmt::Display for Image {
     }
 }
 
-/// Executes a call and answers it, or answers it with the error.
+/// A file system call. Given the device, it executes and replies; given an error, it replies with
+/// that error.
 type PendingCall = Box<dyn FnOnce(Result<&mut Device>) + Send>;
 
 pub(crate) struct Device {
     pub(crate) tree: Tree,
     pub(crate) is_on: bool,
-    /// The names in the root that the kernel may still know from before a power cut.
+    /// The entries of the root directory that the kernel may have cached before a power cut.
     pub(crate) stale_names: Vec<OsString>,
     pub(crate) syncs: u64,
-    /// The number of syncs that succeed before the power is cut, and the seed.
+    /// A scheduled power cut: the sync count at which it happens, and its seed.
     pub(crate) planned_cut: Option<(u64, u64)>,
     pub(crate) is_ignored: Box<dyn Fn(&Path) -> bool + Send>,
-    /// `None` unless the disk records.
+    /// The recorded images, or `None` if the disk is not recording.
     pub(crate) images: Option<Vec<Image>>,
     pub(crate) failing: Option<IoCalls>,
     pub(crate) stalled: Option<IoCalls>,
-    /// The stalled calls, each with the id of the thread that waits for it.
+    /// The stalled calls, each with the ID of the thread that is blocked on it.
     pub(crate) waiting: Vec<(u32, PendingCall)>,
     pub(crate) capacity_bytes: u64,
-    /// The space that is taken without any file.
+    /// Space that counts as used without belonging to a file, to simulate a full disk.
     pub(crate) filler_bytes: u64,
 }
 
@@ -85,7 +87,7 @@ impl Device {
         }
     }
 
-    /// Executes, fails or stalls a call. `kind` is the first variant that includes it.
+    /// Executes, fails or stalls a call. `kind` is the narrowest variant that includes the call.
     pub(crate) fn submit(&mut self, kind: IoCalls, thread: u32, call: PendingCall) {
         if !self.is_on || self.failing >= Some(kind) {
             call(Err(Errno::IO));
@@ -126,7 +128,8 @@ impl Device {
         self.load(&self.image(None), seed);
     }
 
-    /// Turns the disk off, with what a power cut leaves of an image.
+    /// Turns the disk off, and replaces its content with the data in `image` that survives a power
+    /// cut.
     pub(crate) fn load(&mut self, image: &Image, seed: u64) {
         self.is_on = false;
         self.resume();

@@ -1,4 +1,4 @@
-//! The controls of a mounted disk.
+//! The handle through which a test mounts a simulated disk and injects faults into it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,14 +9,14 @@ use tempfile::TempDir;
 
 use crate::device::{Device, Image, IoCalls};
 
-/// A mounted file system. It begins empty, with a capacity of 16 GiB. Dropping it ends the mount,
-/// even if files are still open.
+/// A mounted file system, initially empty, with a capacity of 16 GiB. Dropping it unmounts the file
+/// system, even if files are still open.
 pub struct Disk {
     device: Arc<Mutex<Device>>,
     path: PathBuf,
     #[cfg(target_os = "linux")]
     mount: crate::mount::Mount,
-    /// Declared last, because a mount point cannot be removed.
+    /// Declared last so that it is dropped last: a directory cannot be removed while it is mounted.
     temp_dir: Option<TempDir>,
 }
 
@@ -25,7 +25,8 @@ impl Disk {
     ///
     /// # Errors
     ///
-    /// [`io::ErrorKind::Unsupported`] if this machine has no FUSE, or this process may not use it.
+    /// Fails with [`io::ErrorKind::Unsupported`] if FUSE is missing, or this process may not use
+    /// it.
     pub fn mount(directory: &Path) -> io::Result<Self> {
         if cfg!(not(target_os = "linux")) {
             return Err(io::ErrorKind::Unsupported.into());
@@ -50,14 +51,15 @@ impl Disk {
         disk
     }
 
-    /// The mount point.
+    /// Returns the mount point.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Cuts the power. All calls fail with `EIO` until [`power_on`](Self::power_on), including
-    /// stalled ones. The caller must end the programs that use the disk meanwhile.
+    /// Cuts the power. All calls, including stalled ones, fail with `EIO` until
+    /// [`power_on`](Self::power_on). Before turning the disk on, the caller must stop the processes
+    /// that use it.
     pub fn cut_power(&self, seed: u64) {
         self.device.lock().cut_power(seed);
     }
@@ -68,8 +70,9 @@ impl Disk {
         device.planned_cut = Some((device.syncs + nth.saturating_sub(1), seed));
     }
 
-    /// Cuts the power now, and turns it on again after `stop_users` has ended the disk's users. They get
-    /// no errors, but everything that they write meanwhile is lost.
+    /// Simulates a crash: captures the disk's state, calls `stop_users` to stop the processes that
+    /// use the disk, and then applies a power cut to the captured state. Those processes see no
+    /// errors, but everything that they write during `stop_users` is lost.
     pub fn crash(&self, seed: u64, stop_users: impl FnOnce()) {
         let image = self.device.lock().image(None);
         stop_users();
@@ -84,7 +87,8 @@ impl Disk {
 
     /// Turns the disk on with the data that has survived, and cancels a planned cut.
     pub fn power_on(&self) {
-        // The device must not be locked meanwhile, because the kernel waits for calls in the root.
+        // Do not hold the device lock during invalidation, because the kernel waits for pending
+        // calls in the root directory.
         let stale_names = std::mem::take(&mut self.device.lock().stale_names);
         #[cfg(target_os = "linux")]
         stale_names.iter().for_each(|name| self.mount.invalidate(name));
@@ -92,29 +96,29 @@ impl Disk {
         (device.is_on, device.planned_cut) = (true, None);
     }
 
-    /// Makes everything durable, as the kernel does after half a minute.
+    /// Makes everything durable, as the kernel's writeback does after 30 seconds.
     pub fn write_back(&self) {
         self.device.lock().tree.sync_all();
     }
 
-    /// Lets these calls wait until [`resume`](Self::resume) or a power cut.
+    /// Blocks `calls` until [`resume`](Self::resume) or a power cut.
     pub fn stall(&self, calls: IoCalls) {
         self.device.lock().stalled = Some(calls);
     }
 
-    /// The number of calls that wait.
+    /// Returns the number of calls that are blocked.
     #[must_use]
     pub fn stalled_calls(&self) -> usize {
         self.device.lock().waiting.len()
     }
 
-    /// Lets these calls fail with `EIO` until [`resume`](Self::resume) or a power cut. A failed
-    /// call changes nothing.
+    /// Makes `calls` fail with `EIO` until [`resume`](Self::resume) or a power cut. A failed call
+    /// changes nothing.
     pub fn fail(&self, calls: IoCalls) {
         self.device.lock().failing = Some(calls);
     }
 
-    /// Ends stalls and failures, and executes the calls that wait.
+    /// Clears injected stalls and failures, and executes the blocked calls.
     pub fn resume(&self) {
         self.device.lock().resume();
     }
@@ -124,37 +128,38 @@ impl Disk {
         self.device.lock().capacity_bytes = bytes;
     }
 
-    /// Takes all free space except `left_bytes`, as another program would. Space that is freed
+    /// Uses up all free space except `left_bytes`, as another process would. Space that is freed
     /// afterwards can be used again.
     pub fn fill(&self, left_bytes: u64) {
         let mut device = self.device.lock();
         device.filler_bytes += device.free_bytes().saturating_sub(left_bytes);
     }
 
-    /// Frees the space that [`fill`](Self::fill) has taken.
+    /// Frees the space that [`fill`](Self::fill) has used up.
     pub fn unfill(&self) {
         self.device.lock().filler_bytes = 0;
     }
 
-    /// Lets syncs succeed without any effect if `is_ignored` accepts their path, which is relative
-    /// to the mount point. That equals removing these syncs from the program.
+    /// Turns a sync into a successful no-op if `is_ignored` returns true for its path, which is
+    /// relative to the mount point. This is equivalent to deleting those syncs from the code under
+    /// test.
     pub fn ignore_syncs(&self, is_ignored: impl Fn(&Path) -> bool + Send + 'static) {
         self.device.lock().is_ignored = Box::new(is_ignored);
     }
 
-    /// The number of syncs so far. A write that was acknowledged before this call must be in each
-    /// image with at least this number of [syncs](Image::syncs).
+    /// Returns the number of syncs so far. A write that was acknowledged before this call must be
+    /// in every image with at least that many [syncs](Image::syncs).
     #[must_use]
     pub fn syncs(&self) -> u64 {
         self.device.lock().syncs
     }
 
-    /// Takes an image during each sync from now on, before the sync has any effect.
+    /// Starts recording: each later sync takes an image just before it has any effect.
     pub fn record(&self) {
         self.device.lock().images = Some(Vec::new());
     }
 
-    /// Ends the recording. Returns its images, followed by an image of the present state.
+    /// Stops recording. Returns the recorded images, followed by an image of the current state.
     #[must_use]
     pub fn images(&self) -> Vec<Image> {
         let mut device = self.device.lock();
@@ -163,8 +168,8 @@ impl Disk {
         images
     }
 
-    /// Replaces the content with what a power cut leaves of an image, and turns the disk on. No
-    /// program may use the disk meanwhile.
+    /// Replaces the disk's content with the data in `image` that survives a power cut, and turns
+    /// the disk on. No process may use the disk during this call.
     pub fn load(&self, image: &Image, seed: u64) {
         self.device.lock().load(image, seed);
         self.power_on();

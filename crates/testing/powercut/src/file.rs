@@ -1,4 +1,5 @@
-//! The content of a file, as programs read it and as the disk has it.
+//! A simulated file, with separate cached and durable contents, and the rules for which unsynced
+//! writes survive a power cut.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -6,14 +7,15 @@ use std::sync::Arc;
 
 use crate::loss::LossModel;
 
-/// The unit in which the kernel writes files, and in which they take space.
+/// The unit in which the kernel writes files, and in which space is allocated.
 pub(crate) const PAGE_BYTES: u64 = 4096;
 /// The unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
-/// Older changes become durable without a sync. This limits their memory to 256 MiB for a file.
+/// The most unsynced changes per file. Older changes become durable without a sync, which limits
+/// their memory to 256 MiB per file.
 const UNSYNCED_MAX: usize = 1 << 16;
 
-/// Images share their pages.
+/// A copy-on-write page, shared between images.
 type Page = Arc<[u8; PAGE_BYTES as usize]>;
 
 #[derive(Clone, Default)]
@@ -26,7 +28,7 @@ pub(crate) struct File {
     reserved: u64,
 }
 
-/// Missing pages contain zeros.
+/// The content of a sparse file. Missing pages read as zeros.
 #[derive(Clone, Default)]
 struct Content {
     pages: BTreeMap<u64, Page>,
@@ -45,12 +47,13 @@ impl File {
         self.cached.length
     }
 
-    /// The space that the file takes. Written pages count as reserved ones while there are any.
+    /// Returns the space that the file uses. Writes consume reserved pages before they use more
+    /// space.
     pub(crate) fn used_bytes(&self) -> u64 {
         self.reserved.max(self.cached.pages.len() as u64) * PAGE_BYTES
     }
 
-    /// The further space that a write would take.
+    /// Returns the additional space that a write would use.
     pub(crate) fn growth_bytes(&self, offset: u64, bytes: usize) -> u64 {
         let pages = &self.cached.pages;
         let new =
@@ -104,11 +107,11 @@ impl File {
         self.unsynced.drain(..).for_each(|change| self.durable.apply(&change));
     }
 
-    /// What a power cut leaves of the file.
+    /// Returns the file as it would be after a power cut.
     pub(crate) fn after_power_cut(&self, loss: &mut LossModel) -> Self {
         let mut content = self.durable.clone();
         let survival_rate = loss.page_survival_rate();
-        // A file system records the lengths of a file in order, but independently of the pages.
+        // A file system persists length changes in order, but independently of the pages.
         let recorded =
             if survival_rate > 0.0 { loss.surviving_prefix(self.unsynced.len()) } else { 0 };
         for (position, change) in self.unsynced.iter().enumerate() {
@@ -120,7 +123,7 @@ impl File {
                 Change::Extend(_) | Change::Truncate(_) if position < recorded => {
                     content.apply(change);
                 }
-                // Later pages are in new blocks, which the file does not get.
+                // This truncation is lost. Later writes went to new blocks, so they are lost too.
                 Change::Truncate(_) => break,
                 Change::Page(..) | Change::Extend(_) => {}
             }
@@ -158,7 +161,7 @@ impl Content {
         }
     }
 
-    /// Writes some sectors of a page.
+    /// Simulates a torn write, in which only some sectors of a page reach the disk.
     fn tear(&mut self, number: u64, new: &Page, loss: &mut LossModel) {
         let mut page = self.page(number);
         let sectors = Arc::make_mut(&mut page).chunks_mut(SECTOR_BYTES);
@@ -169,7 +172,7 @@ impl Content {
     }
 }
 
-/// The pages that some bytes of a file are in, and the range in each.
+/// Splits a byte range of a file into page numbers, each with the range within that page.
 fn page_ranges(offset: u64, bytes: usize) -> impl Iterator<Item = (u64, Range<usize>)> {
     let end = offset + bytes as u64;
     (offset / PAGE_BYTES..end.div_ceil(PAGE_BYTES)).map(move |number| {

@@ -1,4 +1,4 @@
-//! Answers the kernel's requests. The kernel itself keeps the locks on files.
+//! Implements the FUSE operations of the simulated disk. File locks are left to the kernel.
 
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
@@ -19,14 +19,14 @@ use crate::file::{File, PAGE_BYTES};
 use crate::names::Inode;
 use crate::tree::Node;
 
-/// How long the kernel may cache names and attributes. Any time is correct, because all changes
+/// How long the kernel may cache names and attributes. Any value is correct, because all changes
 /// pass through the kernel, and a power cut replaces all inodes below the root.
 const CACHE_TTL: Duration = Duration::from_secs(60);
 const NAME_BYTES_MAX: u32 = 255;
 /// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
 
-/// The entries that a directory had when it was opened, so that removals do not shift the others.
+/// A directory's entries as of `opendir`, so that removals do not shift the `readdir` offsets.
 type Listing = Vec<(OsString, FileAttr)>;
 
 pub(crate) struct Fuse {
@@ -34,7 +34,7 @@ pub(crate) struct Fuse {
     listings: Arc<Mutex<HashMap<u64, Listing>>>,
 }
 
-/// Submits a call to the device. `$work` returns a result, and `$answer` replies with its value.
+/// Submits a call to the device. `$work` executes it, and `$answer` sends the reply if it succeeds.
 macro_rules! serve {
     ($fuse:ident, $kind:ident, $request:ident, $reply:ident, $work:expr, $answer:expr) => {{
         let call = move |device: Result<&mut Device>| match device.and_then($work) {

@@ -1,42 +1,44 @@
-//! A file system for tests that loses unsynced data when its power is cut. It can also stall, fail
-//! and fill. It is in memory, and programs use it through FUSE.
+//! An in-memory FUSE file system for tests, which loses unsynced data on a simulated power cut. It
+//! can also stall, return I/O errors and run out of space.
 //!
 //! ```text
 //!   let disk = Disk::temporary();
 //!
-//!   one cut:     disk.cut_power(seed);  kill the program;  disk.power_on();  start it again
+//!   one cut:     disk.cut_power(seed);  kill the process;  disk.power_on();  restart it
 //!
-//!   every sync:  disk.record();  run the program;  end it
-//!                for cut in cuts(&disk, &disk.images(), 20) { start it again;  check it;  end it }
+//!   every sync:  disk.record();  run the workload;  stop it
+//!                for cut in cuts(&disk, &disk.images(), 20) { restart it;  check it;  stop it }
 //! ```
 //!
 //! # What a power cut loses
 //!
-//! - A sync of a file makes its content and its length durable, but not its name.
-//! - A sync of a directory makes its entries durable, but not its own name.
-//! - Each unsynced sector of 512 bytes has any of its versions since the last sync. The length is
-//!   one of those since then. So a file can have its new length, and zeros for its content.
-//! - Each unsynced creation, link, rename and removal survives completely or not at all. They
-//!   survive in any combination, except that the changes of one name stay in order, and that a
-//!   directory is only removed when it is empty.
+//! - Syncing a file makes its content and length durable, but not its directory entry.
+//! - Syncing a directory makes its entries durable, but not its own entry in its parent.
+//! - Each unsynced 512-byte sector reverts to any version that it has had since the last sync, and
+//!   so does the file's length. A file can therefore have its new length, but contain zeros.
+//! - Each unsynced create, link, rename and unlink survives completely or not at all. They survive
+//!   in any combination, except that changes to the same name stay in order, and that a directory
+//!   is removed only if it is empty.
 //!
-//! The seed decides. [`LOSE_ALL`], [`KEEP_NAMES`] and [`KILL_ONLY`] are the seeds of extremes.
+//! A seed decides what survives. [`LOSE_ALL`], [`KEEP_NAMES`] and [`KILL_ONLY`] select the extreme
+//! cases.
 //!
 //! # Invariants
 //!
-//! - The mount ends with its [`Disk`], and also if the test's process is killed.
-//! - A process that waits for a stalled disk can be killed.
-//! - Files that were open at a power cut cannot change the disk afterwards.
+//! - The file system is unmounted when its [`Disk`] is dropped, or when the test process is killed.
+//! - A process that is blocked on a stalled disk can be killed.
+//! - Files that were open during a power cut cannot modify the disk afterwards.
 //!
 //! # Known limits
 //!
-//! - It needs Linux, `/dev/fuse` and the right to mount.
-//! - It has only files and directories. Owners and modes are durable at once, and not enforced.
-//! - The kernel answers some reads from its cache, even while the disk is off.
+//! - It needs Linux, `/dev/fuse` and permission to mount.
+//! - It supports only regular files and directories. Owners and modes are durable immediately, and
+//!   are not enforced.
+//! - The kernel serves some reads from its cache, even while the disk is off.
 //!
 //! # Where to start
 //!
-//! [`Disk`]. `file.rs` and `names.rs` decide what a power cut loses.
+//! Start with [`Disk`]. `file.rs` and `names.rs` decide what a power cut loses.
 
 #![cfg_attr(not(target_os = "linux"), expect(unused, reason = "only Linux can mount a disk"))]
 

@@ -1,21 +1,21 @@
-//! What a seed means.
+//! Turns a seed into decisions about which unsynced changes survive a power cut.
 
 use fastrand::Rng;
 
 /// The seed of a power cut that loses everything that was not synced.
 pub const LOSE_ALL: u64 = 0;
-/// The seed of a power cut that keeps all names, and loses all unsynced content of files.
+/// The seed of a power cut that keeps all directory changes, and loses all unsynced file content.
 pub const KEEP_NAMES: u64 = 1;
 /// The seed that stands for a killed process instead of a power cut. Nothing is lost, but unsynced
 /// data stays unsynced, so the next power cut can lose it.
 pub const KILL_ONLY: u64 = u64::MAX;
 
-/// The decisions of one power cut.
+/// Makes the random decisions of one power cut.
 pub(crate) struct LossModel {
     random: Rng,
-    /// The probability that a change of names survives.
+    /// The probability that a directory change survives.
     names: f32,
-    /// The probabilities that a page survives. Each file draws one of them.
+    /// The possible probabilities that a page survives. One of them is chosen for each file.
     pages: &'static [f32],
 }
 
@@ -34,7 +34,7 @@ impl LossModel {
         self.happens(self.names)
     }
 
-    /// The probability that a page of the next file survives.
+    /// Chooses the probability that a page of the next file survives.
     pub(crate) fn page_survival_rate(&mut self) -> f32 {
         self.pages[self.random.usize(..self.pages.len())]
     }
@@ -43,7 +43,7 @@ impl LossModel {
         self.random.f32() < probability
     }
 
-    /// How many of some ordered changes survive.
+    /// Chooses how many changes survive out of `changes` that must persist in order.
     pub(crate) fn surviving_prefix(&mut self, changes: usize) -> usize {
         if self.random.bool() { changes } else { self.random.usize(..=changes) }
     }

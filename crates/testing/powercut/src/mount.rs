@@ -1,4 +1,5 @@
-//! Mounts a device, and makes sure that neither the mount nor a waiting process outlives the test.
+//! Mounts a simulated disk, and ensures that neither the mount nor a blocked process outlives the
+//! test.
 
 use std::ffi::{CString, OsStr};
 use std::fs::{self, File};
@@ -21,18 +22,19 @@ use rustix::process::{Signal, getegid, geteuid};
 use crate::device::Device;
 use crate::fuse::Fuse;
 
-/// How long a killed process may still wait for a stalled call.
+/// How often to check for killed processes that are blocked on a stalled call.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Unmounts `$2` when the thread `$1` has ended. The end of the input would not suffice: a killed
-/// process keeps its pipes while one of its threads waits for its own file system.
+/// A script that unmounts `$2` once the thread `$1` has exited. Waiting for EOF on stdin would not
+/// suffice: a killed process keeps its pipes open while one of its threads is blocked on its own
+/// file system.
 const WATCHDOG: &str = r#"while [ -e "$1" ]; do read -t 1; done; umount -c -f -l "$2""#;
 
 pub(crate) struct Mount {
     path: PathBuf,
     notifier: Option<Notifier>,
     watchdog: Option<Child>,
-    /// Dropping it ends the thread that releases killed processes.
+    /// Dropping this sender stops the thread that unblocks killed processes.
     _alive: mpsc::Sender<()>,
 }
 
@@ -61,12 +63,12 @@ impl Mount {
         watchdog.args(["-c", WATCHDOG, "powercut"]);
         watchdog.arg(reported.recv().map_err(io::Error::other)??).arg(path);
         watchdog.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        // A signal to the test's process group must not end the watchdog.
+        // A signal to the test's process group must not kill the watchdog.
         this.watchdog = Some(watchdog.process_group(0).spawn()?);
         Ok(this)
     }
 
-    /// Removes a name in the root from the kernel's cache, with everything below it.
+    /// Evicts an entry of the root directory, and everything below it, from the kernel's cache.
     pub(crate) fn invalidate(&self, name: &OsStr) {
         let notifier = self.notifier.as_ref().expect("the session has begun");
         notifier.inval_entry(INodeNo::ROOT, name).expect("the file system is mounted");
@@ -75,7 +77,7 @@ impl Mount {
 
 impl Drop for Mount {
     fn drop(&mut self) {
-        // `FORCE` fails all calls that wait, and ends the session.
+        // `FORCE` fails all blocked calls, and closes the FUSE session.
         let unmounted = unmount(&self.path, UnmountFlags::FORCE | UnmountFlags::DETACH);
         let killed = self.watchdog.iter_mut().try_for_each(|watchdog| {
             watchdog.kill()?;
@@ -97,14 +99,15 @@ fn attach(path: &Path) -> io::Result<File> {
     Ok(channel)
 }
 
-/// Fails the stalled calls of killed processes, because the kernel lets them wait for the answer.
+/// Fails the stalled calls of killed processes, which the kernel keeps blocked until it gets a
+/// reply.
 fn release_killed(device: &mut Device) {
     let killed = device.waiting.extract_if(.., |(thread, _)| is_killed(*thread));
     killed.for_each(|(_, call)| call(Err(Errno::IO)));
 }
 
 fn is_killed(thread: u32) -> bool {
-    // The kernel's own calls have no thread.
+    // Calls that the kernel itself issues have no thread, and so no status file.
     let status = fs::read_to_string(format!("/proc/{thread}/status")).unwrap_or_default();
     let pending = status.lines().find_map(|line| line.strip_prefix("SigPnd:"));
     let pending = pending.and_then(|signals| u64::from_str_radix(signals.trim(), 16).ok());

@@ -1,4 +1,5 @@
-//! The entries of all directories, as programs see them and as the disk has them.
+//! The entries of all directories, with separate cached and durable states, and the rules for which
+//! unsynced changes survive a power cut.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -6,9 +7,9 @@ use std::path::PathBuf;
 
 use crate::loss::LossModel;
 
-/// The number of a file or a directory.
+/// The inode number of a file or directory.
 pub(crate) type Inode = u64;
-/// A directory, and a name in it.
+/// The inode of a directory, and a file name within it.
 pub(crate) type EntryName = (Inode, OsString);
 
 #[derive(Clone, Default)]
@@ -38,7 +39,7 @@ impl DirEntries {
         entries.map(|((_, name), inode)| (name, *inode))
     }
 
-    /// A path of the inode. It is empty for the root, and for a removed file.
+    /// Returns one of the inode's paths. The path is empty for the root and for an unlinked file.
     pub(crate) fn path(&self, inode: Inode) -> PathBuf {
         let entry = self.cached.iter().find(|(_, named)| **named == inode);
         entry.map_or_else(PathBuf::new, |((directory, name), _)| self.path(*directory).join(name))
@@ -66,19 +67,20 @@ impl DirEntries {
         self.persist(|_| true);
     }
 
-    /// The inodes to which a power cut can return a name.
+    /// Returns the inodes whose unlink is not yet durable, and which a power cut can therefore
+    /// restore.
     pub(crate) fn revivable(&self) -> BTreeSet<Inode> {
         self.unsynced.iter().filter_map(|change| change.unlinked).collect()
     }
 
-    /// What a power cut leaves of the names.
+    /// Returns the entries as they would be after a power cut.
     pub(crate) fn after_power_cut(&self, loss: &mut LossModel) -> Self {
         let mut names = self.clone();
         names.persist(|_| loss.keeps_name());
         Self { cached: names.durable.clone(), durable: names.durable, unsynced: Vec::new() }
     }
 
-    /// A copy in which the inodes have other numbers.
+    /// Returns a copy in which each inode number is mapped through `numbers`.
     pub(crate) fn renumbered(&self, numbers: &BTreeMap<Inode, Inode>) -> Self {
         let name = |(directory, name): &EntryName| (numbers[directory], name.clone());
         let entry = |(old, inode): (&EntryName, &Inode)| (name(old), numbers[inode]);
@@ -94,8 +96,8 @@ impl DirEntries {
         }
     }
 
-    /// Makes the chosen changes durable, and the earlier ones that they depend on: those of the
-    /// same names, and those in a directory that they remove.
+    /// Makes the chosen changes durable, along with the earlier changes that they depend on:
+    /// changes to the same names, and changes inside a directory that they remove.
     fn persist(&mut self, mut is_chosen: impl FnMut(&Change) -> bool) {
         let (mut names, mut unlinked) = (BTreeSet::new(), BTreeSet::new());
         let newest_first = self.unsynced.drain(..).rev();

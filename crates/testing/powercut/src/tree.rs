@@ -1,5 +1,5 @@
-//! Files and directories. The kernel has checked the types and the existence of names before it
-//! asks for a change.
+//! The inode table and directory tree of a simulated disk. The operations assume that the kernel
+//! has already checked file types and whether names exist.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,20 +11,21 @@ use crate::file::File;
 use crate::loss::LossModel;
 use crate::names::{DirEntries, EntryName, Inode};
 
-/// FUSE defines this number.
+/// The inode number of the root directory, as defined by FUSE.
 pub(crate) const ROOT: Inode = 1;
 
 #[derive(Clone)]
 pub(crate) struct Tree {
     nodes: BTreeMap<Inode, Node>,
     pub(crate) names: DirEntries,
-    /// No number is used twice, so a power cut makes open files and the kernel's cache obsolete.
+    /// Inode numbers are never reused, so a power cut invalidates open files and the kernel's
+    /// cache.
     last_inode: Inode,
 }
 
 #[derive(Clone)]
 pub(crate) struct Node {
-    /// `None` for a directory. Images share the files that have not changed.
+    /// The file's content, or `None` for a directory. Images share unchanged files.
     pub(crate) file: Option<Arc<File>>,
     pub(crate) mode: u32,
     pub(crate) user: u32,
@@ -113,7 +114,7 @@ impl Tree {
         files.for_each(|file| Arc::make_mut(file).sync());
     }
 
-    /// Replaces this tree with what a power cut leaves of another one.
+    /// Replaces this tree with the data in `source` that survives a power cut.
     pub(crate) fn load(&mut self, source: &Self, loss: &mut LossModel) {
         self.nodes.retain(|inode, _| *inode == ROOT);
         self.names = DirEntries::default();
@@ -136,7 +137,7 @@ impl Tree {
         self.names.sync_all();
     }
 
-    /// Replaces this tree with a copy of another one, in which no file is open.
+    /// Replaces this tree with a complete copy of `source`, in which no file is open.
     pub(crate) fn load_intact(&mut self, source: &Self) {
         let mut numbers: BTreeMap<_, _> =
             source.nodes.keys().copied().zip(self.last_inode..).collect();

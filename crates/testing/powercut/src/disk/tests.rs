@@ -1,4 +1,4 @@
-//! The disk, as programs see it through the kernel.
+//! Tests the simulated disk through ordinary file system calls.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -15,7 +15,8 @@ fn sync(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// Everything that `observe` finds after power cuts at this moment.
+/// Applies 200 different power cuts to the current state, and returns the distinct results of
+/// `observe`.
 fn outcomes<T: Ord>(disk: &Disk, observe: impl Fn() -> T) -> BTreeSet<T> {
     let image = disk.images().remove(0);
     (0..200).inspect(|seed| disk.load(&image, *seed)).map(|_| observe()).collect()
@@ -125,7 +126,8 @@ fn a_stalled_call_waits_until_the_disk_resumes_or_its_process_is_killed() {
 
 #[test]
 fn a_mount_ends_when_the_disk_is_dropped_or_its_process_is_killed() {
-    /// The test runs itself as a child, which gets its mount point in this variable.
+    /// The test runs itself as a child process, and passes the mount point in this environment
+    /// variable.
     const CHILD: &str = "ETCDD_POWERCUT_CHILD";
     if let Some(path) = env::var_os(CHILD) {
         let disk = Disk::mount(path.as_ref()).unwrap();
