@@ -1,12 +1,19 @@
 //! The invariants of a simulation, checked after every event.
 //!
-//! These modules know the whole cluster, and their data survives restarts of members. [`consensus`]
-//! checks leaders and commits, [`responses`] the results of commands and reads, [`durable`] the
-//! durable data of a member, [`real_time`] that answers respect real time, [`leases`] that no lease
-//! expires early, [`linearizability`] that an order explains what clients saw, without any other knowledge,
-//! [`requests`] that each request is applied at most once, [`retention`] that automatic compaction
-//! keeps enough history, [`upkeep`] alarms, repairs and promotions, and [`watching`] what watchers
-//! receive. With a journal, [`journal_history`] checks that members apply only its durable entries.
+//! These checks see the whole cluster, and their data survives member restarts.
+//!
+//! - [`consensus`]: Raft's safety properties for leaders, logs and commits.
+//! - [`responses`]: commands and reads have the same results as in the model.
+//! - [`durable`]: a member loses no durable data in a crash.
+//! - [`real_time`]: responses respect real-time order.
+//! - [`leases`]: no lease expires early.
+//! - [`linearizability`]: some order of the calls explains what clients saw. This check uses
+//!   nothing but the calls and their responses.
+//! - [`requests`]: each request is applied at most once.
+//! - [`retention`]: automatic compaction retains enough history.
+//! - [`upkeep`]: alarms, repairs and promotions are justified.
+//! - [`watching`]: watchers receive the right events.
+//! - [`journal_history`]: with a journal, members apply only its durable entries.
 
 pub(crate) mod consensus;
 pub(crate) mod durable;
@@ -31,37 +38,38 @@ pub use crate::violation::Violation;
 pub(crate) use crate::violation::ensure;
 use crate::world::Oracles;
 
-/// Everything that the checks know about a run.
+/// The cluster-wide state that the checks accumulate during a run.
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
     /// The model, to which all committed entries are applied.
     pub(crate) model: Model,
     /// The leader of each term.
     leaders: BTreeMap<Term, NodeId>,
-    /// Every entry that the founders started with or that a leader created, by index and term. The
-    /// second value is the term of the entry before it, known once a log has written both.
+    /// Every bootstrap entry and every entry that a leader created, by index and term. The second
+    /// value is the term of the preceding entry, known once a log has written both.
     entries: BTreeMap<(Index, Term), (EntryContent, Option<Term>)>,
-    /// For each committed entry its term, and the term of the leader that committed it.
+    /// For each committed index: the entry's term, and the term of the leader that committed it.
     commits: BTreeMap<Index, (Term, Term)>,
-    /// Every entry that was handed to a state machine, by index.
+    /// Every entry that a state machine has applied, by index.
     applied: BTreeMap<Index, (Term, EntryContent)>,
-    /// The indexes of these entries, by their request IDs.
+    /// The index of each applied entry, by its request ID.
     requests: BTreeMap<u64, Index>,
-    /// The requests that a node has refused with the promise that they have no effect.
+    /// The IDs of requests that a node has rejected, and that therefore must never be applied.
     refused: BTreeSet<u64>,
     /// The hash of the state after each index at which a member has published it.
     state_hashes: BTreeMap<Index, u64>,
     /// The size of the stored data, by index and last finished compaction.
     sizes: BTreeMap<(Index, Revision), u64>,
-    /// The hash of the keyspace, by hashed and compacted revision.
+    /// The keyspace hashes, by hash revision and compact revision.
     kv_hashes: BTreeMap<(i64, i64), u32>,
     /// Whether each membership change was accepted.
     conf_changes: BTreeMap<Index, bool>,
-    /// How many facts were compared with known ones.
+    /// The number of comparisons that the checks have made.
     pub(crate) compared: u64,
     /// How often each situation occurred.
     pub(crate) tally: Tally,
-    /// Whether comparisons with the model are off, so that only other checks can find a violation.
+    /// Whether comparisons with the model are disabled, so that only other checks can find a
+    /// violation.
     pub(crate) ignores_model: bool,
 }
 
@@ -70,7 +78,7 @@ impl Checks {
         Self { ignores_model: oracles == Oracles::LinearizabilityOnly, ..Self::default() }
     }
 
-    /// Passes on the result of a comparison with the model, unless these are off.
+    /// Returns the result of a comparison with the model, or `Ok` if such comparisons are disabled.
     pub(crate) fn model_result(&self, result: Result<(), Violation>) -> Result<(), Violation> {
         if self.ignores_model { Ok(()) } else { result }
     }

@@ -10,30 +10,30 @@ pub(crate) const NOMINAL_RATE: u64 = 1_000;
 /// A clock that can run fast or slow, stand still, and be set forward or back.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
-    /// What the clock showed at the simulation time `at`. Since then it has run at `rate`.
+    /// The clock's reading at the simulation time `base_at`. Since then it has run at `rate`.
     base: Time,
     base_at: Time,
     /// In thousandths of the simulation's rate; 0 for a clock that stands still.
     rate: u64,
-    /// The latest time that the clock showed before it was set back.
+    /// The latest reading before the clock was set back.
     high_water: Time,
 }
 
 impl Clock {
-    /// A clock that shows this time when the simulation begins.
+    /// Creates a clock with this reading at the start of the simulation.
     pub(crate) fn new(base: Duration) -> Self {
         Self { base: Time(base), base_at: Time::ZERO, rate: NOMINAL_RATE, high_water: Time::ZERO }
     }
 
-    /// What the clock shows at a simulation time.
+    /// Returns the clock's reading at a simulation time.
     pub(crate) fn read(&self, sim_time: Time) -> Time {
         let passed =
             nanos(sim_time.since(self.base_at)) * u128::from(self.rate) / u128::from(NOMINAL_RATE);
         self.base + from_nanos(passed)
     }
 
-    /// The first simulation time at which the clock shows this time or a later one; `None` if it
-    /// stands still before that.
+    /// Returns the first simulation time at which the clock reads `local` or later, or `None` if
+    /// the clock is frozen before that.
     pub(crate) fn reaches_at(&self, local: Time) -> Option<Time> {
         if local <= self.base {
             return Some(self.base_at);
@@ -42,7 +42,7 @@ impl Clock {
             return None;
         }
         let wait = nanos(local.since(self.base)) * u128::from(NOMINAL_RATE);
-        // This rounds up. Otherwise the timer would fire a moment before the clock shows its time.
+        // Round up, or a timer would fire just before the clock reaches its deadline.
         Some(self.base_at + from_nanos(wait.div_ceil(u128::from(self.rate))))
     }
 
@@ -63,8 +63,8 @@ impl Clock {
         *self = Self { base: local - span, base_at: sim_time, high_water, ..*self };
     }
 
-    /// Corrects the clock. It runs at the simulation's rate, and does not show a time before any
-    /// that it has shown.
+    /// Corrects the clock: it runs at the nominal rate again, and jumps forward to its highest
+    /// earlier reading if it is behind that.
     pub(crate) fn correct(&mut self, sim_time: Time) {
         let base = self.read(sim_time).max(self.high_water);
         *self = Self { base, base_at: sim_time, rate: NOMINAL_RATE, high_water: base };

@@ -1,4 +1,4 @@
-//! The choice of the consensus implementation.
+//! Selects the consensus implementation that the simulated members use.
 
 use consensus::{Config, Consensus, Start};
 use consensus_journal::JournalConsensus;
@@ -9,17 +9,17 @@ use units::{ClusterId, Time};
 /// The cluster that every member belongs to.
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xe7cd);
 
-/// The part for the contract `consensus` that the members of a world use.
+/// The implementation of the `Consensus` trait that the members of a run use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ConsensusKind {
-    /// This project's own implementation.
+    /// etcdd's own Raft implementation.
     #[default]
     Raft,
-    /// The one that uses the `raft` crate from the registry.
+    /// The adapter for the third-party `raft` crate (raft-rs).
     Raftrs,
-    /// Each member uses one of the two, and may use the other one after a restart.
+    /// Each member uses one of the two Raft implementations, and may switch at a restart.
     Either,
-    /// The one that takes the order of entries from a journal.
+    /// No Raft: a journal, which models an external database, orders the entries.
     Journal,
 }
 
@@ -27,7 +27,7 @@ impl ConsensusKind {
     /// All choices.
     pub const ALL: [Self; 4] = [Self::Raft, Self::Raftrs, Self::Either, Self::Journal];
 
-    /// The choices with which the members form a quorum.
+    /// The choices that use Raft.
     pub const RAFTS: [Self; 3] = [Self::Raft, Self::Raftrs, Self::Either];
 
     /// The name of the choice on the command line.
@@ -41,7 +41,7 @@ impl ConsensusKind {
         }
     }
 
-    /// Creates the consensus machine of a member that starts.
+    /// Creates the consensus state machine for a starting member.
     pub(crate) fn create(self, now: Time, config: Config, start: Start) -> Box<dyn Consensus> {
         let use_raftrs = match self {
             Self::Raft => false,

@@ -1,18 +1,20 @@
-//! Disasters and recoveries in any order: the state machines of `lifecycle` and the decisions of
-//! `recovery` over a model of members, disks, clocks and a backup target.
+//! Simulates disaster recovery: random sequences of partitions, disk losses, restores and forced
+//! starts (`--force-new-cluster`). It runs the real state machines of `lifecycle` and the decisions
+//! of `recovery` on a simple model of members, disks, clocks and a backup target.
 //!
-//! A log is a list of unique writes. Members that exchange messages copy the longest log if they
-//! are a quorum. The checks use the model's own history numbers, and never a timeline. What a
-//! rolled-back disk does to raft within one history is checked in `world`.
+//! In this model, a log is a list of unique writes, and members that form a quorum copy the longest
+//! log among them. Each bootstrap, restore or force starts a new *history*. Production code
+//! identifies a history by its timeline, so the checks use their own history numbers instead. The
+//! effect of a rolled-back disk on Raft within one history is checked in `world`.
 //!
 //! | check | where |
 //! |---|---|
-//! | No member discards acknowledged writes by itself. | `replicate`, `check_removal_claims`, `starts` |
-//! | Serving timelines that reach each other are reported. | `monitors` |
-//! | A force ends the old cluster, and a restore never a working one. | `monitors`, `starts` |
-//! | A repeated force flag acts if, and only if, no other voter responds. | `monitors` |
-//! | Each backup restores a state that existed, and is kept for long enough. | `target` |
-//! | Production is never refused, and no writer deletes another's backups. | `target` |
+//! | No member discards acknowledged writes on its own. | `replicate`, `check_removal_claims`, `starts` |
+//! | Two serving timelines that reach each other are reported. | `monitors` |
+//! | A force stops the old cluster, and a restore never stops a working one. | `monitors`, `starts` |
+//! | A leftover force flag takes effect if, and only if, no other voter responds. | `monitors` |
+//! | Each backup restores a state that existed, and is retained long enough. | `target` |
+//! | Production can always back up, and no writer deletes another's backups. | `target` |
 
 mod events;
 mod monitors;
@@ -37,10 +39,11 @@ use crate::random::Random;
 use crate::tally::{RunLog, Tally};
 use crate::violation::{Violation, ensure};
 
-/// The steps of a run. They are enough for a dozen disasters, and for backups to expire.
+/// The number of steps in a run. It is enough for a dozen disasters, and for backups to expire.
 const STEPS: u64 = 400;
 
-/// The first machines are at production's addresses. The others run copies.
+/// The number of machines at production addresses. They come first; the others run clones and
+/// restore drills.
 const PRODUCTION: usize = 3;
 const MACHINES: usize = 5;
 
@@ -52,20 +55,21 @@ struct DisasterRun<'a> {
     tally: &'a mut Tally,
     hosts: Vec<Host>,
     backups: Vec<Backup>,
-    /// Retention keeps all backups before these numbers.
+    /// Retention holds: all backups with a lower number than one of these are protected from
+    /// deletion.
     holds: BTreeSet<u64>,
-    /// The machines on which `etcdd init --restore` has chosen the target, each with the backup
-    /// that was the newest.
+    /// The machines on which `etcdd init --restore` has selected the backup target, each with the
+    /// number of the newest backup at that time.
     reservations: BTreeSet<(usize, u64)>,
     /// The true time, in steps.
     now: u64,
-    /// With the autopilot, the force flag acts once.
+    /// Whether the members use the autopilot, with which the force flag takes effect only once.
     has_autopilot: bool,
-    /// The histories that have seen a restore of themselves while they had a quorum.
+    /// The histories that have detected a restored copy of themselves while they had a quorum.
     survivors: BTreeSet<u64>,
 }
 
-/// A machine. Its position is its peer URL and its member's ID.
+/// A machine. Its index in `hosts` serves as its peer URL and its member ID.
 #[derive(Default)]
 struct Host {
     disk: Option<DiskImage>,
@@ -92,27 +96,30 @@ struct DiskImage {
     has_had_leader: bool,
     voters: BTreeSet<usize>,
     removed: BTreeSet<usize>,
-    /// The member whose ID is in the record of a clone that has not run yet.
+    /// On a cloned disk that has not run yet: the original member, whose ID is still in `record`.
     cloned_from: Option<usize>,
     record: TimelineRecord,
     force: ForceRecord,
-    /// The histories that this one comes from, each with the way in which it was left.
+    /// The ancestors of this history, each with the cause of the fork from it.
     forks: Vec<(u64, ForkCause)>,
-    /// Each history and restore of it that have met on this disk, while the former had a quorum.
+    /// Pairs of a history and a restore of it that this member saw coexist while the original had a
+    /// quorum.
     survived: BTreeSet<(u64, u64)>,
-    /// The history that has last fenced the member, and those that an operator has rejected.
+    /// The history that last fenced (permanently stopped) the member. `rejected` holds those whose
+    /// fence an operator has lifted.
     fenced_by: u64,
     rejected: BTreeSet<u64>,
-    /// Whether a force has stopped the member, and no operator has objected.
+    /// Whether a forced start has fenced the member, and no operator has lifted the fence.
     must_stay_fenced: bool,
 }
 
 struct MemberProcess {
     run_id: u64,
     backup_timer: VersionTimer,
-    /// The step of its start.
+    /// The step at which the process started.
     started_at: u64,
-    /// Whether it has a repeated force flag and other voters, of which none has responded yet.
+    /// Whether the member has a leftover force flag, and other voters of which none has responded
+    /// yet.
     must_force_if_alone: bool,
     /// The peer URLs at which it reports a conflict.
     conflicts: Vec<String>,
@@ -122,13 +129,14 @@ struct MemberProcess {
 
 #[derive(Clone, Default)]
 struct Backup {
-    /// What a restore of the chain up to here gives.
+    /// The writes that a restore of this backup yields.
     state: Vec<u64>,
-    /// Whether that restore gives wrong data.
+    /// Whether a restore of this backup yields corrupt data.
     is_corrupt: bool,
-    /// Whether it has an identity of its own.
+    /// Whether this is a scheduled backup, which commits its own identity to the log. A manual
+    /// backup does not.
     is_scheduled: bool,
-    /// Whether an operator has given it to the writers that follow.
+    /// Whether an operator has released it, so that later writers may delete it.
     is_released: bool,
     provenance: Provenance,
     number: u64,
@@ -181,7 +189,7 @@ pub(crate) fn run(
 }
 
 impl DisasterRun<'_> {
-    /// An empty production machine is added to a cluster that works.
+    /// Adds an empty production machine to a working cluster, if it can reach one.
     fn join(&mut self, at: usize) {
         let mut contacts = (0..PRODUCTION).filter(|it| at < PRODUCTION && self.can_reach(at, *it));
         let Some(group) =
@@ -206,7 +214,8 @@ impl DisasterRun<'_> {
         self.check_conflicts(at)
     }
 
-    /// The first member leads, and acknowledges a write.
+    /// Has the first member of `group` acknowledge a write as the leader, and copies its log to the
+    /// others.
     fn replicate(&mut self, group: &[usize]) -> Result<(), Violation> {
         let (write, leader) = (self.random.next(), self.disk_mut(group[0]));
         if !leader.has_had_leader {
@@ -222,7 +231,8 @@ impl DisasterRun<'_> {
                     own.history == leader.history || !own.has_had_leader,
                     "machine {at} discards acknowledged writes for another history"
                 );
-                // A member that finds its committed entries contradicted stops.
+                // A member stops if its committed entries conflict with the leader's. Model that as
+                // a new process.
                 let process = self.process_mut(at);
                 (process.run_id, process.backup_timer) = (write, VersionTimer::default());
             }
@@ -231,7 +241,8 @@ impl DisasterRun<'_> {
         Ok(())
     }
 
-    /// Only a force removes members here, so no removal may stop a member or set its data aside.
+    /// Checks that a removal in another history neither stops this member nor makes it set its data
+    /// aside. In this model, only a forced start removes members.
     fn check_removal_claims(&self, at: usize) -> Result<(), Violation> {
         let own = self.disk(at);
         for &peer in
@@ -263,7 +274,8 @@ impl DisasterRun<'_> {
         Ok(())
     }
 
-    /// The members that form a quorum with this one. The longest log comes first.
+    /// Returns the members that form a quorum with this one, longest log first, or `None` if there
+    /// is no quorum.
     fn quorum_of(&self, at: usize) -> Option<Vec<usize>> {
         self.hosts[at].process.as_ref()?;
         let voters = &self.disk(at).voters;
@@ -285,7 +297,7 @@ impl DisasterRun<'_> {
         !self.disk(receiver).removed.contains(&sender) && own.accepts(&[&[1], other.tag()].concat())
     }
 
-    /// Whether a machine can connect to the member of another one.
+    /// Returns whether machine `from` can connect to a running member on machine `to`.
     fn can_reach(&self, from: usize, to: usize) -> bool {
         let [from, to] = [from, to].map(|at| &self.hosts[at]);
         to.process.is_some() && from.is_partitioned == to.is_partitioned
@@ -309,7 +321,7 @@ impl DiskImage {
         1 + self.log.len() as i64
     }
 
-    /// This disk with the replicated state of another one.
+    /// Returns this disk with the replicated state of `other`.
     fn with_data_of(self, other: &Self) -> Self {
         let Self { history, timeline, log, ledger, has_had_leader, voters, removed, forks, .. } =
             other.clone();

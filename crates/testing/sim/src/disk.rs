@@ -1,4 +1,4 @@
-//! A member's disks: the data that survives a crash, and the faults that can be injected.
+//! A member's simulated disks: which data survives a crash, and which faults can be injected.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,33 +19,33 @@ use crate::tally::Tally;
 /// The log's directory.
 const DIRECTORY: &str = "wal";
 
-/// What a full disk still accepts, in bytes: the writes that are in progress when the member learns
-/// that the disk is full.
+/// The number of bytes that a full disk still accepts, for the writes that are in flight when the
+/// member detects that the disk is full.
 const RESERVE_BYTES: u64 = 1 << 20;
 
 /// The maximum length of the garbage that a crash leaves after the end of a log.
 const GARBAGE_BYTES_MAX: u64 = 1_500;
 
-/// The disks of one member: one under its log, one under its engine.
+/// The two disks of a member: one for its Raft log, and one for its storage engine.
 ///
-/// They record all injected faults, because a member may stop only because of one. An error that a
-/// call returned counts until the member restarts. Damage counts as long as it is on the disk.
+/// They track all injected faults, because a member may stop only as the result of one. An I/O
+/// error counts until the member restarts. Corruption counts as long as it is on the disk.
 pub(crate) struct Disk {
     random: Random,
     log: LogDisk,
     engine: MemDisk,
     rot: BitRot,
     /// Whether the engine or a received snapshot is expected to return a fault before the member
-    /// ends.
+    /// stops.
     expects_fault: bool,
-    /// Whether a start found damage in the log. That start may have truncated the log, so that the
-    /// damage cannot be found again.
+    /// Whether the member found log corruption at startup. That startup may have truncated the log,
+    /// so that the corruption cannot be found again.
     has_damaged_log: bool,
     full: bool,
     has_engine: bool,
-    /// Whether the engine of a log was lost.
+    /// Whether the engine was lost, and the log was not.
     is_engine_lost: bool,
-    /// Whether the log is noted as outdated.
+    /// Whether the data directory has a repair note that marks the log as outdated.
     is_marked_outdated: bool,
 }
 
@@ -55,7 +55,7 @@ pub(crate) struct DataDirCopy {
     engine: Records,
 }
 
-/// The disk under a log.
+/// The disk that holds a Raft log.
 pub(crate) struct LogDisk {
     files: SimulatedDisk,
     segment_bytes: u64,
@@ -97,7 +97,7 @@ impl LogDisk {
 }
 
 impl Disk {
-    /// Empty disks. `random` decides which unsynced data a crash takes.
+    /// Creates empty disks. `random` decides which unsynced data a crash discards.
     pub(crate) fn new(segment_bytes: u64, mut random: Random) -> Self {
         let log = LogDisk { files: SimulatedDisk::new(random.next()), segment_bytes };
         let (engine, rot) = (MemDisk::new(), BitRot::default());
@@ -130,12 +130,12 @@ impl Disk {
         Engine::open(&self.engine, self.rot.clone())
     }
 
-    /// Whether a start must fetch a copy from the other members.
+    /// Returns whether the member must fetch a copy of the data from its peers before it can start.
     pub(crate) fn needs_repair(&self) -> bool {
         self.is_engine_lost || self.is_marked_outdated
     }
 
-    /// What a start finds.
+    /// Returns which files the member finds in its data directory at startup.
     pub(crate) fn contents(&self) -> Result<DataDirContents, MemberStop> {
         let files = Arc::new(self.log.files.clone()) as Arc<dyn Files>;
         let has_log = self.is_engine_lost || or_stop(Wal::exists(&files, Path::new(DIRECTORY)))?;
@@ -151,7 +151,7 @@ impl Disk {
         self.is_marked_outdated = true;
     }
 
-    /// Takes the engine out of use. The member must not run.
+    /// Marks the engine as lost. The member must not be running.
     pub(crate) fn lose_engine(&mut self) {
         (self.has_engine, self.is_engine_lost) = (false, true);
     }
@@ -163,7 +163,7 @@ impl Disk {
         self.has_engine = false;
     }
 
-    /// Puts an engine with these records in the place of the former one.
+    /// Replaces the engine with a new one that contains these records.
     pub(crate) fn replace_engine(&mut self, records: &Records) {
         self.engine = MemDisk::new();
         (self.has_engine, self.is_engine_lost, self.is_marked_outdated) = (true, false, false);
@@ -205,20 +205,21 @@ impl Disk {
         self.log.files = SimulatedDisk::new(self.random.next());
     }
 
-    /// Cuts the power of the log's disk. It ignores all further calls, except for a section of the
-    /// next write. So a member that dies cannot save anything while it is dropped.
+    /// Cuts the power to the log's disk. It ignores all further calls, except for a fragment of the
+    /// next write. So a crashing member cannot save anything in its destructors.
     pub(crate) fn cut_power(&self) {
         self.log.files.power_off_now();
     }
 
-    /// The power fails. A random selection of the unsynced data survives.
+    /// Simulates a power failure. A random selection of the unsynced data survives.
     pub(crate) fn crash(&mut self) {
         self.log.files.crash();
         self.engine.crash(self.random.below(self.engine.unsynced() + 1));
         self.expects_fault = false;
     }
 
-    /// The process dies. The data that it wrote is still there, and still not synced.
+    /// Simulates the death of the process. The data that it wrote is still there, and still
+    /// unsynced.
     pub(crate) fn kill(&mut self) {
         self.log.files.kill();
         if self.expects_fault {
@@ -234,7 +235,8 @@ impl Disk {
         self.expects_fault || self.full || self.log.files.has_failed() || self.has_detected_damage()
     }
 
-    /// Whether a member that a fault has stopped is lost, because the damage is still on its disks.
+    /// Returns whether the disks have corruption that a member can have noticed. A member that a
+    /// fault stops in that case is lost, because a restart does not remove the corruption.
     pub(crate) fn has_detected_damage(&self) -> bool {
         self.has_damaged_log || self.log.files.is_damaged() || self.rot.was_detected()
     }
@@ -246,16 +248,16 @@ impl Disk {
         self.has_damaged_log || log || self.rot.is_present()
     }
 
-    /// Removes the remaining damage of the log. Call this after a start has read the whole log and
-    /// found all required entries, because the damage is harmless then. Returns whether there was
-    /// any.
+    /// Removes the remaining corruption from the log. Call this after a startup has read the whole
+    /// log and found all required entries, because the corruption is harmless then. Returns whether
+    /// there was any.
     pub(crate) fn clear_log_damage(&mut self) -> bool {
         let was_damaged = self.log.files.is_damaged();
         self.log.files.forget_damage();
         was_damaged
     }
 
-    /// Records that a start failed because of damage in the log.
+    /// Records that a startup failed because of log corruption.
     pub(crate) fn mark_log_damaged(&mut self) {
         self.has_damaged_log = true;
     }
@@ -307,7 +309,7 @@ impl Disk {
         self.full = false;
     }
 
-    /// Damages a byte of the log. It chooses a complete segment, because damage of the last one
+    /// Corrupts a byte of the log. It picks a complete segment, because corruption in the last one
     /// cannot always be distinguished from a crash. Returns whether there is a complete segment.
     pub(crate) fn corrupt_log(&mut self) -> bool {
         let mut segments = self.log.segments();
@@ -323,7 +325,7 @@ impl Disk {
         }
     }
 
-    /// Makes a section of the next write to the log go to the wrong place.
+    /// Makes a fragment of the next log write land at the wrong offset.
     pub(crate) fn misdirect(&mut self) {
         self.log.files.misdirect_next();
     }
@@ -348,12 +350,12 @@ impl Disk {
         self.log.files.flip_bits(path, at, bits).is_ok()
     }
 
-    /// The violation that a disk has failed although no fault was injected.
+    /// Returns the violation for a disk that has failed although no fault was injected.
     pub(crate) fn unexpected_fault(reason: &str) -> Violation {
         Violation(format!("a disk failed although no fault was injected: {reason}"))
     }
 
-    /// Adds the faults that the simulated disk itself has counted to the tally.
+    /// Adds the crash effects that the log's disk has counted, such as torn writes, to the tally.
     pub(crate) fn add_to_tally(&self, tally: &mut Tally) {
         let HiddenFailures {
             truncations_undone: cuts_undone,
@@ -380,7 +382,7 @@ impl Disk {
         }
     }
 
-    /// How many writes went to the wrong place.
+    /// Returns the number of writes that landed at the wrong offset.
     pub(crate) fn misdirected(&self) -> u64 {
         self.log.files.hidden_failures().misdirected
     }

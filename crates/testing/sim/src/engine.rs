@@ -1,4 +1,5 @@
-//! A member's engine: the in-memory engine, with records that can be damaged.
+//! A member's storage engine in the simulator: the in-memory engine, with records that can be
+//! corrupted.
 //!
 //! A real engine detects damage by a checksum when it reads. Here the checksum is simulated: once a
 //! record is damaged, every read of it returns a fault.
@@ -16,7 +17,7 @@ use state::TABLES;
 
 use crate::stop::{MemberStop, or_stop};
 
-/// When one record is damaged, about one in this many others is damaged, too.
+/// Records are hashed into this many buckets, and corruption affects all records in one bucket.
 const BUCKETS: u64 = 50;
 
 /// The table with every version of every key.
@@ -25,13 +26,13 @@ const REVISIONS: Table = mvcc::KEY_TABLES[0];
 /// The table with the newest version of every key.
 pub(crate) const HEADS: Table = mvcc::KEY_TABLES[1];
 
-/// The damage of an engine, and whether a read has found it.
+/// A shared handle to an engine's corruption, and to whether a read has detected it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BitRot(Arc<BitRotState>);
 
 #[derive(Debug, Default)]
 struct BitRotState {
-    /// The hash of the damaged records; 0 if there is no damage.
+    /// The bucket of the corrupt records, or 0 if there is no corruption.
     bucket: AtomicU64,
     was_detected: AtomicBool,
 }
@@ -52,7 +53,7 @@ impl BitRot {
         self.0.was_detected.store(false, Ordering::Relaxed);
     }
 
-    /// Damages a record, and all others with the same hash.
+    /// Corrupts a record, and all others in the same bucket.
     fn corrupt(&self, table: Table, key: &[u8]) {
         self.0.bucket.store(bucket(table, key), Ordering::Relaxed);
     }
@@ -97,7 +98,7 @@ impl Engine {
         true
     }
 
-    /// Changes the value in the nth version of the history, modulo their number, as if memory had
+    /// Silently changes the value of the nth key version, modulo their number, as if memory had
     /// failed before the checksum was computed. Returns whether a value has changed.
     pub(crate) fn alter_value(&self, nth: usize) -> bool {
         let (mut versions, all) = (Vec::new(), (Bound::Unbounded, Bound::Unbounded));
@@ -118,7 +119,7 @@ impl Engine {
     ///
     /// # Errors
     ///
-    /// If a record is damaged.
+    /// Fails if a record is corrupt.
     pub(crate) fn scrub(&self) -> Result<(), MemberStop> {
         let view = self.view();
         TABLES.iter().try_for_each(|table| or_stop(walk(&*view, *table, &mut |_| {})))
@@ -151,8 +152,8 @@ impl Backend for Engine {
     }
 }
 
-/// A version of a key with another value, if its last byte belongs to the value. Clients write only
-/// lowercase letters.
+/// Returns an encoded key version with a changed value, or `None` if its last byte does not belong
+/// to the value. Clients write only lowercase letters, which identifies such a byte.
 pub(crate) fn with_wrong_value(version: &[u8]) -> Option<Bytes> {
     match version {
         [rest @ .., last @ b'a'..=b'z'] => {

@@ -1,16 +1,16 @@
-//! The kinds of faults and operations that a run can contain.
+//! The faults and operator actions that the simulator can inject into a run.
 //!
-//! Some faults are not listed here, because they are drawn for each frame (`parameters.rs`): frames
-//! are lost, duplicated, replayed, delayed and reordered. A corrupted frame is simulated as a lost
-//! one, because TLS detects the corruption, and snapshots have checksums of their own.
-//! `raftlog_wal::files::SimulatedDisk` decides which unsynced data a power failure takes: writes,
-//! whole or torn, by sectors or pages; changes of a file's length, so that truncated data
-//! reappears; and created, changed and removed file names, not necessarily in order. The tally
-//! counts how often each of these happens.
+//! Some faults are not listed here, because they are decided for each network frame
+//! (`parameters.rs`): loss, duplication, replay, delay and reordering. A corrupted frame is
+//! simulated as a lost one, because TLS detects the corruption, and snapshots have their own
+//! checksums. `raftlog_wal::files::SimulatedDisk` decides which unsynced data a power failure
+//! discards: writes, whole or torn at sector or page boundaries; file length changes, so that
+//! truncated data reappears; and file creations, renames and removals, not necessarily in order.
+//! The tally counts how often each of these happens.
 //!
-//! `world/programs.rs` simulates programs of different versions in one cluster. Two things are not
-//! simulated, because `server` and `api` implement them: a new cluster that is forced on the data
-//! of an old one, and requests that are rejected because of their size.
+//! `world/versions.rs` simulates binaries of different versions in one cluster. Two things are not
+//! simulated here, because `server` and `api` implement them: forcing a new cluster from the data
+//! of an old one, and rejecting oversized requests.
 
 use std::fmt;
 
@@ -21,19 +21,19 @@ pub enum FaultKind {
     AddMember,
     /// A new member joins as a learner.
     AddLearner,
-    /// A client disconnects while it waits for an answer.
+    /// A client disconnects while it waits for a response.
     ClientDies,
     /// A member loses power. A random selection of its unsynced data survives.
     Crash,
     /// All members lose power.
     CrashAll,
-    /// A member loses power, and again while it starts.
+    /// A member loses power, and loses it again during its next startup.
     CrashInRecovery,
     /// A member loses power at one of the next steps of a repair.
     CrashInRepair,
     /// For a moment, a follower can send but receives nothing.
     DeafFollower,
-    /// A member's data becomes wrong, without an error.
+    /// A member's data silently diverges from that of the others.
     Diverge,
     /// An operator enables a downgrade, or restarts a member with the older version.
     Downgrade,
@@ -43,7 +43,7 @@ pub enum FaultKind {
     Drift,
     /// A write or sync of an engine fails.
     EngineError,
-    /// One member, or all others, are told that a running member has ended.
+    /// One member, or all others, receive a false report that a running member is down.
     FalseReport,
     /// A clock stands still.
     Freeze,
@@ -53,11 +53,12 @@ pub enum FaultKind {
     GarbageTail,
     /// The leader loses its connections to all other members, but not to clients.
     IsolateLeader,
-    /// For a while, a member's calls to the journal fail.
+    /// For a while, a member's calls to the journal (the external database that stores the log in
+    /// some runs) fail.
     JournalCut,
     /// For a while, the calls of all members to the journal fail.
     JournalDown,
-    /// The journal's engine fails over, and takes back writes that were not done.
+    /// The journal's database fails over, and rolls back unacknowledged writes.
     JournalFailover,
     /// A clock is set forward or back.
     Jump,
@@ -67,19 +68,20 @@ pub enum FaultKind {
     LoseDirectory,
     /// A member's engine is lost, and its log stays.
     LoseEngine,
-    /// The leader ends, is paused or is isolated, and returns soon.
+    /// The leader crashes, is paused or is isolated, and returns soon.
     LoseLeader,
     /// A member stays down, unless the cluster has no leader without it.
     LoseMachine,
-    /// The journal's engine fails over, and loses writes that were done.
+    /// The journal's database fails over, and loses acknowledged writes.
     LossyFailover,
     /// All links are restored.
     Mend,
     /// One link is restored.
     MendOne,
-    /// An operator reopens the cluster for etcd, or closes it.
+    /// An operator converts the cluster to a mixed cluster that etcd can join, or back to an
+    /// etcdd-only cluster.
     Migrate,
-    /// A section of a write to a log goes to the wrong place, without an error.
+    /// A fragment of a log write silently lands at the wrong offset.
     Misdirect,
     /// A member is asked to transfer its leadership.
     MoveLeader,
@@ -103,7 +105,7 @@ pub enum FaultKind {
     Repair,
     /// Everything in flight between two members is lost.
     ResetLink,
-    /// The next copy of a repair is damaged in a way that no checksum shows.
+    /// The next copy that a repair transfers is corrupted in a way that no checksum detects.
     RotCopy,
     /// Records of an engine are damaged.
     RotEngine,
@@ -111,13 +113,13 @@ pub enum FaultKind {
     RotLog,
     /// A received snapshot is damaged before it is installed.
     RotSnapshot,
-    /// An operator sets the wanted number of voters.
+    /// An operator sets the desired number of voters.
     SetVoters,
     /// A link has little bandwidth.
     SlowLink,
     /// For a while, all logs are slow.
     SlowLogs,
-    /// For a while, no sync of a log ends.
+    /// For a while, no sync of one member's log completes.
     StalledLog,
     /// Syncs of a log take seconds.
     StalledSync,
@@ -129,7 +131,8 @@ pub enum FaultKind {
     SyncError,
     /// A member's disks are lost.
     Wipe,
-    /// The disks of all members are lost. Their entries are in a journal.
+    /// The disks of all members are lost. This happens only with a journal, which still has their
+    /// entries.
     WipeAll,
     /// A write to a log fails, or creating, renaming or removing a file.
     WriteError,
@@ -205,12 +208,12 @@ impl fmt::Display for FaultKind {
     }
 }
 
-/// A set of kinds.
+/// A set of fault kinds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FaultKinds(u64);
 
 impl FaultKinds {
-    /// This set with one more kind.
+    /// Returns this set with `kind` added.
     #[must_use]
     pub const fn with(self, kind: FaultKind) -> Self {
         Self(self.0 | 1 << kind as u32)

@@ -1,7 +1,9 @@
-//! Machines that start with the autopilot: the real [`Lifecycle`] over a model of all else.
+//! Tests how machines start with the autopilot, which bootstraps a cluster, joins it and replaces
+//! members without an operator. It runs the real [`Lifecycle`] state machine against a simple model
+//! of everything else.
 //!
-//! In each step, one machine carries out one effect, or a fault hits it. Consensus is a single list
-//! of members, which a running member reads and changes while it reaches a quorum.
+//! In each step, one machine either executes one effect or suffers a fault. Consensus is modeled as
+//! a single member list, which a running member can read and change while it reaches a quorum.
 
 use std::sync::Arc;
 
@@ -19,10 +21,11 @@ use crate::random::Random;
 use crate::tally::{RunLog, Tally};
 use crate::violation::{Violation, ensure};
 
-/// The steps with faults. They are enough for several foundings and replacements.
+/// The number of steps with faults. It is enough for several bootstraps and replacements.
 const FAULTY_STEPS: u64 = 1_500;
 
-/// The steps without faults within which all machines must serve. Each needs fewer than 100.
+/// The number of fault-free steps within which all machines must be serving. Each needs fewer than
+/// 100.
 const HEALED_STEPS: u64 = 2_000;
 
 struct Fleet<'a> {
@@ -31,14 +34,14 @@ struct Fleet<'a> {
     log: &'a mut RunLog,
     flags: StartFlags,
     machines: Vec<Machine>,
-    /// The first machines are the founders.
+    /// The number of bootstrap members. They are the first machines.
     bootstrap_count: usize,
-    /// Whether the flags of the other machines list the founders, too.
+    /// Whether the flags of the other machines also list the bootstrap members.
     spares_list_bootstrap: bool,
-    /// What the cluster has committed.
+    /// The cluster's committed state.
     cluster: ClusterReport,
     has_backups: bool,
-    /// Whether so much data is lost that a person must decide.
+    /// Whether so much data is lost that the cluster cannot recover without an operator.
     needs_operator: bool,
 }
 
@@ -48,9 +51,9 @@ struct Machine {
     has_set_aside_data: bool,
     /// Only machines on the same side of a partition reach each other.
     is_partitioned: bool,
-    /// The machine of its process, and the effect that comes next.
+    /// The running process: its state machine, and the next effect to execute.
     process: Option<(Lifecycle, Effect)>,
-    /// What the process shows before it runs a member.
+    /// What the process reports to discovery requests before it runs a member.
     presence: Option<MachinePresence>,
     /// Whether the process runs a member.
     is_running: bool,
@@ -61,11 +64,11 @@ struct DataDir {
     has_engine: bool,
     log: Option<Identity>,
     note: Option<RepairNote>,
-    /// What the member has stored of its cluster.
+    /// The member's stored copy of the cluster state.
     data: Option<ClusterReport>,
 }
 
-/// Runs machines with faults, and then without.
+/// Runs the machines with faults, and then checks that they form a cluster without faults.
 pub(crate) fn run(
     mut random: Random,
     tally: &mut Tally,
@@ -164,8 +167,8 @@ impl Fleet<'_> {
         true
     }
 
-    /// Deletes the engine, the log or the whole disk. Few of these faults cost the quorum, and none
-    /// takes the last data.
+    /// Deletes the engine, the log or the whole disk. It rarely destroys the quorum, and never
+    /// deletes the last copy of the data. Returns whether it deleted anything.
     fn lose_files(&mut self, at: usize) -> bool {
         let has_other_copy =
             (0..self.machines.len()).any(|it| it != at && self.machines[it].has_data());
@@ -200,7 +203,7 @@ impl Fleet<'_> {
                 machine.is_running = true;
                 Event::Running(self.view(at))
             }
-            // In the worst case, no peer tells a starting member of its removal.
+            // Assume the worst case, in which no peer notifies a starting member of its removal.
             Some(Effect::AwaitJoining) => {
                 self.participate(at);
                 Event::Observed(self.view(at))
@@ -229,7 +232,8 @@ impl Fleet<'_> {
         Ok(())
     }
 
-    /// With a quorum, a member publishes its URLs and fills a vacancy.
+    /// If the member has a quorum, publishes its client URLs, and promotes it if a voter is
+    /// missing.
     fn participate(&mut self, at: usize) {
         if let Some(id) = self.listed_member(at).map(|own| own.id)
             && self.has_quorum(at)
@@ -410,7 +414,7 @@ impl Fleet<'_> {
         Ok(())
     }
 
-    /// The member whose log the machine has, unless that is removed.
+    /// Returns the member to which the machine's log belongs, unless it was removed.
     fn listed_member(&self, at: usize) -> Option<&Member> {
         let own = self.machines[at].files.log?.node;
         self.cluster.members.iter().find(|member| member.id == own.0)
@@ -426,7 +430,8 @@ impl Fleet<'_> {
         2 * (0..self.machines.len()).filter(votes).count() > self.voters()
     }
 
-    /// Only a member with data can be elected.
+    /// Returns whether the machine reaches a majority of the voters, and a member that can be
+    /// elected. Only a member with data can.
     fn has_quorum(&self, at: usize) -> bool {
         let can_lead = |it| self.can_reach_member(at, it) && self.machines[it].files.data.is_some();
         self.is_majority(|it| self.can_reach_member(at, it))
@@ -453,7 +458,8 @@ impl Machine {
 }
 
 impl DataDir {
-    /// A start only needs to know whether there is an entry of a leader.
+    /// Returns the last log position. Startup only needs to know whether the log has an entry from
+    /// a leader.
     fn last(&self) -> Position {
         let stored = Position { term: Term(2), index: Index(9) };
         self.data.as_ref().map_or_else(Position::default, |_| stored)
@@ -467,7 +473,7 @@ impl DataDir {
     }
 }
 
-/// The position of a machine is its name and its URL.
+/// Returns the member for a machine. The machine's index is its name and its peer URL.
 fn member_at(at: usize) -> Member {
     let (name, peer_urls) = (at.to_string(), vec![at.to_string()]);
     Member { id: 0, peer_urls, is_learner: false, name, client_urls: Vec::new() }

@@ -1,4 +1,5 @@
-//! Simulates whole clusters from a seed, with faults of the network, disks, clocks and processes.
+//! A deterministic simulator. It runs whole clusters from a seed, injects network, disk, clock and
+//! process faults, and checks invariants after every event.
 //!
 //! ```text
 //!   seed ──► parameters ──► World ──┬── members: pipeline, node, raft, raftlog-wal, state, upkeep
@@ -12,39 +13,42 @@
 //!                                   └── checks, after every event ──► Report | Failure
 //! ```
 //!
-//! The input is a seed. The output is a report, or the first violation of an invariant. The members
-//! run the code that ships, up to `pipeline`, which decides in which order and on which thread a
-//! member works. Time, threads, network and disks are simulated. One loop runs everything, so the
-//! same seed always gives the same run, including a hash of all events. Each consumer of randomness
-//! (network, nemesis, disk, member, client) draws from its own stream, derived from the seed. So a
-//! new consumer does not change the numbers of the others.
+//! The input is a seed. The output is a report, or the first invariant violation. The members run
+//! production code, up to and including `pipeline`, which decides in which order and on which
+//! thread a member does its work. Time, threads, the network and disks are simulated. One loop runs
+//! everything, so the same seed always produces the same run, with the same hash of all events.
+//! Each consumer of randomness (network, nemesis, disk, member, client) has its own random stream,
+//! derived from the seed, so adding a consumer does not change the numbers that the others get.
 //!
-//! The engine is the in-memory one. A crash takes its unsynced tail, batch by batch, as with real
-//! engines. Damage is simulated at the engine's interface: reading a damaged record returns the
-//! fault that a failed checksum would cause.
+//! Members use the in-memory storage engine. A crash discards a random number of its last unsynced
+//! batches, as with real engines. Corruption is simulated at the engine's interface: reading a
+//! damaged record returns the fault that a checksum mismatch would cause.
 //!
-//! In about half of the runs, members also run `upkeep`: checks, repairs, promotions and versions.
-//! A member whose data a fault may have changed is a suspect (`checks/upkeep.rs`). It has no
-//! clients, and must have the right data again at the end of the run.
+//! In about half of the runs, members also run `upkeep`, the background maintenance: corruption
+//! checks, repairs, learner promotions and version changes. A member whose data a fault may have
+//! changed is a *suspect* (`checks/upkeep.rs`). Clients avoid it, and its data must be correct
+//! again at the end of the run.
 //!
-//! Members start through the machines of `lifecycle` (`world/starts.rs`). In some runs, founders
-//! start late, flags are wrong, and the power fails between the steps of a start.
+//! Members start through the state machines of `lifecycle` (`world/starts.rs`). In some runs,
+//! bootstrap members start late, flags are wrong, and the power fails between two startup steps.
 //!
-//! About an eighth of the runs loses its leader again and again (`nemesis/failover.rs`). In a
-//! quarter of all runs, some members start without the rules for a lost leader, like an earlier
+//! About an eighth of the runs lose their leader repeatedly (`nemesis/failover.rs`). In a quarter
+//! of all runs, some members start without the failover handling of `node`, like an earlier
 //! release.
 //!
-//! With [`ConsensusKind::Journal`], the entries are in a journal whose calls fail, arrive late or
-//! are taken back by a failover (`world/database.rs`). Each start is a member with a new ID and a
-//! log in memory. Clients and checks are the same, except that the journal takes the place of the
-//! quorum (`checks/histories.rs`). Some of these runs end with a failover that loses acknowledged
-//! entries (`world/settling.rs`). They have no users and no upkeep.
+//! With [`ConsensusKind::Journal`], the log is stored in a *journal*: an external database that
+//! replaces Raft. Its calls fail, arrive late or are rolled back by a database failover
+//! (`world/database.rs`). On each start, a member gets a new ID and an in-memory log. Clients and
+//! checks are the same, except that the journal takes the place of the quorum
+//! (`checks/journal_history.rs`). Some of these runs end with a failover that loses acknowledged
+//! entries (`world/convergence.rs`). Runs with a journal have no users and no upkeep.
 //!
-//! With [`Options::autopilot`], the leader chooses the voters (`world/reconciler.rs`). An operator
-//! only provides machines and states wishes (`nemesis/autopilot.rs`). The members of a world have
-//! fixed IDs, so each such run also plays the autopilot's starts in a simpler model (`fleet.rs`).
-//! Each run also plays restores, forced clusters and backups in such a model (`disasters.rs`),
-//! with the same machines of `lifecycle` as a member.
+//! With [`Options::autopilot`], the leader adds and removes voters by itself
+//! (`world/reconciler.rs`). The operator only provides machines and sets the desired state
+//! (`nemesis/autopilot.rs`). The members of a world have fixed IDs, so each such run also tests the
+//! autopilot's startup logic in a simpler model (`fleet.rs`). Every run tests restores, forced
+//! clusters and backups in another simple model (`disasters.rs`). Both models use the same
+//! `lifecycle` state machines as a real member.
 //!
 //! # Invariants
 //!
@@ -55,57 +59,60 @@
 //!
 //! # What it checks
 //!
-//! - A simple model applies the same commands, and a search finds an order of all client calls that
-//!   explains their results.
-//! - A member fails only because of a fault that the simulator has caused.
-//! - Each request is in the committed log at most once, and exactly once if it was answered.
-//! - No lease ends before its TTL has passed since the last renewal that was answered.
+//! - A simple model applies the same commands, and a linearizability search finds an order of all
+//!   client calls that explains their results.
+//! - A member fails only because of a fault that the simulator has injected.
+//! - Each request is in the committed log at most once, and exactly once if it was acknowledged.
+//! - No lease expires before its TTL has passed since the last acknowledged renewal.
 //!
 //! With `upkeep`:
 //!
-//! - The alarm CORRUPT names no member that has only hashed the right data, and is never raised in
-//!   a cluster without wrong data.
-//! - A repair installs exactly the right state of its index, and only if a majority of the voters
-//!   has confirmed it without the repaired member.
-//! - A learner is promoted only after it has caught up and shown the right keyspace.
-//! - The cluster's version and level never exceed those of a member, and a downgrade does not end
-//!   early.
-//! - At the end, every member has the right keyspace, no alarm is left, and all promotions,
-//!   upgrades and downgrades are complete. This needs a majority of voters with the right data.
+//! - The CORRUPT alarm is never raised for a member that has only hashed correct data, or in a
+//!   cluster without wrong data.
+//! - A repair installs exactly the correct state for its index, and only if a majority of the
+//!   voters, not counting the repaired member, has confirmed that state.
+//! - A learner is promoted only after it has caught up and reported the correct keyspace hash.
+//! - The cluster version and the command level (the set of enabled replicated features) never
+//!   exceed what a member supports, and a downgrade does not end early.
+//! - At the end, every member has the correct keyspace, no alarm is left, and all promotions,
+//!   upgrades and downgrades are complete. This requires a majority of voters with correct data.
 //!
 //! With the autopilot:
 //!
-//! - One change of members happens at a time, and to the voters for which it was decided.
-//! - A member is removed only if it is surplus, or has been silent for the set time.
-//! - At the end, the cluster has the wanted voters, none is lost, and a preferred one leads.
-//! - No cluster is founded while a machine has data, or an empty one while there are backups.
+//! - Only one membership change runs at a time, and it applies to the voter set for which it was
+//!   decided.
+//! - A member is removed only if it is surplus, or has been unresponsive for the configured time.
+//! - At the end, the cluster has the desired number of voters, none of them is lost, and a
+//!   preferred one leads.
+//! - No cluster is bootstrapped while a machine has data, and no empty one while backups exist.
 //!
 //! With a journal:
 //!
-//! - A member applies only entries that the journal holds durably.
-//! - No member reports a loss unless entries were lost, or it has reached the primary from before a
-//!   failover.
-//! - After a loss, no member applies an entry or a checkpoint of the new history after a lost
-//!   entry, and each member that holds a lost entry stops.
-//! - At the end, each member can write, all have the same state, and exactly the running members
-//!   are listed.
+//! - A member applies only entries that are durable in the journal.
+//! - No member reports a loss unless entries were lost, or it has reached the old primary from
+//!   before a failover.
+//! - After a loss, no member applies an entry or a checkpoint of the new history on top of a lost
+//!   entry, and each member that has applied a lost entry stops.
+//! - At the end, each member can write, all have the same state, and the member list contains
+//!   exactly the running members.
 //!
-//! The faults stay within what a repair promises. Only a minority of the voters has wrong or lost
-//! data at a time. A member on an old copy is connected only to the leader that can reveal it. Work
-//! takes no time in random runs, so background work rests only in `stories/scheduling.rs`.
+//! The injected faults stay within the guarantees of a repair. Only a minority of the voters has
+//! wrong or lost data at a time. A member that restarts on an old copy of its data is connected
+//! only to the leader that can detect that. Work takes no time in random runs, so background work
+//! is throttled only in `scenarios/scheduling.rs`.
 //!
-//! # What it does not know
+//! # What it does not simulate
 //!
-//! `host` with its threads, sockets and real disks. So decisions of `host` are not simulated, such
-//! as when a disk counts as full and how members forward requests. `api` is not simulated either:
-//! clients name their user without a token, and watch and compact without permission. The tasks of
-//! `upkeep` and the files of a data directory are imitated (`world/tasks.rs`, `disk.rs`). No member
-//! runs etcd, so no directory is converted.
+//! The `host` crate, with its threads, sockets and real disks, is not simulated. Neither are its
+//! decisions, such as when a disk counts as full and how members forward requests. The `api` crate
+//! is not simulated either: clients name their user without a token, and watch and compact without
+//! a permission check. Upkeep tasks and the files of a data directory have stand-ins
+//! (`world/tasks.rs`, `disk.rs`). No member runs etcd, so no data directory is converted.
 //!
 //! # Where to start
 //!
-//! [`run`], then `world.rs` for the events, `member/running.rs` for the environment of a member,
-//! `checks.rs` for the invariants and `kinds.rs` for the faults.
+//! Start with [`run`]. Then read `world.rs` for the events, `member/running.rs` for a member's
+//! environment, `checks.rs` for the invariants and `fault_kinds.rs` for the faults.
 
 mod checks;
 mod clock;

@@ -1,4 +1,5 @@
-//! One member: the real node, log and state machine, on simulated disks.
+//! A simulated cluster member: the real node, Raft log and state machine on simulated disks. This
+//! file covers its startup, its crashes, and the state that outlives its process.
 
 pub(crate) mod actions;
 pub(crate) mod distortion;
@@ -39,7 +40,7 @@ use self::upkeep::OfflineMember;
 use actions::Action;
 use running::{RunningMember, Worker};
 
-/// The version and the level of the newest program.
+/// The etcd version and the command level (the set of replicated features) of the newest release.
 pub(crate) const NEWEST: Common =
     Common { version: Version { major: 3, minor: 7, patch: 0 }, level: Level::NEWEST };
 
@@ -49,52 +50,56 @@ pub(crate) struct Member {
     pub(crate) disk: Disk,
     pub(crate) clock: Clock,
     pub(crate) random: Random,
-    /// The version and the highest level that its program supports.
+    /// The version and the highest command level that its binary supports.
     pub(crate) release: Common,
-    /// Whether it answers only the questions that etcd's protocol has.
+    /// Whether it stands in for an etcd member, and serves only the peer RPCs that etcd has.
     pub(crate) acts_as_etcd: bool,
-    /// Whether its program has the rules for a lost leader. Without them it is like an earlier
-    /// release, which binds no proposal to a term. A change takes effect at the next start.
+    /// Whether its binary has failover handling, which binds proposals to a term so that they can
+    /// be retried. Without it, the member acts like an earlier release. A change takes effect at
+    /// the next start.
     pub(crate) binds_proposals: bool,
-    /// The number of starts. Events of an earlier start are recognized by it, and dropped.
+    /// The number of times that it has started. Events from an earlier incarnation are dropped.
     pub(crate) incarnation: u64,
     pub(crate) running: Option<RunningMember>,
-    /// Present instead of `running` while the member fetches a copy before it starts.
+    /// Set instead of `running` while the member fetches a repair copy before it starts.
     pub(crate) offline: Option<OfflineMember>,
-    /// The machines that its last start has created.
+    /// The `lifecycle` state machines that its last startup created.
     pub(crate) lifecycle: Option<Lifecycle>,
     pub(crate) bootstrap_check: Option<BootstrapCheck>,
     pub(crate) registration: Option<MemberRegistration>,
     pub(crate) checkpointing: Option<CheckpointScheduler>,
-    /// The first member that has used its disks. Only with a journal is that another one.
+    /// The first member that used its disks. That is another member only with a journal, where each
+    /// restart gets a new ID.
     pub(crate) disk_owner: NodeId,
-    /// Whether its directory was emptied without a note, and no repair has followed yet.
+    /// Whether its data directory was wiped without a repair note, and has not been repaired since.
     pub(crate) is_wiped: bool,
-    /// Its last pause, if an election fits into it.
+    /// Its last pause, if that was long enough for an election.
     pub(crate) long_pause: Option<std::ops::Range<Time>>,
     /// Whether a fault may have made its data wrong.
     pub(crate) is_suspect: bool,
     /// A copy of its data directory.
     pub(crate) backup: Option<DataDirCopy>,
-    /// What it has acknowledged each time before its directory was emptied or replaced. A leader
-    /// may still count on that.
+    /// The durable data that it lost each time its directory was wiped or replaced. A leader may
+    /// still rely on its acknowledgements of that data.
     pub(crate) lost_data: Vec<DurableData>,
-    /// Present from a start on an old copy until the member has noticed that, or has caught up.
+    /// Set after a restart on an old copy of its directory, until the member has detected that or
+    /// has caught up.
     pub(crate) quarantine: Option<Quarantine>,
     /// When the current pause ends.
     pub(crate) paused: Option<Time>,
     /// Whether it has stopped because it was removed from the cluster.
     pub(crate) removed: bool,
-    /// Whether it never restarts, because its disks are lost or damaged, or because the healed
-    /// cluster must work without it. With a journal, a member with a new ID may have its disks.
+    /// Whether it never restarts, because its disks are lost or damaged, or because the liveness
+    /// check requires the cluster to work without it. With a journal, a member with a new ID may
+    /// take over its disks.
     pub(crate) lost: bool,
     /// The next start loses power after this many calls to the log's disk.
     pub(crate) power_off_in_start: Option<u64>,
-    /// How many of its next syncs are stalled.
+    /// The number of upcoming log syncs that will stall.
     pub(crate) syncs_to_stall: u64,
-    /// No sync of its log ends before this time.
+    /// No log sync completes before this time.
     pub(crate) stalled_until: Time,
-    /// Syncs of its log that begin before this time are slow.
+    /// Log syncs that start before this time are slow.
     pub(crate) slow_until: Time,
     /// The data that its disks must still contain.
     pub(crate) durable: DurableData,
@@ -102,34 +107,36 @@ pub(crate) struct Member {
     pub(crate) installing: Option<Index>,
     /// The earliest expiry of each lease, while the member leads.
     pub(crate) lease_deadlines: LeaseDeadlines,
-    /// When it reached its revisions, since it started.
+    /// When it reached each revision since it started.
     pub(crate) revision_times: RevisionTimes,
 }
 
-/// Only the leader that has received a member's acknowledgements can reveal an old copy. Until
-/// then, Raft is not safe. So the network connects such a member only to that leader.
+/// Isolates a member that has restarted on an old copy of its data directory. Only the leader that
+/// received the member's acknowledgements can detect the old copy, and Raft is not safe until it
+/// does. So the network connects the member only to that leader.
 #[derive(Clone, Copy)]
 pub(crate) struct Quarantine {
     pub(crate) leader: NodeId,
-    /// The leader's last entry. A member that has applied it has made up for all it has forgotten.
+    /// The leader's last entry. A member that has applied it has recovered everything that it lost.
     pub(crate) last: Position,
 }
 
-/// A log and a state machine that fit together.
+/// An opened log and state machine that are consistent with each other.
 pub(crate) struct LoadedStorage {
     pub(crate) log: Opened,
     machine: (MemberStore, state::Machine),
     start: consensus::Start,
 }
 
-/// What a member has done and what it requests, or why it has ended.
+/// The result of one step of a member: its actions, and either its requests or the reason why it
+/// stopped.
 pub(crate) struct MemberOutput {
     pub(crate) actions: Vec<Action>,
     pub(crate) effects: Result<Vec<MemberEffect>, MemberStop>,
 }
 
 impl MemberOutput {
-    /// A step in which the member has done nothing that is checked.
+    /// Creates an output without any actions to check.
     pub(crate) fn with_effects(effects: Result<Vec<MemberEffect>, MemberStop>) -> Self {
         Self { actions: Vec::new(), effects }
     }
@@ -139,15 +146,16 @@ impl MemberOutput {
 pub(crate) enum MemberEffect {
     /// Commands were applied, and their results can be read.
     Completed(Vec<Completion>),
-    /// Complete a linearizable read, and then answer this keep-alive.
+    /// Complete a linearizable read, and then respond to this keep-alive.
     ConfirmLeadership { renewal: node::Ticket, stalls: u64 },
-    /// End the watch streams, because a repair has canceled their watchers.
+    /// Close the watch streams, because a repair has canceled their watchers.
     EndStreams,
-    /// Call the journal.
+    /// Call the journal, the external database that stores the log in some runs.
     Journal(JournalEffect),
     /// Propose a command. If a term is given, only as its leader.
     Propose { command: Box<Command>, by_leader_of: Option<Term> },
-    /// Answer a read from the member's state, which was here when the read was released.
+    /// Serve a linearizable read. The member's state was at this position when the read was
+    /// released.
     ReadDone(node::Ticket, ReadPoint),
     /// Read old changes for watchers.
     ReadChanges(ReadRequest),
@@ -155,7 +163,7 @@ pub(crate) enum MemberEffect {
     ReadLog { first: Index, last: Index, bytes_max: usize },
     /// The request was rejected.
     Rejected(node::Ticket, node::NodeRejection),
-    /// The keep-alive was answered.
+    /// The keep-alive is complete.
     Renewed(node::Ticket),
     /// Run one of the member's threads, after the time that it takes to wake it.
     Run(Worker),
@@ -169,12 +177,12 @@ pub(crate) enum MemberEffect {
     Sync,
     /// Deliver a response to a client's watch stream.
     WatchResponse { stream: StreamId, response: PendingResponse },
-    /// Carry out an effect of upkeep.
+    /// Execute an effect of `upkeep`, the background maintenance.
     Upkeep(::upkeep::Effect),
 }
 
 impl Member {
-    /// A member with empty disks.
+    /// Creates a member with empty disks.
     pub(crate) fn new(id: NodeId, disk: Disk, mut random: Random) -> Self {
         let uptime = std::time::Duration::from_micros(random.in_range(0..=1_000_000_000));
         Self {
@@ -213,7 +221,7 @@ impl Member {
         }
     }
 
-    /// Completes the entries with which all founders start.
+    /// Writes the bootstrap entries to the log, or completes an interrupted bootstrap.
     pub(crate) fn bootstrap(&mut self, entries: &[Entry]) -> Result<(), MemberStop> {
         let mut opened = self.disk.open_log(self.identity())?;
         let state = HardState { term: Term(1), vote: None, commit: Index(entries.len() as u64) };
@@ -235,7 +243,7 @@ impl Member {
         MemberStore::open((self.id, self.release.level), &self.disk, parameters)
     }
 
-    /// Opens the engine and the log, and checks that they have all data that was durable.
+    /// Opens the engine and the log, and checks that no durable data is missing from them.
     pub(crate) fn load(
         &mut self,
         parameters: &Parameters,
@@ -275,7 +283,7 @@ impl Member {
         Ok(LoadedStorage { log: opened, machine, start })
     }
 
-    /// Runs the member with a log and a state machine that fit together.
+    /// Runs the member on its loaded log and state machine.
     pub(crate) fn run(
         &mut self,
         now: Time,
@@ -298,7 +306,8 @@ impl Member {
             Some(RunningMember::new(local, (opened, machine), (start, node_start), &options));
     }
 
-    /// Begins to fetch a copy, because the member has no engine or an outdated log.
+    /// Starts an offline repair, which fetches a copy of the data from a peer. The member needs one
+    /// if it has no engine or an outdated log.
     pub(crate) fn start_offline(&mut self, now: Time) -> Result<(), MemberStop> {
         self.incarnation += 1;
         let log = self.disk.open_log(self.identity())?;
@@ -307,7 +316,7 @@ impl Member {
         Ok(())
     }
 
-    /// Puts a verified copy in the engine's place, in the steps of `server`: there is no engine
+    /// Replaces the engine with a verified copy, in the same steps as `server`: no engine exists
     /// while the log is changed. The member can start afterwards.
     pub(crate) fn install_copy(
         &mut self,
@@ -326,23 +335,23 @@ impl Member {
         Ok(())
     }
 
-    /// Records that the member, which must not run, has lost the data that was durable.
+    /// Records that the member has lost its durable data. It must not be running.
     pub(crate) fn record_data_loss(&mut self) {
         self.lost_data.push(std::mem::take(&mut self.durable));
         self.installing = None;
     }
 
-    /// Ends all delays of the syncs that begin from here on.
+    /// Stops delaying syncs that start from now on.
     pub(crate) fn end_sync_delays(&mut self) {
         (self.syncs_to_stall, self.stalled_until, self.slow_until) = (0, Time::ZERO, Time::ZERO);
     }
 
-    /// Whether it runs, or fetches a copy in order to run.
+    /// Returns whether the member is running, or is in an offline repair.
     pub(crate) fn is_up(&self) -> bool {
         self.running.is_some() || self.offline.is_some()
     }
 
-    /// Whether a repair cannot count on its data.
+    /// Returns whether the member's data may be wrong or lost, so that a repair cannot rely on it.
     pub(crate) fn is_impaired(&self) -> bool {
         self.is_suspect || self.is_wiped || self.disk.needs_repair() || self.quarantine.is_some()
     }
@@ -376,9 +385,9 @@ impl Member {
         }
     }
 
-    /// Handles a log that cannot be read, or that has lost entries. If its disk is damaged, the log
-    /// may end as after a crash, and the log alone does not show the difference. So an operator
-    /// must detect such a disk by other means. But the same log without the damage must be
+    /// Handles a log that cannot be read, or that has lost entries. On a damaged disk, the log may
+    /// look as if a crash had truncated it, and the log alone does not reveal the difference. So an
+    /// operator must detect such a disk by other means. But the same log without the damage must be
     /// complete.
     fn explain_unreadable_log(
         &mut self,
@@ -409,25 +418,25 @@ impl Member {
         MemberStop::Fault(reason)
     }
 
-    /// The member loses power. A random selection of its unsynced data survives.
+    /// Simulates a power failure. A random selection of the unsynced data survives.
     pub(crate) fn crash(&mut self) {
         self.halt();
         self.disk.crash();
     }
 
-    /// The member's process dies. The data that it wrote stays in the page cache.
+    /// Simulates the death of the process. The data that it wrote stays in the page cache.
     pub(crate) fn kill(&mut self) {
         self.halt();
         self.disk.kill();
     }
 
-    /// The member has shut down cleanly. The data that it wrote without a sync stays, too.
+    /// Simulates a clean exit. Unsynced data stays in the page cache here too.
     pub(crate) fn close(&mut self) {
         (self.running, self.offline, self.paused) = (None, None, None);
         self.disk.kill();
     }
 
-    /// Ends the member in the middle of its work. It cannot write anything more.
+    /// Stops the member in the middle of its work, so that it cannot write anything more.
     fn halt(&mut self) {
         self.disk.cut_power();
         (self.running, self.offline, self.paused) = (None, None, None);
@@ -494,7 +503,7 @@ fn read_entries(reader: &dyn LogReader) -> Result<Vec<Entry>, MemberStop> {
     if first > last { Ok(Vec::new()) } else { or_stop(reader.read(first, last, usize::MAX)) }
 }
 
-/// The description of a member in the cluster's state.
+/// Returns the entry for this ID in the cluster's member list.
 pub(crate) fn member_record(id: NodeId) -> state::Member {
     state::Member {
         id: id.0,

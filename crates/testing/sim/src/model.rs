@@ -1,7 +1,9 @@
-//! A simple reference implementation of etcd's keyspace, leases and users.
+//! The reference model: a simple implementation of etcd's keyspace, leases and users, against which
+//! members are checked.
 //!
-//! It applies the same commands in the same order, and keeps every version of every key in maps. It
-//! has no engine and deletes nothing. The answers of members must equal its answers byte for byte.
+//! It applies the same commands in the same order as the members, and stores every version of every
+//! key in maps. It has no engine, and deletes nothing. A member's responses must equal the model's,
+//! byte for byte.
 
 mod access;
 mod keyspace;
@@ -36,8 +38,8 @@ pub(crate) const TTL_MIN_S: i64 = 2;
 /// The result of a command.
 pub(crate) type CommandResult = Result<Verdict, Refusal>;
 
-/// The revisions of a state that can be read: the newest one, and the one below which reads are
-/// rejected.
+/// The readable revisions of a state: the current revision, and the compact revision, below which
+/// reads are rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RevisionRange {
     pub(crate) newest: i64,
@@ -50,19 +52,20 @@ pub(crate) struct RevisionRange {
 pub(crate) struct Model {
     pub(crate) keyspace: Keyspace,
     pub(crate) leases: BTreeMap<i64, Lease>,
-    /// The users and roles at first, and after each command about them, with its index.
+    /// The initial users and roles, and those after each auth command, with its index.
     users: Vec<(Index, AuthModel)>,
-    /// The members that the alarm CORRUPT names.
+    /// The members that have a CORRUPT alarm.
     pub(crate) corrupt: BTreeSet<u64>,
-    /// The cluster's level. It decides which commands exist.
+    /// The cluster's command level, which determines the commands that it supports.
     level: u16,
-    /// Whether the cluster is open for etcd.
+    /// Whether this is a mixed cluster, which etcd members can join.
     pub(crate) is_mixed: bool,
-    /// The entries that have closed or reopened the cluster.
+    /// The indexes of the entries that switched between a mixed and an etcdd-only cluster.
     floors: Vec<Index>,
-    /// The members before the newest entry that was meant to do so.
+    /// The member list before the latest entry that attempted such a switch.
     pub(crate) members: Arc<Members>,
-    /// The wanted number of voters in each version of the registry.
+    /// The desired number of voters in each version of the registry, the autopilot's replicated
+    /// state.
     pub(crate) voter_targets: Vec<usize>,
     /// The revisions that could be read after each entry. The first item is the initial state.
     states: Vec<RevisionRange>,
@@ -75,7 +78,7 @@ pub(crate) struct Model {
 pub(crate) struct Lease {
     /// The entry that has granted it.
     pub(crate) granted: Index,
-    /// The remaining time that each of these entries has stored; 0 for a removal.
+    /// Each checkpoint's index and remaining TTL in seconds. A TTL of 0 clears the checkpoint.
     checkpoints: Vec<(Index, i64)>,
     /// The TTL that was granted.
     pub(crate) ttl_s: i64,
@@ -83,7 +86,7 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
-    /// The remaining time in its checkpoint after this entry, if it has one there.
+    /// Returns the checkpointed remaining TTL at this index, if the lease has a checkpoint there.
     pub(crate) fn checkpoint_at(&self, index: Index) -> Option<i64> {
         let (_, left_s) = self.checkpoints.iter().rfind(|(at, _)| *at <= index)?;
         (*left_s > 0).then_some(*left_s)
@@ -131,12 +134,13 @@ impl Model {
         self.states.get(usize::try_from(index.0).ok()?).copied()
     }
 
-    /// Whether all members support commands about users.
+    /// Returns whether all members support auth commands.
     pub(crate) fn supports_auth(&self) -> bool {
         self.level >= 2 || self.is_mixed
     }
 
-    /// The last entry up to this one that has closed or reopened the cluster.
+    /// Returns the log floor at this index: the last entry that switched between a mixed and an
+    /// etcdd-only cluster.
     pub(crate) fn floor_at(&self, index: Index) -> Option<Index> {
         self.floors.iter().copied().rfind(|floor| *floor <= index)
     }
@@ -162,7 +166,7 @@ impl Model {
         self.results.get(&index)
     }
 
-    /// The result of a range in a state.
+    /// Executes a range request on the state with these revisions.
     pub(crate) fn range(
         &self,
         request: &RangeRequest,
@@ -171,7 +175,7 @@ impl Model {
         range::range(&self.keyspace, request, at)
     }
 
-    /// The result of a transaction that only reads, in a state.
+    /// Executes a read-only transaction on the state with these revisions.
     pub(crate) fn read_txn(
         &self,
         request: &TxnRequest,
@@ -211,7 +215,7 @@ impl Model {
 
     fn raise_level(&mut self, id: u64, version: &str) -> CommandResult {
         let level = version.split_once('+').map_or(0, |(_, level)| parse_level(level));
-        // The leader has proposed this level before the cluster was opened.
+        // The leader proposed this level before the cluster became a mixed cluster.
         if id != 0 && level > Level::MIGRATION.0 && self.level < Level::MIGRATION.0 {
             return Err(Refusal::Unsupported);
         }
@@ -254,7 +258,8 @@ impl Model {
             return Ok(Verdict::LeaseRevoke(LeaseRevokeResponse { header: self.header() }));
         }
         if let Some(request) = &command.lease_checkpoint {
-            // A command with an ID was proposed in a closed cluster, and counts only there.
+            // A command with an ID was proposed in an etcdd-only cluster, and has no effect in a
+            // mixed one.
             let is_valid = command.id == 0 || self.level >= Level::MIGRATION.0;
             for one in request.checkpoints.iter().filter(|_| is_valid) {
                 if let Some(lease) = self.leases.get_mut(&one.id) {
@@ -282,13 +287,13 @@ impl Model {
         }
         match command.downgrade_version_test {
             Some(_) if self.level >= 1 => Ok(Verdict::Done),
-            // All other commands are about users.
+            // All other commands are auth commands.
             None if self.supports_auth() => self.execute_auth(index, command),
             _ => Err(Refusal::Unsupported),
         }
     }
 
-    /// Closes or reopens the cluster.
+    /// Switches between a mixed and an etcdd-only cluster.
     fn migrate(
         &mut self,
         index: Index,
@@ -302,7 +307,8 @@ impl Model {
                 (open::reopen(&self.members, version), is_possible, true)
             }
         };
-        // The command names the members that its proposer has asked.
+        // The command lists the members that its proposer has queried. They must still be the
+        // current members.
         if !is_possible || expected.alarm != command.alarm {
             return Err(Refusal::Unsupported);
         }
@@ -316,7 +322,7 @@ impl Model {
         Ok(Verdict::Done)
     }
 
-    /// Members have no quota, so CORRUPT is the only alarm.
+    /// Executes an alarm request. Members have no quota, so CORRUPT is the only alarm.
     fn alarm(&mut self, request: &AlarmRequest) -> AlarmResponse {
         let id = request.member_id;
         let listed: Vec<u64> = match request.action() {
@@ -333,7 +339,7 @@ impl Model {
 
     fn execute_auth(&mut self, index: Index, command: &Command) -> CommandResult {
         let mut users = self.users().clone();
-        // etcd numbers a token with the index before its entry.
+        // etcd builds a token from the index before the token's own entry.
         let token_index = if self.level == 0 { index.previous() } else { index };
         let outcome = users.execute(token_index, command)?;
         self.users.push((index, users));
@@ -402,12 +408,11 @@ fn parse_level(text: &str) -> u16 {
     text.parse().expect("a leader writes the level as a number")
 }
 
-/// A header with this revision.
+/// Returns a response header with this revision.
 pub(crate) fn header(revision: i64) -> Option<ResponseHeader> {
     Some(ResponseHeader { revision, ..ResponseHeader::default() })
 }
 
-/// A record in its encoded form.
 pub(crate) fn encode_record(record: &proto::mvccpb::KeyValue) -> Bytes {
     record.encode_to_vec().into()
 }

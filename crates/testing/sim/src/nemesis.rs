@@ -1,4 +1,5 @@
-//! Injects faults, and acts as an operator at the same time.
+//! The nemesis, as in Jepsen: injects random faults into the simulated cluster. It also acts as the
+//! operator, who changes members and requests repairs.
 
 mod autopilot;
 mod damage;
@@ -42,7 +43,7 @@ const fn millis(low: u64, high: u64) -> std::ops::RangeInclusive<Duration> {
 }
 
 impl World {
-    /// Injects a fault, repairs the network, or requests a membership change.
+    /// Injects a random fault or operator action, and schedules the next one.
     pub(crate) fn inject_fault(&mut self) -> Result<(), Violation> {
         let ids = self.live_ids();
         if !self.injects_faults || ids.is_empty() {
@@ -50,7 +51,7 @@ impl World {
         }
         self.schedule_fault();
         let kind = *self.nemesis.pick(&self.parameters.faults);
-        // Faults of the leader have the largest effect, so it is chosen more often.
+        // Faults have the largest effect on the leader, so it is picked more often.
         let prefers_leader = self.nemesis.permille(300);
         let leader = self.leader(&ids).filter(|_| prefers_leader);
         let target = leader.unwrap_or(*self.nemesis.pick(&ids));
@@ -168,7 +169,7 @@ impl World {
     fn isolate_leader(&mut self, ids: &[NodeId]) -> bool {
         let Some(leader) = self.leader(ids) else { return false };
         self.network.isolate(leader, ids);
-        // A leader whose clock stands still does not notice that it has lost its quorum.
+        // A leader with a frozen clock does not notice that it has lost its quorum.
         if self.parameters.faults.contains(&FaultKind::Freeze)
             && !self.without.contains(FaultKind::Freeze)
         {
@@ -178,7 +179,7 @@ impl World {
         true
     }
 
-    /// A member that leads, or believes that it does.
+    /// Returns a member that is the leader, or believes that it is.
     pub(crate) fn leader(&self, ids: &[NodeId]) -> Option<NodeId> {
         let leads = |id: &NodeId| {
             self.members[id].running.as_ref().is_some_and(|running| running.is_leader())
@@ -254,8 +255,8 @@ impl World {
         }
     }
 
-    /// Makes a link slow, or loses everything in flight between two members and informs the
-    /// senders. Returns whether there was anything to lose.
+    /// Slows a link down, or resets it: drops everything in flight between two members, and
+    /// notifies the senders. Returns whether that had any effect.
     fn inject_link_fault(&mut self, kind: FaultKind, target: NodeId, ids: &[NodeId]) -> bool {
         let other = *self.nemesis.pick(ids);
         if other == target {

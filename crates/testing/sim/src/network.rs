@@ -1,4 +1,5 @@
-//! A network that loses, duplicates, delays, replays and reorders frames, and can be partitioned.
+//! The simulated network. It loses, duplicates, delays, replays and reorders frames, and can be
+//! partitioned.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,15 +20,15 @@ const SLOW_FRAME_TIME: std::ops::RangeInclusive<Duration> =
 const REPLAY_DELAY: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(500)..=Duration::from_secs(10);
 
-/// The longest time that a frame waits for a slow link. The link drops further frames, like a full
-/// lane.
+/// The longest time that a frame waits for a slow link. The link drops further frames, as a
+/// transport does when its send queue is full.
 const QUEUE_DELAY_MAX: Duration = Duration::from_secs(3);
 
 /// A link with little bandwidth.
 struct SlowLink {
     /// How long it needs for a frame.
     frame_time: Duration,
-    /// When it has sent all frames that wait.
+    /// When it will have sent all queued frames.
     idle_at: Time,
 }
 
@@ -42,11 +43,11 @@ pub(crate) struct Network {
     slow: BTreeMap<(NodeId, NodeId), SlowLink>,
     /// The latest arrival time on each link.
     last_arrival: BTreeMap<(NodeId, NodeId), Time>,
-    /// The newest bound proposals on each link, for a replay.
+    /// The latest frame with term-bound proposals on each link, retained for a replay.
     last_bound: BTreeMap<(NodeId, NodeId), Bytes>,
     /// How many frames were lost, duplicated or delayed.
     pub(crate) disturbed: u64,
-    /// How often each of these happened.
+    /// How often each kind of network fault happened.
     pub(crate) tally: Tally,
 }
 
@@ -57,7 +58,7 @@ impl Network {
         Self { parameters, random, cut, slow, last_arrival, last_bound, disturbed: 0, tally }
     }
 
-    /// The delay after which a message arrives; `None` if it is lost.
+    /// Returns the delay after which a message arrives, or `None` if it is lost.
     pub(crate) fn transmit(&mut self, now: Time, (from, to): (NodeId, NodeId)) -> Option<Duration> {
         let is_cut = !self.is_link_up(from, to);
         if is_cut || self.random.permille(self.parameters.lost_permille) {
@@ -67,9 +68,10 @@ impl Network {
         Some(self.queue_delay(now, (from, to))? + self.delay())
     }
 
-    /// The delays after which copies of the frame arrive; none if the frame is lost. Forwarded
-    /// proposals (`Lane::Bulk`) are duplicated only if they are bound to a term. The cluster would
-    /// execute the others twice, and no transport repeats a frame by itself.
+    /// Returns the delay of each copy of the frame that arrives, and none if the frame is lost.
+    /// Forwarded proposals (`Lane::Bulk`) are duplicated only if they are bound to a term. The
+    /// cluster would execute unbound ones twice, and no real transport retransmits a frame on its
+    /// own.
     pub(crate) fn transmit_frame(
         &mut self,
         now: Time,
@@ -100,8 +102,8 @@ impl Network {
         delays
     }
 
-    /// Old bound proposals to replay to a member that was just elected, with their senders. A
-    /// replay at a random time would seldom meet its receiver in a later term as the leader.
+    /// Returns old term-bound proposals, with their senders, to replay to a newly elected leader. A
+    /// replay at a random time would rarely find its receiver leading a later term.
     pub(crate) fn replays_for(&mut self, leader: NodeId) -> Vec<(NodeId, Bytes)> {
         if self.parameters.replayed_permille == 0 {
             return Vec::new();
@@ -114,7 +116,8 @@ impl Network {
         replays
     }
 
-    /// How long a link delays a frame that is sent now; `None` if it drops the frame.
+    /// Returns how long a frame that is sent now waits for the link, or `None` if the link drops
+    /// it.
     fn queue_delay(&mut self, now: Time, link: (NodeId, NodeId)) -> Option<Duration> {
         let Some(slow) = self.slow.get_mut(&link) else { return Some(Duration::ZERO) };
         let free = slow.idle_at.max(now) + slow.frame_time;
@@ -157,17 +160,17 @@ impl Network {
         !self.cut.contains(&(from, to))
     }
 
-    /// Whether the connection breaks while a snapshot is sent.
+    /// Decides whether the connection breaks during a snapshot transfer.
     pub(crate) fn breaks_transfer(&mut self) -> bool {
         self.random.permille(self.parameters.broken_transfer_permille)
     }
 
-    /// Whether a snapshot arrives although its sender saw the connection break.
+    /// Decides whether a snapshot arrives although its sender saw the connection break.
     pub(crate) fn delivers_late(&mut self) -> bool {
         self.random.permille(500)
     }
 
-    /// How much later such a snapshot arrives.
+    /// Returns the extra delay of such a snapshot.
     pub(crate) fn late_delay(&mut self) -> Duration {
         self.random.duration(&REPLAY_DELAY)
     }
@@ -238,7 +241,7 @@ impl Network {
         self.cut.retain(|(from, to)| *from != one && *to != one);
     }
 
-    /// Whether the sender of a lost frame learns of the loss.
+    /// Decides whether the sender of a lost frame is notified of the loss.
     pub(crate) fn reports_loss(&mut self) -> bool {
         self.random.permille(300)
     }
@@ -260,7 +263,7 @@ impl Network {
         !cut.is_empty() || !slow.is_empty()
     }
 
-    /// Ends all disturbances: every frame arrives exactly once.
+    /// Ends all network faults, so that every frame arrives exactly once.
     pub(crate) fn end_faults(&mut self) {
         self.heal_all();
         self.parameters.lost_permille = 0;

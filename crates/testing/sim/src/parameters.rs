@@ -1,5 +1,6 @@
-//! The parameters of a run, drawn from its seed. Most faults are off in most runs, so that each
-//! fault also occurs alone. Limits are small, so that rare code paths run often.
+//! The parameters of a run, drawn at random from its seed. Most faults are disabled in most runs,
+//! so that each fault also occurs in isolation. Limits are small, so that rare code paths run
+//! often.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -12,17 +13,17 @@ use crate::consensus_kind::ConsensusKind;
 use crate::fault_kinds::FaultKind;
 use crate::random::Random;
 
-/// How often each fault happens, and how large and slow things are.
+/// The cluster size, workload, latencies, limits and fault rates of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Parameters {
-    /// The consensus implementation. It is an option of the run and not drawn.
+    /// The consensus implementation. It comes from the run's options, not from the seed.
     pub(crate) consensus: ConsensusKind,
     /// Voters at the start.
     pub(crate) members: usize,
     /// Clients, each with one request at a time.
     pub(crate) clients: usize,
-    /// Whether every other client only reads. Such a client does not wait for writes, so it reads
-    /// more often from members that are isolated.
+    /// Whether every second client only reads. Such a client never blocks on a write, so it reads
+    /// from isolated members more often.
     pub(crate) has_readers: bool,
     /// Clients that watch, each with one stream.
     pub(crate) watchers: usize,
@@ -30,7 +31,7 @@ pub(crate) struct Parameters {
     pub(crate) keys: usize,
     /// The time between two requests of a client.
     pub(crate) think_time: RangeInclusive<Duration>,
-    /// How long a client waits for an answer.
+    /// How long a client waits for a response.
     pub(crate) client_timeout: Duration,
     pub(crate) network: NetworkParameters,
     /// How long a sync of the log takes.
@@ -43,7 +44,7 @@ pub(crate) struct Parameters {
     pub(crate) wake: RangeInclusive<Duration>,
     /// How long it takes to read old entries.
     pub(crate) read: RangeInclusive<Duration>,
-    /// Which work the orderer's thread may do inline.
+    /// Which work the node's thread may do inline, instead of waking another thread.
     pub(crate) inline: Inline,
     /// How often a member finds so many requests in flight that it does not work inline.
     pub(crate) busy_permille: u64,
@@ -51,10 +52,10 @@ pub(crate) struct Parameters {
     pub(crate) engine_sync: RangeInclusive<Duration>,
     /// The time between two faults.
     pub(crate) fault_every: RangeInclusive<Duration>,
-    /// The faults of this run, or none. Faults that are more frequent are listed more than once.
+    /// The fault kinds of this run, if any. More frequent ones are listed more than once.
     pub(crate) faults: Vec<FaultKind>,
-    /// Of the members that a disk fault stops, how many lose power. The processes of the others
-    /// die.
+    /// The probability that a member loses power when a disk fault stops it. Otherwise only its
+    /// process dies.
     pub(crate) power_off_permille: u64,
     /// How long a stopped member stays down.
     pub(crate) downtime: RangeInclusive<Duration>,
@@ -62,7 +63,7 @@ pub(crate) struct Parameters {
     pub(crate) reads: ReadPolicy,
     /// The size of a log segment.
     pub(crate) segment_bytes: u64,
-    /// How many entries the log keeps for followers that are behind.
+    /// How many entries the log retains for lagging followers.
     pub(crate) kept_entries: u64,
     /// The maximum size of the entries in a message.
     pub(crate) message_bytes: usize,
@@ -76,70 +77,73 @@ pub(crate) struct Parameters {
     pub(crate) checkpoint_every: Option<Duration>,
     /// Whether the run ends only after all leases have expired.
     pub(crate) awaits_lease_expiry: bool,
-    /// Whether some members start with older programs.
+    /// Whether some members start with an older release.
     pub(crate) mixed_versions: bool,
     /// Whether there are users and roles, which clients change.
     pub(crate) users: bool,
-    /// How much history automatic compaction keeps, if it is on.
+    /// How much history automatic compaction retains, if it is enabled.
     pub(crate) retention: Option<Retention>,
-    /// The settings of the members' upkeep, if they run it.
+    /// The settings for `upkeep`, the background maintenance, if members run it.
     pub(crate) upkeep: Option<UpkeepParameters>,
     pub(crate) failover: FailoverParameters,
     pub(crate) starts: StartParameters,
-    /// The behaviour of the journal, if the members use one.
+    /// The behavior of the journal (an external database that stores the log), if members use one.
     pub(crate) journal: Option<JournalParameters>,
     pub(crate) autopilot: Option<AutopilotParameters>,
 }
 
-/// The flags of members with the autopilot.
+/// The flags of members that run the autopilot, which manages the membership.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AutopilotParameters {
     pub(crate) replace_after: Duration,
-    /// The number of different priorities.
+    /// The number of distinct leader priorities.
     pub(crate) priorities: u64,
 }
 
-/// What a journal does to calls.
+/// The latencies and fault rates of the journal.
 #[derive(Clone, Debug)]
 pub(crate) struct JournalParameters {
-    /// How long a call takes to arrive, and its answer.
+    /// The one-way latency of a call or its response.
     pub(crate) delay: RangeInclusive<Duration>,
-    /// Calls and answers that are held up, often for longer than an election timeout.
+    /// The probability of a latency spike, which often exceeds an election timeout.
     pub(crate) spike_permille: u64,
-    /// Calls that meet a fault.
+    /// The probability that a call suffers a fault.
     pub(crate) faulty_permille: u64,
-    /// After how many of its waits for an append the leader stores a checkpoint.
+    /// The probability that the leader stores a checkpoint each time it has waited for an append.
     pub(crate) checkpoint_permille: u64,
-    /// After how many election timeouts the leader removes a silent member.
+    /// The number of election timeouts after which the leader removes an unresponsive member.
     pub(crate) expiry_rounds: u32,
     /// Whether the run ends with a failover that loses acknowledged entries.
     pub(crate) is_lossy: bool,
 }
 
-/// What decides how members deal with a lost leader.
+/// The parameters for leader failover.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct FailoverParameters {
-    /// How often a peer's transport reports the end of a member. That for QUIC never does.
+    /// The probability that a peer's transport reports a member's exit. The QUIC transport never
+    /// does.
     pub(crate) reported_permille: u64,
-    /// How often a member starts without the rules for a lost leader, like an earlier release.
+    /// The probability that a member starts without failover handling, like an earlier release.
     pub(crate) unbound_permille: u64,
-    /// Whether the founders start at the newest level, at which inherited leases get checkpoints.
+    /// Whether the cluster bootstraps at the newest command level, at which a new leader
+    /// checkpoints the leases that it inherits.
     pub(crate) at_newest_level: bool,
-    /// Whether keep-alives go to a member that believes that it leads, as `host` forwards them.
+    /// Whether keep-alives go to a member that believes that it is the leader, as when `host`
+    /// forwards them.
     pub(crate) renews_at_leader: bool,
 }
 
-/// What goes wrong when members start, and how changes of members are checked.
+/// The faults at member startup, and how strictly membership changes are checked.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct StartParameters {
-    /// The founders start at random times up to this one.
+    /// Each bootstrap member starts after a random delay up to this one.
     pub(crate) delay_max: Duration,
-    /// How often the power fails before a step of a start.
+    /// The probability of a power failure before each startup step.
     pub(crate) crash_permille: u64,
-    /// How often a start has `--initial-cluster-state=existing` by mistake, or lacks
-    /// `--auto-repair`.
+    /// The probability that a member starts with `--initial-cluster-state=existing` by mistake, or
+    /// without `--auto-repair`.
     pub(crate) wrong_flag_permille: u64,
-    /// `--strict-reconfig-check`. It needs the names that upkeep publishes.
+    /// `--strict-reconfig-check`. It depends on the member names that `upkeep` publishes.
     pub(crate) is_strict: bool,
 }
 
@@ -147,27 +151,27 @@ pub(crate) struct StartParameters {
 #[derive(Clone, Debug)]
 pub(crate) struct UpkeepParameters {
     pub(crate) checks: upkeep::Checks,
-    /// Whether a member that the alarm CORRUPT names repairs itself, or waits for the operator.
+    /// Whether a member with a CORRUPT alarm repairs itself, instead of waiting for the operator.
     pub(crate) auto_repair: bool,
-    /// How long a request or a question may take.
+    /// The timeout of a proposal, a read or a peer RPC.
     pub(crate) request_timeout: Duration,
     /// How long it takes to hash a state, or to apply the log to a copy.
     pub(crate) work: RangeInclusive<Duration>,
 }
 
-/// What the network does to frames.
+/// The latencies and fault rates of the network.
 #[derive(Clone, Debug)]
 pub(crate) struct NetworkParameters {
     pub(crate) lost_permille: u64,
     pub(crate) duplicate_permille: u64,
-    /// Frames that arrive again, much later.
+    /// The probability that a frame arrives a second time, much later.
     pub(crate) replayed_permille: u64,
     pub(crate) spike_permille: u64,
-    /// Forwarded proposals that have a spike, in addition to those of all frames.
+    /// The additional probability of a latency spike for forwarded proposals.
     pub(crate) late_forward_permille: u64,
     pub(crate) delay: RangeInclusive<Duration>,
     pub(crate) spike: RangeInclusive<Duration>,
-    /// Snapshots whose connection breaks.
+    /// The probability that the connection breaks during a snapshot transfer.
     pub(crate) broken_transfer_permille: u64,
 }
 
@@ -175,7 +179,8 @@ const fn millis(low: u64, high: u64) -> RangeInclusive<Duration> {
     Duration::from_millis(low)..=Duration::from_millis(high)
 }
 
-/// Faults that are enabled together, and in how many of a thousand runs with faults they are.
+/// Groups of faults that are enabled together, each with its probability in thousandths among the
+/// runs with faults.
 const GROUPS: [(u64, &[FaultKind]); 13] = [
     (
         600,
@@ -228,7 +233,7 @@ const DISKS: &[FaultKind] = &[
     FaultKind::WriteError,
 ];
 
-/// How much history a run keeps. A run takes about 25 s of simulated time.
+/// The retention settings for automatic compaction. A run takes about 25 s of simulated time.
 const RETENTIONS: [Retention; 3] = [
     Retention::Period(Duration::from_millis(500)),
     Retention::Period(Duration::from_secs(5)),
@@ -244,8 +249,8 @@ const MEMBERSHIP: &[FaultKind] = &[
     FaultKind::Remove,
 ];
 
-/// Damage, after which the operator replaces members. A run has either this or `MEMBERSHIP`,
-/// because with both the simulation could not tell which quorum holds a good copy.
+/// Disk damage, after which the operator replaces members. A run has either this or `MEMBERSHIP`,
+/// because with both the simulation could not determine which quorum has a good copy.
 pub(crate) const DAMAGE: &[FaultKind] = &[
     FaultKind::GarbageTail,
     FaultKind::Misdirect,
@@ -258,7 +263,7 @@ pub(crate) const DAMAGE: &[FaultKind] = &[
 const DATA: &[FaultKind] =
     &[FaultKind::Diverge, FaultKind::LoseDirectory, FaultKind::LoseEngine, FaultKind::OldCopy];
 
-/// Like [`GROUPS`], for the runs about repairs.
+/// Like [`GROUPS`], for the runs that focus on repairs.
 const DATA_GROUPS: [(u64, &[FaultKind]); 8] = [
     (700, &[FaultKind::Diverge, FaultKind::Diverge]),
     (300, &[FaultKind::LoseDirectory]),
@@ -273,14 +278,14 @@ const DATA_GROUPS: [(u64, &[FaultKind]); 8] = [
 /// Faults of clocks.
 const CLOCKS: &[FaultKind] = &[FaultKind::Drift, FaultKind::Freeze, FaultKind::Jump];
 
-/// Like [`GROUPS`], for the rules for a lost leader. Every run with faults can have them.
+/// Like [`GROUPS`], for the detection of a failed leader. Every run with faults can have these.
 const DETECTION_GROUPS: [(u64, &[FaultKind]); 3] = [
     (200, &[FaultKind::FalseReport]),
     (100, &[FaultKind::StalledLog]),
     (60, &[FaultKind::SlowLogs]),
 ];
 
-/// Like [`GROUPS`], for the runs about lost leaders.
+/// Like [`GROUPS`], for the runs that focus on leader failover.
 const FAILOVER_GROUPS: [(u64, &[FaultKind]); 3] = [
     (1_000, &[FaultKind::LoseLeader, FaultKind::LoseLeader]),
     (500, &[FaultKind::MoveLeader, FaultKind::MoveLeader]),
@@ -307,7 +312,8 @@ const AUTOPILOT_GROUPS: [(u64, &[FaultKind]); 3] =
     [(400, &[FaultKind::Drain]), (700, &[FaultKind::LoseMachine]), (600, &[FaultKind::SetVoters])];
 
 impl Parameters {
-    /// Each topic has its own stream of numbers, so that a change of one leaves the others alone.
+    /// Draws the parameters for a seed. Each topic has its own random stream, so that a change to
+    /// one topic does not affect the others.
     pub(crate) fn from_seed(seed: u64, consensus: ConsensusKind) -> Self {
         let stream = |topic| Random::new(seed).stream(topic, 0);
         let drawn = Self::draw(&mut stream("parameters"));
@@ -320,8 +326,8 @@ impl Parameters {
         Self { consensus, ..drawn.with_starts(&mut stream("starts")) }
     }
 
-    /// The parameters of a run with the autopilot. Its steps take seconds, so there are few clients
-    /// and faults.
+    /// Draws the parameters for a run with the autopilot. Its steps take seconds, so there are few
+    /// clients and faults.
     pub(crate) fn for_autopilot(seed: u64, consensus: ConsensusKind) -> Self {
         assert!(consensus != ConsensusKind::Journal, "the autopilot does not work with a journal");
         let random = &mut Random::new(seed).stream("autopilot", 0);
@@ -398,8 +404,8 @@ impl Parameters {
         }
     }
 
-    /// Lets the members run their upkeep in about half of the runs. The other runs spend all their
-    /// events on consensus and clients.
+    /// Enables `upkeep` in about half of the runs. The other runs spend all their events on
+    /// consensus and clients.
     pub(crate) fn with_upkeep(mut self, random: &mut Random) -> Self {
         let mut upkeep = UpkeepParameters::draw(random);
         if random.permille(200) {
@@ -407,7 +413,7 @@ impl Parameters {
             // Only this check finds every difference.
             upkeep.checks.keyspace.get_or_insert(Duration::from_secs(3));
             if self.faults.contains(&FaultKind::AddLearner) && random.permille(700) {
-                // With this pause, the check for a promotion comes first.
+                // With this long interval, the check before a promotion runs first.
                 upkeep.checks.keyspace = Some(Duration::from_secs(15));
                 upkeep.checks.learners = Some(Duration::from_millis(500));
             }
@@ -416,12 +422,12 @@ impl Parameters {
         } else if !self.faults.iter().any(|kind| DAMAGE.contains(kind)) {
             let requests = [FaultKind::Repair, FaultKind::Downgrade, FaultKind::Downgrade];
             self.faults.extend(requests.iter().filter(|_| random.permille(400)));
-            // An open cluster has only the newest programs.
+            // A cluster that is reopened for etcd has only the newest release.
             if !self.mixed_versions && random.permille(600) {
                 self.faults.retain(|kind| *kind != FaultKind::Downgrade);
                 self.faults.extend([FaultKind::Migrate; 3]);
             } else if self.faults.contains(&FaultKind::Downgrade) {
-                // A downgrade takes one step to begin, and one for each member.
+                // A downgrade takes one step to enable it, and one for each member.
                 self.faults.extend([FaultKind::Downgrade; 6]);
             }
         }
@@ -435,15 +441,14 @@ impl Parameters {
         // A leader with wrong data may not know a lease, which then never expires.
         self.awaits_lease_expiry = false;
         self.fault_every = random.pick(&[millis(50, 400), millis(100, 1_000)]).clone();
-        // With all the other faults, few repairs would get far.
+        // With all the other faults, few repairs would make progress.
         let retain_permille = *random.pick(&[0, 300, 1_000]);
         self.faults.retain(|kind| !MEMBERSHIP.contains(kind) && !DAMAGE.contains(kind));
         self.faults.retain(|_| random.permille(retain_permille));
         add_groups(&mut self.faults, &DATA_GROUPS, random);
     }
 
-    /// Draws how members deal with a lost leader. A quarter of the runs without upkeep is about
-    /// that topic.
+    /// Draws the failover parameters. A quarter of the runs without upkeep focus on failover.
     pub(crate) fn with_failover(mut self, random: &mut Random) -> Self {
         self.failover.reported_permille = *random.pick(&[0, 900, 900, 900]);
         self.failover.unbound_permille = *random.pick(&[0, 0, 0, 400]);
@@ -456,7 +461,8 @@ impl Parameters {
         self
     }
 
-    /// Disturbs the starts in a fifth of the runs with faults, and in half of those about repairs.
+    /// Adds startup faults to a fifth of the runs with faults, and to half of those that focus on
+    /// repairs.
     pub(crate) fn with_starts(mut self, random: &mut Random) -> Self {
         self.starts.is_strict = self.upkeep.is_some() && random.permille(500);
         let permille = if self.has_data_faults() { 500 } else { 200 };
@@ -468,12 +474,12 @@ impl Parameters {
         self
     }
 
-    /// Lets the leader change often while clients wait at followers.
+    /// Configures frequent leader changes while clients have requests in flight at followers.
     fn lose_leaders_often(&mut self, random: &mut Random) {
         self.members = *random.pick(&[3, 3, 3, 5]);
         self.clients = random.below(4) + 5;
         self.think_time = random.pick(&[millis(0, 200), millis(0, 1_000)]).clone();
-        // A node does not repeat a proposal whose client has given up.
+        // A node does not retry a proposal whose client has timed out.
         self.client_timeout = random.duration(&millis(3_000, 7_000));
         self.fault_every = random.pick(&[millis(100, 1_000), millis(500, 2_500)]).clone();
         self.downtime = millis(10, 500);
@@ -488,7 +494,8 @@ impl Parameters {
         add_groups(&mut self.faults, &FAILOVER_GROUPS, random);
     }
 
-    /// Lets the members use a journal. They have the newest program, no users, and no upkeep.
+    /// Configures the members to use a journal. They run the newest release, with no users and no
+    /// upkeep.
     pub(crate) fn with_journal(mut self, random: &mut Random) -> Self {
         let has_faults = !self.faults.is_empty();
         let absent = [LOG_DISK_FAULTS, DISKS, DAMAGE, MEMBERSHIP];
@@ -526,7 +533,7 @@ impl Parameters {
         self.faults.iter().any(|kind| DATA.contains(kind))
     }
 
-    /// Some runs have no faults, and most have a few kinds.
+    /// Draws the fault kinds. Some runs have none, and most have a few.
     fn draw_faults(random: &mut Random) -> Vec<FaultKind> {
         let mut kinds = Vec::new();
         if random.permille(120) {

@@ -35,7 +35,7 @@ impl Random {
         usize::try_from(self.next() % bound as u64).expect("a remainder is below its divisor")
     }
 
-    /// True with this probability, in thousandths.
+    /// Returns `true` with this probability, in thousandths.
     pub(crate) fn permille(&mut self, permille: u64) -> bool {
         self.next() % 1000 < permille
     }

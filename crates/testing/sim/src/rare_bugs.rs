@@ -1,4 +1,6 @@
-//! The faults that some planted bugs need. The search for such a bug skips seeds without them.
+//! Lists the faults that some planted bugs need in order to have any effect. Planted bugs are
+//! enabled on purpose, to test the checks. The search for such a bug skips seeds without those
+//! faults.
 
 use units::planted::PlantedBug;
 
@@ -6,7 +8,7 @@ use crate::consensus_kind::ConsensusKind;
 use crate::fault_kinds::FaultKind;
 use crate::parameters::Parameters;
 
-/// Whether the run of this seed has the faults with which the bug can have an effect.
+/// Returns whether this seed's run has the faults that can trigger the bug.
 #[must_use]
 pub fn can_trigger(bug: PlantedBug, seed: u64, consensus: ConsensusKind) -> bool {
     let parameters = Parameters::from_seed(seed, consensus);

@@ -1,6 +1,6 @@
-//! Scenarios that are written out step by step. Each shows a duty of upkeep, or a situation in
-//! which the simulator has found a problem. Nothing depends on a seed, so a reader can follow the
-//! steps. All checks run as in any other run.
+//! Scripted tests that run on the simulator. Each one covers a task of `upkeep` (the background
+//! maintenance), or a situation in which a random run once found a problem. The steps are written
+//! out and do not depend on a seed. All invariants are checked as in a random run.
 
 mod failover;
 mod healing;
@@ -36,7 +36,7 @@ use crate::world::{Options, World, WorldEvent};
 /// How long a scenario waits for a condition, in simulated time.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A world without random faults.
+/// A simulated cluster without random faults, which a test drives step by step.
 struct Scenario(World);
 
 const fn exactly(span: Duration) -> RangeInclusive<Duration> {
@@ -45,8 +45,8 @@ const fn exactly(span: Duration) -> RangeInclusive<Duration> {
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 
-/// Parameters without faults. Limits are small: the log keeps no entries for followers that are
-/// behind, and watchers read from the engine.
+/// Returns parameters without faults. Limits are small: the log retains no entries for lagging
+/// followers, and watchers read from the engine.
 fn fault_free(members: usize) -> Parameters {
     Parameters {
         consensus: ConsensusKind::Raft,
@@ -79,7 +79,7 @@ fn fault_free(members: usize) -> Parameters {
         fault_every: exactly(MILLISECOND),
         faults: Vec::new(),
         power_off_permille: 0,
-        // A member that is down restarts when the scenario says so.
+        // A member that is down restarts only when the scenario restarts it.
         downtime: exactly(Duration::from_secs(1_000_000)),
         reads: ReadPolicy::Quorum,
         segment_bytes: 64 << 10,
@@ -100,7 +100,7 @@ fn fault_free(members: usize) -> Parameters {
     }
 }
 
-/// The same, with members that run their upkeep. All checks run every second.
+/// Like [`fault_free`], but members run `upkeep`, with all periodic checks once a second.
 fn with_upkeep(members: usize) -> Parameters {
     let interval = Some(Duration::from_secs(1));
     let upkeep = Some(UpkeepParameters {
@@ -117,8 +117,8 @@ fn with_upkeep(members: usize) -> Parameters {
     Parameters { upkeep, kept_entries: 1_000, ..fault_free(members) }
 }
 
-/// The same as [`fault_free`], with a transport that reports the end of a member, a log that keeps its
-/// entries, and syncs that take time on followers too.
+/// Like [`fault_free`], but the transport reports when a peer exits, the log retains its entries,
+/// and syncs take time on followers too.
 fn with_peer_down_reports(consensus: ConsensusKind, members: usize) -> Parameters {
     let failover = FailoverParameters {
         reported_permille: 1_000,
@@ -135,7 +135,7 @@ impl Scenario {
         Self::with_parameters(fault_free(members))
     }
 
-    /// The same with this consensus implementation.
+    /// Like [`Self::new`], with this consensus implementation.
     fn with_consensus(consensus: ConsensusKind, members: usize) -> Self {
         Self::with_parameters(Parameters { consensus, ..fault_free(members) })
     }
@@ -157,7 +157,7 @@ impl Scenario {
         scenario
     }
 
-    /// Does something that must not violate an invariant.
+    /// Runs `act` on the world, and fails the test if it violates an invariant.
     #[track_caller]
     fn expect_ok<T>(&mut self, act: impl FnOnce(&mut World) -> Result<T, Violation>) -> T {
         match act(&mut self.0) {
@@ -204,7 +204,7 @@ impl Scenario {
         leader(&self.0).expect("a member leads").0
     }
 
-    /// Sends a command to the leader, and waits for the answer.
+    /// Sends a command to the leader, and waits for the response.
     #[track_caller]
     fn execute(&mut self, command: Command) {
         let leader = self.leader();
@@ -213,14 +213,14 @@ impl Scenario {
         self.wait_until("the command is answered", |world| world.clients.completed > completed);
     }
 
-    /// Sends a command to a member, and does not wait for the answer.
+    /// Sends a command to a member, and does not wait for the response.
     #[track_caller]
     fn send(&mut self, id: u64, command: Command) {
         let request = ClientRequest::Write(Box::new(command));
         self.expect_ok(|world| world.send_request(0, NodeId(id), request));
     }
 
-    /// Asks a member to remove a member from the cluster.
+    /// Requests the removal of the member `id` through the member `by`.
     #[track_caller]
     fn request_removal(&mut self, by: u64, id: u64) {
         let change = MemberChange::Remove { id: NodeId(id) };
@@ -250,7 +250,8 @@ impl Scenario {
         self.execute(Command { compaction, ..Command::default() });
     }
 
-    /// Hashes a member's keyspace. The hash must be the same on all members.
+    /// Hashes a member's keyspace, and checks that other members got the same hash for that
+    /// revision.
     #[track_caller]
     fn check_hash(&mut self, id: u64) {
         self.expect_ok(|world| {
@@ -292,7 +293,7 @@ impl Scenario {
         self.expect_ok(|world| world.crash(NodeId(id)));
     }
 
-    /// Ends the process of a member.
+    /// Kills a member's process.
     #[track_caller]
     fn kill(&mut self, id: u64) {
         self.expect_ok(|world| world.kill(NodeId(id)));
@@ -340,7 +341,7 @@ impl Scenario {
         self.0.members.get_mut(&NodeId(id)).expect("the member exists").paused = Some(until);
     }
 
-    /// Heals the world, which must then finish its outstanding work.
+    /// Ends all faults, and checks that the cluster finishes its outstanding work.
     #[track_caller]
     fn finish_without_faults(&mut self) {
         self.0.clients_stopped = false;
@@ -365,12 +366,12 @@ impl Scenario {
         });
     }
 
-    /// How often this situation occurred.
+    /// Returns how often the named situation has occurred.
     fn count(&self, what: &str) -> u64 {
         count(&self.0, what)
     }
 
-    /// Runs the simulation until this situation occurs once more.
+    /// Runs the simulation until the named situation occurs once more.
     #[track_caller]
     fn wait_for_next(&mut self, what: &str) {
         let before = self.count(what);

@@ -1,4 +1,4 @@
-//! The reasons why a member stops.
+//! The reasons why a simulated member stops, and conversions from the errors that cause them.
 
 use crate::checks::Violation;
 
@@ -7,11 +7,12 @@ use crate::checks::Violation;
 pub(crate) enum MemberStop {
     /// Its disk has failed or is damaged, so the member must stop.
     Fault(String),
-    /// It has found that the journal has lost entries.
+    /// It has detected that the journal, the external database that stores the log, has lost
+    /// entries.
     JournalLoss(consensus::Loss),
     /// Its log lacks entries that it has acknowledged.
     Outdated(lifecycle::StopReason),
-    /// The cluster uses a command that the member's program does not support.
+    /// The cluster uses a command that the member's release does not support.
     TooOld,
     /// An invariant is violated.
     Violation(Violation),
@@ -28,7 +29,7 @@ impl From<state::Halt> for MemberStop {
         match halt {
             state::Halt::Fault(fault) => Self::Fault(fault.to_string()),
             state::Halt::TooOld { .. } => Self::TooOld,
-            // No simulated member proposes what only etcd applies.
+            // No simulated member proposes a command that only etcd can apply.
             halt @ state::Halt::Incompatible { .. } => Violation(halt.to_string()).into(),
         }
     }
@@ -46,7 +47,7 @@ impl From<raftlog::Fault> for MemberStop {
     }
 }
 
-/// Converts a fault of a log or an engine. Such a fault stops the member.
+/// Converts a log or engine error into [`MemberStop::Fault`].
 pub(crate) fn or_stop<T, F: std::fmt::Display>(result: Result<T, F>) -> Result<T, MemberStop> {
     result.map_err(|fault| MemberStop::Fault(fault.to_string()))
 }

@@ -1,4 +1,5 @@
-//! The published state of a member's state machine, and the engine below it.
+//! A simulated member's storage engine, and the state that its state machine has published to
+//! readers. Reads, snapshots and injected corruption go through this module.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,15 +29,15 @@ use crate::workload::{Query, QueryResponse};
 /// All records of an engine, as they are sent to a peer.
 pub(crate) type Records = Arc<Vec<(Table, Bytes, Bytes)>>;
 
-/// The published state of a member's state machine, and the engine. The state machine itself
-/// belongs to the pipeline.
+/// A member's engine and its last published state. The state machine itself belongs to the
+/// pipeline.
 pub(crate) struct MemberStore {
     config: state::Config,
-    /// The memory of changes after which a batch is written.
+    /// The state machine writes a batch when its pending changes use this much memory.
     batch_bytes_max: NonZeroUsize,
     engine: Arc<Engine>,
     published: RefCell<Arc<Published>>,
-    /// The permits of users to renew leases.
+    /// Cached permission checks for lease renewals, by user and lease ID.
     permits: RefCell<BTreeMap<(String, i64), LeasePermit>>,
 }
 
@@ -49,7 +50,7 @@ impl MemberStore {
         let engine = Arc::new(disk.open_engine()?);
         let config = state::Config { level, ..config(id, parameters) };
         // Members differ in this limit, which must have no effect on their state. With the small
-        // one, a command with more than two changes is written in pieces.
+        // limit, a command with more than two changes is written in several batches.
         let is_small = parameters.ring_bytes == 500 && id.0 % 2 == 1;
         let small = NonZeroUsize::new(mvcc::change_memory(100, 0)).filter(|_| is_small);
         let batch_bytes_max = small.unwrap_or(NonZeroUsize::MAX);
@@ -84,7 +85,7 @@ impl MemberStore {
         self.published().snapshot.revision()
     }
 
-    /// The revisions that can be read.
+    /// Returns the range of readable revisions.
     pub(crate) fn revisions(&self) -> RevisionRange {
         revision_range(&self.published())
     }
@@ -94,8 +95,8 @@ impl MemberStore {
         ReadPoint { index: self.index(), revision: self.revision() }
     }
 
-    /// Answers a query from what is published, if the caller has permission for it. `api` combines
-    /// the two in the same way.
+    /// Checks the caller's permission and serves the query from the published state, in the same
+    /// way as `api`.
     pub(crate) fn read(
         &self,
         query: &Query,
@@ -119,8 +120,8 @@ impl MemberStore {
         })
     }
 
-    /// Whether a caller may renew a lease. As in `api`, the keys of the lease are not checked as
-    /// long as a permit from an earlier check holds.
+    /// Checks whether a caller may renew a lease. As in `api`, the lease's keys are not checked
+    /// again while the permit from an earlier check is valid.
     pub(crate) fn may_renew(
         &self,
         caller: Caller<'_>,
@@ -142,7 +143,7 @@ impl MemberStore {
     pub(crate) fn sync(&self) -> Result<Option<Index>, MemberStop> {
         match self.engine.sync() {
             Ok(()) => Ok(Some(self.index())),
-            // The log keeps the entries until there is space.
+            // The log retains the entries until the disk has free space again.
             Err(Fault::Full { .. }) => Ok(None),
             Err(other) => or_stop(Err(other)),
         }
@@ -153,7 +154,7 @@ impl MemberStore {
         self.engine.rot(nth)
     }
 
-    /// Changes a stored value without an error. Returns whether there is one.
+    /// Silently changes a stored value. Returns whether there is one.
     pub(crate) fn alter_value(&self, nth: usize) -> bool {
         self.engine.alter_value(nth)
     }
@@ -177,20 +178,20 @@ impl MemberStore {
 
     /// Reads old changes for a watcher. `host` does this on another thread.
     pub(crate) fn read_changes(&self, request: &ReadRequest) -> Result<ReadOutcome, MemberStop> {
-        // With these small limits, watchers that are behind need several reads, and a revision
-        // with a few events stays in the engine.
+        // With these small limits, lagging watchers need several reads, and even a revision with a
+        // few events is too large to load, so that it is read lazily.
         let request =
             ReadRequest { bytes_max: 1 << 10, revision_bytes_max: 300, ..request.clone() };
         or_stop(request.read(&self.published().snapshot))
     }
 
-    /// The response with the events that its stream reads from the engine; `None` if they are
+    /// Completes a lazy watch response with its events from the engine. Returns `None` if they are
     /// compacted.
     pub(crate) fn load_events(&self, pending: &PendingResponse) -> Result<Option<Response>, Fault> {
         pending.load(&self.published().snapshot)
     }
 
-    /// The value of an event's key before the event, for watchers that request it.
+    /// Returns the key's record before the event, for watchers that request `prev_kv`.
     pub(crate) fn prev_kv(
         &self,
         revision: Revision,
@@ -200,7 +201,8 @@ impl MemberStore {
     }
 }
 
-/// The changes of a group. Those that are not in memory are read from the engine.
+/// Returns all changes of a batch of applied entries. Those that are not in memory are read from
+/// the engine.
 pub(crate) fn all_events(
     applied: &state::AppliedGroup,
 ) -> Result<Vec<Arc<mvcc::Changes>>, MemberStop> {
@@ -219,7 +221,7 @@ pub(crate) fn all_events(
     Ok(events)
 }
 
-/// The revisions of a state that can be read.
+/// Returns the range of revisions that are readable in a state.
 pub(crate) fn revision_range(published: &Published) -> RevisionRange {
     let snapshot = &published.snapshot;
     RevisionRange { newest: snapshot.revision().0, compacted: snapshot.compacted().0 }
@@ -231,7 +233,7 @@ pub(crate) fn settled_size(published: &Published) -> Option<(Revision, u64)> {
     (!published.is_compacting()).then(|| (compacted, published.size()))
 }
 
-/// All records of an export.
+/// Collects all records of an export.
 pub(crate) fn collect_records(source: &mut dyn backend::Records) -> Result<Records, MemberStop> {
     let mut records = Vec::new();
     while let Some(record) = source.next()? {
@@ -240,7 +242,7 @@ pub(crate) fn collect_records(source: &mut dyn backend::Records) -> Result<Recor
     Ok(Arc::new(records))
 }
 
-/// A state machine over a new engine with these records.
+/// Opens a state machine on a new engine that contains these records.
 pub(crate) fn load(
     records: &Records,
     config: state::Config,
@@ -250,9 +252,9 @@ pub(crate) fn load(
     state::Machine::open(Arc::new(engine), config)
 }
 
-/// A hash of everything that members must agree on: the keys at the newest, a recent and the oldest
+/// Hashes everything that members must agree on: the keys at the newest, a recent and the oldest
 /// readable revision, the keys that the oldest one changed, and all tables that do not contain
-/// keys. The progress of a compaction is not included, because it differs between members.
+/// keys. Compaction progress is excluded, because it differs between members.
 pub(crate) fn fingerprint(published: &Published) -> Result<u64, MemberStop> {
     let reader = published.snapshot.reader();
     let (newest, oldest) = (reader.newest(), reader.compacted().max(Revision(1)));
@@ -266,8 +268,9 @@ pub(crate) fn fingerprint(published: &Published) -> Result<u64, MemberStop> {
             ControlFlow::Continue(())
         }))?;
     }
-    // A compaction keeps the tombstones at its revision, but no range and no hash shows them. Each
-    // key counts once, because the compaction removes all but its last version in that revision.
+    // A compaction retains the tombstones at its revision, but no range and no hash reveals them.
+    // Each key counts once, because the compaction removes all but its last version in that
+    // revision.
     let changes = or_stop(published.snapshot.changes(oldest, oldest, usize::MAX))?;
     let events = changes.iter().flat_map(|it| &it.events);
     for key in events.map(|event| &event.key[..]).collect::<BTreeSet<_>>() {

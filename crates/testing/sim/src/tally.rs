@@ -1,15 +1,16 @@
-//! Counts what happens in a run, so that a report shows which situations were covered.
+//! Records what happens in a run: counters that show which situations it covered, a hash of its
+//! events, and an optional log.
 
 use std::collections::BTreeMap;
 
 use units::Time;
 
-/// Counts, by name.
+/// Named counters for the situations that a run has covered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tally(BTreeMap<&'static str, u64>);
 
 impl Tally {
-    /// Adds one to the count of this name.
+    /// Increments the counter with this name.
     pub(crate) fn count(&mut self, name: &'static str) {
         self.add(name, 1);
     }

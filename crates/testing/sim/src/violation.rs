@@ -1,26 +1,26 @@
-//! The result of a check that fails.
+//! The error that a failed check returns, and the `ensure!` macro that creates it.
 
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Violation(pub(crate) String);
 
-/// The beginning of all violations that the search for an order finds.
+/// The prefix of all violations that the linearizability search reports.
 const NOT_LINEARIZABLE: &str = "no order explains";
 
 impl Violation {
-    /// No order of the clients' calls explains this.
+    /// Creates the violation for a call that no linearization explains.
     pub(crate) fn not_linearizable(call: &str) -> Self {
         Self(format!("{NOT_LINEARIZABLE} {call}"))
     }
 
-    /// Whether the search for an order has found this violation.
+    /// Returns whether the linearizability search reported this violation.
     #[must_use]
     pub fn is_linearizability(&self) -> bool {
         self.0.starts_with(NOT_LINEARIZABLE)
     }
 
-    /// A violation with this description.
+    /// Creates a violation with this message.
     #[must_use]
     pub fn new(message: &str) -> Self {
         Self(message.into())

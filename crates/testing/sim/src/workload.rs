@@ -1,5 +1,5 @@
-//! Clients and their requests, which are like those of etcd's clients. Each client has one request
-//! at a time.
+//! The simulated clients, which send the same kinds of requests as etcd's clients. Each has at most
+//! one request in flight.
 
 mod commands;
 mod requests;
@@ -48,12 +48,12 @@ pub(crate) enum Query {
 }
 
 impl ClientRequest {
-    /// Whether members must agree before the request is answered.
+    /// Returns whether the request needs a quorum to complete.
     fn needs_consensus(&self) -> bool {
         matches!(self, Self::Read(_) | Self::Write(_))
     }
 
-    /// The name under which the request is counted.
+    /// Returns the name under which the tally counts the request.
     fn name(&self) -> &'static str {
         match self {
             Self::KeepAlive(_) => "keep-alive",
@@ -81,7 +81,7 @@ fn is_nested(txn: &TxnRequest) -> bool {
     all.any(|op| matches!(op.request, Some(request_op::Request::RequestTxn(_))))
 }
 
-/// The answer to a read.
+/// The response to a read.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum QueryResponse {
     Range(RangeResponse),
@@ -89,7 +89,7 @@ pub(crate) enum QueryResponse {
 }
 
 impl QueryResponse {
-    /// The keys of all records in the answer.
+    /// Returns the keys of all records in the response.
     pub(crate) fn keys(&self) -> Vec<Bytes> {
         let ranges: Vec<&RangeResponse> = match self {
             Self::Range(range) => vec![range],
@@ -116,17 +116,16 @@ pub(crate) struct Clients {
     pub(crate) real_time: RealTimeOrder,
     pub(crate) calls: CallRecorder,
     pub(crate) completed: u64,
-    /// How many of them needed the agreement of members.
+    /// The number of completed requests that needed a quorum.
     pub(crate) completed_by_quorum: u64,
 }
 
 /// One client.
 pub(crate) struct Session {
     pub(crate) random: Random,
-    /// The last request, if it got no answer and is to be repeated.
+    /// The last request, if it got no response and will be retried.
     retry: Option<ClientRequest>,
-    /// The user as which the client has logged in, and the revision of users and roles at that
-    /// time.
+    /// The user as which the client has logged in, and the auth revision at that time.
     login: Option<Caller<'static>>,
 }
 
@@ -156,19 +155,19 @@ impl Clients {
         }
     }
 
-    /// A number that identifies one request.
+    /// Returns a new, unique request ID.
     pub(crate) fn next_ticket(&mut self) -> Ticket {
         self.last_ticket += 1;
         Ticket(self.last_ticket)
     }
 
-    /// The requests that wait for an answer of this member.
+    /// Returns the requests that are in flight at this member.
     pub(crate) fn pending_at(&self, node: NodeId) -> Vec<Ticket> {
         let waiting = self.pending.iter().filter(|(_, waiting)| waiting.node == node);
         waiting.map(|(ticket, _)| *ticket).collect()
     }
 
-    /// The request for which the client waits.
+    /// Returns the client's request in flight, if it has one.
     pub(crate) fn pending_of(&self, client: usize) -> Option<Ticket> {
         let mut waiting = self.pending.iter();
         waiting.find(|(_, waiting)| waiting.client == client).map(|(ticket, _)| *ticket)

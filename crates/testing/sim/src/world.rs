@@ -1,4 +1,5 @@
-//! A simulated cluster: its members, network, clients and future events.
+//! The *world*: one simulated cluster with its members, network and clients, and the queue of
+//! future events that drives it.
 
 mod checking;
 mod checkpointing;
@@ -53,7 +54,7 @@ use database::{Database, JournalCall};
 use pending::{CallOrigin, PeerCall, PendingTasks, TaskResult};
 pub use run::{Failure, Options, Oracles, Report, run};
 
-/// A future event.
+/// A scheduled event of the simulation.
 pub(crate) enum WorldEvent {
     Frame {
         from: NodeId,
@@ -70,18 +71,18 @@ pub(crate) enum WorldEvent {
     ClientTimeout {
         ticket: Ticket,
     },
-    /// A question, or the copy of a repair, reaches a member.
+    /// A peer RPC or a repair copy reaches a member.
     Call {
         from: CallOrigin,
         to: NodeId,
         call: PeerCall,
     },
-    /// A member's call reaches the journal.
+    /// A member's call reaches the journal, the external database that stores the log in some runs.
     Journal {
         from: NodeId,
         call: Box<JournalCall>,
     },
-    /// A request reaches a member that answers it from its own state.
+    /// A request reaches a member that serves it from its local state.
     LocalRequest {
         node: NodeId,
         ticket: Ticket,
@@ -100,9 +101,9 @@ pub(crate) enum WorldEvent {
     FreeSpace {
         node: NodeId,
     },
-    /// The operator looks at alarms and versions.
+    /// The operator checks alarms and versions.
     Inspection,
-    /// The operator looks for lost members and replaces them.
+    /// The operator checks for lost members, and replaces them.
     Operator,
     /// All links from and to a member are restored.
     Reconnect {
@@ -111,7 +112,7 @@ pub(crate) enum WorldEvent {
     Restart {
         node: NodeId,
     },
-    /// A snapshot arrives. `heard` tells whether its sender learns of that, or considers it lost.
+    /// A snapshot arrives. `is_reported` is false if its sender considers it lost.
     SnapshotArrives {
         from: (NodeId, u64),
         to: NodeId,
@@ -123,7 +124,7 @@ pub(crate) enum WorldEvent {
         from: (NodeId, u64),
         to: NodeId,
     },
-    /// A member is told to stop.
+    /// A member is shut down cleanly.
     Stop {
         node: NodeId,
         incarnation: u64,
@@ -137,19 +138,19 @@ pub(crate) enum WorldEvent {
     },
 }
 
-/// A future event of one member. It is dropped if the member restarts before.
+/// A scheduled event for one member. It is dropped if the member restarts first.
 pub(crate) enum MemberEvent {
-    /// A call for a checkpoint has ended.
+    /// A journal call that stores a checkpoint has returned.
     CheckpointCall(Box<lifecycle::checkpoints::Event>),
-    /// An effect that only takes time has ended.
+    /// A checkpointing effect that only takes time has completed.
     CheckpointWait(lifecycle::checkpoints::Effect),
     EngineSync,
-    /// A task of upkeep ends, unless it has ended before.
+    /// An upkeep task completes, unless it already has a result.
     TaskFinished(TaskId, Box<TaskResult>),
-    /// The result of a call to the journal arrives, with the checkpoint that the call has read.
+    /// The result of a journal call arrives, with the checkpoint that the call has read, if any.
     Journal(Box<(JournalEvent, Option<Checkpoint>)>),
     Node(Box<Event>),
-    /// An effect of the member's bootstrap check has ended.
+    /// An effect of the member's bootstrap check has completed.
     BootstrapEffectDone(Box<lifecycle::bootstrap_check::Effect>),
     /// A member with a journal may write a key without a client.
     OwnWrite,
@@ -159,13 +160,13 @@ pub(crate) enum MemberEvent {
         last: Index,
         bytes_max: usize,
     },
-    /// An effect of the member's registration has ended.
+    /// An effect of the member's registration in the member list has completed.
     RegistrationDone(Box<lifecycle::registration::Effect>),
     /// One of the member's threads runs.
     Run(Worker),
     Stop,
     Synced,
-    /// A proposal or a read of upkeep has waited long enough.
+    /// A proposal or a read by `upkeep` times out.
     Timeout(Ticket),
     Watch(watch::Event),
 }
@@ -175,9 +176,9 @@ pub(crate) struct World {
     pub(crate) seed: u64,
     pub(crate) root: Random,
     pub(crate) parameters: Parameters,
-    /// The random numbers that decide which faults happen.
+    /// The random stream that decides which faults happen.
     pub(crate) nemesis: Random,
-    /// The random numbers that decide which ends of members are reported, and when.
+    /// The random stream that decides which member exits are reported to peers, and when.
     pub(crate) reports: Random,
     /// Faults that are skipped when they are drawn.
     pub(crate) without: FaultKinds,
@@ -187,9 +188,9 @@ pub(crate) struct World {
     pub(crate) members: BTreeMap<NodeId, Member>,
     /// The configuration at the highest index that any member has applied.
     pub(crate) configuration: (Index, ConfState),
-    /// The state at that index, if members run their upkeep.
+    /// The state at that index, if members run `upkeep` (the background maintenance).
     pub(crate) newest_state: Option<Arc<Published>>,
-    /// What the upkeep of each member waits for.
+    /// The upkeep tasks and peer RPCs that each member has in flight.
     tasks: BTreeMap<NodeId, PendingTasks>,
     /// Each member that the autopilot has tried to promote or remove, with the voters at that time.
     decisions: BTreeSet<(NodeId, Vec<NodeId>)>,
@@ -205,15 +206,17 @@ pub(crate) struct World {
     pub(crate) checks: Checks,
     pub(crate) upkeep_checks: UpkeepChecks,
     pub(crate) renewals: LeaseRenewals,
-    /// The reads with which leaders confirm a renewal: its ticket, and their number of stalls.
+    /// The reads with which leaders confirm their leadership before they acknowledge a keep-alive.
+    /// The value is the keep-alive's ticket, and the leader's stall count.
     confirming: BTreeMap<Ticket, (Ticket, u64)>,
     pub(crate) repair_faults: RepairFaults,
     pub(crate) replacement: Option<MemberReplacement>,
     /// Whether faults are injected.
     pub(crate) injects_faults: bool,
-    /// Whether clients send no further requests.
+    /// Whether clients have stopped sending new requests.
     pub(crate) clients_stopped: bool,
-    /// Whether the operator finishes upgrades unasked. A story does that itself.
+    /// Whether the simulated operator finishes upgrades automatically. Scenarios do that
+    /// explicitly.
     pub(crate) finishes_upgrades: bool,
     pub(crate) log: RunLog,
     trace: TraceHasher,
@@ -228,7 +231,7 @@ impl World {
         Self::with_parameters(draw(seed, options.consensus), seed, options)
     }
 
-    /// A world with these parameters.
+    /// Creates a world with these parameters.
     pub(crate) fn with_parameters(parameters: Parameters, seed: u64, options: &Options) -> Self {
         let root = Random::new(seed);
         let initial: Vec<NodeId> = (1..=parameters.members as u64).map(NodeId).collect();
@@ -308,13 +311,13 @@ impl World {
         Ok(())
     }
 
-    /// The members that the flags of the first starts list.
+    /// Returns the bootstrap members, which `--initial-cluster` would list.
     pub(crate) fn bootstrap_ids(&self) -> Vec<NodeId> {
         (1..=self.parameters.members as u64).map(NodeId).collect()
     }
 
-    /// The entries with which all founders start. As in etcd, they add each of them. Commands
-    /// follow, like those of an earlier run.
+    /// Returns the log with which all bootstrap members start. As in etcd, there is one entry that
+    /// adds each member. Commands follow, as if the cluster had run before.
     fn bootstrap_entries(&self) -> Vec<Entry> {
         let members: Vec<state::Member> =
             self.bootstrap_ids().into_iter().map(member_record).collect();
@@ -331,7 +334,7 @@ impl World {
         *self.faults.entry(kind).or_default() += 1;
     }
 
-    /// Removes and returns all future events that match.
+    /// Removes and returns all scheduled events that match.
     pub(crate) fn remove_events(
         &mut self,
         filter: impl Fn(&WorldEvent) -> bool,
@@ -356,7 +359,8 @@ impl World {
         self.members.get_mut(&id).expect("members are never deleted")
     }
 
-    /// Whether clients use this member: it runs, and its data is right.
+    /// Returns whether clients use this member: it is running, and no fault may have changed its
+    /// data.
     pub(crate) fn is_serving(&self, id: NodeId) -> bool {
         self.running(id).is_some() && !self.members[&id].is_suspect
     }
@@ -366,7 +370,7 @@ impl World {
         NodeId(self.members.len() as u64 + 1)
     }
 
-    /// The newest configuration.
+    /// Returns the configuration at the highest index that any member has applied.
     pub(crate) fn newest_conf(&self) -> ConfState {
         self.configuration.1.clone()
     }
@@ -392,7 +396,7 @@ impl World {
     }
 
     pub(crate) fn schedule_at(&mut self, at: Time, event: WorldEvent) {
-        // Events of the same moment happen in the order in which they were added.
+        // Events that are scheduled for the same time run in the order in which they were added.
         self.next_sequence += 1;
         self.queue.insert((at, self.next_sequence), event);
     }

@@ -1,11 +1,11 @@
-//! Checks leaders, logs and commits against the properties in figure 3 of the Raft paper.
+//! Checks leaders, logs and commits against the safety properties in Figure 3 of the Raft paper.
 
 use units::{Entry, EntryKind, Index, NodeId, Position, Term};
 
 use super::{Checks, Violation, ensure};
 
 impl Checks {
-    /// Records the founders' log. It is committed from the start.
+    /// Records the bootstrap entries, which are committed from the start.
     pub(crate) fn record_bootstrap(&mut self, entries: &[Entry]) {
         let mut previous = Term(0);
         for entry in entries {
@@ -16,8 +16,8 @@ impl Checks {
         }
     }
 
-    /// Checks an entry that a member's consensus machine appends. The leader of the term must have
-    /// created the entry, and is the first member that appends it.
+    /// Checks an entry that a member's consensus implementation appends. The leader of the entry's
+    /// term must have created it, and must be the first member to append it.
     pub(crate) fn check_appended(&mut self, node: NodeId, entry: &Entry) -> Result<(), Violation> {
         self.compared += 1;
         let Entry { kind, term, index, data } = entry;
@@ -28,7 +28,8 @@ impl Checks {
         }
         let leader = self.leaders.get(term);
         ensure!(leader == Some(&node), "{node} creates {index} of term {term}, but did not lead");
-        // Otherwise two quorums need not overlap (§4.1 of the dissertation).
+        // With two pending membership changes, two quorums need not overlap (§4.1 of the
+        // dissertation).
         ensure!(
             *kind == EntryKind::Normal || !self.has_pending_change(*term),
             "{node} creates a change at {index} before its previous one is committed"
@@ -37,7 +38,7 @@ impl Checks {
         Ok(())
     }
 
-    /// Election safety: a term has one leader.
+    /// Checks election safety: a term has at most one leader.
     pub(crate) fn check_sole_leader(&mut self, node: NodeId, term: Term) -> Result<(), Violation> {
         self.compared += 1;
         let leader = *self.leaders.entry(term).or_insert(node);
@@ -45,8 +46,8 @@ impl Checks {
         Ok(())
     }
 
-    /// Leader completeness: a leader holds everything that was committed in earlier terms. It may
-    /// lack entries of later terms, because a member can learn late that it was elected.
+    /// Checks leader completeness: a leader has every entry that was committed in earlier terms. It
+    /// may lack entries of later terms, because a member can learn late that it was elected.
     pub(crate) fn check_completeness(
         &mut self,
         node: NodeId,
@@ -61,9 +62,9 @@ impl Checks {
         Ok(())
     }
 
-    /// Log matching: an index and a term identify one entry and all entries before it. If this
-    /// holds for each entry and the one before it, it holds for whole logs. `previous` is `None` if
-    /// the log begins with this entry.
+    /// Checks log matching: an index and a term identify one entry and all entries before it. If
+    /// this holds for each entry and its predecessor, it holds for whole logs. `previous` is the
+    /// predecessor's term, or `None` if the log starts with this entry.
     pub(crate) fn check_log_matching(
         &mut self,
         previous: Option<Term>,
@@ -77,8 +78,8 @@ impl Checks {
             let known = *known.get_or_insert(previous);
             ensure!(known == previous, "{index} of term {term} follows two different entries");
         }
-        // A late message of an earlier leader can still bring another entry to a follower. Only the
-        // leaders of later terms must have the committed one.
+        // A delayed message from an earlier leader can still deliver a different entry to a
+        // follower. Only the leaders of later terms must have the committed one.
         if let Some((committed, commit_term)) = self.commits.get(&entry.index) {
             ensure!(
                 entry.term == *committed || entry.term <= *commit_term,
@@ -134,13 +135,13 @@ impl Checks {
         Ok(())
     }
 
-    /// Records an entry that a journal holds durably. That commits it.
+    /// Records that an entry is durable in the journal, which commits it.
     pub(crate) fn record_durable(&mut self, entry: &Entry) {
         self.commits.insert(entry.index, (entry.term, entry.term));
     }
 
-    /// State machine safety: all members apply the same entry at an index, and no request is
-    /// applied twice. The first member that applies an entry passes it to the model.
+    /// Checks state machine safety: all members apply the same entry at an index, and no request is
+    /// applied twice. The entry is passed to the model when the first member applies it.
     pub(crate) fn check_applied_entry(&mut self, entry: &Entry) -> Result<(), Violation> {
         self.compared += 1;
         let content = (entry.term, (entry.kind, entry.data.clone()));
@@ -180,7 +181,8 @@ impl Checks {
         Some(Position { term, index: *index })
     }
 
-    /// Whether the leader of this term has created a change of members that is not committed.
+    /// Returns whether the leader of this term has created a membership change that is not
+    /// committed yet.
     fn has_pending_change(&self, term: Term) -> bool {
         let mut pending = self.entries.range((self.last_committed().index.next(), Term(0))..);
         pending.any(|((_, of), ((kind, _), _))| *of == term && *kind != EntryKind::Normal)

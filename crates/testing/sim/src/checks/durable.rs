@@ -1,4 +1,4 @@
-//! The data that a member's disks must still contain after a crash.
+//! Tracks which data a member has made durable, and checks that a restart finds all of it.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,12 @@ use units::{Entry, HardState, Index, NodeId, Position, Term};
 
 use super::{Violation, ensure};
 
-/// The data that is durable according to the log and the engine.
+/// The log entries, hard state and engine state that a member must not lose in a crash.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DurableData {
     /// The terms of the log's durable entries.
     entries: BTreeMap<Index, Term>,
-    /// The index up to which the engine or an installed snapshot durably holds the results.
+    /// The index up to which the engine or an installed snapshot is durable.
     engine_index: Index,
     /// The newest durable hard state.
     hard_state: HardState,
@@ -37,7 +37,7 @@ impl DurableData {
         self.hard_state
     }
 
-    /// Records a write to the log. A crash may or may not keep it.
+    /// Records an unsynced write to the log. It may or may not survive a crash.
     pub(crate) fn buffer(&mut self, entries: &[Entry], state: Option<HardState>) {
         self.buffer.extend(entries.iter().map(|entry| (entry.index, entry.term)));
         self.buffered_state = state.or(self.buffered_state);
@@ -58,7 +58,7 @@ impl DurableData {
         }
     }
 
-    /// Records that the engine durably holds everything up to this index.
+    /// Records that the engine is durable up to this index.
     pub(crate) fn record_engine_sync(&mut self, index: Index) {
         self.engine_index = self.engine_index.max(index);
     }
@@ -70,8 +70,8 @@ impl DurableData {
         self.record_engine_sync(index);
     }
 
-    /// Checks the content that a start finds. No durable data may be missing, and everything found
-    /// is durable from now on.
+    /// Checks the log that a member finds at startup. No durable data may be missing, and
+    /// everything in the log counts as durable from then on.
     pub(crate) fn check_recovered(
         &mut self,
         node: NodeId,

@@ -1,8 +1,9 @@
-//! Checks that each member's state follows from one durable history of the journal.
+//! Checks that each member's state derives from one durable history of the journal, the external
+//! database that stores the log in place of Raft.
 //!
-//! A journal has one history, until a failover loses acknowledged entries. Then it has a second
-//! one, which can use the same indexes and terms. So a state is identified by a hash of all its
-//! entries.
+//! A journal has a single history until a database failover loses acknowledged entries. It then has
+//! a second history, which can reuse the same indexes and terms. So a state is identified by a hash
+//! of all entries that led to it.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +12,10 @@ use units::{Entry, Index, NodeId};
 use super::{Violation, ensure};
 use crate::tally::TraceHasher;
 
-/// The first entries of a history.
+/// A prefix of a history, identified by the hash of its entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HistoryPrefix {
-    /// The last of them.
+    /// The index of its last entry.
     index: Index,
     hash: u64,
 }
@@ -56,9 +57,9 @@ impl PrefixHashes {
 /// The histories of the journal, and the entries that each member has applied.
 #[derive(Debug, Default)]
 pub(crate) struct JournalHistories {
-    /// The entries that the journal holds durably.
+    /// The entries that are durable in the journal.
     durable: PrefixHashes,
-    /// The entries that it held durably before a lossy failover.
+    /// The entries that were durable before the lossy failover, if there was one.
     lost: Option<PrefixHashes>,
     applied_by: BTreeMap<NodeId, PrefixHashes>,
     /// The checkpoint that each member has received for an index.
@@ -66,7 +67,7 @@ pub(crate) struct JournalHistories {
 }
 
 impl JournalHistories {
-    /// The last entry that the journal holds durably.
+    /// Returns the index of the journal's last durable entry.
     pub(crate) fn last(&self) -> Index {
         self.durable.last().index
     }
@@ -89,12 +90,12 @@ impl JournalHistories {
         self.lost.is_some()
     }
 
-    /// The entries from which the member's state follows.
+    /// Returns the entries that the member has applied.
     pub(crate) fn applied_by(&self, node: NodeId) -> HistoryPrefix {
         self.applied_by.get(&node).map(PrefixHashes::last).unwrap_or_default()
     }
 
-    /// Whether the member's state follows from all entries of the journal, and from no others.
+    /// Returns whether the member has applied all entries of the journal, and no others.
     pub(crate) fn is_current(&self, node: NodeId) -> bool {
         self.applied_by(node) == self.durable.last()
     }
@@ -104,7 +105,7 @@ impl JournalHistories {
         !self.durable.contains(self.applied_by(node))
     }
 
-    /// A member starts with the engine of a former one, which is at this entry.
+    /// Records that `node` starts with the engine of the member `previous`, at the index `applied`.
     pub(crate) fn record_restart(&mut self, node: NodeId, previous: NodeId, applied: Index) {
         let mut hashes = self.applied_by.remove(&previous).unwrap_or_default();
         hashes.truncate(applied);
@@ -129,7 +130,8 @@ impl JournalHistories {
         self.received.insert((node, checkpoint.index), checkpoint);
     }
 
-    /// Checks a checkpoint that a member installs. It must not hide that entries were lost.
+    /// Checks a checkpoint that a member installs. It must belong to the same history as the
+    /// member's state, or it would hide that entries were lost.
     pub(crate) fn check_install(&mut self, node: NodeId, index: Index) -> Result<(), Violation> {
         let checkpoint = self.received[&(node, index)];
         ensure!(
@@ -160,7 +162,8 @@ mod tests {
         Entry { kind, term: Term(1), index: Index(index), data }
     }
 
-    /// The member has applied an entry that the journal has lost and replaced.
+    /// Returns histories in which the member has applied an entry that the journal then lost and
+    /// replaced.
     fn forked() -> JournalHistories {
         let mut histories = JournalHistories::default();
         for entry in [entry(1, "kept"), entry(2, "lost")] {

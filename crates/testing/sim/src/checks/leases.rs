@@ -1,4 +1,4 @@
-//! Checks that no lease expires early: by the clock of each leader, and across leaders.
+//! Checks that no lease expires early, both by each leader's own clock and across leader changes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,31 +7,32 @@ use units::{Index, NodeId, Term, Time};
 
 use super::{Violation, ensure};
 
-/// For how many seconds a former leader may renew leases: two election timeouts. A promotion adds
-/// this to each lease without a checkpoint.
+/// The number of seconds for which a deposed leader may still renew leases: two election timeouts.
+/// A new leader adds this to the TTL of each lease without a checkpoint.
 pub(crate) const GRACE_S: i64 = 2;
 
-/// The earliest time at which a leader may expire each lease; empty on other members.
+/// The earliest time at which a leader may expire each lease, by its own clock. It is empty on
+/// followers.
 #[derive(Debug, Default)]
 pub(crate) struct LeaseDeadlines {
     until: BTreeMap<i64, Time>,
 }
 
 impl LeaseDeadlines {
-    /// The lease must last at least this long from now on.
+    /// Records that the lease must last for at least `ttl_s` seconds from `now`.
     pub(crate) fn record_renewal(&mut self, now: Time, lease: i64, ttl_s: i64) {
         self.until.insert(lease, now + seconds(ttl_s));
     }
 
-    /// The member's clock is set back. Its state machine may learn of the leadership after that,
-    /// and then computes all deadlines again.
+    /// Moves all deadlines back along with the member's clock. Its state machine may learn that it
+    /// leads only after the clock change, and then computes all deadlines from the earlier time.
     pub(crate) fn set_back(&mut self, span: Duration) {
         for until in self.until.values_mut() {
             *until = *until - span;
         }
     }
 
-    /// The member is not the leader any more, so its clock does not count.
+    /// Forgets all deadlines, because the member has stopped leading.
     pub(crate) fn clear(&mut self) {
         self.until.clear();
     }
@@ -54,42 +55,44 @@ impl LeaseDeadlines {
     }
 }
 
-/// A lease's ID, and the entry that has granted it. Clients use IDs again.
+/// A lease ID and the index of the entry that granted it. The ID alone is ambiguous, because
+/// clients reuse IDs.
 pub(crate) type LeaseGrant = (i64, Index);
 
-/// What all leaders have promised by answering keep-alives, in the simulation's time.
+/// The keep-alives that any leader has acknowledged, in simulation time.
 #[derive(Debug, Default)]
 pub(crate) struct LeaseRenewals {
     /// The leader of each term, and when it had applied the entries of earlier terms.
     promotions: BTreeMap<Term, (NodeId, Time)>,
-    /// The last answered renewal of each lease, plus its TTL.
+    /// The time of each lease's last acknowledged renewal, plus its TTL.
     valid_until: BTreeMap<LeaseGrant, Time>,
-    /// The commands with checkpoints or removals that are not applied, by request ID.
+    /// The checkpoint commands that were proposed and are not applied yet, by request ID.
     in_flight: BTreeMap<u64, CheckpointProposal>,
-    /// The request ID of each member's last such command that was applied.
+    /// The request ID of each member's last applied checkpoint command.
     last_applied: BTreeMap<NodeId, u64>,
 }
 
-/// A command with checkpoints or removals.
+/// A proposed command that sets or clears lease checkpoints.
 #[derive(Debug)]
 struct CheckpointProposal {
     proposer: NodeId,
     /// The leases that get a checkpoint.
     leases: Vec<i64>,
-    /// One of them that the proposer has renewed since.
+    /// One of those leases that the proposer has renewed after the proposal.
     renewed: Option<i64>,
 }
 
 impl LeaseRenewals {
-    /// The leader of a term begins to keep the deadlines of leases.
+    /// Records that the leader of `term` starts to track lease deadlines.
     pub(crate) fn record_promotion(&mut self, now: Time, node: NodeId, term: Term) {
         self.promotions.entry(term).or_insert((node, now));
     }
 
-    /// A member that has applied an entry of this term renews a lease.
+    /// Records a renewal. `by` is the renewing member and the term of its last applied entry.
     ///
-    /// A leader that was paused can do so long after its successor's promotion. That promises
-    /// nothing, because it answers only after a quorum has confirmed its leadership.
+    /// A leader that was paused can renew a lease long after its successor took over. Such a
+    /// renewal guarantees nothing, because that leader responds only after a quorum has confirmed
+    /// its leadership.
     pub(crate) fn record_renewal(
         &mut self,
         now: Time,
@@ -128,13 +131,15 @@ impl LeaseRenewals {
         Ok(())
     }
 
-    /// A member proposes checkpoints of these leases, and perhaps removals. Request IDs ascend.
+    /// Records that a member proposes checkpoints for these leases. The same command may also clear
+    /// other checkpoints. Request IDs must ascend.
     pub(crate) fn record_checkpoint(&mut self, proposer: NodeId, request: u64, leases: Vec<i64>) {
         self.in_flight.insert(request, CheckpointProposal { proposer, leases, renewed: None });
     }
 
-    /// Checks an applied request. Checkpoints and removals must keep their order. A checkpoint must
-    /// not follow a later renewal, because the next leader would shorten the lease to it.
+    /// Checks an applied request. A member's checkpoint commands must be applied in the order in
+    /// which it proposed them. A checkpoint must not be applied after a later renewal, because the
+    /// next leader would shorten the lease to the checkpointed TTL.
     pub(crate) fn check_applied(&mut self, request: u64) -> Result<(), Violation> {
         let Some(CheckpointProposal { proposer, renewed, .. }) = self.in_flight.remove(&request)
         else {
@@ -150,7 +155,7 @@ impl LeaseRenewals {
         }
     }
 
-    /// Whether the leader of a later term was promoted in this time.
+    /// Returns whether the leader of a later term took over during this time range.
     pub(crate) fn was_replaced_during(&self, term: Term, time: &std::ops::Range<Time>) -> bool {
         self.later_promotions(term).any(|at| time.contains(&at))
     }
@@ -159,7 +164,7 @@ impl LeaseRenewals {
         self.promotions.get(&term).is_some_and(|(leader, _)| *leader == node)
     }
 
-    /// When the leaders of later terms were promoted.
+    /// Returns the times at which the leaders of later terms took over.
     fn later_promotions(&self, term: Term) -> impl Iterator<Item = Time> {
         self.promotions.range(Term(term.0 + 1)..).map(|(_, (_, at))| *at)
     }

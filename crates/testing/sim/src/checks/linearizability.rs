@@ -1,22 +1,23 @@
-//! Searches for an order of all calls that explains what clients saw, as linearizability requires.
+//! A linearizability checker: searches for an order of all client calls that explains their
+//! responses.
 //!
-//! This check is independent of the others. It uses no revisions, no log and no model. It knows
-//! when a call was made, when it returned and with which answer, and how a keyspace behaves
-//! ([`spec`]). A call of unknown outcome may take effect at any later time, or never. A lease may
-//! end at any time. All keys are one object, because transactions and ranges use many of them
-//! together.
+//! This check is independent of the others. It uses no revisions, no log and no reference model. It
+//! knows only when each call started, when it returned, its response, and the sequential
+//! specification of a keyspace ([`spec`]). A call with an unknown outcome may take effect at any
+//! later time, or never. A lease may expire at any time. All keys form a single object, because
+//! transactions and ranges span several keys.
 //!
-//! The algorithm is that of Wing and Gong, with Lowe's improvements. A call is put in order only
-//! when a call returns that must be in the order by then ("just in time"), and nothing is tried
-//! twice. Four rules keep the search short:
+//! The algorithm is Wing and Gong's, with Lowe's improvements. A call is linearized only when the
+//! return of some call requires it ("just in time"), and no configuration is visited twice. Four
+//! rules prune the search:
 //!
-//! - If two beginnings lead to the same state, and one of them has used all calls of unknown
-//!   outcome that the other one has used, the search continues only with the other one.
+//! - If two prefixes of an order lead to the same state, and one has used a superset of the other's
+//!   unknown-outcome calls, only the one with fewer is continued.
 //! - Adjacent calls that have no key or lease in common are tried in one order only.
-//! - Everything that a read shows must be in the state, or a remaining call must be able to write
+//! - Everything that a read returns must be in the state, or a remaining call must be able to write
 //!   it.
-//! - The first search uses calls of unknown outcome only where they explain an answer. If it finds
-//!   no order, a second search uses them anywhere.
+//! - The first pass uses unknown-outcome calls only where they help to explain a response. If it
+//!   finds no order, a second pass uses them anywhere.
 
 mod calls;
 mod spec;
@@ -36,18 +37,18 @@ const WORK_MAX: usize = 40_000;
 /// The result of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Linearizability {
-    /// An order explains all answers.
+    /// An order explains all responses.
     Linearizable,
-    /// No order explains all answers. Every attempt fails at this call or before it.
+    /// No order explains all responses. Every attempt fails at or before the call with this index.
     NotLinearizable { call: usize },
     /// The search has given up. It has neither found an order nor excluded that there is one.
     TooHard,
 }
 
-/// Searches for an order.
+/// Searches for a linearization of the calls.
 pub(crate) fn search(calls: &[ClientCall]) -> Linearizability {
     let history = CallHistory::new(calls);
-    // This search is fast, but leaves out some orders. Only if it finds one is its result final.
+    // The first pass is fast, but skips some orders. So its result is final only if it finds one.
     match history.search(UnknownCalls::WhereNeeded) {
         Linearizability::Linearizable => Linearizability::Linearizable,
         Linearizability::NotLinearizable { .. } | Linearizability::TooHard => {
@@ -56,21 +57,21 @@ pub(crate) fn search(calls: &[ClientCall]) -> Linearizability {
     }
 }
 
-/// Where the search may use calls of unknown outcome.
+/// Where the search may insert calls with an unknown outcome.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum UnknownCalls {
     Anywhere,
     WhereNeeded,
 }
 
-/// A step in an order.
+/// One step of a linearization. Calls are identified by their index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum OrderStep {
     /// A call that has returned.
     Known(usize),
     /// A call of unknown outcome.
     Unknown(usize),
-    /// A lease ends.
+    /// The lease with this ID expires.
     Expiry(i64),
 }
 
@@ -79,8 +80,8 @@ struct CallHistory<'a> {
     calls: &'a [ClientCall],
     /// The calls that have returned, in the order of their return.
     returned: Vec<usize>,
-    /// For each of these, the calls that may come before it although they returned later. They were
-    /// made before it returned.
+    /// For each returned call, the calls that started before it returned, and returned later. They
+    /// may be ordered before it.
     concurrent: Vec<Vec<usize>>,
     /// The calls that have not returned, in the order in which they were made.
     unknown: Vec<usize>,
@@ -88,29 +89,29 @@ struct CallHistory<'a> {
     footprints: Vec<spec::Footprint>,
 }
 
-/// The beginning of an order, and the state to which it leads.
+/// A prefix of a linearization, and the state to which it leads.
 #[derive(Clone)]
 struct OrderPrefix {
-    /// How many of the returned calls are in it, counted in the order of their return.
+    /// The prefix contains at least this many calls from the start of `CallHistory::returned`.
     returned_count: usize,
-    /// Calls that are in it although they returned later than the next one.
+    /// Calls in the prefix that returned later than the call that is due next.
     ahead: BTreeSet<usize>,
-    /// The calls of unknown outcome that are in it.
+    /// The unknown-outcome calls in the prefix.
     unknown_used: BTreeSet<usize>,
     last: Option<OrderStep>,
     state: KeyspaceState,
 }
 
-/// Something that the search has to try.
+/// An item on the search's stack.
 enum Attempt {
-    /// The call that must come next follows this beginning.
+    /// Extend the prefix with the call that is due next.
     Next(OrderPrefix),
-    /// Another step comes before that call.
+    /// Extend the prefix with each other possible step.
     Alternatives(OrderPrefix),
 }
 
-/// The beginnings that were tried. The key is everything that affects how they can continue. The
-/// values are the calls of unknown outcome that each of them has used.
+/// The prefixes that were visited. The key is everything that affects how a prefix can continue.
+/// The value lists the unknown-outcome calls that each such prefix has used.
 type Visited =
     BTreeMap<(usize, BTreeSet<usize>, Option<OrderStep>, KeyspaceState), Vec<BTreeSet<usize>>>;
 
@@ -156,8 +157,8 @@ impl<'a> CallHistory<'a> {
                     work += 1;
                     furthest = furthest.max(prefix.returned_count);
                     let after = self.extend_with(&prefix, OrderStep::Known(next));
-                    // The last attempt is tried first. Other steps are computed only if the next
-                    // call leads nowhere.
+                    // The stack's last item is tried first, so alternatives are computed only if
+                    // the next call leads to a dead end.
                     attempts.push(Attempt::Alternatives(prefix));
                     attempts.extend(after.into_iter().map(Attempt::Next));
                 }
@@ -174,8 +175,9 @@ impl<'a> CallHistory<'a> {
         Linearizability::NotLinearizable { call: self.returned[furthest] }
     }
 
-    /// All beginnings with another step before the call that must come next. The one that explains
-    /// most is last, because the search continues with the last one.
+    /// Returns every extension of the prefix by a step other than the call that is due next. The
+    /// extension with the fewest mismatches is last, because the search continues with the last
+    /// one.
     fn alternatives(&self, prefix: &OrderPrefix, guesses: UnknownCalls) -> Vec<OrderPrefix> {
         let next = self.returned[prefix.returned_count];
         let before = self.mismatches(next, &prefix.state);
@@ -185,7 +187,8 @@ impl<'a> CallHistory<'a> {
         let unknown = self.unknown.iter().take_while(was_called);
         let unknown = unknown.filter(|one| !prefix.unknown_used.contains(one));
         let left = || known.clone().chain(unknown.clone()).map(|one| &self.calls[*one].operation);
-        // The remaining calls cannot lead to the next answer, so no further step needs to be tried.
+        // The remaining calls cannot produce the next response, so no further step needs to be
+        // tried.
         if before > 0 && !spec::can_explain(&prefix.state, &self.calls[next], left) {
             return Vec::new();
         }
@@ -202,18 +205,17 @@ impl<'a> CallHistory<'a> {
                 }
             }
         }
-        // If several explain equally much, the call that returned first is tried first, so it is
-        // last.
+        // Among equally good extensions, the call that returned first goes last, so that it is
+        // tried first.
         others.reverse();
         others.sort_by_key(|(unexplained, _)| *unexplained);
         others.into_iter().map(|(_, after)| after).collect()
     }
 
-    /// The beginning with another step: one result for each possible state, and none if the step is
-    /// impossible.
+    /// Extends the prefix by a step. Returns one prefix for each possible state, and none if the
+    /// step is impossible.
     fn extend_with(&self, prefix: &OrderPrefix, step: OrderStep) -> Vec<OrderPrefix> {
-        // Steps that do not affect each other are tried in one order only, calls that have returned
-        // first.
+        // Steps that commute are tried in one order only, with returned calls first.
         if prefix.last.is_some_and(|last| step < last && !self.conflicts(last, step)) {
             return Vec::new();
         }
@@ -228,7 +230,7 @@ impl<'a> CallHistory<'a> {
                 prefix.state.successors(&Operation::Revoke(lease), &CallOutcome::Unknown)
             }
         };
-        // A step that changes nothing is needed only if a client saw its answer.
+        // A step that changes nothing is needed only if a client saw its response.
         let matters =
             |state: &KeyspaceState| matches!(step, OrderStep::Known(_)) || *state != prefix.state;
         let states = states.unwrap_or_default().into_iter().filter(matters);
@@ -263,14 +265,15 @@ impl<'a> CallHistory<'a> {
         }
     }
 
-    /// How many details of the call's answer differ from the state.
+    /// Counts the differences between the call's response and the response that `state` would give.
     fn mismatches(&self, call: usize, state: &KeyspaceState) -> usize {
         let ClientCall { operation, outcome, .. } = &self.calls[call];
         state.successors(operation, outcome).err().unwrap_or_default()
     }
 }
 
-/// Whether this beginning was tried, or one that has used fewer calls of unknown outcome.
+/// Returns whether this prefix was visited before, or an equivalent one that used a subset of its
+/// unknown-outcome calls. Otherwise, marks it as visited.
 fn was_visited(visited: &mut Visited, prefix: &OrderPrefix) -> bool {
     let OrderPrefix { returned_count, ahead, unknown_used, last, state } = prefix;
     // The last step restricts the next one only if it is a call of unknown outcome.

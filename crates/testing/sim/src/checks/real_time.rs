@@ -1,14 +1,14 @@
-//! Checks that answers respect real time, as linearizability requires.
+//! Checks that responses respect real-time order, as linearizability requires.
 //!
-//! Every answer is compared with that of the model at the same index, so one order explains all
-//! answers. This module checks that the order agrees with real time: an answer must include
-//! everything that any client had seen before the request was sent.
+//! Every response is compared with the model at the same index, so the log order explains all
+//! responses. This module checks that the log order also agrees with real time: a response must
+//! reflect everything that any client had seen before the request was sent.
 
 use units::{Index, Revision};
 
 use super::{Violation, ensure};
 
-/// A position in that order.
+/// A position in the log, with the revision at that position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ReadPoint {
     pub(crate) index: Index,
@@ -22,14 +22,14 @@ pub(crate) struct RealTimeOrder {
 }
 
 impl RealTimeOrder {
-    /// The latest position that any client has seen. All requests that are sent from now on must
-    /// include it.
+    /// Returns the latest position that any client has seen. Every request that is sent from now on
+    /// must observe at least this position.
     pub(crate) fn floor(&self) -> ReadPoint {
         self.newest
     }
 
-    /// Checks the answer to a write that was sent when `floor` was the latest position. The write
-    /// must come after it.
+    /// Checks the response to a write that was sent when `floor` was the latest position. The write
+    /// must be ordered after `floor`.
     pub(crate) fn check_write(&mut self, floor: ReadPoint, at: ReadPoint) -> Result<(), Violation> {
         ensure!(at.index > floor.index, "a write is at {at:?}, although {floor:?} was seen");
         ensure!(at.revision >= floor.revision, "a write is at {at:?}, although {floor:?} was seen");
@@ -37,7 +37,7 @@ impl RealTimeOrder {
         Ok(())
     }
 
-    /// Checks the answer to a read that was sent when `floor` was the latest position.
+    /// Checks the response to a read that was sent when `floor` was the latest position.
     pub(crate) fn check_read(&mut self, floor: ReadPoint, at: ReadPoint) -> Result<(), Violation> {
         ensure!(at.index >= floor.index, "a read is at {at:?}, although {floor:?} was seen");
         ensure!(at.revision >= floor.revision, "a read is at {at:?}, although {floor:?} was seen");

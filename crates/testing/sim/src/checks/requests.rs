@@ -1,5 +1,6 @@
-//! Checks that each request is committed at most once: exactly once if it was answered, and never
-//! if it was refused. This includes membership changes, and commands for which no client waits.
+//! Checks that each request is committed at most once: exactly once if it was acknowledged, and
+//! never if it was rejected. This includes membership changes, and commands for which no client
+//! waits.
 
 use prost::Message;
 use proto::raftpb::ConfChange;
@@ -20,7 +21,7 @@ impl Checks {
         Ok(())
     }
 
-    /// Checks a request whose client gets the result of this entry.
+    /// Checks that an acknowledged request was applied at this index.
     pub(crate) fn check_acknowledged(
         &mut self,
         request: u64,
@@ -32,7 +33,8 @@ impl Checks {
         Ok(())
     }
 
-    /// Checks a request that a node has refused for any other reason than an unknown outcome.
+    /// Checks that a request that a node has rejected is never applied. Do not call this for an
+    /// unknown outcome.
     pub(crate) fn check_rejected(&mut self, request: u64) -> Result<(), Violation> {
         self.compared += 1;
         self.refused.insert(request);

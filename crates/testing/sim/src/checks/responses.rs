@@ -1,5 +1,5 @@
-//! Checks results: all members must have the same ones, and they must be those of the model. No
-//! caller may get an answer for which it had no permission.
+//! Checks that all members have the same state and return the same results as the reference model,
+//! and that no caller receives data without permission.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::{Checks, Violation, ensure};
 use crate::model::{AuthModel, KeyAccess, RevisionRange};
 use crate::workload::{Query, QueryResponse};
 
-/// A read, and the state from which a member has answered it.
+/// A read, and the state from which a member served it.
 #[derive(Clone, Copy)]
 pub(crate) struct ServedRead<'a> {
     pub(crate) query: &'a Query,
@@ -25,7 +25,7 @@ pub(crate) struct ServedRead<'a> {
 }
 
 impl Checks {
-    /// Members must have the same state at the same index.
+    /// Checks that all members have the same state at the same index.
     pub(crate) fn check_state_hash(
         &mut self,
         node: NodeId,
@@ -38,8 +38,8 @@ impl Checks {
         Ok(())
     }
 
-    /// Members with the same content must report the same size, even if crashes have interrupted
-    /// their compactions.
+    /// Checks that members with the same content report the same size, even if crashes have
+    /// interrupted their compactions.
     pub(crate) fn check_size(
         &mut self,
         node: NodeId,
@@ -52,7 +52,7 @@ impl Checks {
         Ok(())
     }
 
-    /// After an entry, a member must show the same revisions as the model.
+    /// Checks that a member has the same current and compacted revision as the model at `index`.
     pub(crate) fn check_revisions(
         &mut self,
         node: NodeId,
@@ -68,7 +68,7 @@ impl Checks {
         Ok(())
     }
 
-    /// After an entry, a member must have the same users and roles as the model.
+    /// Checks that a member has the same users and roles as the model at `index`.
     pub(crate) fn check_users(
         &mut self,
         node: NodeId,
@@ -84,8 +84,8 @@ impl Checks {
         Ok(())
     }
 
-    /// Checks the changes between two revisions: none is missing or repeated, and each is that of
-    /// the model.
+    /// Checks the changes between two revisions: none is missing or repeated, and each matches the
+    /// model.
     pub(crate) fn check_events(
         &mut self,
         before: Revision,
@@ -106,7 +106,7 @@ impl Checks {
         Ok(())
     }
 
-    /// The result of a command must be that of the model.
+    /// Checks that the result of a command matches the model.
     pub(crate) fn check_completion(
         &mut self,
         node: NodeId,
@@ -129,7 +129,7 @@ impl Checks {
         Ok(())
     }
 
-    /// The result of a read must be that of the model.
+    /// Checks that the result of a read matches the model.
     pub(crate) fn check_read(
         &mut self,
         node: NodeId,
@@ -157,7 +157,8 @@ impl Checks {
         Ok(())
     }
 
-    /// A user must have had permission for all keys of an answer, at some moment since this entry.
+    /// Checks that the user was allowed to read all keys in the response, at index `since` or at
+    /// some later index.
     pub(crate) fn check_readable(
         &mut self,
         user: &str,
@@ -181,7 +182,7 @@ impl Checks {
         Ok(())
     }
 
-    /// A member may renew a lease only for a caller that may write all of its keys.
+    /// Checks that a member renews a lease only for a caller that may write all of its keys.
     pub(crate) fn check_renewal_permission(
         &mut self,
         node: NodeId,
@@ -198,7 +199,7 @@ impl Checks {
         Ok(())
     }
 
-    /// Members must return the same hash for the same revisions.
+    /// Checks that all members return the same `HashKV` result for the same revisions.
     pub(crate) fn check_kv_hash(
         &mut self,
         node: NodeId,

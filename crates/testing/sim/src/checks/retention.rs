@@ -1,4 +1,4 @@
-//! Checks that automatic compaction keeps the history that it must keep.
+//! Checks that automatic compaction retains as much history as its configuration requires.
 
 use std::time::Duration;
 
@@ -12,19 +12,19 @@ use super::{Violation, ensure};
 pub(crate) struct RevisionTimes(Vec<(Time, Revision)>);
 
 impl RevisionTimes {
-    /// The member starts with this revision.
+    /// Forgets all times, and records the revision with which the member starts.
     pub(crate) fn reset(&mut self, now: Time, revision: Revision) {
         self.0 = vec![(now, revision)];
     }
 
-    /// Reads see this revision from now on.
+    /// Records that reads see this revision from `now` on.
     pub(crate) fn record(&mut self, now: Time, revision: Revision) {
         if self.newest() != revision {
             self.0.push((now, revision));
         }
     }
 
-    /// The member's clock is set back.
+    /// Moves all times back along with the member's clock.
     pub(crate) fn set_back(&mut self, span: Duration) {
         for (at, _) in &mut self.0 {
             *at = *at - span;
@@ -35,7 +35,7 @@ impl RevisionTimes {
         self.0.last().map_or(Revision(0), |(_, revision)| *revision)
     }
 
-    /// Checks the revision to which the member compacts as the leader.
+    /// Checks the revision to which the member, as the leader, proposes to compact.
     pub(crate) fn check_compaction(
         &self,
         node: NodeId,

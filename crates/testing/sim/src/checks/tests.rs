@@ -1,4 +1,4 @@
-//! Tests that every check can fail.
+//! Tests that each check detects the violation that it is meant for.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,7 +76,7 @@ fn entries_that_no_leader_created_are_detected() {
     checks.check_stored_entry(&entry(2, 2, "c")).unwrap();
 }
 
-/// Member 1 becomes the leader of the entry's term and creates the entry.
+/// Makes member 1 the leader of the entry's term, and has it create the entry.
 fn create_as_leader(checks: &mut Checks, entry: &Entry) {
     checks.check_sole_leader(NodeId(1), entry.term).unwrap();
     checks.check_appended(NodeId(1), entry).unwrap();
@@ -251,7 +251,8 @@ fn compactions_of_history_that_must_be_kept_are_detected() {
     compacts(&times, 34, 9, period).unwrap_err();
 }
 
-/// The user `eve` can read all keys until the last command, which takes its only role.
+/// Returns checks whose model has users, and the last index. The user `eve` can read all keys until
+/// the last command, which revokes its only role.
 fn checks_with_users() -> (Checks, Index) {
     let version = Version { major: 3, minor: 7, patch: 0 };
     let first = CommonVersion { version, level: Level::NEWEST }.command();

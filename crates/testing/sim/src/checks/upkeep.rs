@@ -1,4 +1,5 @@
-//! Checks alarms, repairs, promotions and versions.
+//! Checks the decisions of `upkeep`, the members' background maintenance: CORRUPT alarms, data
+//! repairs and learner promotions.
 //!
 //! A member whose data a fault may have changed is a *suspect*. Its state is not compared with the
 //! model, but with a reference: a state machine that has applied the committed entries without
@@ -16,32 +17,32 @@ use upkeep::{Digest, ReceivedCopy};
 use super::{Checks, Violation, ensure};
 use crate::store::{Records, fingerprint, load};
 
-/// How a state compares with the right one at its index.
+/// How a state compares with the reference state at the same index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum StateMatch {
-    /// The leader's checks can find a difference.
+    /// The keyspace hash differs, so the leader's corruption checks can detect the difference.
     KeyspaceDiffers,
-    /// Only the digest of a repair shows a difference.
+    /// Only the digest that a repair computes reveals the difference.
     DigestDiffers,
-    /// They differ in an old version that no hash covers.
+    /// The states differ in an old version that no hash covers.
     HistoryDiffers,
     Equal,
 }
 
-/// What the checks know about the upkeep of all members.
+/// The cluster-wide state for checking alarms, repairs and promotions.
 pub(crate) struct UpkeepChecks {
     config: state::Config,
-    /// It applies entries only when a comparison needs them.
+    /// A state machine without faults. It applies entries only when a comparison needs them.
     reference: state::Machine,
-    /// Its state at each index.
+    /// The reference state at each index.
     states: Vec<Arc<Published>>,
     /// Whether any member has been a suspect.
     pub(crate) has_suspects: bool,
-    /// The members that have computed a hash as suspects.
+    /// The members that have computed a hash while they were suspects.
     suspect_hashes: BTreeSet<NodeId>,
     /// The digests that members have computed for repairs.
     digests: Vec<(NodeId, Digest)>,
-    /// The highest index at which each member has hashed the right keyspace.
+    /// The highest index at which each member has computed a correct keyspace hash.
     correct_hashes: BTreeMap<NodeId, Index>,
 }
 
@@ -59,7 +60,7 @@ impl UpkeepChecks {
         }
     }
 
-    /// Compares a state with the right one.
+    /// Compares a state with the reference state at the same index.
     pub(crate) fn compare(&mut self, checks: &Checks, state: &Published) -> StateMatch {
         let expected = self.reference_at(checks, state.applied.index);
         let keyspace = |state: &Published| hash_kv(state, Revision(0)).ok();
@@ -74,7 +75,7 @@ impl UpkeepChecks {
         }
     }
 
-    /// Compares the records of a snapshot or a copy with the right state.
+    /// Compares the records of a snapshot or a repair copy with the reference state.
     pub(crate) fn compare_records(&mut self, checks: &Checks, records: &Records) -> StateMatch {
         let loaded = load(records, self.config);
         loaded.map_or(StateMatch::KeyspaceDiffers, |machine| {
@@ -82,7 +83,7 @@ impl UpkeepChecks {
         })
     }
 
-    /// Whether the right state at this index has the same hash at the same revision.
+    /// Returns whether the reference state at this index has the same hash at the same revision.
     pub(crate) fn is_hash_correct(
         &mut self,
         checks: &Checks,
@@ -93,12 +94,12 @@ impl UpkeepChecks {
         expected.is_ok_and(|expected| expected.is_ok_and(|expected| expected.hash == hashed.hash))
     }
 
-    /// Records that a suspect has computed a hash, so that an alarm may name it.
+    /// Records that a suspect has computed a hash, which can justify an alarm for it.
     pub(crate) fn record_suspect_hash(&mut self, node: NodeId) {
         self.suspect_hashes.insert(node);
     }
 
-    /// Records that a member has hashed the right keyspace at this index.
+    /// Records that a member has computed a correct keyspace hash at this index.
     pub(crate) fn record_correct_hash(&mut self, node: NodeId, index: Index) {
         let highest = self.correct_hashes.entry(node).or_default();
         *highest = index.max(*highest);
@@ -109,7 +110,8 @@ impl UpkeepChecks {
         self.digests.push((node, digest));
     }
 
-    /// The alarm CORRUPT must not name an intact member, and needs a member that is not intact.
+    /// Checks that no CORRUPT alarm is raised for an intact member, or while all members are
+    /// intact.
     pub(crate) fn check_alarms(&self, state: &Published) -> Result<(), Violation> {
         for alarm in state.alarms.of(AlarmType::Corrupt) {
             let id = NodeId(alarm.member_id);
@@ -123,7 +125,7 @@ impl UpkeepChecks {
     }
 
     /// Checks the state that a repair installs, and the copy from which it was made. A majority of
-    /// the voters must have had the copy's digest, without the repaired member.
+    /// the voters, not counting the repaired member, must have computed the copy's digest.
     pub(crate) fn check_repair(
         &mut self,
         checks: &Checks,
@@ -138,8 +140,8 @@ impl UpkeepChecks {
         Ok(())
     }
 
-    /// A learner may be promoted only if it has shown the right data at an index that the leader
-    /// had applied when it chose the learner, or at a later one.
+    /// Checks that a promoted learner has computed a correct hash at or after `chosen_at`, the
+    /// leader's applied index when it chose the learner.
     pub(crate) fn check_promotion(
         &self,
         learner: NodeId,
@@ -153,7 +155,7 @@ impl UpkeepChecks {
         Ok(())
     }
 
-    /// The right state after this entry.
+    /// Returns the reference state after the entry at this index.
     pub(crate) fn reference_at(&mut self, checks: &Checks, index: Index) -> Arc<Published> {
         while self.reference.published().applied.index < index {
             let next = self.reference.published().applied.index.next();

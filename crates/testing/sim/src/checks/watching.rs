@@ -9,8 +9,8 @@ use watch::{Body, Create, Delivery, Response};
 use super::{Violation, ensure};
 use crate::model::{KeyChange, Keyspace, in_range};
 
-/// The data with which a watcher's events are compared: all changes since the beginning, and the
-/// last compaction on the watcher's member. Only that compaction can excuse missing events, even if
+/// The data against which a watcher's events are checked: all changes since the start, and the last
+/// compaction on the watcher's member. Only that compaction can excuse missing events, even if
 /// other members have compacted further.
 #[derive(Clone, Copy)]
 pub(crate) struct EventSource<'a> {
@@ -18,11 +18,12 @@ pub(crate) struct EventSource<'a> {
     pub(crate) compacted: i64,
 }
 
-/// A watcher, and the first revision that it has not received.
+/// Checks the responses to one watcher, and tracks the next revision that it must receive.
 #[derive(Clone, Debug)]
 pub(crate) struct WatcherCheck {
     pub(crate) create: Create,
-    /// `None` until the watcher is created, if it begins with the next revision.
+    /// The next expected revision. For a watcher without a start revision, it is `None` until the
+    /// watcher is created.
     next: Option<i64>,
     is_created: bool,
     has_ended: bool,
@@ -34,7 +35,7 @@ impl WatcherCheck {
         Self { create, next, is_created: false, has_ended: false }
     }
 
-    /// The request that continues this watcher on another member without a gap.
+    /// Returns the request that resumes this watcher on another member without a gap.
     pub(crate) fn resume_request(&self) -> Create {
         Create { start: Revision(self.next.unwrap_or(0)), ..self.create.clone() }
     }
@@ -55,7 +56,7 @@ impl WatcherCheck {
         response: &Response,
     ) -> Result<(), Violation> {
         let revision = response.revision.0;
-        // A watcher that a compaction has ended exists until the client cancels it.
+        // A watcher that was ended by a compaction exists until the client cancels it.
         let is_cancel = matches!(response.body, Body::Canceled);
         ensure!(!self.has_ended || is_cancel, "a watcher that has ended receives {response:?}");
         ensure!(
@@ -109,7 +110,7 @@ impl WatcherCheck {
         Ok(())
     }
 
-    /// Checks the value before a change.
+    /// Checks the `prev_kv` of an event.
     pub(crate) fn check_prev_kv(
         &self,
         source: EventSource<'_>,
@@ -175,16 +176,17 @@ fn is_complete(received: &[&Bytes], expected: &[&KeyChange]) -> bool {
 }
 
 impl EventSource<'_> {
-    /// Whether the member's compaction may have left only these events of a revision.
+    /// Returns whether the member's compaction can explain that only these events of a revision
+    /// were received.
     fn has_compacted(self, revision: i64, received: &[&Bytes], expected: &[&KeyChange]) -> bool {
         let compacted = revision <= self.compacted;
         compacted && may_survive_compaction(received, expected, self.keyspace.changes(revision))
     }
 }
 
-/// Whether a compaction to this very revision may leave only these events of it. If a key was
-/// changed more than once, at least its last change is left. As in etcd, this also applies if the
-/// watcher's filter excludes that change.
+/// Returns whether a compaction to exactly this revision can leave only the received events. If a
+/// key changed more than once in the revision, at least its last change survives. As in etcd, that
+/// holds even if the watcher's filter excludes the last change.
 fn may_survive_compaction(received: &[&Bytes], expected: &[&KeyChange], all: &[KeyChange]) -> bool {
     let mut rest = received.iter().peekable();
     for one in expected {

@@ -1,4 +1,5 @@
-//! What faults and operators do to the machines.
+//! The faults and operator actions of the disaster recovery model: partitions, crashes, lost or
+//! rolled-back disks, clones, restores and force flags.
 
 use lifecycle::force::LastStart;
 use recovery::ForkCause;
@@ -6,7 +7,7 @@ use recovery::ForkCause;
 use super::{DisasterRun, DiskImage, PRODUCTION};
 
 impl DisasterRun<'_> {
-    /// Causes a random event, and returns its name.
+    /// Applies a random event to a machine, and returns a description for the log.
     pub(super) fn inject_event(&mut self, at: usize) -> &'static str {
         let (host, random) = (&mut self.hosts[at], &mut self.random);
         match random.below(17) {
@@ -53,7 +54,8 @@ impl DisasterRun<'_> {
                 }
                 "unfenced"
             }
-            // Other events rarely leave a flag on a member that has other voters again.
+            // The other events rarely leave the force flag set on a member that has other voters
+            // again.
             11 if at < PRODUCTION && host.process.is_some() => {
                 (host.process, host.is_partitioned) = (None, true);
                 (host.has_force_flag, host.is_force_requested) = (true, false);
@@ -104,7 +106,7 @@ impl DisasterRun<'_> {
         let original = self.random.below(PRODUCTION);
         let Some(disk) = self.hosts[original].disk.clone() else { return "nothing to clone" };
         let copy = DiskImage { force: Default::default(), cloned_from: Some(original), ..disk };
-        // One machine stands for a copy of all members.
+        // A single machine stands in for a clone of the whole cluster.
         if copy.has_had_leader && self.random.permille(500) {
             self.install([at], DiskImage { voters: [at].into(), ..copy });
             self.tally.count("disaster: cloned on its timeline");
@@ -116,7 +118,8 @@ impl DisasterRun<'_> {
         "cloned, with the force flag"
     }
 
-    /// Restores any backup: alone, or as in etcd's runbook, which the operator may not complete.
+    /// Restores a random backup: on this machine alone, or on each member as in etcd's runbook,
+    /// which the operator may abandon halfway.
     fn restore(&mut self, at: usize) -> &'static str {
         let backup = self.random.pick(&self.backups);
         let mut disk = DiskImage { log: backup.state.clone(), ..DiskImage::default() };
@@ -127,7 +130,7 @@ impl DisasterRun<'_> {
             if is_alone { (at..at + 1, at..=at) } else { (0..PRODUCTION, 0..=at) };
         disk.voters = voters.collect();
         self.install(restored, disk);
-        // A drill can name production's target by mistake.
+        // A restore drill can select production's backup target by mistake.
         if is_alone && self.random.permille(200) {
             self.reservations.extend(self.backups.last().map(|newest| (at, newest.number)));
         }

@@ -1,4 +1,7 @@
-//! Carries out the effects of each member's `TimelineMonitor`, and checks who is fenced.
+//! Runs each member's [`TimelineMonitor`](lifecycle::timeline_monitor::TimelineMonitor) in the
+//! disaster recovery model. The monitor watches for a *successor*, a cluster that was forced or
+//! restored from the member's own, and may then *fence* the member: stop it for good. This module
+//! checks that exactly the right members are fenced.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,7 +17,7 @@ use super::{CLUSTER, DisasterRun, MACHINES, PRODUCTION};
 use crate::violation::{Violation, ensure};
 
 impl DisasterRun<'_> {
-    /// Lets a tick pass. All requests of the monitor end within it.
+    /// Runs one tick of the member's monitor. All of its requests complete within the tick.
     pub(super) fn tick_monitor(&mut self, at: usize) -> Result<(), Violation> {
         self.disk_mut(at).cloned_from = None;
         let own = self.disk(at);
@@ -46,7 +49,8 @@ impl DisasterRun<'_> {
         dialed.into_iter().try_for_each(|peer| self.check_survival(at, peer))
     }
 
-    /// The report at a peer URL.
+    /// Returns the timeline report that machine `from` gets from a peer URL, or `None` if the peer
+    /// is unreachable.
     pub(super) fn report_at(&self, from: usize, url: &str) -> Option<TimelineReport> {
         let peer = url.parse().ok().filter(|peer| self.can_reach(from, *peer))?;
         let other = self.disk(peer);
@@ -61,8 +65,8 @@ impl DisasterRun<'_> {
         })
     }
 
-    /// How the history of a reachable peer has left that of the member, unless an operator has
-    /// rejected it.
+    /// Returns how the history of `peer` forked from the member's own, if it is a successor.
+    /// Returns `None` if the peer is unreachable, or if an operator has rejected its history.
     pub(super) fn successor_at(&self, at: usize, peer: usize) -> Option<ForkCause> {
         let (own, other) = (self.disk(at), self.can_reach(at, peer).then(|| self.disk(peer))?);
         let counts =
@@ -81,14 +85,14 @@ impl DisasterRun<'_> {
         })
     }
 
-    /// Stores a record, and checks the fence that it adds.
+    /// Stores a timeline record. If it adds a fence, checks that the fence is justified.
     pub(super) fn save_record(
         &mut self,
         at: usize,
         record: TimelineRecord,
     ) -> Result<(), Violation> {
         let own = self.disk(at);
-        // The fence of a force replaces that of a restore.
+        // A fence from a forced start replaces one from a restore.
         let previous = own.record.fence().map(FenceReason::restore);
         if let Some(fence) = record.fence().filter(|it| previous != Some(it.restore())) {
             let peer = fence.url().parse().expect("a URL is a machine's number");
@@ -122,7 +126,7 @@ impl DisasterRun<'_> {
         }))
     }
 
-    /// Handles an event, and all that follow from it. Returns the machines that were dialed.
+    /// Handles an event and all events that result from it. Returns the machines that were dialed.
     fn handle(&mut self, at: usize, event: Event) -> Result<Vec<usize>, Violation> {
         let (mut events, mut dialed) = (VecDeque::from([event]), Vec::new());
         while let Some(event) = events.pop_front() {
@@ -186,7 +190,8 @@ impl DisasterRun<'_> {
         Ok(None)
     }
 
-    /// Notes that a member with a quorum has seen a restore, and checks that both sides report it.
+    /// If `peer` is a restore of this member's history, and the member still has a quorum, records
+    /// that and checks that both sides report the conflict.
     fn check_survival(&mut self, at: usize, peer: usize) -> Result<(), Violation> {
         let is_restore = self.successor_at(at, peer).is_some_and(|it| it != ForkCause::Forced);
         if !is_restore || self.quorum_of(at).is_none() {
@@ -203,7 +208,8 @@ impl DisasterRun<'_> {
         Ok(())
     }
 
-    /// Checks that the rules call two serving histories a conflict.
+    /// Checks that the fencing rules report a conflict if this member and one of its voters both
+    /// serve, but with different histories.
     pub(super) fn check_conflicts(&mut self, at: usize) -> Result<(), Violation> {
         for peer in (0..MACHINES).filter(|peer| *peer != at) {
             let (own, url) = (self.disk(at), peer.to_string());

@@ -1,4 +1,5 @@
-//! Carries out the effects of [`Lifecycle`] on the model's disks, as `member` does with files.
+//! Starts members in the disaster recovery model. It executes the effects of [`Lifecycle`], the
+//! startup state machine, on the model's disks, as the `member` crate does with real files.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +18,10 @@ use units::{ClusterId, HardState, Index, NodeId, Position, Term};
 use super::{CLUSTER, DisasterRun, MACHINES, MemberProcess, PRODUCTION};
 use crate::violation::{Violation, ensure};
 
-/// The probability that the power fails before an effect of a start.
+/// The probability of a power failure before each startup effect, in thousandths.
 const CRASH_PERMILLE: u64 = 10;
 
-/// The end of each log. The model has no terms.
+/// The last position that every log reports. The model has no terms.
 const LAST: Position = Position { term: Term(2), index: Index(9) };
 
 impl DisasterRun<'_> {
@@ -30,7 +31,8 @@ impl DisasterRun<'_> {
         let (had_data, mut event) = (self.hosts[at].disk.is_some(), Event::Done);
         loop {
             let effect = lifecycle.next(event);
-            // The model's empty members receive all data at once, which no real member does.
+            // Only members with data crash here. An empty member in this model receives all data at
+            // once, which no real member does.
             if had_data && self.random.permille(CRASH_PERMILLE) {
                 return Ok(());
             }
@@ -48,7 +50,7 @@ impl DisasterRun<'_> {
         }
     }
 
-    /// Ends a member that its monitor has stopped.
+    /// Runs the shutdown effects of a member that its monitor has stopped.
     pub(super) fn handle_stop(
         &mut self,
         at: usize,
@@ -62,7 +64,7 @@ impl DisasterRun<'_> {
         Ok(())
     }
 
-    /// What the member knows about itself and its peers.
+    /// Returns the member's view of itself and its peers.
     pub(super) fn view(&self, at: usize) -> MemberView {
         let disk = self.disk(at);
         let member = |id: &usize| {
@@ -118,7 +120,7 @@ impl DisasterRun<'_> {
         }
     }
 
-    /// Returns the effect's result; `None` if the process ends.
+    /// Executes an effect, and returns the resulting event, or `None` if the process exits.
     fn execute(&mut self, at: usize, effect: Effect) -> Result<Option<Event>, Violation> {
         Ok(Some(match effect {
             Effect::FindTimelines(urls) => {
@@ -186,7 +188,8 @@ impl DisasterRun<'_> {
         }))
     }
 
-    /// A member that was down during a force or a restore stays out when it returns.
+    /// Checks that a member that was down during a force or a restore does not run when it comes
+    /// back.
     fn check_start(&self, at: usize) -> Result<(), Violation> {
         let own = self.disk(at);
         ensure!(!own.must_stay_fenced, "machine {at} starts despite its successor");
@@ -199,7 +202,8 @@ impl DisasterRun<'_> {
             self.survivors.contains(&own.history) || (0..MACHINES).any(has_live_quorum);
         for peer in (0..MACHINES).filter(|peer| own.record.voters.contains(&peer.to_string())) {
             let cause = self.successor_at(at, peer).filter(|_| own.record.timeline == own.timeline);
-            // A restore that its source has outlived is no successor of earlier histories either.
+            // A restore that has coexisted with its working source does not fence earlier histories
+            // either.
             let has_coexisted = || {
                 let restored = self.disk(peer);
                 restored.survived.iter().any(|(_, history)| *history == restored.history)

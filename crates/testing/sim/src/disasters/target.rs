@@ -1,4 +1,6 @@
-//! The backup target, which all machines share. A step takes one second.
+//! The backup target (a directory or a bucket) that all machines of the disaster recovery model
+//! share. This module saves and prunes backups by the rules of `recovery`, and checks those rules.
+//! One step counts as one second.
 
 use std::time::Duration;
 
@@ -12,7 +14,7 @@ use crate::violation::{Violation, ensure};
 const RETENTION_STEPS: u64 = 40;
 
 impl DisasterRun<'_> {
-    /// Lets a member look at the target, and sometimes add a backup. `group` is its quorum.
+    /// Has a member poll the target, and sometimes save a backup. `group` is the member's quorum.
     pub(super) fn save_backup(&mut self, at: usize, group: &[usize]) -> Result<(), Violation> {
         let newest = self.backups.last().cloned().unwrap_or_default();
         let mut next = self.draft_backup(at, &newest);
@@ -40,7 +42,8 @@ impl DisasterRun<'_> {
             let identity = newest.provenance.identity.filter(|_| newest.history == next.history);
             identity.map(|identity| identity.carried_forward(&self.disk(at).ledger))
         };
-        // The member can die between the commit and the manifest.
+        // The member can crash after committing the backup's identity, and before writing the
+        // manifest.
         if self.random.permille(50) {
             return Ok(());
         }
@@ -111,19 +114,20 @@ impl DisasterRun<'_> {
         attempt.decide()
     }
 
-    /// Whether the cluster of a member has this machine.
+    /// Returns whether `machine` is a voter in the cluster of member `at`.
     fn runs_on(&self, at: usize, machine: usize) -> bool {
         self.disk(at).voters.contains(&machine)
     }
 
-    /// The last backup before each hold, and the newest one.
+    /// Returns the last backup before each retention hold, and the newest backup.
     fn chain_tips(&self) -> impl Iterator<Item = &Backup> {
         let ends = self.holds.iter().chain([&u64::MAX]);
         ends.filter_map(|end| self.backups.iter().rfind(|backup| backup.number < *end))
     }
 
-    /// Production is refused only if it has nothing in common with the newest backup, or if it was
-    /// restored or forced on a machine that has never saved. It never is once it has saved.
+    /// Checks that a rejected backup was rejected for a valid reason. Either the cluster shares no
+    /// history with the newest backup, or it was restored or forced on a machine that has never
+    /// saved a backup. A cluster that has already saved one is never rejected.
     fn check_rejection(&self, at: usize, next: &Backup, newest: &Backup) -> Result<(), Violation> {
         let root = |backup: &Backup| backup.forks.first().map_or(backup.history, |fork| fork.0);
         let has_saved = |backup: &Backup| {

@@ -1,4 +1,5 @@
-//! The actions of a member, recorded in order for the checks.
+//! The actions of a simulated member, such as commits, syncs and lease renewals. They are recorded
+//! in order, and `world/checking.rs` checks them after each step.
 
 use std::sync::Arc;
 
@@ -11,7 +12,8 @@ use crate::checks::Violation;
 
 /// An action of a member.
 pub(crate) enum Action {
-    /// As the leader of this term, it answers a keep-alive without asking a quorum.
+    /// As the leader of this term, it acknowledges a keep-alive without confirming its leadership
+    /// with a quorum.
     AcksRenewal(Term),
     /// It applied entries.
     Applied(Applied),
@@ -25,9 +27,9 @@ pub(crate) enum Action {
     Follows,
     /// It hashed its keyspace for a compaction.
     HashedCompaction,
-    /// It begins to install a snapshot, and has persisted that it does.
+    /// It starts to install a snapshot, and has persisted that intent.
     InstallStarted(Index),
-    /// The engine and the log hold the snapshot durably.
+    /// The snapshot is durable in the engine and the log.
     InstallDone,
     /// As the leader, it found that a lease has expired.
     LeaseExpired { at: MemberTime, lease: i64 },
@@ -39,9 +41,9 @@ pub(crate) enum Action {
     LogInstalled(Index),
     /// Its log was trimmed.
     LogTrimmed,
-    /// Its consensus machine requests that the log append these entries.
+    /// Its consensus implementation requests that these entries be appended to the log.
     Appended(Vec<Entry>),
-    /// A situation to count.
+    /// A named situation occurred, which the run's tally counts.
     Count(&'static str),
     /// Reads see this state from now on.
     Published(Arc<Published>),
@@ -51,7 +53,8 @@ pub(crate) enum Action {
     Repaired(Arc<Published>),
     /// As the leader, it sends the entries after `previous`, although it has applied later ones.
     SendsApplied { previous: Index, applied: Index },
-    /// Its upkeep has read the status of consensus, to choose learners, at this applied index.
+    /// Its `upkeep` has read the consensus status at this applied index, to choose learners for
+    /// promotion.
     StatusRead(Index),
     /// It synced its log.
     Synced,
@@ -62,7 +65,7 @@ pub(crate) enum Action {
     Written { previous: Option<Term>, entries: Vec<Entry>, hard_state: Option<HardState> },
 }
 
-/// When a member acts.
+/// The time of an action, by the member's clock and by its position in the log.
 #[derive(Clone, Copy)]
 pub(crate) struct MemberTime {
     /// The time of its own clock.
@@ -82,7 +85,8 @@ pub(crate) struct Applied {
     pub(crate) published: Arc<Published>,
 }
 
-/// The recorded actions, shared by the member's consensus machine, log and environment.
+/// The recorded actions. The member's consensus implementation, log and environment share this
+/// handle.
 #[derive(Clone, Default)]
 pub(crate) struct ActionLog(Arc<Mutex<Vec<Action>>>);
 

@@ -1,4 +1,5 @@
-//! Makes a member apply another command than the one in its log, as failing memory or a bug would.
+//! Makes a member silently apply a different command than the one in its log, as faulty memory or a
+//! bug would. Its data then diverges from that of the other members.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,7 @@ use proto::etcdserverpb::PutRequest;
 use state::Command;
 use units::{Entry, EntryKind, Index};
 
-/// What happens to a command.
+/// How a command is altered.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Distortion {
     /// A delete or a transaction becomes a put of another key. The revision can get ahead.
@@ -25,7 +26,8 @@ impl Distortion {
     pub(crate) const ALL: [Self; 4] =
         [Self::ExtraKey, Self::LostCompaction, Self::LostWrite, Self::WrongValue];
 
-    /// The data that the member applies instead; `None` if this does not concern the entry.
+    /// Returns the data that the member applies instead, or `None` if this distortion does not
+    /// affect the entry.
     fn distort_entry(self, entry: &Entry) -> Option<Bytes> {
         let command = state::decode(entry.data.clone()).ok();
         let command = command.filter(|_| entry.kind == EntryKind::Normal)?;
@@ -46,45 +48,45 @@ impl Distortion {
     }
 }
 
-/// Changes entries between the node and the state machine. The node must see the real ones, because
-/// it repeats a proposal whose entry it does not find.
+/// Alters entries on their way from the node to the state machine. The node must see the original
+/// entries, because it retries a proposal whose entry it does not find.
 #[derive(Default)]
 pub(crate) struct Distorter(Mutex<DistorterState>);
 
 #[derive(Default)]
 struct DistorterState {
-    /// What happens to the next entry that it concerns.
+    /// The distortion for the next entry that it can affect.
     armed: Option<Distortion>,
     /// The real data of the entries that were changed.
     originals: BTreeMap<Index, Bytes>,
-    /// The first index whose state shows everything that was changed.
+    /// The first index at which the published state reflects all alterations.
     visible_at: Index,
 }
 
 impl Distorter {
-    /// Chooses what happens to the next entry.
+    /// Sets or clears the distortion for the next suitable entry.
     pub(crate) fn arm(&self, distortion: Option<Distortion>) {
         self.0.lock().armed = distortion;
     }
 
-    /// Whether an entry is still to be changed.
+    /// Returns whether a distortion is waiting for a suitable entry.
     pub(super) fn is_armed(&self) -> bool {
         self.0.lock().armed.is_some()
     }
 
-    /// Records a change that states before this index do not show.
+    /// Records an alteration that becomes visible in the state at this index.
     pub(crate) fn mark_visible_at(&self, index: Index) {
         let mut state = self.0.lock();
         state.visible_at = state.visible_at.max(index);
     }
 
-    /// Whether the state at this index lacks a change that is still to come.
+    /// Returns whether an alteration is not visible yet in the state at this index.
     pub(crate) fn is_pending(&self, applied: Index) -> bool {
         let state = self.0.lock();
         state.armed.is_some() || applied < state.visible_at
     }
 
-    /// Changes one of these committed entries, if that is due.
+    /// Alters the first suitable entry, if a distortion is armed.
     pub(super) fn distort(&self, entries: &mut [Entry]) {
         let Some(distortion) = self.0.lock().armed else { return };
         let changed =
@@ -96,7 +98,7 @@ impl Distorter {
         }
     }
 
-    /// Applied entries as they are in the log.
+    /// Returns the applied entries with their original data, as in the log.
     pub(super) fn originals(&self, entries: &[Entry]) -> Vec<Entry> {
         let mut state = self.0.lock();
         let original = |entry: &Entry| {

@@ -1,4 +1,5 @@
-//! The start of a member whose entries are in a journal.
+//! Starts a member whose log is stored in a journal, an external database that replaces Raft. Such
+//! a member gets a new ID on each start, and reuses the disk of its predecessor.
 
 use std::mem;
 
@@ -10,8 +11,7 @@ use crate::parameters::Parameters;
 use crate::stop::MemberStop;
 
 impl Member {
-    /// Takes the engine and the witness of a member that has ended. The witness is the last hard
-    /// state that was synced.
+    /// Takes over the engine and the last synced hard state of a member that has stopped.
     pub(crate) fn inherit(&mut self, previous: &mut Self) {
         mem::swap(&mut self.disk, &mut previous.disk);
         self.disk_owner = previous.disk_owner;
@@ -20,7 +20,7 @@ impl Member {
         self.durable.record_sync();
     }
 
-    /// Starts the member with a new log in memory, which begins at the engine's position.
+    /// Starts the member with a new in-memory log that begins at the engine's applied position.
     pub(crate) fn start_journaled(
         &mut self,
         now: Time,

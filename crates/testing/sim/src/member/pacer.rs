@@ -1,4 +1,5 @@
-//! The scheduler of a simulated member's background work.
+//! Paces a simulated member's background work, such as compaction, so that it does not slow down
+//! client requests.
 
 use std::time::Duration;
 
@@ -6,7 +7,8 @@ use parking_lot::Mutex;
 use scheduler::{DEFAULT_SLOWDOWN, LatencySignal, Pacer, Priority, Scheduler, Turn};
 use units::Time;
 
-/// The scheduler that ships. It protects the syncs of the log.
+/// Runs the production scheduler on simulated time. The scheduler's only latency signal here is the
+/// duration of log syncs.
 pub(crate) struct SimulatedPacer(pub(crate) Mutex<PacerState>);
 
 /// The state of a [`SimulatedPacer`].
@@ -15,9 +17,10 @@ pub(crate) struct PacerState {
     /// The time of the member's own clock.
     pub(super) now: Time,
     sync_started_at: Time,
-    /// How long each piece of work counts as having run, because the clock stands still meanwhile.
+    /// The time that is charged for each step of work, because the simulated clock does not advance
+    /// during it.
     pub(crate) cost: Duration,
-    /// The newest turn.
+    /// The scheduler's latest decision.
     pub(crate) last: Turn,
 }
 

@@ -1,4 +1,5 @@
-//! The queues through which the simulated threads of a member receive work.
+//! The work queues of a member's simulated threads. Each queue also holds its *owner*, the state
+//! machine that processes the work, while no thread is running it.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -18,7 +19,7 @@ impl<O: Owner> ThreadQueue<O> {
         self.0.borrow_mut().push_all([work]);
     }
 
-    /// Takes the owner with the work that waits, if it can run.
+    /// Takes the owner and the pending work, or returns `None` if the owner cannot run.
     pub(super) fn take_work(&self, now: Time) -> Option<(O, VecDeque<O::Work>)> {
         let mut work = VecDeque::new();
         match self.0.borrow_mut().next(now, &mut work) {
@@ -31,7 +32,7 @@ impl<O: Owner> ThreadQueue<O> {
         self.0.borrow().owner().and_then(Owner::deadline)
     }
 
-    /// Whether work waits and the owner is free.
+    /// Returns whether work is pending and the owner is idle.
     pub(super) fn is_runnable(&self) -> bool {
         let queue = self.0.borrow();
         queue.has_work() && queue.owner().is_some()

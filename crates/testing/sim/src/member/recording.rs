@@ -1,4 +1,5 @@
-//! Wrappers of a consensus machine and a log that record what these do, unnoticed by the member.
+//! Wrappers around a consensus implementation and a Raft log that record their actions for the
+//! checks. The member behaves the same with and without them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,15 +26,17 @@ pub(super) struct RecordingConsensus {
     /// The latest term that it led, even if no effect has reported that yet.
     pub(super) last_led_term: Term,
     pub(super) committed: Index,
-    /// The last index that was reported to it as applied.
+    /// The last applied index that was reported to it.
     pub(super) applied: Index,
-    /// That index when it last had no effects. It has made all present effects since then.
+    /// The value of `applied` when `poll` last returned `None`. All pending effects were created
+    /// after that.
     pub(super) applied_when_idle: Index,
 }
 
 impl RecordingConsensus {
-    /// Records a new leadership and new commits. This runs after each call and does not wait for
-    /// effects, because the next event can end the leadership before the machine is polled.
+    /// Records when the member becomes the leader, and what it commits. This runs after each call
+    /// and does not wait for effects, because the next event can end the leadership before `poll`
+    /// is called.
     fn record_status(&mut self) {
         let Status { commit: index, term, conf_state, role, .. } = self.machine.status();
         if role != Role::Leader {
@@ -70,7 +73,8 @@ impl RecordingConsensus {
             Effect::Send(Message {
                 term, body: Body::Append { previous, entries, .. }, ..
             }) if !entries.is_empty() && previous.index < self.applied_when_idle => {
-                // The messages of a former leader can have waited for its log.
+                // A deposed leader's messages may have been waiting for its log to sync, so check
+                // only those of the current term.
                 let status = self.machine.status();
                 if status.role == Role::Leader && *term == Some(status.term) {
                     let (previous, applied) = (previous.index, self.applied_when_idle);

@@ -1,4 +1,6 @@
-//! A running member: the pipeline that ships, with a simulated environment.
+//! A running simulated member: the production `pipeline`, with a simulated environment in place of
+//! threads, clocks and sockets. The simulation runs one of the member's threads at a time, and
+//! collects the effects.
 
 use std::cell::{RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,7 +42,7 @@ use crate::store::{MemberStore, Records, RecordsReader, all_events, collect_reco
 /// Small steps, so that crashes can interrupt a compaction.
 const COMPACTION_BUDGET: Budget = Budget { versions_max: 3, bytes_max: 1 << 10 };
 
-/// How long the state machine's thread does no background work after it has run.
+/// How long the state machine's thread pauses background work after each run.
 const BACKGROUND_PAUSE: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_millis(30);
 
 /// A number of requests in flight at which no member works inline.
@@ -48,10 +50,10 @@ const MANY_REQUESTS: usize = 1_000;
 
 type SimulatedMachine = EtcdMachine<MemberStop>;
 
-/// A member that runs.
+/// The state of a member's process, which is lost when the member stops.
 pub(crate) struct RunningMember {
     pub(crate) store: MemberStore,
-    /// The log that a leader keeps for a peer that lags.
+    /// How many bytes of log a leader retains for a lagging peer.
     catch_up_bytes: u64,
     orderer: ThreadQueue<Orderer<SimulatedMachine>>,
     log_writer: ThreadQueue<LogWriter>,
@@ -60,7 +62,7 @@ pub(crate) struct RunningMember {
     pub(crate) distorter: Distorter,
     pub(crate) stalls: lifecycle::StallDetector,
     pub(crate) pacer: Arc<SimulatedPacer>,
-    /// The log's owner during a sync, and the events that it reports after the sync.
+    /// The log writer while a sync is in progress, and the events to report after the sync.
     syncing: Option<(LogWriter, Vec<Event>)>,
     reader: Arc<dyn LogReader>,
     inline: Inline,
@@ -81,11 +83,11 @@ struct SimulatedEnv {
     paused_until: Time,
     leader_term: Option<Term>,
     knows_leader: bool,
-    /// The leases of keep-alives that wait for an answer.
+    /// The lease IDs of the keep-alives in flight.
     renewing: BTreeMap<Ticket, i64>,
     /// The snapshot that the engine is installing, or that the log has not installed yet.
     installing: Option<Marker>,
-    /// Snapshots received.
+    /// Snapshots that were received and not installed yet.
     spooled: BTreeMap<SpoolTicket, Records>,
     /// Received snapshots that are damaged.
     corrupt: BTreeSet<SpoolTicket>,
@@ -111,7 +113,7 @@ impl SimulatedEnv {
     }
 }
 
-/// A member's threads.
+/// One of a member's simulated threads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Worker {
     Applier,
@@ -124,7 +126,7 @@ pub(crate) enum Worker {
 
 /// The options of a running member.
 pub(super) struct RunOptions<'a> {
-    /// The member's ID, and the number of this start.
+    /// The member's ID and incarnation.
     pub(super) name: (NodeId, u64),
     pub(super) seed: u64,
     pub(super) release: CommonVersion,
@@ -189,7 +191,8 @@ impl RunningMember {
             pacer,
             distorter: Distorter::default(),
             stalls: lifecycle::StallDetector::new(consensus_config(id, seed, parameters).heartbeat),
-            // In these runs, a short absence ends with entries, and a long one with a snapshot.
+            // In these runs, a follower catches up from the log after a short absence, and needs a
+            // snapshot after a long one.
             catch_up_bytes: if parameters.kept_entries == 5 { 16 << 10 } else { 0 },
             orderer: ThreadQueue::new(Orderer::new(node).batch_applies_after(Duration::ZERO)),
             log_writer: ThreadQueue::new(LogWriter::new(Box::new(log))),
@@ -220,8 +223,7 @@ impl RunningMember {
         Some(deadline.max(paused_until))
     }
 
-    /// Sets the member's time and runs `act`. Returns what the member has done and what it
-    /// requests.
+    /// Sets the member's clock and runs `act`. Returns the member's actions and effects.
     pub(super) fn step_at(
         &mut self,
         now: Time,
@@ -286,7 +288,7 @@ impl RunningMember {
         self.env().leader_term
     }
 
-    /// The status of its consensus machine; `None` while a thread uses the node.
+    /// Returns the consensus status, or `None` while a thread is running the node.
     pub(crate) fn status(&self) -> Option<consensus::Status> {
         self.orderer.0.borrow().owner().map(|orderer| orderer.node().status().consensus)
     }
@@ -311,8 +313,8 @@ impl RunningMember {
         self.env().woken.remove(&worker);
         let now = self.now();
         match worker {
-            // An installation takes longer than this wake-up has taken. Another one follows for
-            // `Installer`.
+            // Installing a snapshot takes longer than this wake-up has waited. A separate wake-up
+            // for `Installer` follows.
             Worker::Applier if self.has_snapshot() => {}
             Worker::Applier | Worker::Installer => {
                 let Some((mut applier, mut work)) = self.applier.take_work(now) else {
@@ -336,7 +338,8 @@ impl RunningMember {
                 if writer.needs_sync() {
                     self.syncing = Some((writer, events));
                     self.pacer.0.lock().start_sync();
-                    // A sync takes simulated time, so that the member can crash before it ends.
+                    // A sync takes simulated time, so that the member can crash before it
+                    // completes.
                     self.push_effect(MemberEffect::Sync);
                 } else {
                     report_written(self, events)?;
@@ -451,8 +454,7 @@ impl RunningMember {
         queue.has_work() || queue.owner().is_some_and(|it| it.machine().has_lagging_watchers())
     }
 
-    /// Shuts the member down cleanly: finishes the work that waits, and syncs the log and the
-    /// engine.
+    /// Shuts the member down cleanly: finishes the pending work, and syncs the log and the engine.
     pub(crate) fn stop(&mut self) -> Result<(), MemberStop> {
         self.run(Worker::Orderer)?;
         self.orderer.0.borrow_mut().close();
@@ -474,12 +476,12 @@ impl RunningMember {
         Ok(())
     }
 
-    /// Whether the data can still become wrong, because of a fault or a snapshot that waits.
+    /// Returns whether the data can still diverge, because a distortion or a snapshot is pending.
     pub(crate) fn may_diverge(&self) -> bool {
         self.distorter.is_pending(self.store.index()) || !self.env().spooled.is_empty()
     }
 
-    /// Applies the log to the copy of a repair, up to this position.
+    /// Replays the log on the repair copy, up to this position.
     pub(crate) fn replay(&self, to: &Marker) -> Result<(), TaskError> {
         self.upkeep.as_ref().expect("only upkeep repairs").replay(self.now(), &*self.reader, to)
     }
@@ -651,7 +653,7 @@ impl Environment for RunningMember {
                 self.env().installing = None;
                 self.actions.record(Action::InstallDone);
             }
-            // Upkeep has the status.
+            // The status was passed to `upkeep` above.
             Effect::StatusReported { .. } => {}
             Effect::TimersHandled(now) => _ = self.stalls.record_tick(now),
         }

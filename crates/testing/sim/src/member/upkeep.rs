@@ -1,4 +1,5 @@
-//! The share of upkeep in a member: its machine, and the tasks that use the member's own data.
+//! A simulated member's `upkeep` (background maintenance, such as corruption checks and repairs):
+//! its state machine, and the tasks that use the member's own data.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -19,13 +20,13 @@ use crate::store::{MemberStore, collect_records};
 /// The upkeep of a running member.
 pub(crate) struct RunningUpkeep {
     pub(super) queue: ThreadQueue<Upkeep>,
-    /// The state machine over the second engine, during a repair.
+    /// During a repair, the state machine on the second engine, which holds the received copy.
     pub(crate) copy: RefCell<Option<state::Machine>>,
-    /// The hashes that the last compactions have left.
+    /// The keyspace hashes of the most recent compactions.
     pub(crate) compactions: RefCell<BTreeMap<Revision, Hashed>>,
 }
 
-/// A member that fetches a copy before it starts.
+/// A member in an offline repair, which fetches a copy of the data before the member starts.
 pub(crate) struct OfflineMember {
     pub(crate) repair: OfflineRepair,
     pub(super) log: Opened,
@@ -55,7 +56,7 @@ impl RunningUpkeep {
         Self { queue, copy: RefCell::default(), compactions: RefCell::default() }
     }
 
-    /// Keeps the hash of the compaction that this state has scheduled.
+    /// Computes and stores the hash for the compaction that this state has scheduled.
     pub(super) fn hash_compaction(
         &self,
         state: &Published,
@@ -72,7 +73,7 @@ impl RunningUpkeep {
         Ok(())
     }
 
-    /// Applies the log to the copy, up to this position.
+    /// Replays the log on the copy, up to this position.
     pub(super) fn replay(
         &self,
         now: Time,

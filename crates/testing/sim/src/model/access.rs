@@ -1,4 +1,5 @@
-//! What a request does with keys. Its caller needs permission for all of it.
+//! Permission checks in the reference model: lists the keys that a request reads and writes, and
+//! checks that its caller may access all of them.
 
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::request_op::Request;
@@ -9,7 +10,7 @@ use units::Index;
 
 use super::Model;
 
-/// A use of keys that needs permission.
+/// An access to keys that requires permission.
 #[derive(Clone, Copy)]
 pub(crate) enum KeyAccess<'a> {
     /// All keys of an interval are read or written.
@@ -19,7 +20,7 @@ pub(crate) enum KeyAccess<'a> {
 }
 
 impl Model {
-    /// Checks whether a caller may use keys like this in the state after an entry.
+    /// Checks that a caller may make these accesses in the state at the index `after`.
     pub(crate) fn check_access(
         &self,
         caller: Caller<'_>,
@@ -33,7 +34,8 @@ impl Model {
         for one in accesses {
             match *one {
                 KeyAccess::Keys(access, key, end) => users.check(caller, access, (key, end))?,
-                // An administrator may end any lease, also with an old login.
+                // An administrator may revoke any lease, even with a token from an old auth
+                // revision.
                 KeyAccess::Lease(_) if users.check_root(caller.user).is_ok() => {}
                 KeyAccess::Lease(id) => {
                     let newest = self.revisions_at(after).expect("the entry is committed").newest;
@@ -62,8 +64,8 @@ impl<'a> KeyAccess<'a> {
         vec![Self::Keys(Type::Read, &request.key, &request.range_end)]
     }
 
-    /// The operations of both branches count, because the comparisons must not decide whether a
-    /// caller has permission.
+    /// Returns the accesses of a transaction. Both branches count, because the caller's permission
+    /// must not depend on the result of the comparisons.
     pub(crate) fn for_txn(request: &'a TxnRequest) -> Vec<Self> {
         let compares = request.compare.iter();
         let compares = compares.map(|one| Self::Keys(Type::Read, &one.key, &one.range_end));

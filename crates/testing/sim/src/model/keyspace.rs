@@ -1,4 +1,4 @@
-//! Every version of every key, in a map.
+//! The keyspace of the reference model: every version of every key, in a map.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ impl Default for Keyspace {
     fn default() -> Self {
         Self {
             versions: BTreeMap::new(),
-            // etcd's keyspace begins with the same two numbers.
+            // etcd's keyspace starts with the same two values.
             revision: 1,
             compacted: -1,
             changes: Vec::new(),
@@ -46,12 +46,12 @@ impl Default for Keyspace {
 }
 
 impl Keyspace {
-    /// The revisions that can be read.
+    /// Returns the range of readable revisions.
     pub(crate) fn revisions(&self) -> RevisionRange {
         RevisionRange { newest: self.revision, compacted: self.compacted }
     }
 
-    /// The revision that the current command returns.
+    /// Returns the current revision, including the changes of the command in progress.
     pub(crate) fn newest(&self) -> i64 {
         self.revision + i64::from(!self.pending.is_empty())
     }
@@ -109,7 +109,7 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Ends the current command. If it has changed something, this creates a revision.
+    /// Finishes the current command. If it has changed anything, this creates a revision.
     pub(crate) fn commit(&mut self) {
         if !self.pending.is_empty() {
             self.revision += 1;
@@ -139,7 +139,7 @@ fn version_at(versions: &[KeyValue], at: i64) -> Option<&KeyValue> {
     newest.filter(|version| version.version > 0)
 }
 
-/// Whether a key is in an interval that is written as in etcd's requests.
+/// Returns whether a key is in a range, with etcd's conventions for `range_end`.
 pub(crate) fn in_range(key: &[u8], start: &[u8], end: &[u8]) -> bool {
     match end {
         [] => key == start,

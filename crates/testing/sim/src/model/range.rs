@@ -1,4 +1,5 @@
-//! Ranges: all records are read, filtered, sorted and truncated.
+//! Range requests in the reference model: reads all records in the range, then filters, sorts and
+//! truncates them.
 
 use std::cmp::Ordering;
 
@@ -81,8 +82,8 @@ fn compare(target: SortTarget, one: &KeyValue, other: &KeyValue) -> Ordering {
     }
 }
 
-/// With `keys_only`, records have no value and no lease. If they are sorted by value, they keep the
-/// lease.
+/// Encodes a record for the response. With `keys_only`, it has no value and no lease, except that
+/// it retains the lease if the records are sorted by value.
 fn encode_result(request: &RangeRequest, record: &KeyValue) -> Bytes {
     if !request.keys_only {
         return encode_record(record);

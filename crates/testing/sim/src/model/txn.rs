@@ -1,4 +1,5 @@
-//! Transactions: evaluate the comparisons, check the operations, execute them.
+//! Transactions in the reference model: evaluates the comparisons, validates the chosen operations,
+//! and executes them.
 
 use std::cmp::Ordering;
 
@@ -94,7 +95,7 @@ impl<'a> Plan<'a> {
                 }
             }));
         }
-        // As in etcd, only the outermost answer has a revision. `write` sets it.
+        // As in etcd, only the outermost response has a revision. `write` sets it.
         let header = Some(ResponseHeader::default());
         TxnResponse { header, succeeded: self.succeeded, responses }
     }
@@ -109,8 +110,8 @@ fn check_range(request: &RangeRequest, at: RevisionRange) -> Result<(), Refusal>
     }
 }
 
-/// All keys in the interval must pass. If there is none, a record of zeros must pass, and a
-/// comparison with a value fails.
+/// Evaluates a comparison. All keys in its range must pass. If there are none, it is evaluated on
+/// an all-zero record, except that a value comparison fails.
 fn evaluate(keyspace: &Keyspace, compare: &Compare, at: RevisionRange) -> bool {
     let mut found = keyspace.live_records(&compare.key, &compare.range_end, at.newest).peekable();
     if found.peek().is_none() {

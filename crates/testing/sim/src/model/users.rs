@@ -1,4 +1,5 @@
-//! Users, roles and permissions, by etcd's rules. Each key is checked by itself.
+//! Authentication and authorization in the reference model: users, roles and permissions, following
+//! etcd's rules. Permissions are checked key by key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,7 @@ use super::in_range;
 pub(crate) struct AuthModel {
     /// Whether requests need permission.
     pub(crate) is_enabled: bool,
-    /// The number of changes, plus 1.
+    /// The auth revision: the number of changes, plus 1.
     revision: u64,
     users: BTreeMap<String, User>,
     /// The permissions of each role, in the order in which they were granted.
@@ -55,12 +56,13 @@ impl AuthModel {
         }
         self.check_root(command.header.as_ref().map_or("", |header| header.username.as_str()))?;
         let has_changed = self.apply_change(command)?;
-        // As in etcd, enabling authentication is the only change that does not count.
+        // As in etcd, enabling authentication is the only change that does not increment the
+        // revision.
         self.revision += u64::from(has_changed && command.auth_enable.is_none());
         Ok(Verdict::Done)
     }
 
-    /// Whether the command would lead to other users, roles or permissions.
+    /// Returns whether the command would change any user, role or permission.
     pub(crate) fn would_change(&self, command: &Command) -> bool {
         let mut after = self.clone();
         after.apply_change(command).is_ok() && after != *self
@@ -71,7 +73,7 @@ impl AuthModel {
         self.roles.get(role).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether a member has the same users and roles.
+    /// Returns whether a member's auth store has the same users, roles, revision and enabled state.
     pub(crate) fn matches(&self, auth: &Auth) -> bool {
         (self.is_enabled, self.revision) == (auth.is_enabled(), auth.revision())
             && auth.users().eq(self.users.keys())
@@ -113,7 +115,7 @@ impl AuthModel {
         }
     }
 
-    /// Checks that a user has the role `root`.
+    /// Checks that a user has the `root` role.
     pub(super) fn check_root(&self, name: &str) -> Result<(), AuthRefusal> {
         match self.users.get(name) {
             _ if !self.is_enabled => Ok(()),
@@ -124,7 +126,7 @@ impl AuthModel {
         }
     }
 
-    /// Returns whether there is something new to store.
+    /// Applies a change of users or roles. Returns whether there is something new to store.
     fn apply_change(&mut self, command: &Command) -> Result<bool, AuthRefusal> {
         if command.auth_enable.is_some() {
             let root = self.users.get(ROOT).ok_or(AuthRefusal::RootUserMissing)?;

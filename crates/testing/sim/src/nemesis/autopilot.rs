@@ -1,4 +1,5 @@
-//! The operator and the machines of a cluster with the autopilot.
+//! The operator in runs with the autopilot, which adds and removes members by itself. The operator
+//! only provides machines, drains members and sets the desired number of voters.
 
 use proto::autopilotpb::Registry;
 use state::{MemberChange, Published, set_registry};
@@ -10,7 +11,8 @@ use crate::member::member_record;
 use crate::world::World;
 
 impl World {
-    /// Gives the autopilot a reason to act. Returns whether that is possible.
+    /// Gives the autopilot a reason to act: a drain, a new voter count or a lost machine. Returns
+    /// whether that was possible.
     pub(super) fn inject_for_autopilot(
         &mut self,
         kind: FaultKind,
@@ -33,8 +35,8 @@ impl World {
         self.propose(target, set_registry(registry), None).map(|()| true)
     }
 
-    /// Ends removed members, and keeps one machine more than the wanted voters. A lost machine
-    /// returns only while there is no leader.
+    /// Shuts down removed members, and provides one more machine than the desired number of voters.
+    /// A lost machine comes back only while there is no leader.
     pub(super) fn provide_machines(&mut self) -> Result<(), Violation> {
         let Some(state) = self.parameters.autopilot.and(self.newest_state.clone()) else {
             return Ok(());
@@ -58,7 +60,8 @@ impl World {
                 self.crash(id)?;
             }
         }
-        // In a healed cluster, a drain lasts until its member has handed the leadership over.
+        // Once the faults have ended, a drain lasts until the drained member has transferred its
+        // leadership.
         let mut registry = Registry::clone(state.registry());
         let is_done = |drained| drained != leader.0 || voters.len() == 1;
         if !self.injects_faults && registry.drained.pop().is_some_and(is_done) {
@@ -67,7 +70,7 @@ impl World {
         self.add_spare(leader, &state)
     }
 
-    /// The end of all faults skips a lost member, so its faults end here.
+    /// Restarts a lost member. `end_faults` skips lost members, so its clock is corrected here.
     fn revive(&mut self, id: NodeId) -> Result<(), Violation> {
         let now = self.now;
         self.member(id).lost = false;
@@ -75,7 +78,8 @@ impl World {
         self.start(id)
     }
 
-    /// Lets a new machine ask for its addition as a learner, until it is listed.
+    /// Starts a spare machine if one is missing. Otherwise, proposes to add a machine that is not
+    /// yet a member as a learner.
     fn add_spare(&mut self, by: NodeId, state: &Published) -> Result<(), Violation> {
         let mut machines = self.live_ids();
         machines.retain(|id| !state.members.removed.contains(id));

@@ -1,4 +1,4 @@
-//! Damaged and lost disks, and the operator that replaces their members.
+//! Corrupts or destroys a member's disks, and simulates the operator who then replaces that member.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use crate::fault_kinds::FaultKind;
 use crate::member::member_record;
 use crate::world::{World, WorldEvent};
 
-/// How often the operator looks after a damaged member.
+/// The interval at which the operator checks on a member with a damaged disk.
 const CHECK_INTERVAL: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(300)..=Duration::from_millis(2_000);
 
-/// How many of a thousand times the operator then has the whole engine read.
+/// The probability that such a check scrubs the whole engine, in thousandths.
 const SCRUBS_PERMILLE: u64 = 250;
 
-/// When a member restarts after its disk has misdirected a write.
+/// The delay before a member restarts after a misdirected write.
 const RESTART_DELAY: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_secs(4);
 
@@ -86,8 +86,8 @@ impl World {
         Ok(kind != FaultKind::Misdirect)
     }
 
-    /// Call this after a member has started. Damage in its log was then truncated, or is where no
-    /// start reads.
+    /// Call this after a member has started. Any corruption in its log has then been truncated, or
+    /// is in a place that startup does not read.
     pub(crate) fn on_log_recovered(&mut self, id: NodeId) {
         let member = self.members.get_mut(&id).expect("the member exists");
         if member.disk.clear_log_damage() {
@@ -101,7 +101,7 @@ impl World {
         self.end_replacement_if_intact(id);
     }
 
-    /// Ends the operation if none of the member's data is damaged any more.
+    /// Cancels the replacement if none of the member's data is damaged any more.
     fn end_replacement_if_intact(&mut self, id: NodeId) {
         let is_this_member = |replacement: &mut MemberReplacement| replacement.damaged == id;
         let member = &self.members[&id];
@@ -113,7 +113,7 @@ impl World {
         }
     }
 
-    /// The name under which a member is counted that damage has stopped.
+    /// Returns the tally name for a member that has stopped because of the current damage.
     pub(crate) fn damage_tally_name(&self) -> &'static str {
         match self.replacement.map(|replacement| replacement.kind) {
             Some(FaultKind::Misdirect) => "misdirected write found",
@@ -121,7 +121,7 @@ impl World {
         }
     }
 
-    /// Looks after a member whose damage was not found yet. Now and then its whole engine is read.
+    /// Checks on a member whose damage is still undetected, and occasionally scrubs its engine.
     fn check_damaged_member(&mut self, id: NodeId) -> Result<(), Violation> {
         if self.nemesis.permille(SCRUBS_PERMILLE) && self.running(id).is_some() {
             self.with_member(id, |running, _| running.store.scrub())?;
@@ -133,7 +133,8 @@ impl World {
         Ok(())
     }
 
-    /// The operator removes a lost member from the cluster, and then adds a new one.
+    /// Takes the operator's next step: removes the lost member from the cluster, and then adds a
+    /// new one.
     pub(crate) fn replace_lost_member(&mut self) -> Result<(), Violation> {
         let Some(replacement) = self.replacement.filter(|_| self.injects_faults) else {
             return Ok(());

@@ -1,6 +1,7 @@
-//! Faults that only a repair can undo, and faults that are aimed at repairs.
+//! Faults that make a member's data wrong, lost or outdated, so that only a repair from its peers
+//! can undo them. Other faults in this file disrupt those repairs.
 //!
-//! A repair trusts a majority of the voters, so wrong and lost data stays within a minority.
+//! A repair trusts a majority of the voters, so wrong and lost data is confined to a minority.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,26 +21,28 @@ use crate::member::running::RunningMember;
 use crate::store::Records;
 use crate::world::{World, WorldEvent};
 
-/// About as many tasks as all members together run for one repair.
+/// The approximate number of tasks that all members together run for one repair.
 const REPAIR_TASKS: u64 = 18;
 
-/// Faults that wait for a repair.
+/// Armed faults that trigger during the next repair.
 #[derive(Default)]
 pub(crate) struct RepairFaults {
-    /// After so many further tasks of repairs, the member that begins the next one loses power.
+    /// After this many more repair tasks, the member that starts the next one loses power.
     pub(crate) crash_after_tasks: Option<u64>,
-    /// Whether the next copy is damaged.
+    /// Whether the next repair copy is corrupted.
     pub(crate) corrupts_copy: bool,
 }
 
 impl World {
-    /// Injects a fault of this module. Returns whether it happened, or waits for a repair.
+    /// Injects a fault of this module. Returns `true` if it took effect at once, and `false` if it
+    /// was impossible or only armed.
     pub(crate) fn inject_data_fault(
         &mut self,
         kind: FaultKind,
         id: NodeId,
     ) -> Result<bool, Violation> {
-        // A learner with wrong data is rare otherwise, because it is soon promoted.
+        // Prefer learners. They are promoted so soon that they would rarely have wrong data
+        // otherwise.
         let learner = self.newest_conf().learners.pop().filter(|_| self.nemesis.permille(500));
         let id = learner.unwrap_or(id);
         match kind {
@@ -50,7 +53,7 @@ impl World {
             }
             FaultKind::RotCopy => self.repair_faults.corrupts_copy = true,
             _ if self.running(id).is_none() => {}
-            // A learner has no vote, and a changed record shows before it can be promoted.
+            // A learner has no vote, and a changed record is detected before its promotion.
             FaultKind::Diverge if learner.is_some() && !self.can_impair(id) => {
                 return self.diverge(id, None);
             }
@@ -73,8 +76,8 @@ impl World {
         Ok(false)
     }
 
-    /// Makes the data of a running member wrong: by a command that is applied wrongly, or else by a
-    /// changed record.
+    /// Makes a running member's data diverge: through a distorted command, or through a changed
+    /// record if `by` is `None`.
     pub(crate) fn diverge(
         &mut self,
         id: NodeId,
@@ -94,8 +97,8 @@ impl World {
         Ok(true)
     }
 
-    /// Stops comparing the member with the model. Its clients turn to other members, because no
-    /// check could say what a member with wrong data should answer.
+    /// Stops comparing the member with the model. Its clients move to other members, because no
+    /// check can predict the responses of a member with wrong data.
     fn mark_suspect(&mut self, id: NodeId) -> Result<(), Violation> {
         self.member(id).is_suspect = true;
         self.upkeep_checks.has_suspects = true;
@@ -104,7 +107,7 @@ impl World {
     }
 
     fn can_impair(&self, id: NodeId) -> bool {
-        // A founder that joins by mistake has no entries until it has had a leader.
+        // A bootstrap member that joins by mistake has no entries until it has had a leader.
         let bootstrap_ids = self.bootstrap_ids();
         let is_blank = |it: &Member| it.durable.hard_state().commit.0 == 0;
         let lacks_data =
@@ -113,8 +116,9 @@ impl World {
         others < self.newest_conf().voters.len().saturating_sub(1) / 2
     }
 
-    /// Decides whether a snapshot may arrive. One with wrong data makes its receiver a suspect. If
-    /// that would spread the data to too many voters, its sender loses power instead.
+    /// Decides whether a snapshot may arrive. One with wrong data makes its receiver a suspect,
+    /// which is no longer compared with the model. If that would spread the wrong data to too many
+    /// voters, the sender loses power instead.
     pub(crate) fn admits_snapshot(
         &mut self,
         (from, to): (NodeId, NodeId),
@@ -133,8 +137,9 @@ impl World {
         Ok(false)
     }
 
-    /// Empties a member's directory. If all other founders know that it has run, its start must
-    /// find that out. Otherwise the operator leaves an empty log, which a start repairs.
+    /// Wipes a member's data directory. If all other bootstrap members know that it has run, its
+    /// startup must detect the loss. Otherwise the operator leaves an empty log, which triggers a
+    /// repair at startup.
     pub(crate) fn wipe_directory(&mut self, id: NodeId) -> Result<(), Violation> {
         let mut is_known =
             self.bootstrap_ids().contains(&id) && self.members[&id].quarantine.is_none();
@@ -157,7 +162,7 @@ impl World {
         Ok(())
     }
 
-    /// Copies the directories of all members that run, and whose data is right.
+    /// Copies the data directories of all running members with correct data.
     pub(crate) fn back_up_all(&mut self) -> Result<(), Violation> {
         for id in self.live_ids() {
             let member = &self.members[&id];
@@ -172,7 +177,8 @@ impl World {
         Ok(())
     }
 
-    /// Restarts a member on its backup. Returns false if no leader could reveal that.
+    /// Restarts a member on the old copy of its directory. Returns `false`, and does nothing, if no
+    /// leader could detect the old copy.
     pub(crate) fn start_on_old_copy(&mut self, id: NodeId) -> Result<bool, Violation> {
         let term = self.members[&id].durable.term();
         let leads = |other: &NodeId| {
@@ -195,8 +201,9 @@ impl World {
         Ok(true)
     }
 
-    /// Whether consensus may send something from one member to another. If a member has an old
-    /// copy that its leader can no longer reveal, the operator empties it, as the manual advises.
+    /// Returns whether a consensus message may pass between two members. If one of them runs on an
+    /// old copy that its leader can no longer detect, the operator wipes it, as the documentation
+    /// advises.
     pub(crate) fn passes_quarantine(
         &mut self,
         from: NodeId,
@@ -221,7 +228,8 @@ impl World {
         Ok(true)
     }
 
-    /// Cuts the power of a member soon, if it begins the task that the ambush waits for.
+    /// Counts a repair task, and schedules a power failure of the member if the armed countdown has
+    /// run out.
     pub(crate) fn crash_in_repair(&mut self, id: NodeId, task: &Task) {
         let is_repair_task = match task {
             Task::Call { request: PeerRequest::Repair(step), .. } => {
@@ -231,7 +239,8 @@ impl World {
                 true
             }
             Task::SendCopy { .. } | Task::StoreChunk(_) | Task::TransferLeader(_) => true,
-            // These are the marks. The second one follows the replacement of the data.
+            // These commands are the two marks that a repair writes to the log. The second follows
+            // the replacement of the data.
             Task::Propose { command, .. } => {
                 command.id != 0 && command.cluster_version_set.is_none()
             }
@@ -248,7 +257,7 @@ impl World {
         }
     }
 
-    /// Cuts the power of a member while it fits its log to a copy, if an ambush waits.
+    /// If a crash is armed, cuts the member's power while it resets its log to match a repair copy.
     pub(crate) fn crash_in_copy_install(&mut self, id: NodeId) {
         if let Some(tasks) = self.repair_faults.crash_after_tasks.take() {
             self.count_fault(FaultKind::CrashInRepair);
@@ -256,9 +265,9 @@ impl World {
         }
     }
 
-    /// Changes the value of a current key in a copy, if an ambush waits for that.
+    /// Changes the current value of a key in a repair copy, if that fault is armed.
     pub(crate) fn corrupt_copy(&mut self, mut records: Records) -> Records {
-        // A head that begins with 0 contains the whole record.
+        // In the `HEADS` table, a value that starts with 0 contains the whole record.
         let mut heads = records.iter().enumerate().filter(|(_, it)| it.0 == HEADS && it.2[0] == 0);
         if self.repair_faults.corrupts_copy
             && let Some((nth, value)) =

@@ -1,4 +1,5 @@
-//! Faults that are aimed at the rules for a lost leader, and a transport's reports of ended peers.
+//! Faults that exercise leader failover: lost leaders, stalled logs, and the true or false reports
+//! of a transport that a peer is down.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ impl World {
         ids: &[NodeId],
     ) -> Result<bool, Violation> {
         let Some(leader) = self.leader(ids) else { return Ok(false) };
-        // The rules are about the leader, but must not be confused by any other member.
+        // Failover concerns the leader, but the same faults on another member must not confuse it.
         let target = if self.nemesis.permille(700) { leader } else { picked };
         match kind {
             FaultKind::DeafFollower if picked != leader => {
@@ -45,7 +46,7 @@ impl World {
         Ok(true)
     }
 
-    /// Reports the end of a member to those of its peers whose transports notice it.
+    /// Reports a member's exit to those peers whose transports detect it.
     pub(crate) fn report_exit(&mut self, exited: NodeId) {
         for id in self.live_ids() {
             let is_linked =
@@ -56,8 +57,8 @@ impl World {
         }
     }
 
-    /// Tells a member that the peer has ended, whether that is true or not. The report follows the
-    /// peer's frames, except those that the network holds up.
+    /// Notifies a member that a peer is down, whether that is true or not. The report arrives after
+    /// the peer's frames, except those with a latency spike.
     pub(crate) fn report_down(&mut self, node: NodeId, peer: NodeId) {
         if node == peer || self.running(node).is_none() {
             return;
@@ -79,7 +80,7 @@ impl World {
         }
     }
 
-    /// Lets no further sync of the member's log end for this long.
+    /// Prevents any further sync of the member's log from completing for this long.
     pub(crate) fn stall_log(&mut self, id: NodeId, span: Duration) {
         let until = self.now + span;
         self.member(id).stalled_until = until;
@@ -91,8 +92,8 @@ impl World {
         self.members.values_mut().for_each(|member| member.slow_until = until);
     }
 
-    /// Takes the leader away in one of several ways. It returns while proposals of its term may
-    /// still be on their way.
+    /// Kills, crashes, pauses or isolates the leader. It comes back while proposals from its term
+    /// may still be in flight.
     fn lose_leader(&mut self, leader: NodeId, ids: &[NodeId]) -> Result<bool, Violation> {
         match self.nemesis.below(5) {
             0 | 1 => self.kill(leader)?,

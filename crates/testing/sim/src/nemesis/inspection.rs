@@ -1,4 +1,6 @@
-//! The operator of a cluster whose members run their upkeep, and what that upkeep must achieve.
+//! The operator's routine in runs with `upkeep` (background maintenance): requests repairs, disarms
+//! alarms, and finishes upgrades and downgrades. This file also defines what `upkeep` must have
+//! achieved by the end of a run.
 
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType};
@@ -18,7 +20,8 @@ impl World {
         self.schedule_after(pause, WorldEvent::Inspection);
     }
 
-    /// Does what the manual leaves to an operator.
+    /// Performs the tasks that the documentation leaves to an operator, and schedules the next
+    /// inspection.
     pub(crate) fn inspect(&mut self) -> Result<(), Violation> {
         self.schedule_inspection();
         self.provide_machines()?;
@@ -32,7 +35,8 @@ impl World {
             if alarmed != 0 && !self.upkeep().auto_repair {
                 self.request_repair(by, NodeId(alarmed))?;
             } else if alarmed == 0 && self.diverged_member().is_none() {
-                // The alarm without a member can outlast the difference.
+                // An alarm for member 0, which blames no specific member, can outlast the
+                // divergence.
                 self.count("alarm disarmed");
                 let (action, alarm) = (AlarmAction::Deactivate.into(), AlarmType::Corrupt.into());
                 let alarm = Some(AlarmRequest { action, member_id: 0, alarm });
@@ -57,7 +61,8 @@ impl World {
         self.send_to_upkeep(by, upkeep::Event::Repair(id))
     }
 
-    /// What the upkeep of a healed cluster has yet to do.
+    /// Describes a task that `upkeep` still has to finish after the faults have ended, or returns
+    /// `None` if there is none.
     pub(crate) fn pending_upkeep(&mut self) -> Option<&'static str> {
         let checks = self.parameters.upkeep.as_ref()?.checks;
         let Some(state) = self.newest_state.clone() else { return Some("apply an entry") };
@@ -65,9 +70,9 @@ impl World {
             return self.has_correct_majority().then_some("repair a member that cannot run");
         }
         if !self.checks.model.corrupt.is_empty() {
-            // A learner can be damaged between its check and its promotion. If no majority has the
-            // right data then, the alarm must stay. A check needs that majority to name a member,
-            // and a repair needs it to confirm a copy.
+            // A learner's data can diverge between its check and its promotion. If no majority has
+            // correct data then, the alarm must stay. A check needs that majority to identify the
+            // corrupt member, and a repair needs it to confirm a copy.
             let voters = &state.conf_state.voters;
             let differs =
                 |id: &&NodeId| self.has_diverged(**id) || self.differs_at_leader_revision(**id);
@@ -78,13 +83,13 @@ impl World {
         if self.parameters.autopilot.is_some() {
             return self.pending_reconciliation(&state);
         }
-        // The other duties need an answer of each member.
+        // The remaining tasks need a response from every member.
         let members = || state.members.current.keys().map(|id| &self.members[id]);
         if members().any(|member| member.lost || member.removed) {
             return None;
         }
         let lowest_version = members().map(|member| member.release.version).min();
-        // An operator can finish an upgrade only when all members run the same program.
+        // An operator can finish an upgrade only when all members run the same release.
         let levels = || members().map(|member| member.release.level);
         let due_level = levels().min().filter(|lowest| levels().all(|level| level == *lowest));
         let is_behind = |id: NodeId| self.applied(id) != Some(state.applied.index);
@@ -108,8 +113,8 @@ impl World {
         }
     }
 
-    /// Whether a majority of the voters can confirm a copy. The faults keep to a minority, but a
-    /// learner can be promoted with damage that only the digest of a repair shows.
+    /// Returns whether a majority of the voters can confirm a repair copy. Faults are confined to a
+    /// minority, but a learner can be promoted with damage that only a repair's digest reveals.
     pub(crate) fn has_correct_majority(&mut self) -> bool {
         let voters = self.configuration.1.voters.clone();
         let confirms = |id: &&NodeId| {
@@ -124,7 +129,8 @@ impl World {
         2 * voters.iter().filter(confirms).count() > voters.len()
     }
 
-    /// A suspect that does not run, or whose keyspace is wrong.
+    /// Returns a suspect (a member whose data a fault may have changed) that is down or has a wrong
+    /// keyspace.
     pub(crate) fn diverged_member(&mut self) -> Option<NodeId> {
         let ids: Vec<NodeId> = self.members.keys().copied().collect();
         ids.into_iter().find(|id| self.has_diverged(*id))
@@ -139,8 +145,9 @@ impl World {
             })
     }
 
-    /// Whether a suspect has a wrong hash at the leader's revision, where the checks compare. If
-    /// the leader has lost a write, that hash can cover a version that the newest one leaves out.
+    /// Returns whether a suspect has a wrong hash at the leader's revision, at which the corruption
+    /// checks compare. If the leader has lost a write, that hash can cover a version that the
+    /// suspect's newest hash omits.
     fn differs_at_leader_revision(&mut self, id: NodeId) -> bool {
         let member = &self.members[&id];
         let Some(suspect) = member.running.as_ref().filter(|_| member.is_suspect) else {

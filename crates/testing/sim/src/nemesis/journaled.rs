@@ -1,4 +1,5 @@
-//! Faults of a journal, and operations on members that have no quorum.
+//! Faults for runs with a journal, the external database that stores the log in place of Raft.
+//! Membership operations are here too, because they need no quorum in such runs.
 
 use state::MemberChange;
 use units::NodeId;
@@ -10,7 +11,7 @@ use crate::fault_kinds::FaultKind;
 use crate::world::{World, WorldEvent};
 
 impl World {
-    /// Injects a fault that only a run with a journal has, or that means something else there.
+    /// Injects a fault that only exists in runs with a journal, or that works differently in them.
     /// Returns whether it happened.
     pub(super) fn inject_with_journal(
         &mut self,
@@ -27,7 +28,8 @@ impl World {
             }
             FaultKind::JournalCut => {
                 match self.leader(ids).filter(|_| self.nemesis.permille(500)) {
-                    // Then nothing but its clock tells the leader that it is replaced.
+                    // Isolate the leader from its peers too, so that only its clock can reveal that
+                    // it was replaced.
                     Some(leader) => {
                         self.database().disconnect(leader, until);
                         self.isolate_leader(ids);

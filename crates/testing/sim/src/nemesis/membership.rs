@@ -1,4 +1,4 @@
-//! Membership changes, as an operator requests them.
+//! Random membership changes (add, promote and remove), as an operator requests them.
 
 use std::time::Duration;
 
@@ -48,15 +48,16 @@ impl World {
             self.start(NodeId(member.id))?;
         }
         self.propose_change(by, &change)?;
-        // A script does not always wait for one change before it requests the next.
+        // An operator's script does not always wait for one change before it requests the next.
         if self.nemesis.permille(300) {
             self.change_members(kind, by)?;
         }
         Ok(true)
     }
 
-    /// Whether this member accepts the change. A quorum of the new voters must then run, unless a
-    /// single voter adds a second one.
+    /// Returns whether this member accepts the change. With `--strict-reconfig-check`, also checks
+    /// that an accepted addition leaves a running quorum of the new voters, unless a single voter
+    /// adds a second one.
     fn is_change_accepted(&self, by: NodeId, change: &MemberChange) -> Result<bool, Violation> {
         let is_strict = self.parameters.starts.is_strict;
         let rules = ReconfigRules { is_strict, members_max: None, members_self_register: false };

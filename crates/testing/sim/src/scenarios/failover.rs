@@ -1,4 +1,6 @@
-//! Scenarios about a lost leader, and the requests that are under way at that moment.
+//! Scenarios for leader failover, and for the requests that are in flight when it happens. Some
+//! comments name a *planted bug*: a deliberate bug that can be enabled to verify that the test
+//! fails.
 
 use std::time::Duration;
 
@@ -29,8 +31,8 @@ impl Scenario {
         (scenario, leader)
     }
 
-    /// Sends a put and a linearizable read to each of these members. Returns the number of answered
-    /// requests that includes them.
+    /// Sends a put and a linearizable read to each of these members. Returns the value that the
+    /// count of completed requests must reach.
     fn send_to_each(&mut self, ids: impl IntoIterator<Item = u64>) -> u64 {
         let mut expected = self.0.clients.completed;
         for id in ids {
@@ -43,7 +45,7 @@ impl Scenario {
         expected
     }
 
-    /// Waits until this many requests are answered. None may have got an error.
+    /// Waits until this many requests have completed, and asserts that none has failed.
     #[track_caller]
     fn wait_for_responses(&mut self, expected: u64) {
         self.wait_until("the requests are answered", |world| world.clients.completed >= expected);
@@ -74,7 +76,7 @@ impl Scenario {
         self.run_for(SECOND);
     }
 
-    /// How often the key "b" was put.
+    /// Returns how often the key "b" was put.
     fn put_count(&self) -> i64 {
         self.0.checks.model.keyspace.get(b"b").map_or(0, |record| record.version)
     }
@@ -106,8 +108,8 @@ fn requests_at_followers_complete_within_350_ms_after_the_leader_is_killed() {
     }
 }
 
-/// When the former leader continues, it finds the proposals that were sent to it and appends them.
-/// They are not committed.
+/// When the old leader resumes, it finds the proposals that were sent to it, and appends them. They
+/// are never committed.
 #[test]
 fn requests_at_followers_complete_while_the_leader_is_frozen() {
     for consensus in ConsensusKind::RAFTS {
@@ -135,8 +137,8 @@ fn requests_at_a_deposed_leader_complete_when_it_reconnects() {
     }
 }
 
-/// The put is committed, but its proposer has not learned that when it learns of the new leader.
-/// The planted bug `ReproposedEarly` repeats it then.
+/// The put is committed, but its proposer learns of the new leader before it learns of the commit.
+/// The planted bug `ReproposedEarly` retries it at that point.
 #[test]
 fn a_proposal_that_the_next_leader_has_is_not_retried() {
     for consensus in ConsensusKind::RAFTS {
@@ -154,7 +156,7 @@ fn a_proposal_that_the_next_leader_has_is_not_retried() {
 }
 
 /// The proposer receives a snapshot instead of its entry. The planted bug `ReproposedAfterSnapshot`
-/// repeats the put.
+/// retries the put.
 #[test]
 fn a_proposal_that_a_snapshot_may_contain_has_an_unknown_outcome() {
     for consensus in ConsensusKind::RAFTS {
@@ -188,7 +190,7 @@ fn a_duplicated_proposal_is_appended_once() {
     }
 }
 
-/// The put is repeated in the next term, and its first frame arrives in the term after that. The
+/// The put is retried in the next term, and its first frame arrives in the term after that. The
 /// planted bug `ForwardOutlivesTerm` appends it.
 #[test]
 fn a_delayed_proposal_is_dropped_although_its_receiver_leads_again() {
@@ -204,8 +206,9 @@ fn a_delayed_proposal_is_dropped_although_its_receiver_leads_again() {
     }
 }
 
-/// A former leader of an earlier release passes a delayed proposal on to its successor. So the
-/// proposer cannot know that it is lost. The planted bug `UnboundReproposed` repeats it.
+/// A deposed leader that runs an earlier release forwards a delayed proposal to its successor. So
+/// the proposer cannot know that the proposal is lost. The planted bug `UnboundReproposed` retries
+/// it.
 #[test]
 fn a_proposal_to_a_leader_without_term_binding_is_not_retried() {
     for consensus in ConsensusKind::RAFTS {

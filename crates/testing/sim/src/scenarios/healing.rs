@@ -1,4 +1,5 @@
-//! Scenarios about healed clusters.
+//! Scenarios for *healing*, the last phase of a run: all faults end, and a liveness check requires
+//! the cluster to finish its outstanding work.
 
 use std::time::Duration;
 
@@ -17,9 +18,8 @@ fn grant() -> Command {
     Command { lease_grant, ..Command::default() }
 }
 
-/// A pause ends at the moment at which the world is healed. An event that reports a full disk was
-/// waiting for its end, and must not undo the healing. So events that are due are executed before
-/// the healing.
+/// A pause ends at the very moment of healing. An event that reports a full disk was deferred by
+/// that pause, and must not undo the healing. So events that are due run before the healing.
 #[test]
 fn a_fault_delayed_by_a_pause_does_not_outlast_healing() {
     let mut scenario = Scenario::new(1);
@@ -37,8 +37,8 @@ fn a_fault_delayed_by_a_pause_does_not_outlast_healing() {
 }
 
 /// A clock is set back by two minutes. The member's timers do not fire until the clock has reached
-/// its former time again. So a lease would not end within the time in which a healed cluster must
-/// finish its work. For this reason, healing also corrects the clocks.
+/// its earlier time again, so a lease would not expire before the liveness deadline. For this
+/// reason, healing also corrects the clocks.
 #[test]
 fn leases_expire_after_a_clock_was_set_back_by_minutes() {
     let mut scenario =
@@ -52,9 +52,8 @@ fn leases_expire_after_a_clock_was_set_back_by_minutes() {
     assert!(scenario.0.checks.model.leases.is_empty(), "the lease is still there");
 }
 
-/// Syncs are slow, entries are sent one by one, and clients have sent many requests for which they
-/// do not wait any more. Finishing these may take minutes. A healed cluster has this time as long
-/// as it makes progress.
+/// Syncs are slow, entries are sent one by one, and clients have abandoned many requests. Finishing
+/// these may take minutes. The liveness check allows that as long as the cluster makes progress.
 #[test]
 fn the_liveness_check_waits_for_a_backlog_that_makes_progress() {
     let sync = exactly(Duration::from_millis(300));
@@ -88,9 +87,9 @@ fn the_liveness_check_waits_for_a_follower_that_is_catching_up() {
     assert!(took > Duration::from_secs(70), "the follower caught up in only {took:?}");
 }
 
-/// After a failed sync, the page cache shows data that is not on the disk. A later sync succeeds
+/// After a failed sync, the page cache contains data that is not on the disk. A later sync succeeds
 /// without writing it. A member that restarts and trusts the cache would commit this data, and lose
-/// it when the power fails. So a start writes the data again.
+/// it when the power fails. So a member rewrites that data at startup.
 #[test]
 fn a_restart_after_a_failed_sync_persists_the_cached_entries() {
     let mut scenario = Scenario::new(1);

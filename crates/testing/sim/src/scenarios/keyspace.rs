@@ -1,4 +1,4 @@
-//! Scenarios about the content of the keyspace.
+//! Scenarios for keyspace hashes and watch events.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest}
 use super::Scenario;
 
 /// If no key exists, etcd hashes the versions that a compaction has not deleted yet. Each member
-/// compacts at its own pace, so equal members would have different hashes until all of them have
-/// finished. Here, a hash covers only what the finished compaction will leave.
+/// compacts at its own pace, so identical members would have different hashes until all of them
+/// have finished. In etcdd, a hash covers only what the finished compaction will leave.
 #[test]
 fn an_empty_keyspace_hashes_the_same_while_it_is_compacted() {
     let mut scenario = Scenario::new(3);
@@ -65,8 +65,8 @@ fn each_event_of_a_transaction_has_the_value_before_the_transaction() {
     scenario.watch(2);
 }
 
-/// A watcher on a paused member receives everything that it has missed when the member continues.
-/// The simulator must run the member's background work for this.
+/// A watcher on a paused member receives everything that it has missed when the member resumes. For
+/// this, the simulator must run the member's background work.
 #[test]
 fn a_watcher_on_a_paused_member_receives_all_events_after_the_pause() {
     let mut scenario = Scenario::new(1);

@@ -1,4 +1,4 @@
-//! Scenarios about leases whose leaders change.
+//! Scenarios for lease expiry across leader changes.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::consensus_kind::ConsensusKind;
 use crate::parameters::Parameters;
 use crate::workload::ClientRequest;
 
-/// A lease whose client sends keep-alives, and one whose client is dead.
+/// `LIVE` is a lease whose client sends keep-alives. `DEAD` is one whose client has died.
 const LIVE: i64 = 7;
 const DEAD: i64 = 8;
 
@@ -52,8 +52,8 @@ fn only_an_abandoned_lease_expires_during_repeated_leader_changes() {
     }
 }
 
-/// The next leader would shorten the lease to the checkpoint. The planted bug
-/// `CheckpointAfterRenewal` answers the keep-alive at once.
+/// Otherwise the next leader would shorten the lease to its checkpointed TTL. The planted bug
+/// `CheckpointAfterRenewal` acknowledges the keep-alive immediately.
 #[test]
 fn a_keep_alive_waits_until_an_in_flight_checkpoint_is_cleared() {
     for consensus in ConsensusKind::RAFTS {
@@ -74,7 +74,7 @@ fn a_keep_alive_waits_until_an_in_flight_checkpoint_is_cleared() {
     }
 }
 
-/// The successor is elected at once, while the former leader still answers keep-alives.
+/// The successor is elected immediately, while the old leader still acknowledges keep-alives.
 #[test]
 fn a_lease_lasts_for_its_ttl_after_a_renewal_by_a_partitioned_leader() {
     for consensus in ConsensusKind::RAFTS {

@@ -1,4 +1,4 @@
-//! Scenarios about members that leave the cluster or lose their leadership.
+//! Scenarios for member removal, and for leaders that step down.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ fn voters(scenario: &Scenario) -> &[NodeId] {
     &scenario.0.configuration.1.voters
 }
 
-/// One of two voters removes itself and knows that this is committed. The other voter does not know
-/// it, and has a shorter log. So it does not get the first voter's vote, and could never lead. But
-/// a member that rejects a vote also reports what is committed. From this, the other voter learns
-/// that it is the only one.
+/// One of two voters removes itself, and knows that the removal is committed. The other voter does
+/// not know that, and has a shorter log. So it does not get the first voter's vote, and could never
+/// lead. But a vote rejection also carries the commit index, from which the other voter learns that
+/// it is the only one left.
 #[test]
 fn the_last_voter_learns_from_a_rejected_vote_that_it_is_alone() {
     for consensus in ConsensusKind::RAFTS {
@@ -44,9 +44,9 @@ fn run_last_voter_scenario(consensus: ConsensusKind) {
     scenario.put("a", "what the other was told");
 }
 
-/// A leader announces a commit only after it has persisted that itself. Otherwise a removed voter
-/// could leave, and the leader could forget the removal in a crash. It would then wait for the vote
-/// of the removed voter for ever.
+/// A leader announces a commit only after it has persisted the commit index. Otherwise a removed
+/// voter could leave, and the leader could forget the removal in a crash. It would then wait
+/// forever for the vote of the removed voter.
 #[test]
 fn no_member_leaves_before_the_leader_has_persisted_the_commit() {
     for consensus in ConsensusKind::RAFTS {
@@ -75,9 +75,9 @@ fn run_early_leave_scenario(consensus: ConsensusKind) {
     scenario.put("a", "all is well");
 }
 
-/// A change may be requested from a member that is behind. Here two of three voters are removed
-/// through members that do not know of the earlier removals yet. The last voter must become the
-/// leader.
+/// A membership change may be requested through a lagging member. Here, two of three voters are
+/// removed through members that do not know of the earlier removals yet. The last voter must become
+/// the leader.
 #[test]
 fn the_last_voter_leads_after_removals_through_lagging_members() {
     for consensus in ConsensusKind::RAFTS {
@@ -99,8 +99,9 @@ fn run_double_removal_scenario(consensus: ConsensusKind) {
     scenario.wait_until("it leads", |world| super::leader(world) == Some(NodeId(leader)));
 }
 
-/// A leader that has removed itself continues until the remaining members know that. This includes
-/// a member that was disconnected and needs a snapshot. Then one of them leads.
+/// A leader that has removed itself keeps replicating until the remaining members know of the
+/// removal. This includes a member that was partitioned and needs a snapshot. Then one of them
+/// becomes the leader.
 #[test]
 fn a_removed_leader_replicates_to_a_lagging_member_before_it_leaves() {
     for consensus in ConsensusKind::RAFTS {
@@ -123,15 +124,16 @@ fn a_removed_leader_replicates_to_a_lagging_member_before_it_leaves() {
     }
 }
 
-/// A leader is paused after another member has acknowledged an entry. When the leader continues,
-/// its own sync has ended, so it commits the entry. In the same step it finds that it has not
-/// received messages from a quorum for too long, and steps down. The entry is committed
-/// nevertheless. So the simulator must not rely on a leader's effects to learn of its commits.
+/// A leader is paused after another member has acknowledged an entry. When the leader resumes, its
+/// own sync has completed, so it commits the entry. In the same step it finds that it has not heard
+/// from a quorum for too long, and steps down. The entry is committed nevertheless. So the
+/// simulator must not rely on a leader's effects to detect its commits.
 #[test]
 fn an_entry_that_a_leader_commits_while_it_steps_down_is_committed() {
     for consensus in ConsensusKind::RAFTS {
         let engine_sync = exactly(Duration::from_secs(1_000));
-        // An attempt to hand over would restart the timer at which the leader steps down.
+        // Disable failover handling, because a leadership transfer attempt would restart the timer
+        // at which the leader steps down.
         let failover = FailoverParameters { unbound_permille: 1_000, ..Default::default() };
         let mut scenario = Scenario::with_parameters(Parameters {
             consensus,

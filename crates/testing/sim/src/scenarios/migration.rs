@@ -1,4 +1,6 @@
-//! Scenarios about reopening a cluster for etcd, and closing it.
+//! Scenarios for migration between an etcdd-only cluster and a mixed cluster, which etcd members
+//! can join. `etcdctl migrate reopen` makes a cluster mixed, and `etcdctl migrate finish` makes it
+//! etcdd-only again.
 
 use std::time::Duration;
 
@@ -24,7 +26,7 @@ const OUTCOMES: [&str; 3] = ["migration done", "migration prevented", "migration
 
 type Condition = fn(&World) -> bool;
 
-/// Whether all members run, and have this level and this open version.
+/// Returns whether all members are running, at this command level, and open for this etcd version.
 fn all_members_are_at(world: &World, level: Level, version: Option<Version>) -> bool {
     world.live_ids().iter().all(|id| {
         let state = world.members[id].running.as_ref().map(|it| it.store.published());
@@ -41,14 +43,15 @@ fn is_etcdd_only(world: &World) -> bool {
 }
 
 impl Scenario {
-    /// Starts three members, and waits until their level is the newest.
+    /// Starts an etcdd-only cluster of three members, and waits until it has the newest command
+    /// level.
     fn etcdd_only(consensus: ConsensusKind) -> Self {
         let mut scenario = Self::with_parameters(Parameters { consensus, ..with_upkeep(3) });
         scenario.wait_until("the level is the newest", is_etcdd_only);
         scenario
     }
 
-    /// The same, and reopens the cluster. Also returns a follower.
+    /// Starts a cluster of three members, and reopens it for etcd. Also returns a follower.
     fn mixed_cluster(consensus: ConsensusKind) -> (Self, u64) {
         let mut scenario = Self::etcdd_only(consensus);
         let follower = scenario.leader() % 3 + 1;
@@ -137,7 +140,8 @@ fn a_member_that_runs_etcd_prevents_finishing_the_migration() {
     assert_eq!(scenario.migrate(leader, FINISH), "migration done");
 }
 
-/// The log still has all entries, so only the floor leads to a snapshot.
+/// The log still has all entries, so the only reason for a snapshot is the log floor: entries up to
+/// the migration must not be replicated.
 #[test]
 fn a_new_member_gets_a_snapshot_instead_of_entries_below_the_log_floor() {
     for consensus in [ConsensusKind::Raft, ConsensusKind::Raftrs] {
@@ -207,8 +211,8 @@ fn a_minority_that_differs_from_etcd_leaves_service_without_an_alarm() {
     assert_eq!(scenario.count("alarm raised"), 0);
 }
 
-/// The member that serves is down while the others commit a change of members. So it cannot win
-/// the next election, and they can only if they have applied that change.
+/// The only serving member is down while the others commit a membership change. So it cannot win
+/// the next election, and they can win it only if they have applied that change.
 #[test]
 fn out_of_service_members_keep_the_quorum_and_transfer_leadership() {
     for consensus in [ConsensusKind::Raft, ConsensusKind::Raftrs] {
@@ -239,7 +243,7 @@ fn out_of_service_members_keep_the_quorum_and_transfer_leadership() {
     }
 }
 
-/// Upkeep without the leader's checks, as by default.
+/// Returns upkeep settings without the leader's periodic checks, which is the default.
 fn without_checks() -> Option<UpkeepParameters> {
     with_upkeep(3).upkeep.map(|upkeep| UpkeepParameters { checks: Checks::default(), ..upkeep })
 }

@@ -1,4 +1,5 @@
-//! Scenarios about members whose data is wrong, lost or old.
+//! Scenarios for members whose data is wrong, lost or outdated, and for their repair with a copy
+//! from a peer.
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use crate::parameters::{Parameters, UpkeepParameters};
 use crate::world::World;
 
 impl Scenario {
-    /// Makes a member's data wrong, with the commands that each distortion needs.
+    /// Makes a member's data diverge. It sends every kind of command that some distortion needs in
+    /// order to take effect.
     #[track_caller]
     pub(super) fn diverge(&mut self, id: u64, by: Option<Distortion>) {
         self.put("a", "first");
@@ -30,7 +32,7 @@ impl Scenario {
         assert_eq!(self.0.diverged_member(), Some(NodeId(id)), "{by:?}");
     }
 
-    /// Starts three members, and returns one that does not lead.
+    /// Starts a cluster, and also returns a follower that has caught up.
     fn with_follower(parameters: Parameters) -> (Self, u64) {
         let mut scenario = Self::with_parameters(parameters);
         let follower = scenario.leader() % 3 + 1;
@@ -52,7 +54,7 @@ impl Scenario {
     }
 }
 
-/// Three members without regular checks of their keyspaces.
+/// Returns the parameters for three members without periodic corruption checks.
 fn without_corruption_checks() -> Parameters {
     let mut parameters = with_upkeep(3);
     let checks = &mut parameters.upkeep.as_mut().expect("members run their upkeep").checks;
@@ -109,7 +111,8 @@ fn a_damaged_copy_is_not_installed() {
     scenario.wait_for_next("running member repaired");
 }
 
-/// The repaired member, or a voter that helps it, loses power at each step in turn.
+/// Each iteration cuts the power at a later step of the repair, on the repaired member or on a
+/// voter that helps it.
 #[test]
 fn a_crash_at_any_step_of_a_repair_does_no_harm() {
     for is_running in [true, false] {
@@ -188,8 +191,8 @@ fn a_snapshot_can_lower_the_revision_of_a_member_with_wrong_data() {
     scenario.wait_for_next("suspect cleared");
 }
 
-/// A member whose revision is ahead accepts a compaction that the others refuse. It cannot hash the
-/// leader's revision then, and must show the difference with a later one.
+/// A member whose revision is ahead accepts a compaction that the others refuse. It then cannot
+/// hash the leader's revision, and must reveal the difference at a later one.
 #[test]
 fn a_member_that_has_compacted_beyond_the_leader_raises_an_alarm() {
     let (mut scenario, follower) = Scenario::with_follower(with_upkeep(3));
@@ -199,8 +202,9 @@ fn a_member_that_has_compacted_beyond_the_leader_raises_an_alarm() {
     scenario.wait_for_alarm(follower);
 }
 
-/// One command deletes all keys, the wrong ones too, and its revision is compacted. Only the
-/// tombstones of that revision still differ. No hash covers them, but they count for the size.
+/// One command deletes all keys, including the wrong ones, and its revision is compacted. Only the
+/// tombstones of that revision still differ. No hash covers them, but they count toward the size,
+/// so the simulator must still treat the member as a suspect.
 #[test]
 fn different_tombstones_at_the_compacted_revision_count_as_divergence() {
     let (mut scenario, follower) = Scenario::with_follower(without_corruption_checks());
@@ -234,7 +238,7 @@ fn an_alarm_stays_if_half_of_the_voters_differ_at_the_leaders_revision() {
     scenario.put("a", "old");
     scenario.compact(2);
     scenario.run_for(Duration::from_secs(2));
-    // Both faults happen in the pause between two checks.
+    // Both faults happen between two checks.
     scenario.wait_for_next("keyspace hashed for a check");
     scenario.run_for(Duration::from_millis(200));
     assert!(scenario.expect_ok(|world| world.diverge(NodeId(follower), None)));

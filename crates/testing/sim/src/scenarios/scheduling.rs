@@ -1,4 +1,4 @@
-//! Scenarios about how a compaction shares a member's time with its clients.
+//! Scenarios for the throttling of a compaction, which must not slow down client requests.
 
 use std::time::Duration;
 
@@ -13,14 +13,14 @@ use crate::world::World;
 /// How long a step of the compaction takes.
 const STEP: Duration = Duration::from_micros(500);
 
-/// The versions that are compacted. That takes some seconds.
+/// The number of versions to compact. That takes a few seconds.
 const VERSIONS: i64 = 500;
 
 fn member(world: &World) -> &RunningMember {
     world.members[&NodeId(1)].running.as_ref().expect("the member runs")
 }
 
-/// A single member that has just begun a compaction. Its syncs take a millisecond.
+/// Starts a single member and a compaction on it. Its syncs take a millisecond.
 fn start_compaction() -> Scenario {
     let inline = Inline { apply: true, keep: false };
     let mut scenario = Scenario::with_parameters(Parameters { inline, ..fault_free(1) });
@@ -32,7 +32,7 @@ fn start_compaction() -> Scenario {
     scenario
 }
 
-/// The longest rest of the compaction beside twenty puts.
+/// Sends twenty puts, and returns the longest pause that the scheduler imposed on the compaction.
 fn longest_pause(scenario: &mut Scenario) -> Duration {
     let mut longest = Duration::ZERO;
     for _ in 0..20 {

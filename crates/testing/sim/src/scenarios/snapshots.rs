@@ -7,8 +7,8 @@ use units::NodeId;
 use super::{Scenario, exactly, fault_free, leader, put};
 use crate::parameters::Parameters;
 
-/// A disconnected member returns after the log was trimmed behind its position. It receives a
-/// snapshot, and needs this long to install it. Meanwhile the others continue.
+/// Reconnects a partitioned member after the log was trimmed past its position, and waits until it
+/// receives a snapshot. Installing that takes `install_time`. Also returns the member's ID.
 fn rejoin_after_trim(install_time: Duration) -> (Scenario, u64) {
     let install = exactly(install_time);
     let mut scenario = Scenario::with_parameters(Parameters { install, ..fault_free(3) });
@@ -32,8 +32,8 @@ pub(super) fn write_until_trimmed(scenario: &mut Scenario) {
     assert!(scenario.count("log trimmed") > trimmed, "nothing was trimmed");
 }
 
-/// A follower misses so many puts of 100 bytes, while the leader may keep 16 KiB of log for it.
-/// Returns the number of snapshots that it then needs.
+/// Has a follower miss this many puts of 100 bytes, while the leader retains up to 16 KiB of log
+/// for it. Returns the number of snapshots that the follower then needs.
 fn snapshots_after_missing(puts: usize) -> u64 {
     let mut scenario = Scenario::with_parameters(Parameters { kept_entries: 5, ..fault_free(3) });
     write_until_trimmed(&mut scenario);
@@ -53,9 +53,9 @@ fn a_follower_needs_a_snapshot_only_if_it_lags_beyond_the_retained_log() {
     assert_eq!([50, 200].map(snapshots_after_missing), [0, 1]);
 }
 
-/// The log must be kept until a snapshot is installed. If it were kept only until the snapshot is
-/// sent, the entries after the snapshot would be missing when it is installed. The member would
-/// need the next snapshot, and so on as long as clients write.
+/// If the log were retained only until the snapshot is sent, the entries after the snapshot would
+/// be gone by the time it is installed. The member would need another snapshot, and so on for as
+/// long as clients write.
 #[test]
 fn the_leader_retains_its_log_until_a_snapshot_is_installed() {
     let (mut scenario, lagging) = rejoin_after_trim(Duration::from_secs(3));
@@ -68,8 +68,9 @@ fn the_leader_retains_its_log_until_a_snapshot_is_installed() {
     assert_eq!(scenario.count("snapshot sent"), 1);
 }
 
-/// If an installation takes longer than the log is kept, the member will need another snapshot. The
-/// leader must not send it before the first one is installed, because the member could not use it.
+/// If an installation takes longer than the log is retained, the member will need another snapshot.
+/// The leader must not send it before the first one is installed, because the member could not use
+/// it.
 #[test]
 fn no_second_snapshot_is_sent_while_one_is_being_installed() {
     let (mut scenario, _) = rejoin_after_trim(Duration::from_secs(100));
@@ -81,9 +82,9 @@ fn no_second_snapshot_is_sent_while_one_is_being_installed() {
     assert_eq!(scenario.count("snapshot sent"), 1);
 }
 
-/// A former leader has entries that were never committed, more than the others' snapshot covers.
-/// Installing the snapshot discards them. The installation is interrupted after this many calls to
-/// the log's disk.
+/// Interrupts a snapshot installation after this many calls to the log's disk. The receiver is a
+/// deposed leader with uncommitted entries beyond the snapshot's index, which the installation
+/// discards.
 fn interrupt_install(calls: u64, power_off_permille: u64) -> (Scenario, u64) {
     let install = exactly(Duration::from_secs(1));
     let mut scenario =
@@ -109,9 +110,9 @@ fn interrupt_install(calls: u64, power_off_permille: u64) -> (Scenario, u64) {
     (scenario, lagging)
 }
 
-/// The installation of a snapshot can be interrupted at any point, by a power failure or by the end
-/// of the process. The next start must finish it. This includes a crash after the log has renamed
-/// its files and before the member has reported the installation.
+/// A snapshot installation can be interrupted at any point, by a power failure or by the death of
+/// the process. The next startup must finish it. This includes a crash after the log has renamed
+/// its files, and before the member has reported the installation.
 #[test]
 fn a_restart_finishes_a_snapshot_installation_interrupted_at_any_point() {
     let mut interrupted = 0;

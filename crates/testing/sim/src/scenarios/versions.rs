@@ -1,4 +1,5 @@
-//! Scenarios about upgrades and downgrades.
+//! Scenarios for rolling upgrades and downgrades. An upgrade ends by raising the command level,
+//! which enables new replicated features.
 
 use std::time::Duration;
 
@@ -44,7 +45,7 @@ fn a_downgrade_ends_when_the_last_member_runs_the_older_version() {
     scenario.wait_until("the level is the newest", |world| level(world) == Some(Level::NEWEST));
     assert!(scenario.expect_ok(|world| world.downgrade(NodeId(1))));
     scenario.wait_until("the version is lowered", |world| world.awaits_downgrade(NodeId(1)));
-    // The operator restarts the members that run, with the former version.
+    // The operator restarts the running members with the older version.
     scenario.crash(3);
     scenario.run_for(Duration::from_secs(10));
     assert!(!scenario.0.awaits_downgrade(NodeId(1)) && !scenario.0.awaits_downgrade(NodeId(2)));

@@ -1,4 +1,5 @@
-//! Generates the requests of clients.
+//! Generates random client requests: puts, deletes, ranges, transactions, compactions and lease
+//! operations.
 
 use bytes::Bytes;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -31,13 +32,14 @@ pub(super) struct RequestGenerator<'a> {
     /// The users and roles, if the client may change them.
     pub(super) users: Option<&'a AuthModel>,
     pub(super) is_administrator: bool,
-    /// Whether a range may end before its key. The permission for such a range depends on the
-    /// shape of etcd's tree, which the model lacks. Mixed clusters test it.
+    /// Whether a range may end before its start key. In etcd, the permission check for such a range
+    /// depends on the shape of its interval tree, which the model lacks. The tests with real etcd
+    /// members cover that case.
     pub(super) allows_reversed: bool,
 }
 
 impl RequestGenerator<'_> {
-    /// The next request.
+    /// Generates the next request.
     pub(super) fn next_request(&mut self) -> ClientRequest {
         if let Some(command) = self.auth_command() {
             return ClientRequest::Write(Box::new(command));
@@ -161,7 +163,7 @@ impl RequestGenerator<'_> {
         TxnRequest { compare: vec![compare], success, failure }
     }
 
-    /// A transaction that etcd accepts, and that can change something.
+    /// Generates a valid transaction that can write.
     fn writing_txn(&mut self) -> TxnRequest {
         loop {
             let txn = self.txn(DEPTH_MAX);
@@ -225,7 +227,7 @@ impl RequestGenerator<'_> {
         1 + self.random.below(LEASES) as i64
     }
 
-    /// A revision that may exist, often a recent one.
+    /// Picks a revision that may exist, usually a recent one.
     fn past_revision(&mut self) -> i64 {
         let back = if self.random.permille(700) { 8 } else { 60 };
         (self.revision + 2 - self.random.below(back) as i64).max(1)

@@ -1,4 +1,5 @@
-//! Sends the requests of clients, and handles answers and timeouts.
+//! Sends client requests to simulated members, and handles their responses, rejections and
+//! timeouts.
 
 use std::time::Duration;
 
@@ -18,12 +19,13 @@ use crate::checks::responses::ServedRead;
 use crate::world::{World, WorldEvent};
 
 impl World {
-    /// A client sends its next request, or repeats one that got no answer.
+    /// Has a client send its next request, or retry one that got no response.
     pub(crate) fn send_next_request(&mut self, client: usize) -> Result<(), Violation> {
         if self.clients_stopped || self.clients.pending_of(client).is_some() {
             return Ok(());
         }
-        // With a journal, a member may not know that it has expired, and still has clients.
+        // With a journal, a member may not know that it was removed as unresponsive, and still has
+        // clients.
         let known =
             if self.database.is_some() { self.live_ids() } else { self.newest_conf().voters };
         let running: Vec<NodeId> = known.into_iter().filter(|id| self.is_serving(*id)).collect();
@@ -40,7 +42,7 @@ impl World {
         }
         let random = &mut session.random;
         let (revision, is_administrator) = (floor.revision.0, client == ADMINISTRATOR);
-        // The administrator waits until all members support commands about users.
+        // The administrator waits until all members support auth commands.
         let can_change = !is_administrator || self.checks.model.supports_auth();
         let changes_users = self.parameters.users && !only_reads && can_change;
         let users = changes_users.then(|| self.checks.model.users());
@@ -61,7 +63,7 @@ impl World {
         self.send_request(client, leader.unwrap_or(node), request)
     }
 
-    /// A client sends this request to this member.
+    /// Has a client send this request to this member.
     pub(crate) fn send_request(
         &mut self,
         client: usize,
@@ -107,7 +109,7 @@ impl World {
                 )
             }
             ClientRequest::Read(_) => self.send_to_node(node, Event::Read { ticket }),
-            // These requests need no agreement. A paused member answers them after its pause.
+            // These requests need no quorum. A paused member serves them after its pause.
             ClientRequest::Hash(_)
             | ClientRequest::KeepAlive(_)
             | ClientRequest::SerializableRead(_) => {
@@ -118,7 +120,7 @@ impl World {
         }
     }
 
-    /// A member answers a request from its own state.
+    /// Serves a request from the member's local state.
     pub(crate) fn serve_locally(&mut self, node: NodeId, ticket: Ticket) -> Result<(), Violation> {
         let Some(pending) = self.clients.pending.get(&ticket) else { return Ok(()) };
         if self.running(node).is_none() {
@@ -141,7 +143,8 @@ impl World {
             ClientRequest::Read(query) => {
                 self.serve_read((ticket, caller), node, &query, Some(floor.index))?;
             }
-            // The answer may be as old as the member's state, and so may the permission.
+            // A serializable read may be as stale as the member's state, and so may its permission
+            // check.
             ClientRequest::SerializableRead(query) => {
                 self.serve_read((ticket, caller), node, &query, None)?
             }
@@ -150,8 +153,8 @@ impl World {
         self.complete_request(ticket)
     }
 
-    /// Reads a member's state, and compares the result with that of the model. If the answer must
-    /// not be older than an entry, `since` is that entry.
+    /// Serves a read from a member's state, and compares the result with the model. For a
+    /// linearizable read, `since` is the oldest index that the result may reflect.
     fn serve_read(
         &mut self,
         (ticket, caller): (Ticket, Caller<'_>),
@@ -180,7 +183,7 @@ impl World {
     }
 
     /// Passes a keep-alive to the member's state machine, if the caller has permission for it. The
-    /// answer follows when the state machine's thread has handled the request.
+    /// response follows when the state machine's thread has handled the request.
     fn renew(
         &mut self,
         ticket: Ticket,
@@ -206,7 +209,7 @@ impl World {
         self.complete_request(ticket)
     }
 
-    /// A member has applied a command. Answers the client that waits for this.
+    /// Handles a command that a member has applied, and responds to the client that waits for it.
     pub(crate) fn on_applied(
         &mut self,
         node: NodeId,
@@ -232,7 +235,8 @@ impl World {
         self.complete_request(ticket)
     }
 
-    /// A linearizable read can be answered from the member's current state.
+    /// Serves a linearizable read that the node has released. `released` is the member's position
+    /// at that time.
     pub(crate) fn on_read_ready(
         &mut self,
         node: NodeId,
@@ -249,7 +253,7 @@ impl World {
         self.serve_locally(node, ticket)
     }
 
-    /// A node has refused a request.
+    /// Handles a request that a node has rejected.
     pub(crate) fn on_rejected(
         &mut self,
         ticket: Ticket,
@@ -265,7 +269,7 @@ impl World {
         self.reject_request(ticket)
     }
 
-    /// A request was rejected and will never be executed.
+    /// Ends a rejected request, which will never be executed.
     fn reject_request(&mut self, ticket: Ticket) -> Result<(), Violation> {
         self.clients.calls.record_rejection(ticket);
         match self.clients.pending.remove(&ticket) {
@@ -274,8 +278,8 @@ impl World {
         }
     }
 
-    /// A client does not wait any longer. Its request may still be executed, and it may repeat the
-    /// request with another member.
+    /// Has a client stop waiting. Its request may still be executed, and it may retry the request
+    /// on another member.
     pub(crate) fn abandon_request(&mut self, ticket: Ticket) -> Result<(), Violation> {
         let Some(pending) = self.clients.pending.remove(&ticket) else { return Ok(()) };
         let PendingRequest { client, node, request, .. } = pending;
@@ -289,7 +293,7 @@ impl World {
         self.schedule_request(client)
     }
 
-    /// Clients that wait for a member that has ended notice that after a short time.
+    /// Has the clients of a stopped member time out after a short delay.
     pub(crate) fn disconnect_clients(&mut self, node: NodeId) {
         for ticket in self.clients.pending_at(node) {
             let delay = self.network.delay();

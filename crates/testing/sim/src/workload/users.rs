@@ -1,4 +1,5 @@
-//! The users for whom clients make requests, and the changes of users, roles and permissions.
+//! The auth workload: the users as which clients send requests, and random changes of users, roles
+//! and permissions.
 //!
 //! The first client is the administrator. The others use different users, some of which may not
 //! exist.
@@ -21,28 +22,28 @@ use super::commands::RequestGenerator;
 use crate::model::AuthModel;
 use crate::world::World;
 
-/// The client that uses the user `root`.
+/// The client that acts as the `root` user.
 pub(super) const ADMINISTRATOR: usize = 0;
 
-/// How many of a thousand requests a client makes with a new login. Until then, its token becomes
-/// older.
+/// The probability that a client logs in again before a request, in thousandths. Between logins,
+/// its token grows stale.
 const LOGIN_PERMILLE: u64 = 300;
 
-/// How many of a thousand requests have a token that names the revision of its creation, like a
-/// signed token. Members use the current revision for other tokens and for certificates.
+/// The probability that a request's token carries the auth revision at which it was issued, like a
+/// JWT. For simple tokens and certificates, members use the current revision.
 const SIGNED_PERMILLE: u64 = 300;
 
 const USERS: [&str; 4] = ["ann", "bob", "eve", ROOT];
 const ROLES: [&str; 4] = ["high", "low", "reader", ROOT];
 
-/// The hash of a password, encoded as members send it. No member compares it with a password.
+/// A password hash, encoded as members send it. No member compares it with a password.
 const PASSWORD_HASH: &str = "aGFzaA==";
 
-/// A caller that does not say which user it is.
+/// A caller without credentials.
 const ANONYMOUS: Caller<'static> = Caller { user: "", revision: 0 };
 
-/// Commands that enable authentication and create users and roles. One user needs both of its roles
-/// to read all keys. Another one can read all keys and write none.
+/// Returns the commands that enable authentication and create users and roles. `ann` needs both of
+/// its roles to read all keys. `eve` can read all keys and write none.
 pub(crate) fn auth_setup() -> Vec<Command> {
     let all = [("high", "k05", "\0"), ("low", "k00", "k05"), ("reader", "\0", "\0")];
     let grants = [("ann", "high"), ("ann", "low"), ("bob", "low"), ("eve", "reader")];
@@ -62,12 +63,13 @@ pub(crate) fn auth_setup() -> Vec<Command> {
 }
 
 impl RequestGenerator<'_> {
-    /// A login or a change of users or roles, if the client wants one.
+    /// Randomly generates a login or a change of users or roles, or returns `None`.
     pub(super) fn auth_command(&mut self) -> Option<Command> {
         let users = self.users?;
-        // How many of a thousand requests are about users, and how many of these restore what
-        // `auth_setup` creates. Without restoring, few runs would have users with permissions for long.
-        // Requests of other clients than the administrator are usually refused.
+        // The share of auth requests, and the share of those that restore what `auth_setup`
+        // creates, both in thousandths. Without restoring, few runs would have users with
+        // permissions for long. Auth requests from clients other than the administrator are usually
+        // refused.
         let (auth_permille, restoring) = match (self.is_administrator, users.is_enabled) {
             (true, true) => (400, 700),
             (true, false) => (900, 700),
@@ -127,8 +129,8 @@ impl RequestGenerator<'_> {
 }
 
 impl World {
-    /// The user for whom a client makes a request, as `api` finds it out on the member that
-    /// receives the request. That member may be behind.
+    /// Returns the identity of a client's request, as `api` determines it on the member that
+    /// receives the request. That member may be lagging.
     pub(super) fn identify(&mut self, client: usize, node: NodeId) -> Caller<'static> {
         let running = self.members.get(&node).and_then(|member| member.running.as_ref());
         let Some(published) = running.map(|running| running.store.published()) else {
@@ -153,7 +155,7 @@ impl World {
         }
     }
 
-    /// Counts a request that was refused because of users or permissions.
+    /// Counts a request that was refused by authentication or authorization.
     pub(super) fn count_refusal(&mut self, refusal: Refusal) {
         let Refusal::Auth(refusal) = refusal else { return };
         self.count(match refusal {

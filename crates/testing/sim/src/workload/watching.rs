@@ -1,5 +1,5 @@
-//! Clients that watch. They open streams, create and cancel watchers, may read slowly, and continue
-//! with another member when theirs ends.
+//! The watch workload. Clients open streams, create and cancel watchers, sometimes read slowly, and
+//! resume on another member when theirs stops.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -17,7 +17,7 @@ use crate::world::{MemberEvent, World, WorldEvent};
 /// The maximum number of watchers of a client.
 const WATCHERS_MAX: usize = 4;
 
-/// How often a client does something with its watchers.
+/// The time between two actions of a watch client.
 const ACTION_INTERVAL: RangeInclusive<Duration> =
     Duration::from_millis(20)..=Duration::from_millis(800);
 
@@ -25,7 +25,7 @@ const ACTION_INTERVAL: RangeInclusive<Duration> =
 pub(crate) struct WatchClient {
     random: Random,
     pub(crate) stream: Option<StreamId>,
-    /// Watchers whose stream has ended. They continue on the next stream.
+    /// Watchers whose stream has ended. They resume on the next stream.
     to_resume: Vec<Create>,
     next_id: i64,
     /// How long the client needs to read a response.
@@ -55,7 +55,7 @@ impl WatchClient {
         Self { random, stream: None, to_resume: Vec::new(), next_id: 1, read_delay }
     }
 
-    /// A watcher that starts in the past, at the next revision, or at a later one.
+    /// Generates a watcher that starts in the past, at the next revision, or in the future.
     fn draw_watcher(&mut self, keys: usize, revision: i64) -> Create {
         let random = &mut self.random;
         let nth = random.below(keys);
@@ -96,7 +96,8 @@ impl Streams {
 }
 
 impl World {
-    /// A client does something with its watchers or its stream.
+    /// Has a watch client take a random action: open or close its stream, request progress, or
+    /// create or cancel a watcher.
     pub(crate) fn step_watch_client(&mut self, client: usize) -> Result<(), Violation> {
         let revision = self.checks.model.keyspace.revisions().newest;
         let keys = self.parameters.keys;
@@ -110,7 +111,8 @@ impl World {
         let watch_ids: Vec<WatchId> = open.watchers.keys().copied().collect();
         let watcher = &mut self.watch_clients[client];
         match choice {
-            // In a healed world, clients keep their watchers, so that the last check covers them.
+            // Once the faults have ended, clients keep their watchers, so that the final check
+            // covers them.
             _ if !self.injects_faults => Ok(()),
             0 => self.close_stream(id, StreamEnd::Closed),
             1 | 2 => self.send_to_hub(node, watch::Event::Progress { stream: id }),
@@ -149,7 +151,7 @@ impl World {
         Ok(())
     }
 
-    /// A client creates a watcher on its stream.
+    /// Creates a watcher on a client's stream.
     pub(crate) fn create_watcher(
         &mut self,
         stream: StreamId,
@@ -175,7 +177,7 @@ impl World {
         self.send_to_hub(node, watch::Event::Create { stream, create })
     }
 
-    /// A stream receives a response.
+    /// Checks a response that the member sends on a stream, and queues it for the client.
     pub(crate) fn receive_response(
         &mut self,
         id: StreamId,
@@ -222,7 +224,7 @@ impl World {
         Ok(())
     }
 
-    /// A client reads the next response.
+    /// Has the client read the next queued response.
     pub(crate) fn read_response(&mut self, id: StreamId) -> Result<(), Violation> {
         let Some(stream) = self.streams.get_mut(id) else { return Ok(()) };
         let Some(pending) = stream.queue.pop_front() else { return Ok(()) };
@@ -235,7 +237,7 @@ impl World {
         self.send_to_hub(node, watch::Event::Dequeued { stream: id, cost })
     }
 
-    /// Checks the values before the changes, if the watcher requested them.
+    /// Checks the `prev_kv` of each event, if the watcher requested it.
     fn check_previous_values(
         &mut self,
         id: StreamId,
@@ -272,7 +274,7 @@ impl World {
         })
     }
 
-    /// Ends the streams of a member that has ended. Their clients continue with another member.
+    /// Drops the streams of a member that has stopped. Their clients resume on another member.
     pub(crate) fn drop_streams(&mut self, node: NodeId) -> Result<(), Violation> {
         self.streams
             .on_member(node)
@@ -300,8 +302,8 @@ impl World {
         }
     }
 
-    /// Checks at the end of a run that all watchers have received everything that their member
-    /// knows.
+    /// Checks at the end of a run that all watchers have received every event that their member has
+    /// applied.
     pub(crate) fn check_watchers_complete(&mut self) -> Result<(), Violation> {
         let ids: Vec<StreamId> = self.streams.open.keys().copied().collect();
         for id in ids {
@@ -319,7 +321,7 @@ impl World {
         Ok(())
     }
 
-    /// From now on, all clients read responses immediately.
+    /// Makes all clients read responses immediately from now on.
     pub(crate) fn read_responses_at_once(&mut self) {
         for client in &mut self.watch_clients {
             client.read_delay = Duration::ZERO..=Duration::from_millis(1);
@@ -343,7 +345,7 @@ impl World {
     }
 
     fn schedule_read(&mut self, stream: StreamId) {
-        // Reading previous values may have found damage, which ends the member and its streams.
+        // Reading `prev_kv` may have hit corruption, which stops the member and drops its streams.
         let Some(Stream { client, .. }) = self.streams.open.get(&stream) else { return };
         let client = *client;
         let watcher = &mut self.watch_clients[client];

@@ -1,4 +1,5 @@
-//! Checks what members have done, with the state of the whole cluster in view.
+//! Checks each action of a member, such as a commit or a published state, against the state of the
+//! whole cluster.
 
 use std::sync::Arc;
 
@@ -101,8 +102,9 @@ impl World {
         Ok(())
     }
 
-    /// The member is the leader, so its lease deadlines count. Each lease lasts at least for the
-    /// time in its checkpoint, or else for its TTL after the last renewal by a former leader.
+    /// Starts to track lease deadlines for a new leader. Each lease must last for its checkpointed
+    /// TTL. Without a checkpoint, it must last for its full TTL after the last moment at which the
+    /// old leader could renew it.
     fn record_promotion(&mut self, id: NodeId, at: MemberTime, term: Term) {
         self.renewals.record_promotion(self.now, id, term);
         let deadlines = &mut self.members.get_mut(&id).expect("the member exists").lease_deadlines;
@@ -116,7 +118,8 @@ impl World {
         }
     }
 
-    /// A leader that was replaced during a pause must not answer a keep-alive by itself.
+    /// Checks that a leader that was replaced during a pause does not acknowledge a keep-alive
+    /// without a quorum.
     fn check_renewal(&self, id: NodeId, term: Term) -> Result<(), Violation> {
         let pause =
             self.members[&id].long_pause.clone().filter(|_| self.parameters.has_accurate_clocks());
@@ -139,7 +142,8 @@ impl World {
     fn check_expired(&mut self, id: NodeId, at: MemberTime, lease: i64) -> Result<(), Violation> {
         self.count("lease expired");
         let member = &self.members[&id];
-        // A suspect can have a lease that the model does not have.
+        // A member with possibly wrong data (a suspect) can have a lease that the model does not
+        // have.
         if !member.is_suspect {
             member.lease_deadlines.check_expiry(id, at.now, lease)?;
         }
@@ -149,15 +153,16 @@ impl World {
         }
     }
 
-    /// The lease that a member knows by this ID. `None` if it is revoked, or if any leader may have
-    /// had wrong data.
+    /// Returns the grant that a member knows by this lease ID. Returns `None` if the lease is
+    /// revoked, or if any leader may have had wrong data.
     fn grant_at(&self, at: MemberTime, lease: i64) -> Option<LeaseGrant> {
         let granted = self.checks.model.leases.get(&lease)?.granted;
         let is_known = granted <= at.applied.index && !self.upkeep_checks.has_suspects;
         is_known.then_some((lease, granted))
     }
 
-    /// Checks a state that reads see. It must be that of the model and of all other members.
+    /// Checks a state that has become visible to reads. It must match the model and all other
+    /// members.
     fn check_published(&mut self, id: NodeId, published: &Published) -> Result<(), MemberStop> {
         let (checks, index) = (&mut self.checks, published.applied.index);
         let member = self.members.get_mut(&id).expect("the member exists");
@@ -184,7 +189,7 @@ impl World {
         self.upkeep_checks.check_repair(&self.checks, (id, &copy), state)
     }
 
-    /// Records a sync of the engine. A suspect whose durable data is right stops being one.
+    /// Records an engine sync. A suspect stops being one once its durable data is correct.
     fn on_engine_sync(&mut self, id: NodeId, index: Index) {
         let member = self.members.get_mut(&id).expect("the member exists");
         member.durable.record_engine_sync(index);
@@ -201,7 +206,7 @@ impl World {
         }
     }
 
-    /// Checks applied entries. Their results must be those of the model.
+    /// Checks applied entries. Their results must match the model.
     fn check_applied(&mut self, id: NodeId, applied: &Applied) -> Result<(), Violation> {
         let Applied { now, entries, events, before, completions, published } = applied;
         for entry in entries {
@@ -240,7 +245,7 @@ impl World {
         Ok(())
     }
 
-    /// Checks what upkeep has decided, in the state of the first member that has applied it.
+    /// Checks the decisions of `upkeep`, in the state of the first member that has applied them.
     fn check_upkeep_decisions(&mut self, state: &Arc<Published>) -> Result<(), Violation> {
         if self.parameters.upkeep.is_none() {
             return Ok(());

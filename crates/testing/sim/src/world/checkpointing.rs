@@ -1,4 +1,6 @@
-//! Carries out the effects of [`CheckpointScheduler`] for a member with a journal, as `host` does.
+//! Simulates checkpoints for members whose log is in a journal (an external database). The leader
+//! stores a copy of its state there, so that old entries can be trimmed. This file executes the
+//! effects of the [`CheckpointScheduler`] state machine, as `host` does in production.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -13,16 +15,17 @@ use crate::checks::{Violation, ensure};
 use crate::consensus_kind::CLUSTER;
 use crate::member::running::RunningMember;
 
-/// How long a member waits for an append, and for a comparison of the data.
+/// How long a member waits for an append, or for a comparison of its data with that of its peers.
 const WAIT: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_millis(600);
 
-/// The machine's pauses are multiples of this. A run is too short for those of a real member.
+/// The state machine's delays are multiples of this. A run is too short for the production value.
 const TIMEOUT: Duration = Duration::from_millis(200);
 
-/// In how many of a thousand comparisons the members confirm the leader's data.
+/// The probability that a comparison confirms the leader's data, in thousandths.
 const CONFIRMED_PERMILLE: u64 = 850;
 
-/// The only piece of each checkpoint. It stands for the records, which the simulation keeps.
+/// The only chunk of each checkpoint. It is a placeholder; the simulation stores the real records
+/// separately.
 const CHUNK: &[u8] = b"records";
 
 impl World {
@@ -34,7 +37,8 @@ impl World {
         self.step_checkpointing(id, Event::Done)
     }
 
-    /// Passes an event to the machine of a running member, and begins its next effect.
+    /// Passes an event to a running member's checkpointing state machine, and starts its next
+    /// effect.
     pub(super) fn step_checkpointing(&mut self, id: NodeId, event: Event) -> Result<(), Violation> {
         let machine = self.member(id).checkpointing.as_mut().expect("the member has started");
         let call = match machine.next(event) {
@@ -64,7 +68,7 @@ impl World {
         Ok(())
     }
 
-    /// Ends an effect that has only taken time.
+    /// Completes an effect that only takes time.
     pub(super) fn finish_checkpoint_wait(
         &mut self,
         id: NodeId,
@@ -88,7 +92,7 @@ impl World {
         self.step_checkpointing(id, event)
     }
 
-    /// A call for a checkpoint reaches the journal.
+    /// Executes a checkpoint call that has reached the journal.
     pub(super) fn execute_store_call(&mut self, id: NodeId, call: StoreCall) {
         let now = self.now;
         let mut connection = self.database().connection(now, id);
@@ -107,7 +111,8 @@ impl World {
         self.schedule_for(id, delay..=delay, MemberEvent::CheckpointCall(Box::new(event)));
     }
 
-    /// The sizes are 0, so that a checkpoint is always due, and a reader is always awaited.
+    /// Reports the member's state to the state machine. All sizes are 0, so that a checkpoint is
+    /// always due, and a trim always waits for lagging members.
     fn observe_for_checkpoint(&mut self, id: NodeId) -> Result<(), Violation> {
         let (member, state) = (&self.members[&id], self.published_at(id).expect("it runs"));
         let status =
@@ -117,7 +122,8 @@ impl World {
         self.step_checkpointing(id, Event::Observed(observation))
     }
 
-    /// Keeps the member's state; `None` if the member has ended while it was read.
+    /// Captures the member's state as a checkpoint. Returns `None` if the member stopped while its
+    /// state was read.
     fn capture_checkpoint(&mut self, id: NodeId) -> Result<Option<Checkpoint>, Violation> {
         let read = self.read_member(id, |it| Ok((it.store.applied(), it.store.records()?)))?;
         let Some((marker, records)) = read else { return Ok(None) };
@@ -128,7 +134,7 @@ impl World {
         Ok(Some(Checkpoint { id: name, position, pieces: 1, bytes: CHUNK.len() as u64 }))
     }
 
-    /// No member that the leader hears may need the entries before its new checkpoint.
+    /// Checks that no active peer of the leader still needs the entries before the new checkpoint.
     fn check_trim(&mut self, id: NodeId) -> Result<(), Violation> {
         let Some(checkpoint) = self.database().committed.remove(&id) else { return Ok(()) };
         let status = self.members[&id].running.as_ref().and_then(RunningMember::status);

@@ -1,7 +1,9 @@
-//! The end of a run with a journal: perhaps a lossy failover, and then a last phase without faults.
+//! The end of a run whose log is in a journal (an external database): an optional failover that
+//! loses acknowledged entries, and then a fault-free phase in which all members must converge.
 //!
-//! After a loss, answers need not be linearizable, and the model knows only the first history. So
-//! clients stop before it, members write by themselves, and `checks/histories.rs` does the checks.
+//! After a loss, responses need not be linearizable, and the reference model knows only the first
+//! history. So clients stop before the loss, members write keys on their own, and
+//! `checks/journal_history.rs` does the checks.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -22,11 +24,11 @@ use crate::store::fingerprint;
 const WRITE_EVERY: RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_millis(600);
 
-/// The simulated time within which a healed cluster must settle. A member may have to stop and to
-/// start again, and the leader removes the former members one by one.
+/// The simulated time within which a healed cluster must converge. A member may have to stop and
+/// restart, and the leader removes the old members one by one.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// The number of events within which it must settle. It causes far fewer in that time.
+/// The number of events within which it must converge. It causes far fewer in that time.
 const CONVERGENCE_EVENTS_MAX: u64 = 200_000;
 
 impl World {
@@ -36,10 +38,11 @@ impl World {
             && !self.without.contains(FaultKind::LossyFailover)
     }
 
-    /// Ends all requests and streams, and lets the journal lose acknowledged entries. Faults
+    /// Ends all requests and streams, and has the journal lose acknowledged entries. Faults then
     /// continue for this many events.
     pub(super) fn lose_entries(&mut self, events: u64) -> Result<(), Violation> {
-        // If a short reign is lost, the new history uses the same term and indexes again.
+        // Sometimes start a new term first. If a short term is lost, the new history reuses its
+        // term number and indexes.
         if let Some(leader) = self.leader(&self.live_ids()).filter(|_| self.nemesis.permille(500)) {
             self.kill(leader)?;
             self.run_events(events / 3)?;
@@ -62,7 +65,8 @@ impl World {
         (0..events).try_for_each(|_| self.step())
     }
 
-    /// Has a member write a key, if that is its task in this phase of the run. This is repeated.
+    /// Has a member write a key, if this phase of the run calls for that, and schedules the next
+    /// attempt.
     pub(super) fn write_without_client(&mut self, id: NodeId) -> Result<(), Violation> {
         self.schedule_for(id, WRITE_EVERY, MemberEvent::OwnWrite);
         if !self.members[&id].running.as_ref().is_some_and(RunningMember::knows_leader) {
@@ -78,9 +82,9 @@ impl World {
         self.propose(id, Command { put, ..Command::default() }, None)
     }
 
-    /// Ends all faults. Within a bounded time, each member must be registered, write a key and
-    /// apply all entries of the journal, and all other members must be removed. So a member with
-    /// lost entries must stop, because only then its disk is deleted.
+    /// Ends all faults, and checks convergence. Within a bounded time, each running member must be
+    /// registered, write a key and apply all entries of the journal, and all other members must be
+    /// removed. So a member with lost entries must stop, because its disk is deleted only then.
     pub(super) fn converge(&mut self) -> Result<(), Violation> {
         if self.database.is_none() {
             return Ok(());
@@ -105,7 +109,7 @@ impl World {
         Ok(())
     }
 
-    /// A member that has not settled, and what it lacks.
+    /// Returns a member that has not converged, and the reason.
     fn unconverged_member(&self) -> Option<(NodeId, &'static str)> {
         let ids = self.live_ids();
         let problem = |id: NodeId| {

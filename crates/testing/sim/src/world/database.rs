@@ -1,4 +1,5 @@
-//! The journal of a simulated cluster: a primary and its standby, with random faults and delays.
+//! The simulated journal: an external database that stores the cluster's log in place of Raft. It
+//! has a primary and a standby, with random faults and delays.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
@@ -17,7 +18,8 @@ use crate::parameters::JournalParameters;
 use crate::random::Random;
 use crate::store::Records;
 
-/// What can happen to a call. A run has some of these, so that each also occurs alone.
+/// The faults that a call can suffer. A run has a random subset, so that each also occurs in
+/// isolation.
 const FAULTS: [Mishap; 9] = [
     Mishap::AnswerLost,
     Mishap::Deposed,
@@ -30,20 +32,20 @@ const FAULTS: [Mishap; 9] = [
     Mishap::Unreachable,
 ];
 
-/// The delay of a call or an answer that is held up.
+/// The delay of a call or a response during a latency spike.
 const SPIKE: RangeInclusive<Duration> = Duration::from_millis(200)..=Duration::from_secs(3);
 
-/// The most writes of entries that a lossy failover takes back, unless it takes a whole reign. The
-/// new history must outgrow the lost one within a run.
+/// The maximum number of appends that a lossy failover rolls back, unless it rolls back a whole
+/// term. The new history must outgrow the lost one within a run.
 const LOST_WRITES_MAX: usize = 8;
 
 /// A member's call to the journal.
 pub(crate) enum JournalCall {
     /// Read a checkpoint.
     Fetch(Checkpoint),
-    /// A call of the consensus machine.
+    /// A request from the consensus implementation.
     Request(RequestTicket, Request),
-    /// A call of the leader's host, which stores a checkpoint.
+    /// A call with which the leader stores a checkpoint.
     Store(StoreCall),
 }
 
@@ -60,7 +62,7 @@ pub(crate) enum StoreCall {
 pub(super) struct StoredCheckpoint {
     pub(super) marker: Marker,
     pub(super) records: Records,
-    /// The entries from which it follows.
+    /// The entries that the checkpoint's state results from.
     pub(super) prefix: HistoryPrefix,
 }
 
@@ -72,23 +74,25 @@ pub(super) enum OwnWrites {
     Always,
 }
 
-/// The journal, and what the simulation knows about its use.
+/// The journal, and the state that the simulation tracks to inject faults and check checkpoints.
 pub(crate) struct Database {
     pub(super) parameters: JournalParameters,
     pub(super) random: Random,
     journal: Faulty,
     faults: Vec<Mishap>,
-    /// Until when each member cannot reach the journal.
+    /// For each disconnected member, the time until which it cannot reach the journal.
     unreachable_until: BTreeMap<NodeId, Time>,
-    /// The members that have reached a deposed primary. It looks like a journal with a loss.
+    /// The members that have reached a deposed primary. To them, it looks like a journal that has
+    /// lost entries.
     pub(super) saw_old_primary: BTreeSet<NodeId>,
     has_failed_over: bool,
-    /// Durable states to which a lossy failover can go back, the oldest first.
+    /// The durable states to which a lossy failover can roll back, oldest first.
     recent: VecDeque<Memory>,
-    /// The last such state before the newest reign.
+    /// The last such state before the newest leader's term.
     before_last_term: Memory,
     pub(super) checkpoints: BTreeMap<CheckpointId, StoredCheckpoint>,
-    /// The leaders whose data a comparison has confirmed since they stored their pieces.
+    /// The leaders whose data a comparison has confirmed since they stored their checkpoint's
+    /// chunks.
     pub(super) confirmed: BTreeSet<NodeId>,
     /// The checkpoint that each leader has committed, until it trims the journal.
     pub(super) committed: BTreeMap<NodeId, Checkpoint>,
@@ -96,7 +100,7 @@ pub(crate) struct Database {
 }
 
 impl Database {
-    /// A journal in which the cluster was just created.
+    /// Creates a journal that contains a new, empty cluster.
     pub(super) fn new(parameters: JournalParameters, root: &Random) -> Self {
         let (mut random, mut journal) = (root.stream("database", 0), Faulty::default());
         journal.connect(Mishap::None).create(CLUSTER, None).expect("the journal is empty");
@@ -117,14 +121,15 @@ impl Database {
         }
     }
 
-    /// How long a call or an answer is on its way.
+    /// Draws the one-way latency of a call or a response.
     pub(super) fn delay(&mut self) -> Duration {
         let has_spike = self.random.permille(self.parameters.spike_permille);
         let range = if has_spike { SPIKE } else { self.parameters.delay.clone() };
         self.random.duration(&range)
     }
 
-    /// The connection for a member's next call. A write that was held back may arrive before it.
+    /// Returns the connection for a member's next call, with a random fault. A delayed write may
+    /// take effect first.
     pub(super) fn connection(&mut self, now: Time, from: NodeId) -> FaultyConnection<'_> {
         if self.journal.held() > 0 && self.random.permille(300) {
             let number = self.random.below(self.journal.held());
@@ -143,13 +148,13 @@ impl Database {
         self.journal.connect(fault)
     }
 
-    /// The head that is durable.
+    /// Returns the journal's durable head: its latest term and last index.
     pub(super) fn head(&self) -> Head {
         head(self.journal.durable())
     }
 
-    /// The durable entries from this one on. If there are any, a lossy failover can go back to the
-    /// present state.
+    /// Returns the durable entries from `first` on. If there are any, also saves the current state
+    /// as a target for a lossy failover.
     pub(super) fn take_durable(&mut self, first: Index) -> Vec<Entry> {
         let durable = self.journal.durable();
         let page = durable.page(first, Term(u64::MAX), usize::MAX).expect("the cluster exists");
@@ -166,19 +171,19 @@ impl Database {
         page.entries
     }
 
-    /// Lets the calls of a member fail until this time.
+    /// Makes a member's calls fail until this time.
     pub(crate) fn disconnect(&mut self, id: NodeId, until: Time) {
         self.unreachable_until.insert(id, until);
     }
 
-    /// Promotes the standby, which has all writes that were done.
+    /// Promotes the standby, which has all acknowledged writes.
     pub(crate) fn fail_over(&mut self) {
         self.journal.fail_over();
         self.has_failed_over = true;
     }
 
-    /// Takes back the last writes that were done, or the newest reign. Returns the last entry that
-    /// remains.
+    /// Rolls back the last acknowledged writes, or the whole newest term. Returns the index of the
+    /// last remaining entry.
     pub(super) fn lose_writes(&mut self) -> Index {
         let recent = &self.recent[self.random.below(self.recent.len())];
         let saved = if self.random.permille(500) { recent } else { &self.before_last_term };
@@ -187,7 +192,7 @@ impl Database {
         head(self.journal.durable()).last
     }
 
-    /// Ends all faults. Writes that were held back can still arrive.
+    /// Ends all faults. Delayed writes can still arrive.
     pub(super) fn end_faults(&mut self) {
         self.unreachable_until.clear();
         (self.parameters.faulty_permille, self.parameters.spike_permille) = (0, 0);

@@ -1,4 +1,4 @@
-//! Executes the events of a simulation.
+//! The simulator's event loop: advances time to the next event or timer, and dispatches it.
 
 use bytes::Bytes;
 use node::Event;
@@ -42,7 +42,7 @@ impl World {
         }
     }
 
-    /// When the member that receives this event continues, if it is paused.
+    /// Returns the end of the pause, if the member that receives this event is paused.
     fn paused_until(&self, event: &WorldEvent) -> Option<Time> {
         let node = match event {
             WorldEvent::Call { to, .. }
@@ -121,12 +121,12 @@ impl World {
         to: NodeId,
         (header, records): (Bytes, Records),
     ) -> Result<(), Violation> {
-        // The stream of a snapshot breaks if one of its ends stops or the link is cut.
+        // A snapshot transfer breaks if either end stops, or if the link is cut.
         let is_sending =
             self.running(from).is_some() && self.members[&from].incarnation == incarnation;
         let can_receive = self.running(to).is_some() && !self.members[&to].disk.is_full();
         // A late snapshot had left its sender before the connection broke, so only the receiver
-        // counts.
+        // matters.
         let arrived =
             (is_sending && self.network.is_link_up(from, to) || !is_reported) && can_receive;
         let arrived = arrived
@@ -140,8 +140,8 @@ impl World {
         if is_reported { self.report_transfer((from, incarnation), to, arrived) } else { Ok(()) }
     }
 
-    /// Tells the process that has sent a snapshot how the transfer ended. After a restart, the
-    /// member knows nothing of that transfer.
+    /// Reports the result of a snapshot transfer to the process that sent it. A member that has
+    /// restarted since then knows nothing of that transfer.
     fn report_transfer(
         &mut self,
         (from, incarnation): (NodeId, u64),
@@ -184,7 +184,7 @@ impl World {
                 self.with_member(id, |running, _| running.read_log((first, last, bytes_max)))
             }
             MemberEvent::Run(worker) => self.with_member(id, |running, _| running.run(worker)),
-            // Without a quorum, no other member depends on this one.
+            // With a journal there is no quorum, so no other member depends on this one.
             MemberEvent::Stop if self.database.is_some() => self.stop(id),
             MemberEvent::Stop => self.stop_removed(id),
             MemberEvent::Synced => self.with_member(id, |running, _| running.finish_sync()),

@@ -1,4 +1,5 @@
-//! Carries out what members request from their environment, and starts and stops members.
+//! Executes the effects that simulated members request, such as sending frames and syncing the log.
+//! It also starts and stops members.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -16,15 +17,16 @@ use crate::member::running::{RunningMember, Worker};
 use crate::member::{MemberEffect, MemberOutput};
 use crate::stop::MemberStop;
 
-/// The duration of a stalled sync. It can exceed an election timeout and the time that a client
-/// waits.
+/// The duration of a stalled sync. It can exceed the election timeout and the client timeout.
 const STALL: RangeInclusive<Duration> = Duration::from_millis(300)..=Duration::from_secs(10);
 
-/// The duration of a sync while all logs are slow. A leader with such a lag looks for a successor.
+/// The duration of a sync while all logs are slow. A leader with this much lag tries to find a
+/// faster member to take over.
 const SLOW_SYNC: RangeInclusive<Duration> = Duration::from_millis(500)..=Duration::from_millis(800);
 
 impl World {
-    /// Checks what a member has done, and carries out its requests or handles its end.
+    /// Checks the actions of a member's step. Then executes its effects, or handles the reason why
+    /// it stopped.
     pub(crate) fn finish_step(&mut self, id: NodeId, step: MemberOutput) -> Result<(), Violation> {
         let MemberOutput { actions, mut effects } = step;
         for action in actions {
@@ -121,7 +123,7 @@ impl World {
         Ok(())
     }
 
-    /// Answers the keep-alive that has waited for this read, if there is one.
+    /// Completes the keep-alive that was waiting for this read, if there is one.
     fn finish_confirmed_renewal(
         &mut self,
         id: NodeId,
@@ -168,7 +170,7 @@ impl World {
         by_leader_of: Option<Term>,
     ) -> Result<(), Violation> {
         let ticket = self.clients.next_ticket();
-        // The header may name a user already. `host` adds the ID in the same way.
+        // The header may already name a user. `host` adds the request ID in the same way.
         command.header.get_or_insert_default().id = ticket.0;
         if let Some(request) = &command.lease_checkpoint {
             self.count("checkpoint or removal proposed");
@@ -183,7 +185,8 @@ impl World {
         )
     }
 
-    /// The duration of a sync that begins now, if it is stalled.
+    /// Returns the duration of a sync that starts now, or `None` if it is not one of the stalled
+    /// ones.
     fn stalled_sync_duration(&mut self, id: NodeId) -> Option<RangeInclusive<Duration>> {
         let member = self.members.get_mut(&id).expect("the member exists");
         member.syncs_to_stall = member.syncs_to_stall.checked_sub(1)?;
@@ -194,7 +197,7 @@ impl World {
         Some(STALL)
     }
 
-    /// The duration of any other sync that begins now.
+    /// Returns the duration of any other sync that starts now.
     fn sync_duration(&self, id: NodeId) -> RangeInclusive<Duration> {
         let member = &self.members[&id];
         if self.now < member.stalled_until {
@@ -237,8 +240,8 @@ impl World {
         self.update_connections()
     }
 
-    /// Ends a member because of a disk fault. If its disks are damaged, the member is lost and does
-    /// not restart.
+    /// Stops a member because of a disk fault. If its disks are corrupt, the member is lost and
+    /// does not restart.
     fn stop_after_fault(&mut self, id: NodeId, why: &str) -> Result<(), Violation> {
         let member = self.members.get_mut(&id).expect("the member exists");
         if !member.disk.may_fail() {
@@ -268,7 +271,7 @@ impl World {
         self.on_exit(id)
     }
 
-    /// Shuts a member down cleanly: it finishes its work, and its disks hold everything durably.
+    /// Shuts a member down cleanly: it finishes its work, and syncs everything to disk.
     pub(crate) fn stop(&mut self, id: NodeId) -> Result<(), Violation> {
         self.with_member(id, |running, _| running.stop())?;
         if self.running(id).is_none() {
@@ -319,7 +322,7 @@ impl World {
     }
 }
 
-/// The name under which a membership change is counted.
+/// Returns the name under which the tally counts a membership change.
 pub(super) fn change_name(before: &ConfState, after: &ConfState) -> &'static str {
     let (voters, learners) = (&after.voters, &after.learners);
     let added = voters.iter().find(|id| !before.voters.contains(id));

@@ -1,5 +1,5 @@
-//! The second phase of a run. No more faults are injected, and the remaining members must finish
-//! their outstanding work.
+//! *Healing*, the second phase of a run, which checks liveness. All faults end, and the remaining
+//! members must finish their outstanding work within a bounded time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,8 +20,8 @@ use crate::parameters::DAMAGE;
 /// its work. It is long because slow disks can cause a long queue.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The same if members may need a repair, or read a whole journal. They pause for up to a minute
-/// between attempts of a repair, and a page of the journal can have a single batch.
+/// The progress timeout if members may need a repair, or read a whole journal. Repairs back off for
+/// up to a minute between attempts, and each journal read may return only a single batch.
 const SLOW_PROGRESS_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// The simulated time within which the cluster must finish its work, even if it makes progress.
@@ -32,8 +32,8 @@ const HEAL_TIMEOUT: Duration = Duration::from_secs(600);
 const HEAL_EVENTS_MAX: u64 = 200_000;
 
 impl World {
-    /// Ends all faults. All members restart, or only a majority of the voters does. All links work.
-    /// The cluster must finish its outstanding work within a bounded time.
+    /// Ends all faults, restores all links, and restarts all members or only a majority of the
+    /// voters. Then checks that the cluster finishes its outstanding work within a bounded time.
     pub(crate) fn heal(&mut self) -> Result<(), Violation> {
         self.end_faults()?;
         let is_slow = self.parameters.has_data_faults() || self.database.is_some();
@@ -45,8 +45,8 @@ impl World {
         let target = self.checks.last_committed().index;
         loop {
             self.step()?;
-            // Once the cluster has answered a request that needs agreement, clients send no further
-            // requests, so that the outstanding work ends.
+            // Once a request that needs a quorum has completed, clients stop sending requests, so
+            // that the outstanding work drains.
             let served = self.clients.completed_by_quorum > completed_before;
             self.clients_stopped = served;
             if served
@@ -79,8 +79,8 @@ impl World {
 
     /// Repairs the network, the journal, clocks and disks, and starts the members.
     pub(super) fn end_faults(&mut self) -> Result<(), Violation> {
-        // Events that are due come first. A pause may end at this moment, and an event that was
-        // waiting for its end could undo the healing, for example by reporting a full disk.
+        // Run the events that are due first. A pause may end at this moment, and an event that it
+        // has deferred could undo the healing, for example by reporting a full disk.
         while self.queue.first_key_value().is_some_and(|((at, _), _)| *at <= self.now) {
             self.step()?;
         }
@@ -160,8 +160,9 @@ impl World {
         has_risen
     }
 
-    /// Whether all voters that may restart have applied up to `target`, and no configuration change
-    /// is half done. [`Self::pending_upkeep`] decides whether a voter that awaits a repair may remain.
+    /// Returns whether all voters that may restart have applied up to `target`, and no
+    /// configuration change is half done. [`Self::pending_upkeep`] decides whether a voter may
+    /// still be waiting for a repair.
     fn all_have_applied(&self, target: Index) -> bool {
         let conf_state = &self.configuration.1;
         let has = |id: &NodeId| {

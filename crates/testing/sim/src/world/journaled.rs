@@ -1,4 +1,5 @@
-//! Members whose entries are in a journal: their starts and calls, and the checks of their actions.
+//! Simulates members whose log is in a journal, an external database that replaces Raft: their
+//! startup, their journal calls, and the checks of their actions.
 
 use consensus::{JournalEffect, JournalEvent, Loss};
 use journal::{Checkpoint, Journal, JournalResponse, Request, RequestTicket};
@@ -15,8 +16,8 @@ impl World {
         self.database.as_mut().expect("this world has a journal")
     }
 
-    /// Starts a member that does not run. If it has run before, a member with a new ID takes its
-    /// place and its disk.
+    /// Starts a member that is not running. If it has run before, a member with a new ID replaces
+    /// it, and takes over its disk.
     pub(super) fn start_journaled(&mut self, previous: NodeId) -> Result<(), Violation> {
         let id = if self.members[&previous].incarnation == 0 {
             previous
@@ -45,7 +46,7 @@ impl World {
         id
     }
 
-    /// Ends a member, and deletes its engine and its witness.
+    /// Crashes a member, and deletes its engine and its persisted hard state.
     pub(crate) fn delete_disk(&mut self, id: NodeId) -> Result<(), Violation> {
         self.log.add(self.now, || format!("the disk of {id} is deleted"));
         self.crash(id)?;
@@ -55,7 +56,7 @@ impl World {
         Ok(())
     }
 
-    /// Carries out an effect of a member's consensus machine.
+    /// Executes a journal effect of a member's consensus implementation.
     pub(super) fn call_journal(&mut self, id: NodeId, effect: JournalEffect) {
         let call = match effect {
             JournalEffect::Call { ticket, request } => JournalCall::Request(ticket, request),
@@ -65,7 +66,7 @@ impl World {
         self.send_to_journal(id, call);
     }
 
-    /// Sends a call. It arrives even if its member ends before.
+    /// Sends a call to the journal. It arrives even if the member stops in the meantime.
     pub(super) fn send_to_journal(&mut self, from: NodeId, call: JournalCall) {
         let delay = self.database().delay();
         self.schedule_after(delay, WorldEvent::Journal { from, call: Box::new(call) });
@@ -120,7 +121,8 @@ impl World {
         self.schedule_after(delay, WorldEvent::Member { node: id, incarnation, what });
     }
 
-    /// A member gets the result of a call, and before that the checkpoint that was read.
+    /// Delivers the result of a call to a member. If the call has read a checkpoint, that is
+    /// delivered first.
     pub(super) fn on_journal_response(
         &mut self,
         id: NodeId,
@@ -168,12 +170,12 @@ impl World {
             Action::Count(_) | Action::Synced | Action::Violates(_) => return Ok(true),
             _ => {}
         }
-        // The model knows only one history.
+        // The reference model knows only the history before the loss.
         Ok(!self.histories.has_forked())
     }
 
-    /// Ends a member that has found a loss. The operator deletes its disk, but perhaps only after
-    /// another start with it.
+    /// Stops a member that has detected lost entries. The operator deletes its disk, but may first
+    /// restart it with that disk.
     pub(super) fn stop_after_loss(&mut self, id: NodeId, loss: Loss) -> Result<(), Violation> {
         let has_forked = self.histories.has_forked();
         let saw_old_primary = self.database().saw_old_primary.contains(&id);

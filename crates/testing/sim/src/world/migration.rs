@@ -1,6 +1,8 @@
-//! Clusters that are open for etcd: an operator reopens and closes them.
+//! Simulates migration between an etcdd-only cluster and a mixed cluster, which etcd members can
+//! join. The operator *reopens* a cluster to make it mixed, and *finishes* the migration to make it
+//! etcdd-only again.
 //!
-//! etcd itself is not simulated. A scenario can let a member answer questions like etcd.
+//! etcd itself is not simulated. A scenario can have a member respond to peer RPCs as etcd would.
 
 use std::sync::Arc;
 
@@ -26,7 +28,7 @@ impl World {
         transition: ClusterTransition,
     ) -> Result<(), Violation> {
         self.log.add(self.now, || format!("{by} is asked for {transition:?}"));
-        // The ids of questions count upwards.
+        // Count down from the maximum, because the IDs of peer RPCs count up.
         let id = PeerRequestId(u64::MAX - self.clients.next_ticket().0);
         self.tasks_of(by).operator_requests.insert(id);
         self.send_to_upkeep(by, Event::Migrate { id, transition })
@@ -40,8 +42,8 @@ impl World {
         self.send_to_upkeep(by, Event::Upgrade { id, action: UpgradeAction::Finish })
     }
 
-    /// Requests either transition. The cluster is reopened for the newest version, because the
-    /// model has only its rules.
+    /// Requests one of the two transitions at random. The cluster is reopened for the newest etcd
+    /// version, because the model implements only the rules of that version.
     pub(crate) fn migrate_at_random(&mut self, by: NodeId) -> Result<(), Violation> {
         let reopens = self.nemesis.permille(600);
         let reopen = ClusterTransition::Reopen(NEWEST.version);
@@ -62,12 +64,12 @@ impl World {
         });
     }
 
-    /// The state of a member, if it runs.
+    /// Returns the published state of a member, if it is running.
     pub(crate) fn published_at(&self, id: NodeId) -> Option<Arc<Published>> {
         Some(self.members.get(&id)?.running.as_ref()?.store.published())
     }
 
-    /// Takes a member out of service, as an entry does that it cannot apply.
+    /// Takes a member out of service, as happens when it cannot apply an entry.
     #[cfg(test)]
     pub(crate) fn leave_service(&mut self, id: NodeId) -> Result<(), Violation> {
         use machine_etcd::MachineRequest;
@@ -80,12 +82,13 @@ impl World {
         })
     }
 
-    /// Whether a member runs, and does not serve its data.
+    /// Returns whether a member is running, but does not serve its data.
     pub(crate) fn is_out_of_service(&self, id: NodeId) -> bool {
         self.published_at(id).is_some_and(|state| state.out_of_service().is_some())
     }
 
-    /// Whether a member proposes this command for a client.
+    /// Returns whether a member would propose this client command, given the features that its
+    /// cluster supports.
     pub(crate) fn may_propose(&self, id: NodeId, command: &Command) -> bool {
         match self.published_at(id).filter(|state| state.open_version().is_some()) {
             Some(open) => {
@@ -100,7 +103,7 @@ impl World {
         self.published_at(id).map_or_else(|| state::encode(command), |it| it.encode(command))
     }
 
-    /// The answer of etcd to a question other than that for its version.
+    /// Returns etcd's response to a peer RPC other than the version request.
     pub(super) fn respond_like_etcd(
         &mut self,
         id: NodeId,
@@ -122,7 +125,8 @@ impl World {
         }))
     }
 
-    /// The model does not execute membership changes, but a transition depends on the members.
+    /// Passes the member list to the model before it applies a transition. The model does not
+    /// execute membership changes, but a transition depends on the members.
     pub(super) fn sync_model_members(&mut self, entry: &Entry) {
         let is_next = self.checks.model.revisions_at(entry.index).is_none();
         if is_next
@@ -134,7 +138,8 @@ impl World {
         }
     }
 
-    /// A leader must send no entry up to the floor that it has applied.
+    /// Checks that a leader sends no entry at or below its log floor, the last transition that it
+    /// has applied. Peers must get a snapshot instead.
     pub(super) fn check_floor(
         &self,
         id: NodeId,
@@ -146,8 +151,8 @@ impl World {
         Ok(())
     }
 
-    /// Checks the newest state of the cluster. It must be open exactly if the model is, and only
-    /// reopening may lower its level.
+    /// Checks the newest state of the cluster. It must be a mixed cluster exactly if the model is,
+    /// and only reopening may lower its command level.
     pub(super) fn check_transitions(&mut self, state: &Published) -> Result<(), Violation> {
         let (model, index) = (&self.checks.model, state.applied.index);
         let found = (state.open_version().is_some(), state.floor().map(|floor| floor.index));
@@ -155,7 +160,7 @@ impl World {
         ensure!(found == expected, "openness and floor at {index} are {found:?}, not {expected:?}");
         let Some(previous) = self.newest_state.clone() else { return Ok(()) };
         let has_changed = previous.floor() != state.floor();
-        // One group of entries can reopen the cluster and close it again.
+        // One batch of applied entries can both reopen the cluster and finish the migration.
         let earlier = found.1.and_then(|floor| model.floor_at(floor.previous()));
         let was_reopened = has_changed && found.0 || earlier > Some(previous.applied.index);
         ensure!(

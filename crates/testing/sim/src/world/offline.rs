@@ -1,4 +1,5 @@
-//! Members that fetch a copy before they start, because they have no engine or an outdated log.
+//! Simulates offline repairs: a member that has no engine or an outdated log fetches a copy of the
+//! data from a peer before it starts.
 
 use units::{NodeId, Time};
 use upkeep::OfflineRepair;
@@ -9,7 +10,8 @@ use crate::member::MemberOutput;
 use crate::store::{config, load};
 
 impl World {
-    /// Runs `act` on the repair of a member with its clock's time, if there is such a repair.
+    /// Runs `act` on the member's offline repair, if it has one, and passes the time of the
+    /// member's clock. Then executes the repair's effects.
     pub(super) fn with_offline_repair(
         &mut self,
         id: NodeId,

@@ -1,7 +1,8 @@
-//! What a transport does for upkeep: questions, the copies of repairs, and connections.
+//! Simulates the transport for `upkeep`, the members' background maintenance: peer RPCs, the
+//! transfer of repair copies, and connection status.
 //!
-//! As the transport's contract says, each call has exactly one result, at the latest after the
-//! timeout. A peer may have acted on a question whose answer is lost.
+//! As the `Transport` trait requires, each call has exactly one result, at the latest after the
+//! timeout. A peer may have executed a request whose response is lost.
 
 use std::sync::Arc;
 
@@ -61,7 +62,7 @@ impl World {
         Ok(())
     }
 
-    /// Sends a call. Its task ends with `timeout_error` if no other result arrives in time.
+    /// Sends a call. Its task fails with `timeout_error` if no other result arrives in time.
     fn send_call(
         &mut self,
         (id, task): (NodeId, TaskId),
@@ -104,7 +105,7 @@ impl World {
             self.reply(to, from, round_trip(OfflineRepair::respond(request)));
             return self.with_offline_repair(to, |repair, now| repair.peer_seen(now, from.node));
         }
-        // In a real member, `host` answers the question for a hash.
+        // In a real member, `host` serves hash requests, not `upkeep`.
         let is_like_etcd = self.members[&to].acts_as_etcd && request != PeerRequest::Version(());
         if is_like_etcd || matches!(request, PeerRequest::Hash(_)) {
             let response = self.respond_like_etcd(to, request)?;
@@ -116,7 +117,7 @@ impl World {
         self.send_to_upkeep(to, Event::PeerRequest { id, request })
     }
 
-    /// A member answers a question.
+    /// Sends a member's response to a peer RPC, or to an operator's request.
     pub(super) fn respond(
         &mut self,
         id: NodeId,
@@ -139,15 +140,16 @@ impl World {
         }
     }
 
-    /// Stores a copy in a second engine, if the member waits for it. Returns the sender's result.
+    /// Stores a repair copy in a second engine, if the member is waiting for it. Returns the
+    /// sender's result.
     fn receive_copy(
         &mut self,
         (from, header): (NodeId, Bytes),
         id: NodeId,
         records: Records,
     ) -> Result<TaskResult, Violation> {
-        // A repair cannot tell such a copy from the right one. The next attempt may choose another
-        // sender.
+        // A repair cannot distinguish a copy that differs only in unhashed history from a correct
+        // one, so drop it. The next attempt may choose another sender.
         let is_undetectable = self.upkeep_checks.has_suspects
             && self.upkeep_checks.compare_records(&self.checks, &records)
                 == StateMatch::HistoryDiffers;
@@ -203,7 +205,7 @@ impl World {
     }
 }
 
-/// The result of a question, after the answer has been encoded and decoded.
+/// Encodes and decodes a response, as a real transport would, and returns it as a task result.
 fn round_trip(response: Option<PeerResponse>) -> TaskResult {
     let bytes = response.ok_or(CallError::NoAnswer)?.into_wire();
     PeerResponse::from_wire(&bytes).map(TaskOutput::Response).ok_or(TaskError::UnexpectedAnswer)

@@ -1,4 +1,5 @@
-//! The tasks and calls of upkeep that are under way.
+//! Tracks the tasks and peer RPCs that each member's `upkeep` (its background maintenance) has in
+//! flight.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,41 +12,43 @@ use crate::store::Records;
 
 pub(super) type TaskResult = Result<TaskOutput, TaskError>;
 
-/// What the upkeep of one member waits for, since the member's start.
+/// The upkeep tasks and requests that one member has in flight. They are dropped when it stops.
 #[derive(Default)]
 pub(super) struct PendingTasks {
-    /// The tasks that have not ended.
+    /// The tasks that have not completed.
     pub(super) in_flight: BTreeSet<TaskId>,
-    /// Those that wait for the node.
+    /// The tasks that wait for a response from the node, by ticket.
     pub(super) tickets: BTreeMap<Ticket, TaskId>,
-    /// The questions of peers that it has not answered.
+    /// The peer RPCs that the member has not responded to.
     pub(super) peer_requests: BTreeMap<PeerRequestId, CallOrigin>,
-    /// The operator's requests to close or reopen the cluster that it has not answered.
+    /// The operator's migration and upgrade requests that the member has not responded to.
     pub(super) operator_requests: BTreeSet<PeerRequestId>,
-    /// The task that waits for a copy, with the sender and the header.
+    /// The task that waits for a repair copy, with the expected sender and header.
     pub(super) receiving: Option<(TaskId, NodeId, Bytes)>,
-    /// The copy that has arrived.
+    /// The repair copy that has arrived.
     pub(super) copy: Option<(Records, ReceivedCopy)>,
-    /// The peers that it knows as connected.
+    /// The peers that were reported to the member as connected.
     pub(super) connected: BTreeSet<NodeId>,
-    /// Its applied index when it last looked for learners to promote.
+    /// The member's applied index when it last checked for learners to promote.
     pub(super) chosen_at: Index,
     pub(super) reconciler: ReconcilerRecord,
 }
 
-/// What a member with the autopilot has done and received since its start.
+/// What a member's reconciler has done and received since the member started. The reconciler is the
+/// autopilot's loop that promotes and removes members.
 #[derive(Default)]
 pub(super) struct ReconcilerRecord {
     pub(super) has_led: bool,
-    /// The version of the registry when the last round began.
+    /// The version of the registry (the autopilot's replicated state) when the last polling round
+    /// started.
     pub(super) version: usize,
-    /// The open questions of that round.
+    /// The peer RPCs of that round that are in flight.
     pub(super) polls: BTreeMap<TaskId, NodeId>,
-    /// When each peer has last answered, or else was first asked.
+    /// When each peer last responded, or was first polled if it never has.
     pub(super) silent_since: BTreeMap<NodeId, Time>,
     /// [`PendingTasks::chosen_at`] when it last chose a learner. Each round overwrites that field.
     pub(super) chosen_at: Option<Index>,
-    /// Its last change of members.
+    /// Its last membership change.
     pub(super) change: Option<TaskId>,
 }
 
@@ -57,12 +60,12 @@ pub(crate) struct CallOrigin {
     pub(super) task: TaskId,
 }
 
-/// What a member sends to a peer.
+/// A message from a member's upkeep to a peer: a repair copy or a peer RPC.
 pub(crate) enum PeerCall {
     Copy {
         header: Bytes,
         records: Records,
     },
-    /// An encoded question.
+    /// An encoded peer RPC.
     Request(Bytes),
 }

@@ -1,4 +1,6 @@
-//! Gives members the autopilot, and checks the steps that their leaders take.
+//! Connects simulated members to the autopilot's *reconciler*, with which the leader promotes
+//! learners, removes dead or surplus members, and transfers leadership. This file also checks each
+//! of those decisions.
 
 use std::time::Duration;
 
@@ -13,7 +15,7 @@ use super::{MemberEvent, World};
 use crate::checks::{Violation, ensure};
 
 impl World {
-    /// Passes the flags of the autopilot to a member that has started.
+    /// Passes the autopilot flags to a member that has just started.
     pub(super) fn configure_autopilot(&mut self, id: NodeId) -> Result<(), Violation> {
         let Some(autopilot) = self.parameters.autopilot else { return Ok(()) };
         let mut info = Introduction::default();
@@ -23,7 +25,7 @@ impl World {
         self.send_to_upkeep(id, Event::Configured(info))
     }
 
-    /// Proposes a removal under the conditions of `host`.
+    /// Proposes a removal, after the same validation as in `host`.
     pub(super) fn propose_removal(
         &mut self,
         id: NodeId,
@@ -48,7 +50,7 @@ impl World {
         })
     }
 
-    /// Gives up the change of a member that has stopped leading, as `host` does.
+    /// Cancels the pending membership change of a member that has stopped leading, as `host` does.
     pub(super) fn withdraw_change(&mut self, id: NodeId) {
         let Some(tasks) = self.tasks.get(&id) else { return };
         let pending =
@@ -58,7 +60,7 @@ impl World {
         }
     }
 
-    /// Records and checks a task that begins.
+    /// Records and checks a reconciler task that is starting.
     pub(super) fn check_reconciler(
         &mut self,
         id: NodeId,
@@ -94,15 +96,16 @@ impl World {
         Ok(())
     }
 
-    /// Records the result of a task, if that is a question of a round.
+    /// Records the result of a task, if it is one of the reconciler's polls.
     pub(super) fn record_response(&mut self, id: NodeId, task: TaskId, result: &TaskResult) {
         let record = &mut self.tasks.entry(id).or_default().reconciler;
         let peer = record.polls.remove(&task).filter(|_| result.is_ok());
         record.silent_since.extend(peer.map(|peer| (peer, self.now)));
     }
 
-    /// Checks the new entries up to this one. A change that another has overtaken could cost the
-    /// quorum, so each must meet the voters for which it was decided.
+    /// Checks the voter changes in the new entries up to `last`. Each must apply to the voter set
+    /// for which it was decided, because a change that another one has overtaken could cost the
+    /// quorum.
     pub(super) fn check_voters(&mut self, last: Index) -> Result<(), Violation> {
         if self.parameters.autopilot.is_none() {
             return Ok(());
@@ -121,11 +124,12 @@ impl World {
         Ok(())
     }
 
-    /// What the autopilot of a healed cluster has yet to do.
+    /// Describes a task that the autopilot still has to finish after the faults have ended, or
+    /// returns `None` if there is none.
     pub(crate) fn pending_reconciliation(&self, state: &Published) -> Option<&'static str> {
         let voters = &state.conf_state.voters;
         let Some(leader) = self.leader(voters) else { return Some("elect a leader") };
-        // A member that has led yields for a minute.
+        // A member that has been the leader declines leadership for a minute.
         let is_preferred = |id: &NodeId| {
             self.priority(*id) > self.priority(leader)
                 && !self.tasks.get(id).is_some_and(|tasks| tasks.reconciler.has_led)
@@ -150,7 +154,7 @@ impl World {
         ensure!(member != id, "{id} removes itself");
         ensure!(state.registry().replaced.contains(&member.0), "{id} removes {member} for good");
         let (record, voters) = (&self.tasks[&id].reconciler, &state.conf_state.voters);
-        // The operator may have changed the number during the round.
+        // The operator may have changed the desired number of voters during the round.
         let mut targets = self.checks.model.voter_targets[record.version..].iter();
         if voters.contains(&member) && targets.any(|targets| (1..voters.len()).contains(targets)) {
             self.count("autopilot: surplus voter");

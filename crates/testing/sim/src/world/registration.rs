@@ -1,4 +1,6 @@
-//! Carries out the effects of [`MemberRegistration`] for a member with a journal, as `host` does.
+//! Simulates the member list of a cluster whose log is in a journal (an external database). Each
+//! member adds itself after it starts, and the leader removes unresponsive ones. This file executes
+//! the effects of the [`MemberRegistration`] state machine, as `host` does in production.
 
 use std::time::Duration;
 
@@ -16,8 +18,8 @@ const HEARTBEAT: Duration = Duration::from_millis(100);
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl World {
-    /// Begins the registration of a member that has just started. It has the peer URL of the first
-    /// member on its disk.
+    /// Starts the registration of a member that has just started. It has the peer URL of the first
+    /// member that used its disk.
     pub(super) fn start_registration(&mut self, id: NodeId) -> Result<(), Violation> {
         let own = state::Member { id: id.0, ..member_record(self.members[&id].disk_owner) };
         let expiry_rounds = self.database().parameters.expiry_rounds;
@@ -27,7 +29,7 @@ impl World {
         self.step_registration(id, Event::Done)
     }
 
-    /// Ends an effect that has taken time.
+    /// Completes an effect after its simulated duration.
     pub(super) fn finish_registration_effect(
         &mut self,
         id: NodeId,
@@ -72,7 +74,8 @@ impl World {
             }
             Effect::Stop(StopReason::Removed) => return self.stop(id),
             Effect::Stop(reason) => {
-                // Faults can keep a former member in the list for that long.
+                // Only injected faults can keep a predecessor with the same peer URL in the member
+                // list for that long.
                 ensure!(self.injects_faults, "{id} stops: {reason}");
                 return self.kill(id);
             }

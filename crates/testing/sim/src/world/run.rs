@@ -1,4 +1,5 @@
-//! Runs one seed, first with faults and then without, and reports the result.
+//! The simulator's entry point: runs one seed, first with faults and then without, and reports the
+//! result.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,7 +15,8 @@ use crate::fault_kinds::{FaultKind, FaultKinds};
 use crate::tally::{RunLog, Tally};
 use crate::{disasters, fleet};
 
-/// How often a run with the autopilot plays its starts. They take far less time than the world.
+/// How often a run with the autopilot also runs the startup model in `fleet.rs`. That takes far
+/// less time than the main simulation.
 const FLEET_RUNS: u64 = 10;
 
 /// The options of a run.
@@ -22,9 +24,10 @@ const FLEET_RUNS: u64 = 10;
 pub struct Options {
     /// The consensus implementation of the members.
     pub consensus: ConsensusKind,
-    /// Whether the members have the autopilot. A seed then means another run.
+    /// Whether the members run the autopilot, which manages the membership. The same seed then
+    /// produces a different run.
     pub autopilot: bool,
-    /// The number of events before the world is healed.
+    /// The number of events with fault injection, after which all faults are repaired.
     pub events: u64,
     /// Faults that are not injected.
     pub without: FaultKinds,
@@ -32,21 +35,22 @@ pub struct Options {
     pub clients_max: usize,
     /// Whether to write a log of the run.
     pub keeps_log: bool,
-    /// Which checks examine the answers to clients.
+    /// Which checks verify the responses to clients.
     pub oracles: Oracles,
 }
 
-/// Which checks examine the answers to clients.
+/// Which checks verify the responses to clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Oracles {
-    /// The comparison with the model and the search for an order, independently of each other.
+    /// Both the comparison with the reference model and the linearizability search, independently
+    /// of each other.
     Both,
-    /// Only the search for an order, which does not use the model. This tests the search itself.
+    /// Only the linearizability search, which does not use the model. This tests the search itself.
     LinearizabilityOnly,
 }
 
 impl Options {
-    /// All faults, clients and checks, for this many events.
+    /// Returns options with all faults, clients and checks, for this many events.
     #[must_use]
     pub fn new(events: u64) -> Self {
         let (without, clients_max, keeps_log) = (FaultKinds::default(), usize::MAX, false);
@@ -66,11 +70,11 @@ pub struct Report {
     pub disturbed: u64,
     /// How often other situations occurred.
     pub tally: Tally,
-    /// The number of answered requests.
+    /// The number of completed client requests.
     pub completed: u64,
-    /// How many facts the checks have compared with known ones.
+    /// The number of comparisons that the checks have made.
     pub compared: u64,
-    /// How many calls of clients the search has put in order.
+    /// The number of client calls that the search has linearized.
     pub ordered: u64,
     /// The number of histories on which the search gave up: 1 or 0.
     pub too_hard: u64,
@@ -91,11 +95,13 @@ pub struct Failure {
     pub log: Vec<String>,
 }
 
-/// Runs the world of a seed with faults. Then heals it, so that it must finish its work.
+/// Simulates a cluster with the faults of a seed. Then repairs all faults, and checks that the
+/// cluster finishes its work.
 ///
 /// # Errors
 ///
-/// The first violation. A failed assertion in a member's code is a violation, too.
+/// Returns the first invariant violation. A failed assertion in a member's code also counts as a
+/// violation.
 pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Failure>> {
     let mut world = World::new(seed, options);
     // After a panic, only the log and the number of events are read from the world.
@@ -132,14 +138,14 @@ pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Failure>> {
     Err(Box::new(Failure { violation, events: world.events, log }))
 }
 
-/// How many calls the search has put in order, or that it gave up.
+/// The number of calls that the linearizability search has ordered, and whether it gave up.
 struct SearchSummary {
     calls: u64,
     too_hard: bool,
 }
 
 impl World {
-    /// Searches for an order of the clients' calls that explains their answers.
+    /// Searches for an order of the clients' calls that explains their responses.
     fn check_linearizability(&self) -> Result<SearchSummary, Violation> {
         let calls = self.clients.calls.relevant();
         match linearizability::search(&calls) {

@@ -1,5 +1,6 @@
-//! Carries out the effects of [`Lifecycle`] and [`BootstrapCheck`], as `member` does with files and
-//! sockets. A start takes no time, but the power can fail between any two of its effects.
+//! Simulates member startup. It executes the effects of the [`Lifecycle`] and [`BootstrapCheck`]
+//! state machines, as the `member` crate does with real files and sockets. Startup takes no
+//! simulated time, but the power can fail between any two effects.
 
 use lifecycle::bootstrap_check::{self, BootstrapCheck};
 use lifecycle::peer_versions::{ProbeOutcome, ProbedPeer};
@@ -16,7 +17,7 @@ use crate::consensus_kind::CLUSTER;
 use crate::member::{LoadedStorage, MemberOutput, member_record};
 use crate::stop::{MemberStop, or_stop};
 
-/// How a start has ended.
+/// The outcome of a startup attempt.
 pub(super) enum StartOutcome {
     Running,
     Repairing,
@@ -25,7 +26,7 @@ pub(super) enum StartOutcome {
 }
 
 impl World {
-    /// Starts a member with the flags that its operator has given it this time.
+    /// Runs a member's startup, with flags that may be wrong in runs with startup faults.
     pub(super) fn run_start(&mut self, id: NodeId) -> Result<StartOutcome, MemberStop> {
         let flags = self.draw_flags(id);
         let (mut machine, mut event, mut loaded) = (Lifecycle::new(flags), Event::Done, None);
@@ -62,8 +63,9 @@ impl World {
     fn draw_flags(&mut self, id: NodeId) -> StartFlags {
         let permille = self.parameters.starts.wrong_flag_permille;
         let [joins, lacks_repair] = [(); 2].map(|()| self.is_faulty_start(id, permille));
-        // One founder must found the cluster. The others need all founding entries in one message,
-        // as real members get them: with fewer, they would take a part of the voters for all.
+        // One member must bootstrap the cluster. Those that join need all bootstrap entries in one
+        // message, as real members get them. With fewer, they would mistake some of the voters for
+        // all of them.
         let may_join = id != NodeId(1) && self.parameters.message_bytes >= 1 << 20;
         StartFlags {
             joins: self.database.is_none()
@@ -170,8 +172,9 @@ impl World {
         Ok(())
     }
 
-    /// The list of the first founder that answers. The operator of a later member has added it, or
-    /// is about to.
+    /// Returns the member list that a joining member fetches. A bootstrap member gets it from the
+    /// first other one that responds. A later member gets a list that includes it, because the
+    /// operator has added it or is about to.
     fn initial_member_list(&self, id: NodeId) -> Option<Membership> {
         let bootstrap = self.bootstrap_ids();
         if bootstrap.contains(&id) {
@@ -183,8 +186,9 @@ impl World {
         Some(Membership { cluster: CLUSTER, members, first_revision: None })
     }
 
-    /// What a peer answers. A member that has lost data, or was added later, may not know that
-    /// another one has run. Nothing protects an emptied member that asks only those.
+    /// Returns a peer's member list, or `None` if it does not respond. A peer that has lost data,
+    /// or was added later, may not know that another member has run. Nothing protects a wiped
+    /// member that queries only such peers, so they do not respond to it.
     fn member_list_from(&self, id: NodeId, peer: NodeId) -> Option<Membership> {
         let knows_all = self.bootstrap_ids().contains(&peer) && !self.members[&peer].is_impaired();
         let responds = peer != id && (knows_all || !self.members[&id].is_wiped);
@@ -197,7 +201,7 @@ impl World {
         })
     }
 
-    /// All members report whether the cluster is open.
+    /// Probes the members. All of them report whether this is a mixed cluster, which etcd can join.
     fn probe(&self, members: Vec<state::Member>) -> Vec<ProbedPeer> {
         let open = self.newest_state.as_ref().and_then(|state| state.open_version());
         let mut status = Standing::default();
@@ -206,7 +210,7 @@ impl World {
         members.into_iter().map(|member| ProbedPeer { member, outcome: finding.clone() }).collect()
     }
 
-    /// Passes an event to a member's bootstrap check, and carries out effects until one takes time.
+    /// Passes an event to a member's bootstrap check, and executes effects until one takes time.
     pub(super) fn step_bootstrap_check(
         &mut self,
         id: NodeId,
@@ -225,7 +229,7 @@ impl World {
                     self.send_to_node(id, node::Event::Trust { peer })?;
                     continue;
                 }
-                // The rest is about etcd.
+                // The remaining steps only concern etcd members, which are not simulated.
                 Effect::AwaitLeaderLoss => return Ok(()),
                 Effect::Stop(reason) => {
                     self.count("emptied founder noticed");
@@ -244,7 +248,7 @@ impl World {
         Ok(())
     }
 
-    /// Ends an effect of a member's bootstrap check that has taken time.
+    /// Completes an effect of a member's bootstrap check after its simulated duration.
     pub(super) fn finish_bootstrap_effect(
         &mut self,
         id: NodeId,
@@ -266,7 +270,8 @@ impl World {
         Some(Box::new(MemberView { has_leader, ..MemberView::of(member.identity(), &state) }))
     }
 
-    /// Ends a member that has found its log outdated, with the note that its machine asks for.
+    /// Stops a member that has detected that its log is outdated. Writes a repair note if its
+    /// lifecycle state machine requests one.
     pub(super) fn stop_outdated(
         &mut self,
         id: NodeId,
@@ -285,7 +290,7 @@ impl World {
         self.kill(id)
     }
 
-    /// Handles the result of a start. Returns whether the member runs.
+    /// Handles the outcome of a startup. Returns whether the member is running.
     pub(super) fn finish_start(
         &mut self,
         id: NodeId,

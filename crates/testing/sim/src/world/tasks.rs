@@ -1,7 +1,8 @@
-//! Carries out the tasks of upkeep, as `host` does with threads and sockets.
+//! Executes the tasks of `upkeep` (background maintenance, such as hashes, repairs and promotions)
+//! in the simulation, as `host` does with threads and sockets.
 //!
-//! A task reads the member's data when it begins. Its result arrives after the time that the work
-//! takes.
+//! A task reads the member's data when it starts. Its result arrives after the simulated duration
+//! of the work.
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use crate::parameters::UpkeepParameters;
 use crate::stop::{MemberStop, or_stop};
 
 impl World {
-    /// Carries out an effect of a member's upkeep, unless the member has ended.
+    /// Executes an effect of a member's upkeep, unless the member has stopped.
     pub(super) fn perform_upkeep(&mut self, id: NodeId, effect: Effect) -> Result<(), Violation> {
         if !self.members[&id].is_up() {
             return Ok(());
@@ -72,7 +73,8 @@ impl World {
             Task::Promote(learner, term) => self.promote(id, task, learner, term)?,
             Task::Propose { mut command, urgency, by_leader_of } => {
                 let Some(state) = self.published_at(id) else { return Ok(()) };
-                // A leader also compares the revisions that it has after the hashes.
+                // A leader can blame itself without a hash, because it also compares its revisions
+                // after the hashes.
                 let blames_itself = command.alarm.as_ref().is_some_and(|it| it.member_id == id.0);
                 if blames_itself && self.members[&id].is_suspect {
                     self.upkeep_checks.record_suspect_hash(id);
@@ -181,7 +183,8 @@ impl World {
         self.finish_after(id, task, Duration::ZERO, Ok(TaskOutput::Done));
     }
 
-    /// Sends a request to the node. The task ends with the answer, or after the request timeout.
+    /// Sends a request to the node. The task completes with the response, or fails after the
+    /// request timeout.
     pub(super) fn wait_for_node(
         &mut self,
         (id, task): (NodeId, TaskId),
@@ -193,7 +196,7 @@ impl World {
         self.send_to_node(id, request(ticket))
     }
 
-    /// Ends the task that waits for this answer of the node, if there is one.
+    /// Completes the task that waits for this response from the node, if there is one.
     pub(super) fn on_node_response(
         &mut self,
         id: NodeId,
@@ -263,7 +266,8 @@ impl World {
         })
     }
 
-    /// Reads a member's data. Returns `None` if the member does not run, or stops because of that.
+    /// Reads a member's data. Returns `None` if the member is not running, or if the read makes it
+    /// stop.
     pub(crate) fn read_member<T>(
         &mut self,
         id: NodeId,
@@ -287,7 +291,7 @@ fn refused(refusal: Refusal) -> TaskError {
     RequestError::Refused(refusal).into()
 }
 
-/// A task for the log of the run, without the state or the empty fields that it may contain.
+/// Describes a task for the run's log, without the state or the empty fields that it may contain.
 fn describe(task: &Task) -> String {
     match task {
         Task::Digest(state) => format!("Digest at {}", state.applied.index),

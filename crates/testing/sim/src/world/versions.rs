@@ -1,8 +1,10 @@
-//! Members whose programs have different versions, as during an upgrade or a downgrade.
+//! Simulates members that run different releases, as during a rolling upgrade or a downgrade.
 //!
-//! Some members start with an older program, and get a newer one at a later restart. The upkeep of
-//! the leader raises the version and the level. During a downgrade, members restart with the
-//! version before. The model knows the result of each command at each level.
+//! A release has an etcd version and a *command level*, which stands for the replicated features
+//! that it supports. Some members start with an older release, and get a newer one at a later
+//! restart. The leader's `upkeep` raises the cluster's version and level. During a downgrade,
+//! members restart with the previous version. The model knows the result of each command at each
+//! level.
 
 use proto::etcdserverpb::{AuthDisableRequest, DowngradeVersionTestRequest};
 use state::{Command, CommonVersion, Level, Published, Version, downgrade_to};
@@ -16,8 +18,9 @@ use crate::workload::auth_setup;
 /// The version before the newest one.
 const PREVIOUS: Version = Version { major: 3, minor: 6, patch: 0 };
 
-/// Older programs, the oldest first. A run has those of one row. No cluster of etcdd has the former
-/// version at the first level, because that combination stands for etcd's rules of that version.
+/// Older releases, oldest first. A run uses those of one row. No etcdd cluster has the previous
+/// version at the first level, because that combination stands for etcd's own rules of that
+/// version.
 const OLDER_RELEASES: [[CommonVersion; 2]; 2] = [
     [CommonVersion { level: Level::FIRST, ..NEWEST }, CommonVersion { level: Level(1), ..NEWEST }],
     [
@@ -27,11 +30,12 @@ const OLDER_RELEASES: [[CommonVersion; 2]; 2] = [
 ];
 
 impl World {
-    /// The commands in the founders' log. If all members have the newest program, clients find
-    /// users and roles. Otherwise the administrator creates them when the level allows it.
+    /// Returns the commands in the bootstrap log. If all members run the newest release, these
+    /// create the users and roles of runs with auth. Otherwise the administrator creates them once
+    /// the level allows it.
     pub(super) fn initial_commands(&self) -> Vec<Command> {
         let [oldest, _] = self.older_releases();
-        // A leader sets the first level if it misses the answers about levels.
+        // A leader sets the first level if its peers' responses about their levels are lost.
         if self.parameters.mixed_versions && oldest.version == PREVIOUS {
             return vec![oldest.command()];
         }
@@ -42,7 +46,7 @@ impl World {
         }
     }
 
-    /// Gives some of the founding members an older program.
+    /// Randomly gives a bootstrap member an older release, in runs with mixed versions.
     pub(super) fn draw_release(&mut self, id: NodeId) {
         let mut random = self.root.stream("program", id.0);
         if self.parameters.mixed_versions && random.permille(500) {
@@ -55,8 +59,8 @@ impl World {
         *self.root.stream("older programs", 0).pick(&OLDER_RELEASES)
     }
 
-    /// Gives some members a newer program when they restart, and all the former one during a
-    /// downgrade.
+    /// Sometimes upgrades a restarting member to the newest release. During a downgrade, gives it
+    /// the previous version.
     pub(super) fn update_release(&mut self, id: NodeId) {
         let is_downgraded = self.awaits_downgrade(id);
         let member = self.members.get_mut(&id).expect("the member exists");
@@ -74,8 +78,8 @@ impl World {
         self.count("program replaced");
     }
 
-    /// Decides whether a member starts with the rules for a lost leader, in the runs in which
-    /// some do not. They need no level, so a member can lose them again at a later start.
+    /// Decides whether a member starts with failover handling, which binds proposals to a term.
+    /// That needs no command level, so a member can lose it again at a later restart.
     pub(super) fn draw_term_binding(&mut self, id: NodeId) {
         let permille = self.parameters.failover.unbound_permille;
         let mut random = self.root.stream("binding", id.0 << 16 | self.members[&id].incarnation);
@@ -105,7 +109,8 @@ impl World {
         Ok(true)
     }
 
-    /// Whether the cluster has lowered its version, and the member has not.
+    /// Returns whether the cluster has lowered its version for a downgrade, and the member still
+    /// runs the newer one.
     pub(crate) fn awaits_downgrade(&self, id: NodeId) -> bool {
         let is_lowered =
             |state: &Published| [state.downgrade, state.cluster_version] == [Some(PREVIOUS); 2];
@@ -113,7 +118,7 @@ impl World {
             && self.members[&id].release.version != PREVIOUS
     }
 
-    /// Has a member propose a command that needs the level that it uses.
+    /// Has a member propose a command that requires its current command level.
     pub(crate) fn propose_at_level(&mut self, id: NodeId) -> Result<(), Violation> {
         let level = self.level_at(id);
         if level == Level::FIRST {
@@ -123,15 +128,16 @@ impl World {
         self.propose(id, command_for(level), None)
     }
 
-    /// Checks the newest state of the cluster. All members must support its version and its level,
-    /// and a downgrade must not end before it is complete.
+    /// Checks the newest state of the cluster. All members must support its version and its command
+    /// level, and a downgrade must not end before it is complete.
     pub(super) fn check_versions(&mut self, state: &Published) -> Result<(), Violation> {
         let was_enabled = self.newest_state.as_ref().is_some_and(|it| it.downgrade.is_some());
         let has_ended = was_enabled && state.downgrade.is_none();
         for id in state.members.current.keys() {
             let CommonVersion { version, level } = self.members[id].release;
             ensure!(state.level <= level, "the level is {}, but {id} has {level}", state.level);
-            // A later member can have joined while the leader's decision was on its way.
+            // A member that was added later can have joined while the leader's decision was in
+            // flight, so check only the bootstrap members.
             if id.0 <= self.parameters.members as u64 {
                 let used = state.cluster_version;
                 ensure!(used <= Some(version), "the version is {used:?}, but {id} has {version}");
@@ -150,13 +156,13 @@ impl World {
         Ok(())
     }
 
-    /// The level that a member uses; the newest if it does not run.
+    /// Returns a member's current command level, or the newest level if it is not running.
     pub(crate) fn level_at(&self, id: NodeId) -> Level {
         let running = self.members.get(&id).and_then(|member| member.running.as_ref());
         running.map_or(Level::NEWEST, |running| running.store.published().level)
     }
 
-    /// Stops a member whose program is too old for the cluster. Only a removed member may be that
+    /// Stops a member whose release is too old for the cluster. Only a removed member may be that
     /// old.
     pub(super) fn stop_too_old(&mut self, id: NodeId) -> Result<(), Violation> {
         let newest = self.newest_conf();
@@ -168,8 +174,8 @@ impl World {
     }
 }
 
-/// A command that needs this level and changes nothing. If authentication is enabled, the last one
-/// is refused, because no user sends it.
+/// Returns a command that requires this level and changes nothing. If authentication is enabled,
+/// the `auth_disable` command is refused, because it names no user.
 fn command_for(level: Level) -> Command {
     if level > Level(1) {
         return Command { auth_disable: Some(AuthDisableRequest {}), ..Command::default() };

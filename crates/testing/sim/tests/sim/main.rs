@@ -1,15 +1,16 @@
-//! Seeds that every change must pass. `cargo xtask sim` runs many more.
+//! Runs the simulator on a fixed set of seeds that every change must pass. `cargo xtask sim` runs
+//! many more.
 
 use sim::{ConsensusKind, Options, Tally, run};
 
-/// The number of events of a run: a few seconds of a cluster with faults.
+/// The number of events in a run, which amounts to a few seconds of a cluster with faults.
 const EVENTS: u64 = 2_000;
 
-/// Seeds in which a leader removes itself while others are behind. Consensus parts have failed
-/// here.
+/// Seeds in which a leader removes itself while other members lag. They have exposed bugs in
+/// consensus implementations.
 const LEADER_REMOVAL_SEEDS: [u64; 1] = [2_105];
 
-/// Situations that the runs with a journal must contain.
+/// Situations that the runs with a journal (a log in an external database) must cover.
 const JOURNAL_SITUATIONS: [&str; 7] = [
     "journal trimmed",
     "journal: write fenced",
@@ -20,7 +21,7 @@ const JOURNAL_SITUATIONS: [&str; 7] = [
     "snapshot installed",
 ];
 
-/// Situations that the runs with the autopilot must contain.
+/// Situations that the runs with the autopilot (automatic membership management) must cover.
 const AUTOPILOT_SITUATIONS: [&str; 20] = [
     "autopilot: dead voter",
     "autopilot: leadership moved",

@@ -1,4 +1,5 @@
-//! Records the results of soaks in a file that is committed, one line for each.
+//! Appends the result of a soak test (a run of many seeds) to `LEDGER.md` in this crate's
+//! directory.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -19,7 +20,7 @@ something else in another version.
 |---|---|---|---|---|---|---|---|---|---|---|---|---|---|---|
 ";
 
-/// Adds a line.
+/// Appends a table row for this soak test. Creates the file if it does not exist.
 pub(crate) fn append(
     soak: &Soak,
     (total, version): (&SoakTotals, &str),
@@ -60,7 +61,8 @@ fn format_violations(total: &SoakTotals) -> String {
     format!("{}: {}", seeds.len(), seeds.join(", "))
 }
 
-/// The commit, marked with `+` if the tree has other changes. Call this when a soak begins.
+/// Returns the current commit, followed by `+` if `crates` has uncommitted changes. Call this when
+/// a soak test starts.
 pub(crate) fn git_version() -> Option<String> {
     let git = |arguments: &[&str]| {
         let output = Command::new("git")

@@ -1,4 +1,4 @@
-//! Runs the simulator: one seed, or many on all cores.
+//! The simulator's command line: runs one seed, or many seeds on all cores.
 
 mod ledger;
 mod planted;
@@ -27,7 +27,7 @@ options for one and for many seeds:
   --order-alone     check what clients see only by the search for an order
   --plant Bug       plant this bug (needs the feature planted)";
 
-/// The number of events before a world is healed.
+/// The default number of events with fault injection, after which all faults are repaired.
 const EVENTS: u64 = 2_000;
 
 /// The parsed arguments.
@@ -41,7 +41,7 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
-    // Assertions of members are reported as violations, with their seed.
+    // Silence panics. A failed assertion in a member is reported as a violation, with its seed.
     std::panic::set_hook(Box::new(|_| {}));
     let arguments: Vec<String> = env::args().skip(1).collect();
     if arguments.first().is_some_and(|first| first == "planted") {

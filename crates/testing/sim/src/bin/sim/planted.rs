@@ -1,4 +1,5 @@
-//! Plants bugs on purpose, to test that the checks find them.
+//! Mutation testing for the simulator: enables deliberate ("planted") bugs in the production code,
+//! one at a time, and verifies that the checks detect each of them.
 
 use std::process::ExitCode;
 
@@ -7,20 +8,20 @@ use sim::{ConsensusKind, Options, Oracles, Violation};
 #[cfg(feature = "planted")]
 use units::planted::PlantedBug;
 
-/// Fails, because this program was built without planted bugs.
+/// Fails, because this binary was built without the `planted` feature.
 #[cfg(not(feature = "planted"))]
 pub(crate) fn run(_names: &[String]) -> ExitCode {
     eprintln!("built without planted bugs: use --features planted, or cargo xtask sim planted");
     ExitCode::from(2)
 }
 
-/// Fails, because this program was built without planted bugs.
+/// Returns `None`, because this binary was built without the `planted` feature.
 #[cfg(not(feature = "planted"))]
 pub(crate) fn plant(_name: &str) -> Option<()> {
     None
 }
 
-/// Plants the bug with this name.
+/// Enables the bug with this name. Returns `None` if there is no such bug.
 #[cfg(feature = "planted")]
 pub(crate) fn plant(name: &str) -> Option<()> {
     let mut bugs = PlantedBug::ALL.iter().map(|(bug, _)| *bug);
@@ -28,13 +29,14 @@ pub(crate) fn plant(name: &str) -> Option<()> {
     Some(())
 }
 
-/// Plants each bug, or those that are named, and runs seeds until a check finds it. For bugs that
-/// clients can see, this is repeated with the search for an order as the only check.
+/// Enables each named bug, or each bug if `names` is empty, and runs seeds until a check detects
+/// it. Bugs that are visible to clients are tested again with the linearizability search as the
+/// only check.
 #[cfg(feature = "planted")]
 pub(crate) fn run(names: &[String]) -> ExitCode {
     let is_chosen = |bug: &PlantedBug| names.is_empty() || names.contains(&format!("{bug:?}"));
     let mut all: Vec<_> = PlantedBug::ALL.iter().map(|(bug, _)| *bug).filter(is_chosen).collect();
-    // The simulator does not run the crate `api`.
+    // The simulator does not run the `api` crate.
     all.retain(|bug| !format!("{bug:?}").starts_with("Api"));
     if all.len() < names.len() {
         eprintln!("not all of these bugs exist: {}", names.join(" "));
@@ -57,7 +59,7 @@ pub(crate) fn run(names: &[String]) -> ExitCode {
     if missed + unseen == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Bugs that the search for an order must find without other checks.
+/// Bugs that the linearizability search must detect without the other checks.
 #[cfg(feature = "planted")]
 const CLIENT_VISIBLE_BUGS: [PlantedBug; 4] = [
     PlantedBug::CompareOfNothing,
@@ -66,7 +68,7 @@ const CLIENT_VISIBLE_BUGS: [PlantedBug; 4] = [
     PlantedBug::StaleRead,
 ];
 
-/// Bugs in the consensus part `journal`. All others are looked for with `raft`.
+/// Bugs that need `journal` consensus. All others are tested with `raft`.
 #[cfg(feature = "planted")]
 const JOURNAL_BUGS: [PlantedBug; 9] = [
     PlantedBug::CheckpointUnverified,
@@ -80,7 +82,8 @@ const JOURNAL_BUGS: [PlantedBug; 9] = [
     PlantedBug::VisibleEntryApplied,
 ];
 
-/// Prints how soon the bug is found. Returns whether it was found.
+/// Runs seeds until the bug is detected, and prints how long that took. Returns whether it was
+/// detected.
 #[cfg(feature = "planted")]
 fn detect_and_report(bug: PlantedBug, oracles: Oracles) -> bool {
     let name = format!("{bug:?}");
@@ -96,8 +99,8 @@ fn detect_and_report(bug: PlantedBug, oracles: Oracles) -> bool {
     }
 }
 
-/// The maximum number of seeds for each bug. They take less than a minute of CPU, because 2,000
-/// take 50 s. The number is the same on every machine, regardless of its speed.
+/// The maximum number of seeds per bug. They take less than a minute of CPU time, because 2,000
+/// take 50 s. The limit is a count, so that the result does not depend on the machine's speed.
 #[cfg(feature = "planted")]
 const SEEDS_MAX: u64 = 2_200;
 
@@ -108,7 +111,8 @@ struct Detection {
     message: String,
 }
 
-/// Runs on one thread and from seed 1 on, so that the results are those of one core.
+/// Runs seeds from 1 upward until one detects the bug. It uses one thread, so the measured time is
+/// that of one core.
 #[cfg(feature = "planted")]
 fn detect(bug: PlantedBug, oracles: Oracles) -> Option<Detection> {
     let cpu_start = crate::soak::cpu_time()?;

@@ -1,18 +1,19 @@
-//! Shortens the run of a failing seed, as long as it still fails.
+//! Shrinks the run of a failing seed to fewer events, faults and clients, as long as it still
+//! fails.
 
 use std::process::ExitCode;
 
 use sim::{Failure, FaultKind, Options, run};
 
-/// The maximum number of clients of a world.
+/// The maximum number of clients in any run.
 const CLIENTS_MAX: usize = 8;
 
-/// Runs fewer events, and leaves out faults and clients, until nothing more can be left out.
-/// Returns the options that remain, and the failure.
+/// Removes events, fault kinds and clients until the run would pass with any fewer. Returns the
+/// reduced options and their failure, or `None` if the seed passes.
 pub(crate) fn shrink(seed: u64, options: Options) -> Option<(Options, Box<Failure>)> {
     let mut failure = run(seed, &options).err()?;
-    // By default there is no limit of clients. Halving `usize::MAX` would take dozens of useless
-    // runs.
+    // The number of clients is unlimited by default. Halving `usize::MAX` would take dozens of
+    // useless runs.
     let mut best = Options { clients_max: options.clients_max.min(CLIENTS_MAX), ..options };
     loop {
         let before = (best.events, best.without, best.clients_max);
@@ -38,10 +39,10 @@ pub(crate) fn shrink(seed: u64, options: Options) -> Option<(Options, Box<Failur
     }
 }
 
-/// A way to a smaller run.
+/// Returns the options for a smaller run, or `None` if this step cannot reduce them further.
 type ShrinkStep = fn(&Options, &Failure) -> Option<Options>;
 
-/// Fewer events and fewer clients, in large and in small steps.
+/// Steps that reduce the number of events or clients, by large and by small amounts.
 const SHRINK_STEPS: [ShrinkStep; 5] = [
     |best, failure| fewer_events(best, failure.events),
     |best, failure| fewer_events(best, best.events.min(failure.events) / 2),

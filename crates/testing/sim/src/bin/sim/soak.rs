@@ -1,4 +1,4 @@
-//! Runs many seeds on all cores.
+//! Soak testing: runs many seeds on all cores, and adds up their reports.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hasher};
@@ -12,13 +12,13 @@ use sim::{Failure, FaultKind, Options, Report, Tally, Violation, run};
 
 use crate::ledger;
 
-/// One in this many seeds is run twice, to check that both runs are the same.
+/// One in this many seeds is run twice, to check that the simulation is deterministic.
 const RERUN_EVERY: u64 = 100;
 
 /// How often progress is printed.
 const PROGRESS_EVERY: Duration = Duration::from_secs(15);
 
-/// When a soak ends.
+/// When a soak test stops: after a number of seeds, or after a wall-clock time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum SoakLimit {
     Runs(u64),
@@ -33,7 +33,7 @@ pub(crate) struct Soak {
     pub(crate) options: Options,
 }
 
-/// The results of a soak.
+/// The sum of the reports of all seeds.
 #[derive(Default)]
 pub(crate) struct SoakTotals {
     pub(crate) seeds: u64,
@@ -44,7 +44,8 @@ pub(crate) struct SoakTotals {
     pub(crate) tally: Tally,
     pub(crate) completed: u64,
     pub(crate) compared: u64,
-    /// The number of calls that were put in order, and of histories on which the search gave up.
+    /// The number of calls that were linearized. `too_hard` counts the histories on which the
+    /// search gave up.
     pub(crate) ordered: u64,
     pub(crate) too_hard: u64,
     pub(crate) simulated: Duration,
@@ -132,7 +133,7 @@ impl Soak {
         }
     }
 
-    /// Prints the progress now and then, with the time that is left.
+    /// Prints the progress and the estimated remaining time, at most once per [`PROGRESS_EVERY`].
     fn print_progress(
         &self,
         last_printed: &Mutex<Instant>,
@@ -211,7 +212,8 @@ pub(crate) fn cpu_time() -> Option<Duration> {
     /// The kernel counts CPU time in these units.
     const TICKS_PER_SECOND: u32 = 100;
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
-    // The fields after the program's name. The name may contain spaces and parentheses.
+    // Skip the process name, which may contain spaces and parentheses. Fields 11 and 12 after it
+    // are the user and system time.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let ticks = |nth: usize| fields.get(nth)?.parse::<u64>().ok();
     let all = ticks(11)? + ticks(12)?;

@@ -1,4 +1,4 @@
-//! Records the calls of all clients, and what they returned.
+//! Records all client calls and their responses, as input for the linearizability search.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,12 @@ use state::{Command, Refusal, Verdict};
 use super::spec::{CallOutcome, Operation};
 use crate::workload::{ClientRequest, Query, QueryResponse};
 
-/// The maximum number of calls in a history. Later calls are left out. Calls that return later have
-/// an unknown outcome. The calls before can be explained without them.
+/// The maximum number of calls in a history. Later calls are omitted, and calls that are still in
+/// flight at that point keep an unknown outcome. So the recorded calls can be explained without the
+/// omitted ones.
 const CALLS_MAX: usize = 2_000;
 
-/// A call of a client.
+/// One client call, with its outcome.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientCall {
     pub(crate) operation: Operation,
@@ -48,7 +49,7 @@ impl CallRecorder {
         });
     }
 
-    /// Records the answer to a request.
+    /// Records the response to a request.
     pub(crate) fn record_return(&mut self, ticket: Ticket, outcome: CallOutcome) {
         let now = self.tick();
         if let Some(nth) = self.in_flight.remove(&ticket).filter(|_| !self.is_full) {
@@ -61,13 +62,13 @@ impl CallRecorder {
         self.record_return(ticket, CallOutcome::Rejected);
     }
 
-    /// Records that the client does not wait any more, so that the outcome stays unknown.
+    /// Records that the client has stopped waiting, so the outcome stays unknown.
     pub(crate) fn record_abandoned(&mut self, ticket: Ticket) {
         self.in_flight.remove(&ticket);
     }
 
-    /// The calls that say something about the keyspace: all except rejected requests, and reads
-    /// without an answer.
+    /// Returns the calls that constrain the keyspace: all except rejected requests and reads
+    /// without a response.
     pub(crate) fn relevant(&self) -> Vec<ClientCall> {
         let relevant = |call: &&ClientCall| match call.outcome {
             CallOutcome::Rejected => false,
@@ -83,7 +84,8 @@ impl CallRecorder {
     }
 }
 
-/// The request, or `None` if it says nothing about the current keyspace.
+/// Converts a request to an operation. Returns `None` if it says nothing about the current
+/// keyspace.
 fn operation(request: &ClientRequest) -> Option<Operation> {
     match request {
         ClientRequest::Read(Query::Range(range)) => {
@@ -109,7 +111,7 @@ fn write_operation(command: &Command) -> Option<Operation> {
 }
 
 impl CallOutcome {
-    /// The answer to a write.
+    /// Converts the result of a write.
     pub(crate) fn from_write(result: &Result<Verdict, Refusal>) -> Self {
         match result {
             Ok(Verdict::Put(put)) => Self::Response(Response::ResponsePut(put.clone())),
@@ -122,7 +124,7 @@ impl CallOutcome {
         }
     }
 
-    /// The answer to a read.
+    /// Converts the result of a read.
     pub(crate) fn from_read(found: &Result<QueryResponse, Refusal>) -> Self {
         match found {
             Ok(QueryResponse::Range(range)) => {

@@ -1,9 +1,9 @@
-//! The behaviour of a keyspace, as far as it is known without revisions: keys have values, and can
-//! be attached to leases.
+//! The sequential specification for the linearizability search: a keyspace without revisions, in
+//! which keys have values and can be attached to leases.
 //!
-//! A comparison with a revision can have either result, unless the key is missing. If a client saw
-//! the result, it is known. Otherwise the search tries both. Versions are not used either, because
-//! they count overwritten values, which no client may have seen.
+//! A comparison with a revision can have either result, unless the key is missing. If the client
+//! saw the response, the result is known. Otherwise the search tries both. Versions are not tracked
+//! either, because they count overwritten values that no client may have seen.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,14 +23,14 @@ use state::Refusal;
 
 use super::ClientCall;
 
-/// In how many ways a transaction may have been executed. A transaction contains at most 13
-/// transactions, counting itself, and the comparisons of each may succeed or fail.
+/// The maximum number of branch combinations in a transaction. It contains at most 13 transactions,
+/// counting itself, and the comparisons of each may succeed or fail.
 const COMBINATIONS_MAX: usize = 1 << 13;
 
 /// The first revision that a key can have.
 const FIRST_REVISION: i64 = 2;
 
-/// A request of a client.
+/// A client request that reads or changes keys or leases.
 #[derive(Clone, Debug)]
 pub(crate) enum Operation {
     Grant(i64),
@@ -38,7 +38,7 @@ pub(crate) enum Operation {
     Revoke(i64),
 }
 
-/// What the client knows of the answer.
+/// The outcome of a call, as far as the client knows it.
 #[derive(Clone, Debug)]
 pub(crate) enum CallOutcome {
     Response(Response),
@@ -62,14 +62,15 @@ struct StoredValue {
     lease: i64,
 }
 
-/// Why a request cannot have led to an answer.
+/// Why executing a request in a state did not succeed with the observed response.
 enum Divergence {
     Refused(Refusal),
-    /// This many details of the answer are different.
+    /// The response differs from the state in this many details.
     Mismatches(usize),
 }
 
-/// The unknown results of comparisons in a transaction. The search tries all combinations.
+/// The assumed results of the comparisons in a transaction that cannot be evaluated. The search
+/// tries all combinations.
 #[derive(Default)]
 struct BranchChoices {
     chosen: Vec<bool>,
@@ -85,11 +86,10 @@ impl BranchChoices {
         self.chosen[self.next - 1]
     }
 
-    /// Moves to the next combination, if there is one.
+    /// Moves to the next combination. Returns `false` if there is none.
     fn advance(&mut self) -> bool {
         self.next = 0;
-        // This counts in binary: the last `false` becomes `true`, and the ways after it begin
-        // again.
+        // Count in binary: the last `false` becomes `true`, and the choices after it start over.
         while self.chosen.pop_if(|choice| *choice).is_some() {}
         match self.chosen.last_mut() {
             Some(choice) => *choice = true,
@@ -104,8 +104,8 @@ impl KeyspaceState {
         self.leases.iter().copied()
     }
 
-    /// The states to which this request can lead if the client saw this answer. If that is
-    /// impossible, the error is the number of details that differ.
+    /// Returns the states to which the operation can lead, given the outcome that the client saw.
+    /// If that outcome is impossible, the error is the number of mismatches.
     pub(super) fn successors(
         &self,
         operation: &Operation,
@@ -119,8 +119,7 @@ impl KeyspaceState {
                 (Ok(()), CallOutcome::Response(_) | CallOutcome::Done | CallOutcome::Unknown) => {
                     found.push(now)
                 }
-                // The client does not know that the request was rejected, and that it changed
-                // nothing.
+                // The request is refused and changes nothing, but the client does not know that.
                 (Err(Divergence::Refused(_)), CallOutcome::Unknown) => found.push(self.clone()),
                 (Err(Divergence::Refused(why)), CallOutcome::Refused(outcome))
                     if why == *outcome =>
@@ -214,7 +213,7 @@ impl KeyspaceState {
             (Some(result), Some(reply)) if result != reply.succeeded => {
                 return Err(Divergence::Mismatches(1));
             }
-            // The state has no revisions, so only the answer can decide comparisons with them.
+            // The state has no revisions, so only the response can decide comparisons with them.
             (_, Some(reply)) => reply.succeeded,
             (Some(result), None) => result,
             (None, None) => choices.next_choice(),
@@ -285,10 +284,10 @@ impl KeyspaceState {
         Ok(())
     }
 
-    /// In how many details an answer differs from the state.
+    /// Counts the details in which a range response differs from the state.
     fn count_mismatches(&self, request: &RangeRequest, response: &RangeResponse) -> usize {
         if request.revision > 0 {
-            // An answer about an old revision says nothing about the current state.
+            // A read at an old revision says nothing about the current state.
             return 0;
         }
         let live_keys: Vec<&Bytes> =
@@ -343,8 +342,8 @@ impl KeyspaceState {
         let bounds = match &end[..] {
             [] => (Bound::Included(key), Bound::Included(key)),
             [0] => (Bound::Included(key), Bound::Unbounded),
-            // A request may have its end before its start. `range` panics then, but etcd finds no
-            // keys.
+            // A request's `range_end` may sort before its key. `BTreeMap::range` would panic,
+            // whereas etcd finds no keys.
             _ => (Bound::Included(key), Bound::Excluded(end.max(key))),
         };
         self.keys.range::<Bytes, _>(bounds)
@@ -372,7 +371,7 @@ impl StoredValue {
 }
 
 impl Operation {
-    /// Whether the request can change the keyspace.
+    /// Returns whether the operation can change the keyspace.
     pub(super) fn is_write(&self) -> bool {
         match self {
             Self::Grant(_) | Self::Revoke(_) => true,
@@ -380,13 +379,14 @@ impl Operation {
         }
     }
 
-    /// Whether the request may be rejected because of a revision.
+    /// Returns whether the operation reads at a specific revision, and so may be refused because of
+    /// it.
     fn has_revision(&self) -> bool {
         let names = |one: &&Request| matches!(one, Request::RequestRange(it) if it.revision != 0);
         matches!(self, Self::Keys(request) if flatten(request).iter().any(names))
     }
 
-    /// Whether the key may have this value afterwards. `None` stands for any value.
+    /// Returns whether the operation may set the key to this value. `None` stands for any value.
     fn may_put(&self, key: &Bytes, value: Option<&Bytes>) -> bool {
         let puts = |one: &Request| {
             matches!(one, Request::RequestPut(put) if put.key == *key
@@ -395,7 +395,7 @@ impl Operation {
         matches!(self, Self::Keys(request) if flatten(request).into_iter().any(puts))
     }
 
-    /// Whether the key may be deleted afterwards.
+    /// Returns whether the operation may delete the key.
     fn may_delete(&self, key: &Bytes) -> bool {
         let deletes = |one: &Request| match one {
             Request::RequestDeleteRange(it) => within(key, &it.key, &it.range_end),
@@ -409,7 +409,8 @@ impl Operation {
     }
 }
 
-/// Whether the remaining calls can produce what a range shows and the state does not have.
+/// Returns whether the remaining operations could turn `state` into one that matches the range
+/// response of `call`. It errs on the side of `true`.
 pub(super) fn can_explain<'a, I>(
     state: &KeyspaceState,
     call: &ClientCall,
@@ -438,15 +439,15 @@ where
     let can_vanish = |(key, stored): (&Bytes, &StoredValue)| {
         let is_returned = records.iter().any(|record| record.key == *key);
         is_returned || stored.lease != 0 || remaining().any(|one| one.may_delete(key))
-            // A put may attach the key to a lease that ends.
+            // A put may attach the key to a lease that then expires.
             || remaining().any(|one| one.may_put(key, None))
     };
     records.iter().all(can_appear)
         && (!is_whole || state.within(&request.key, &request.range_end).all(can_vanish))
 }
 
-/// The keys and leases that a call uses, as bits. There are fewer bits than keys and leases, so
-/// some share a bit.
+/// The keys and leases that a call uses, as a bit set. There are fewer bits than keys and leases,
+/// so some share a bit.
 pub(super) struct Footprint {
     bits: u128,
     reads_only: bool,
@@ -462,7 +463,7 @@ impl Footprint {
 /// above these.
 const KEY_BITS: usize = 96;
 
-/// The keys and leases that each request uses.
+/// Returns the footprint of each operation.
 pub(super) fn footprints<'a>(calls: impl Iterator<Item = &'a Operation> + Clone) -> Vec<Footprint> {
     let requests = |operation: &'a Operation| match operation {
         Operation::Keys(request) => flatten(request),
@@ -502,7 +503,7 @@ pub(super) fn footprints<'a>(calls: impl Iterator<Item = &'a Operation> + Clone)
     calls.map(touched).collect()
 }
 
-/// The request and all operations in it, of both branches.
+/// Returns the request and all operations nested in it, from both branches.
 fn flatten(request: &Request) -> Vec<&Request> {
     let (mut found, mut remaining) = (Vec::new(), vec![request]);
     while let Some(one) = remaining.pop() {
@@ -548,7 +549,7 @@ fn is_sorted(request: &RangeRequest, live_keys: &[&Bytes], records: &[KeyValue])
     }
 }
 
-/// Whether all of these are true; `None` if that is unknown.
+/// Computes a three-valued AND, in which `None` means unknown.
 fn all(mut each: impl Iterator<Item = Option<bool>>) -> Option<bool> {
     let known = each.try_fold(Some(true), |known, one| match one {
         Some(false) => Err(()),

@@ -1,4 +1,4 @@
-//! Histories that an order explains, and histories that no order explains.
+//! Tests the linearizability search with handwritten histories, both linearizable and not.
 
 use bytes::Bytes;
 use prost::Message;
@@ -15,7 +15,8 @@ use state::Refusal;
 
 use super::{CallOutcome, ClientCall, Linearizability, Operation, WORK_MAX, search};
 
-/// A history, written like a drawing: each line is a call, from its first to its last column.
+/// Builds a history. Each call has a logical start time and, unless its outcome is unknown, a
+/// return time.
 #[derive(Default)]
 struct HistoryBuilder(Vec<ClientCall>);
 
@@ -26,7 +27,8 @@ impl HistoryBuilder {
         operation: Operation,
         outcome: CallOutcome,
     ) -> Self {
-        // Two calls overlap if one begins in the column in which the other returns.
+        // Scale the times so that two calls overlap if one starts at the time at which the other
+        // returns.
         self.0.push(ClientCall {
             operation,
             outcome,
@@ -130,7 +132,7 @@ fn range_response(found: &[(&str, &str)]) -> Response {
     Response::ResponseRange(RangeResponse { kvs, count, ..RangeResponse::default() })
 }
 
-/// Puts one value if the key was last changed in a certain revision, and otherwise another.
+/// Returns a transaction that puts `then` if the key's mod revision is 7, and `otherwise` if not.
 fn compare_and_swap(key: &str, then: &str, otherwise: &str) -> Operation {
     let op = |value| RequestOp { request: Some(Request::RequestPut(put_request(key, value))) };
     let compare = Compare {
@@ -167,7 +169,7 @@ fn a_read_during_a_write_returns_the_old_or_the_new_value() {
     base().get((3, 4), "a", Some("2")).get((5, 6), "a", Some("1")).assert_fails_at(3);
 }
 
-/// A new leader has accepted a write. The old leader does not know that, and answers reads.
+/// A new leader has accepted a write. The old leader does not know that, and still serves reads.
 #[test]
 fn a_stale_read_from_a_deposed_leader_is_not_linearizable() {
     let base = || HistoryBuilder::default().put((1, 2), "a", "1").put((3, 4), "a", "2");
@@ -286,7 +288,7 @@ fn a_lease_must_exist_from_its_grant_until_it_expires() {
     };
     let leased_key = || CallOutcome::Response(Response::ResponseRange(leased_key.clone()));
     base().call((5, 6), range("a", ""), leased_key()).assert_linearizable();
-    // A lease may end at any time. Its keys are deleted with it and do not return.
+    // A lease may expire at any time. Its keys are deleted with it, and do not come back.
     base().get((5, 6), "a", None).assert_linearizable();
     base().get((5, 6), "a", None).call((7, 8), range("a", ""), leased_key()).assert_fails_at(3);
     base()
