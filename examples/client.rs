@@ -1,4 +1,4 @@
-//! Writes, reads and watches a key of etcdd or etcd. The arguments are the endpoints.
+//! Writes, reads and watches a key on an etcdd or etcd cluster. The arguments are the endpoints.
 //!
 //! ```text
 //! cargo run -p etcdd-examples --example client -- 127.0.0.1:2379
@@ -15,12 +15,12 @@ async fn main() -> Result<(), Error> {
         println!("read {}", String::from_utf8_lossy(&pair.value));
     }
 
-    // The transaction writes only if no other client has changed the key meanwhile.
+    // The transaction writes only if no other client has changed the key since the put.
     let is_unchanged = Compare::mod_revision("example/color", Relation::Equal, revision);
     let txn = Txn::new().when([is_unchanged]).then([Put::new("example/color", "green").into()]);
     println!("replaced: {}", client.txn(txn).await?.succeeded);
 
-    // A watch can begin in the past, so it misses no change.
+    // A watch can start at a past revision, so it misses no change.
     let mut watcher =
         client.watch(Watch::new("example/color").start_revision(revision + 1)).await?;
     if let Some(response) = watcher.next().await {

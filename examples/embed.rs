@@ -1,5 +1,5 @@
-//! Runs a member inside a program, and writes to it without a socket. The arguments are etcd's
-//! flags. Other clients can connect until Ctrl-C stops the member.
+//! Embeds a member in an application, and writes to it in-process, without a socket. The arguments
+//! are etcd's flags. Other clients can connect until Ctrl-C stops the member.
 //!
 //! ```text
 //! cargo run -p etcdd-examples --example embed -- --data-dir=/tmp/embedded
