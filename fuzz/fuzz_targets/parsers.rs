@@ -1,7 +1,7 @@
-//! Runs the target in `ETCDD_FUZZ_TARGET` with libFuzzer.
+//! The libFuzzer entry point. It runs the target that `ETCDD_FUZZ_TARGET` names.
 //!
-//! If `ETCDD_FUZZ_SEEDS` names a folder, the program instead writes the seeds of each target into a
-//! folder below it, and prints the names of the targets.
+//! If `ETCDD_FUZZ_SEEDS` names a directory, the binary instead writes each target's seeds into a
+//! subdirectory of it, and prints the names of the targets.
 #![no_main]
 
 use std::path::Path;
@@ -20,8 +20,8 @@ libfuzzer_sys::fuzz_target!(init: prepare(), |input: &[u8]| {
 });
 
 fn prepare() {
-    // The library's hook aborts even at a panic that the parser of YAML catches. Without the hook,
-    // the library still aborts at each panic that leaves a check.
+    // Remove the panic hook of `libfuzzer-sys`, which aborts even on a panic that the YAML parser
+    // catches. The library still aborts on any panic that escapes a check.
     drop(panic::take_hook());
     if let Some(dir) = env::var_os("ETCDD_FUZZ_SEEDS") {
         write_seeds(Path::new(&dir)).expect("the folder is writable");

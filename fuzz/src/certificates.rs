@@ -1,8 +1,8 @@
-//! Chains of certificates, and revocation lists.
+//! Fuzz targets for certificate chain verification, and for certificate revocation lists.
 //!
-//! The first section of a chain's input is the server's host, or empty for a client. Each further
-//! one is a certificate without its signature: a byte of flags, the number of the signer, and the
-//! signed fields. [`Chain::sign`] adds the signatures after all mutations.
+//! A chain's input consists of sections. The first is the server's host name, or empty for a client
+//! chain. Each later section is an unsigned certificate: a flags byte, the index of the signer, and
+//! the to-be-signed fields. [`Chain::sign`] adds the signatures after all mutations.
 
 mod der;
 mod fields;
@@ -18,27 +18,27 @@ use self::fields::{Subject, name, signed_fields, time};
 use self::signers::SIGNERS;
 use crate::input::{join, pick, pick_word, several, split};
 
-/// The time at which chains are verified: the beginning of 2030.
+/// The time at which chains are verified: the start of 2030.
 pub const NOW: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(1_893_456_000));
 
-/// The flag of a certificate that the verifier trusts. The others are sent to it.
+/// The flag that marks a certificate as a trusted root. All others are presented to the verifier.
 const TRUSTED: u8 = 1;
-/// The flag of a signature that claims to have an unused bit.
+/// The flag that makes a signature's BIT STRING claim one unused bit.
 const UNALIGNED: u8 = 2;
 
 /// The certificates of one handshake, in DER.
 #[derive(Debug, Default)]
 pub struct Chain {
-    /// The server's host, or an empty string if the chain is that of a client.
+    /// The server's host name, or an empty string for a client chain.
     pub host: String,
-    /// The certificate to verify, and possible intermediate ones.
+    /// The leaf certificate, followed by possible intermediates.
     pub presented: Vec<Vec<u8>>,
-    /// The trusted certificates.
+    /// The trusted root certificates.
     pub trusted: Vec<Vec<u8>>,
 }
 
 impl Chain {
-    /// Signs the certificates of an input.
+    /// Builds a chain from a fuzz input by signing its certificates.
     pub fn sign(input: &[u8]) -> Self {
         let sections = split(input);
         let mut chain =
@@ -48,7 +48,7 @@ impl Chain {
             let signed = element(SEQUENCE, fields);
             let signature = SIGNERS[usize::from(*signer) % SIGNERS.len()].sign(&signed);
             let signature = [vec![u8::from(flags & UNALIGNED != 0)], signature].concat();
-            // The algorithm must be equal to the one among the signed fields.
+            // The outer signature algorithm must match the one in the signed fields.
             let algorithm = elements(fields).0.into_iter().find(|(tag, _)| *tag == SEQUENCE);
             let algorithm = element(SEQUENCE, algorithm.unwrap_or_default().1);
             let list = if flags & TRUSTED == 0 { &mut chain.presented } else { &mut chain.trusted };
@@ -57,14 +57,15 @@ impl Chain {
         chain
     }
 
-    /// The common name if etcdd accepts the chain, or the reason why it does not.
+    /// Returns the common name if etcdd accepts the chain, and the reason for the rejection
+    /// otherwise.
     pub fn verify(&self) -> Result<String, String> {
         tls::fuzzing::verify(&self.presented, &self.trusted, &self.host, NOW)
             .map_err(|error| error.to_string())
     }
 }
 
-/// Generates the input of a chain. In half of them, one certificate is mutated.
+/// Generates the input for a chain. In half of the chains, one certificate is mutated.
 pub fn chain(random: &mut Rng) -> Vec<u8> {
     let length = random.usize(2..=4);
     let subjects: Vec<_> = (0..length).map(|height| Subject::new(random, height)).collect();
@@ -79,7 +80,7 @@ pub fn chain(random: &mut Rng) -> Vec<u8> {
         let flags = if height == length - 1 { TRUSTED } else { 0 };
         certificates.push(certify(random, subject, height + 1, flags));
     }
-    // A second way to the authority, a circle, or a certificate that no chain needs.
+    // Sometimes add a certificate that forms a second path to the CA or a cycle, or that is unused.
     if random.u8(..4) == 0 {
         let (subject, issuer) = (pick(random, &subjects), random.usize(..length));
         let subject = if random.bool() { subject.with_unusable_key(random) } else { subject };
@@ -99,7 +100,7 @@ pub(crate) fn check_chain(input: &[u8]) -> bool {
     Chain::sign(input).verify().is_ok()
 }
 
-/// A revocation list in DER or PEM. Like etcd, the parser ignores its signature.
+/// Generates a revocation list in DER or PEM. Like etcd, the parser ignores its signature.
 pub(crate) fn revocations(random: &mut Rng) -> Vec<u8> {
     let algorithm = SIGNERS[0].algorithm.clone();
     let date = time("290101000000Z");

@@ -1,4 +1,4 @@
-//! Flags, variables and configuration files.
+//! Fuzz targets for flags, environment variables and configuration files.
 
 use config::secrets::redact_arguments;
 use config::{Config, RawSettings, fuzzing};
@@ -6,7 +6,7 @@ use fastrand::Rng;
 
 use crate::input::{number, pick, several};
 
-/// Values for flags with a syntax that their default does not show.
+/// Example values for flags whose default value does not exercise their syntax.
 const EXAMPLES: &[(&str, &str)] = &[
     ("advertise-client-urls", "https://u:p@[fe80::1%25e]:1,unix://a:2"),
     ("auto-compaction-mode", "revision"),
@@ -23,7 +23,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("memory-limit", "1.5GiB"),
 ];
 
-/// The features of YAML.
+/// Snippets that exercise YAML's syntax.
 const SYNTAX: &[&str] = &[
     "client-transport-security: &a\n  cert-file: 'a'\n  key-file: b\n\
      peer-transport-security:\n  <<: *a",
@@ -34,7 +34,7 @@ const SYNTAX: &[&str] = &[
     "...\n%YAML 1.1\n---",
 ];
 
-/// Each line is an argument or a variable.
+/// Generates an input in which each line is a flag or an environment variable.
 pub(crate) fn flags(random: &mut Rng) -> Vec<u8> {
     let line = |random: &mut Rng| {
         let (name, value) = setting(random);
@@ -56,7 +56,7 @@ pub(crate) fn check_flags(input: &[u8]) -> bool {
     fuzzing::read_flags(arguments, env_vars.collect()).is_some_and(is_valid)
 }
 
-/// A configuration file in UTF-8 or UTF-16.
+/// Generates a configuration file in UTF-8 or UTF-16.
 pub(crate) fn file(random: &mut Rng) -> Vec<u8> {
     let line = |random: &mut Rng| {
         let (name, value) = setting(random);

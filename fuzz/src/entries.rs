@@ -1,4 +1,4 @@
-//! Entries of the log, from their bytes to the state machine.
+//! The fuzz target that decodes Raft log entries and applies them to the state machine.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::protobuf::{delimited, message, numbers, varint};
 static POOL: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(proto::DESCRIPTORS).expect("they are valid"));
 
-/// The fields of a command that contain a request of the client API.
+/// The field numbers of a command that hold a client API request, with the name of the request.
 const REQUESTS: &[(u32, &str)] = &[
     (3, "Range"),
     (4, "Put"),
@@ -58,8 +58,8 @@ const CONFIG: Config = Config {
     level: Level::NEWEST,
 };
 
-/// The first section is the minor version of etcd in an open cluster, or empty. Each further one is
-/// the kind and the data of an entry.
+/// Generates an input whose first section is etcd's minor version for a mixed cluster, or empty
+/// otherwise. Each later section is the kind and the data of one entry.
 pub(crate) fn entries(random: &mut Rng) -> Vec<u8> {
     let minor = (random.u8(..3) == 0).then(|| random.u8(4..=7));
     join(&[vec![Vec::from_iter(minor)], several(random, 8, entry)].concat())
@@ -83,7 +83,7 @@ fn entry(random: &mut Rng) -> Vec<u8> {
         4 => delimited(1301, [varint(1, id), delimited(2, delimited(1, "m"))].concat()),
         5 => delimited(1302, [varint(1, 1), delimited(2, "3.6.0")].concat()),
         choice => {
-            // Half of these requests concern keys and leases.
+            // Half of the time, choose among the key and lease requests only.
             let (tag, name) =
                 pick(random, if choice % 2 == 0 { &REQUESTS[1..6] } else { REQUESTS });
             let kind = POOL.get_message_by_name(&format!("etcdserverpb.{name}Request"));
@@ -94,7 +94,8 @@ fn entry(random: &mut Rng) -> Vec<u8> {
     [vec![0], delimited(100, header), command].concat()
 }
 
-/// Each entry is applied or stops the member with an error. The resulting state can be opened.
+/// Checks that each entry either applies or fails with an error, and that the resulting state can
+/// be reopened.
 pub(crate) fn check_entries(input: &[u8]) -> bool {
     let sections = split(input);
     let backend = Arc::new(MemBackend::open(&MemDisk::new()).expect("the disk is new"));

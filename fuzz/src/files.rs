@@ -1,4 +1,5 @@
-//! Files: etcd's log, bbolt's databases, backup manifests, time maps and redo files.
+//! Fuzz targets for file formats: etcd's WAL, bbolt databases, backup manifests, maps from
+//! revisions to times, and the LSM engine's redo records.
 
 use std::io::Write;
 use std::path::Path;
@@ -17,23 +18,24 @@ use units::{Entry, Index};
 use crate::input::{join, number, pick, pick_word, split};
 use crate::protobuf::{delimited, numbers};
 
-/// The types of the log's records.
+/// The WAL record types.
 const METADATA: u8 = 1;
 const ENTRY: u8 = 2;
 const STATE: u8 = 3;
 const CHECKSUM: u8 = 4;
 const MARKER: u8 = 5;
-/// Stands in the place of a type for bytes that are written without a frame.
+/// A pseudo record type for raw bytes that are written without a frame.
 const UNFRAMED: u8 = 0;
-/// Small, because the log allocates its last segment.
+/// The segment size is small, because the WAL preallocates its last segment.
 const SEGMENT_BYTES: u64 = 512;
 
-/// The size of the pages that `bolt` writes.
+/// The page size that `bolt` writes.
 const PAGE_BYTES: usize = 4096;
-/// Twice the size of the largest generated database.
+/// Twice the number of pages in the largest generated database.
 const PAGES_MAX: usize = 32;
 
-/// A log. Each section is the type and the data of a record. A checksum record begins a segment.
+/// Generates a WAL. Each section is the type and data of one record, and a checksum record starts a
+/// new segment.
 pub(crate) fn log(random: &mut Rng) -> Vec<u8> {
     let record = |kind, fields: &[u64]| [vec![kind], numbers(fields)].concat();
     let head = [vec![CHECKSUM], record(METADATA, &[1, 2])];
@@ -56,12 +58,12 @@ pub(crate) fn log(random: &mut Rng) -> Vec<u8> {
     join(&records)
 }
 
-/// A log that can be opened can be read, and is the same when it is opened again.
+/// Checks that a WAL that opens can be read, and has the same contents when it is reopened.
 pub(crate) fn check_log(input: &[u8]) -> bool {
     let (disk, directory) = (SimulatedDisk::new(0), Path::new("/wal"));
     disk.create_dir(directory).expect("the disk has no faults");
     for (sequence, bytes) in segments(input).iter().enumerate() {
-        // With these indexes in their names, no segment counts as trimmed.
+        // The indexes in the file names are chosen so that no segment counts as trimmed.
         let first = if sequence == 0 { 0 } else { u64::MAX };
         let file = disk.create(&directory.join(format!("{sequence:016x}-{first:016x}.wal")));
         file.and_then(|file| file.write_at(bytes, 0)).expect("the disk has no faults");
@@ -78,7 +80,7 @@ pub(crate) fn check_log(input: &[u8]) -> bool {
     true
 }
 
-/// The segments with the records of an input, and with correct lengths and checksums.
+/// Encodes the records of an input as WAL segments, with correct lengths and checksums.
 fn segments(input: &[u8]) -> Vec<Vec<u8>> {
     let (mut segments, mut checksum) = (Vec::<Vec<u8>>::new(), 0);
     for (kind, data) in split(input).into_iter().filter_map(<[u8]>::split_first) {
@@ -105,7 +107,7 @@ fn entries_of(opened: &Opened) -> Vec<Entry> {
     (first.0..=last.0).map(Index).flat_map(read).collect()
 }
 
-/// A database. Each section is a page without the zeros at its end.
+/// Generates a bbolt database. Each section is one page without its trailing zeros.
 pub(crate) fn database(random: &mut Rng) -> Vec<u8> {
     let mut writer = bolt::BoltWriter::new(Vec::new());
     for bucket in ["key", "meta"] {
@@ -124,7 +126,8 @@ pub(crate) fn database(random: &mut Rng) -> Vec<u8> {
     join(&file.chunks(PAGE_BYTES).map(|page| &page[..used(page)]).collect::<Vec<_>>())
 }
 
-/// Appends a list with one free page, and that page. etcd can write such a list, and `bolt` cannot.
+/// Appends a freelist with one free page, and that page. etcd can write a freelist, but our `bolt`
+/// writer cannot.
 fn add_freelist(file: &mut Vec<u8>) {
     const KIND_AND_COUNT: u64 = 0x1_0010;
     let (length, page) = (file.len(), (file.len() / PAGE_BYTES) as u64);
@@ -135,7 +138,7 @@ fn add_freelist(file: &mut Vec<u8>) {
     }
 }
 
-/// A database that passes its own check can be read in all ways.
+/// Checks that a database that passes its consistency check can be read by scans and by lookups.
 pub(crate) fn check_database(input: &[u8]) -> bool {
     let mut file = NamedTempFile::new().expect("a temporary file can be created");
     for (number, section) in split(input).into_iter().take(PAGES_MAX).enumerate() {
@@ -156,7 +159,7 @@ pub(crate) fn check_database(input: &[u8]) -> bool {
     is_valid
 }
 
-/// Checks that lookups find the records of a scan.
+/// Checks that point lookups return the same records as a scan.
 fn compare_reads(reader: &bolt::BoltReader) -> Result<(), bolt::Error> {
     for bucket in reader.buckets()? {
         let last = reader.last(&bucket)?;
@@ -170,7 +173,7 @@ fn compare_reads(reader: &bolt::BoltReader) -> Result<(), bolt::Error> {
     Ok(())
 }
 
-/// A manifest, with or without the envelope that contains its checksum.
+/// Generates a backup manifest, with or without the envelope that contains its checksum.
 pub(crate) fn manifest(random: &mut Rng) -> Vec<u8> {
     let time = pick_word(random, "2030-01-02T03:04:05.678Z 1969-12-31T23:59:59.9999+01:00");
     let fields = json!({
@@ -196,7 +199,7 @@ pub(crate) fn manifest(random: &mut Rng) -> Vec<u8> {
     }
 }
 
-/// A manifest survives being written and read.
+/// Checks that a manifest round-trips.
 pub(crate) fn check_manifest(input: &[u8]) -> bool {
     let read =
         backup::fuzzing::decode(input).or_else(|_| serde_json::from_slice::<Manifest>(input));
@@ -211,7 +214,7 @@ pub(crate) fn time_map(random: &mut Rng) -> Vec<u8> {
     TimeMap::from_iter(samples).as_bytes().to_vec()
 }
 
-/// A map survives being written and read, and offers only revisions that it contains.
+/// Checks that a time map round-trips, and that lookups return only revisions that it contains.
 pub(crate) fn check_time_map(input: &[u8]) -> bool {
     let map = TimeMap::decode(input);
     assert_eq!(TimeMap::decode(map.as_bytes()), map);
@@ -227,7 +230,8 @@ pub(crate) fn check_time_map(input: &[u8]) -> bool {
     !input.is_empty() && map.as_bytes() == input
 }
 
-/// The changes of a redo record, without the checksum that would reject every mutation.
+/// Generates the payload of a redo record. The checksum is omitted, because it would reject every
+/// mutation.
 pub(crate) fn redo_record(random: &mut Rng) -> Vec<u8> {
     let changes = (0..random.u8(1..5)).flat_map(|_| {
         let key = vec![random.u8(..); random.usize(1..20)];
@@ -237,7 +241,7 @@ pub(crate) fn redo_record(random: &mut Rng) -> Vec<u8> {
     changes.collect()
 }
 
-/// Valid changes have only one encoding.
+/// Checks that a valid payload re-encodes to the same bytes.
 pub(crate) fn check_redo_record(input: &[u8]) -> bool {
     let again = backend_lsm::fuzzing::reencode_changes(input);
     again.inspect(|again| assert_eq!(again, input)).is_some()

@@ -1,16 +1,17 @@
-//! Builds, splits and mutates inputs.
+//! Builds, splits and mutates fuzz inputs. An input consists of sections, divided by a separator.
 
 use fastrand::Rng;
 
-/// Stands between the sections of an input. Unlike a length, it survives insertions.
+/// The separator between the sections of an input. Unlike a length prefix, it stays valid when a
+/// mutation inserts bytes.
 const SEPARATOR: [u8; 3] = [0xfa, b'|', 0xfa];
 
-/// An input with these sections.
+/// Joins sections into one input.
 pub fn join(sections: &[impl AsRef<[u8]>]) -> Vec<u8> {
     sections.iter().map(AsRef::as_ref).collect::<Vec<_>>().join(&SEPARATOR[..])
 }
 
-/// Changes some bytes at one place.
+/// Mutates a few bytes at one random position.
 pub fn mutate(random: &mut Rng, bytes: &mut Vec<u8>) {
     let start = random.usize(..=bytes.len());
     let end = bytes.len().min(start + pick(random, &[0, 1, 1, 1, 2, 4, 8, 32]));
@@ -25,7 +26,7 @@ pub fn mutate(random: &mut Rng, bytes: &mut Vec<u8>) {
     bytes.splice(start..end, new);
 }
 
-/// The sections of an input. There is at least one.
+/// Splits an input into its sections. There is always at least one.
 pub(crate) fn split(mut input: &[u8]) -> Vec<&[u8]> {
     let (mut sections, mut length) = (Vec::new(), 0);
     while length < input.len() {
@@ -40,7 +41,7 @@ pub(crate) fn split(mut input: &[u8]) -> Vec<&[u8]> {
     sections
 }
 
-/// An input in chunks, as a network could deliver it.
+/// Splits an input into small chunks, as a network might deliver it.
 pub(crate) fn chunks(input: &[u8]) -> Vec<&[u8]> {
     input.chunks(1 + input.len() % 23).collect()
 }
@@ -49,12 +50,12 @@ pub(crate) fn pick<T: Clone>(random: &mut Rng, choices: &[T]) -> T {
     choices[random.usize(..choices.len())].clone()
 }
 
-/// One of the words between spaces.
+/// Picks a random word from a space-separated list.
 pub(crate) fn pick_word(random: &mut Rng, words: &'static str) -> &'static str {
     pick(random, &words.split(' ').collect::<Vec<_>>())
 }
 
-/// Between one and `count_max` generated values.
+/// Generates between one and `count_max` values.
 pub(crate) fn several<T>(
     random: &mut Rng,
     count_max: usize,
@@ -63,7 +64,7 @@ pub(crate) fn several<T>(
     (0..random.usize(1..=count_max)).map(|_| generate(random)).collect()
 }
 
-/// A number that is usually small, and otherwise at the limit of a type.
+/// Generates a number that is usually small, and otherwise at the boundary of an integer type.
 pub(crate) fn number(random: &mut Rng) -> u64 {
     match random.u8(..8) {
         0 => pick(random, &[u32::MAX.into(), u64::MAX >> 1, 1 << 63, u64::MAX - 1, u64::MAX]),

@@ -1,15 +1,16 @@
 //! Fuzzes the parsers of etcdd.
 //!
 //! Each [`Target`] generates its own seeds, and checks one input at a time. A check panics if the
-//! parser panics, allocates too much, or reads back something else than it has written. Checks
-//! compute checksums and signatures themselves, so that mutations reach the code behind them.
+//! parser panics, allocates too much memory, or fails to round-trip a value. Checks compute
+//! checksums and signatures themselves, so that mutated inputs reach the code behind the
+//! validation.
 //!
-//! The tests of this crate run the targets with [`mutate`] and fixed seeds. `cargo xtask fuzz` runs
-//! them with libFuzzer. A crate opens its private parsers with its feature `fuzzing`.
+//! This crate's tests run the targets with [`mutate`] and fixed seeds. `cargo xtask fuzz` runs them
+//! with libFuzzer. Other crates expose their private parsers through their `fuzzing` feature.
 //!
 //! # Where to start
 //!
-//! [`TARGETS`].
+//! Start with [`TARGETS`].
 
 pub mod certificates;
 mod configuration;

@@ -1,11 +1,11 @@
-//! Measures the memory that a thread allocates.
+//! A global allocator that measures a thread's peak memory use.
 #![expect(unsafe_code, reason = "the trait of allocators is unsafe")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::thread;
 
-/// Runs a function. Also returns the most bytes that it has held at a time.
+/// Runs a function, and returns its result and its peak heap usage in bytes.
 pub(crate) fn with_peak<T>(run: impl FnOnce() -> T) -> (T, usize) {
     LIVE_AND_PEAK.set((0, 0));
     (run(), LIVE_AND_PEAK.get().1)
@@ -23,12 +23,12 @@ static ALLOCATOR: CountingAllocator = CountingAllocator;
 // SAFETY: `System` does the work. The counters neither allocate nor panic.
 unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // The parser of YAML catches its library's panics. Their backtraces take megabytes.
+        // Do not count the backtraces of panics that the YAML parser catches, which take megabytes.
         let bytes = if thread::panicking() { 0 } else { layout.size() };
         let (live, peak) = LIVE_AND_PEAK.get();
         let live = live.saturating_add(bytes);
         LIVE_AND_PEAK.set((live, peak.max(live)));
-        // SAFETY: the caller meets the same conditions.
+        // SAFETY: the caller upholds the same contract that `System::alloc` requires.
         unsafe { System.alloc(layout) }
     }
 

@@ -1,4 +1,5 @@
-//! Both protocols between members, from the bytes of a connection to raft's messages.
+//! Fuzz targets for etcdd's native peer protocol and for etcd's, from the bytes of a connection to
+//! Raft messages.
 
 use bytes::Bytes;
 use fastrand::Rng;
@@ -17,10 +18,10 @@ use crate::protobuf::{delimited, numbers, varint};
 const FROM: NodeId = NodeId(1);
 const TO: NodeId = NodeId(2);
 
-/// A receiver may allocate this much before a frame arrives.
+/// The frame size limit, which a receiver may allocate before a frame has arrived.
 const FRAME_BYTES_MAX: usize = 64 << 10;
 
-/// Frames with their lengths, or a single frame, question or introduction.
+/// Generates length-prefixed frames, or a single frame, peer request or hello.
 pub(crate) fn native_stream(random: &mut Rng) -> Vec<u8> {
     let frame = |random: &mut Rng| [vec![1], raft_message(random)].concat();
     let with_length = |frame: Vec<u8>| [&(frame.len() as u32).to_be_bytes(), &*frame].concat();
@@ -37,12 +38,13 @@ pub(crate) fn native_stream(random: &mut Rng) -> Vec<u8> {
     }
 }
 
-/// Both transports find the same frames in any chunks. All contents survive being sent on.
+/// Checks that the gRPC and QUIC transports decode the same frames however the input is chunked,
+/// and that all contents round-trip.
 pub(crate) fn check_native_stream(input: &[u8]) -> bool {
     let mut frames = transport_grpc::fuzzing::decode_frames(input, FRAME_BYTES_MAX);
     let quic_frames = transport_quic::fuzzing::decode_frames(&chunks(input), FRAME_BYTES_MAX);
     assert_eq!(quic_frames, transport_quic::fuzzing::decode_frames(&[input], FRAME_BYTES_MAX));
-    // QUIC has no answers to pings, so it stops at the first.
+    // QUIC has no ping responses, so its decoder stops at the first one.
     assert!(frames.starts_with(&quic_frames));
     if let Some(record) = reencode_hello(input) {
         assert_eq!(reencode_hello(&record), Some(record));
@@ -57,7 +59,7 @@ pub(crate) fn check_native_stream(input: &[u8]) -> bool {
     check_frames(&frames)
 }
 
-/// One of etcd's two streams, the body of a response, or the v2 store in a snapshot.
+/// Generates one of etcd's two Raft stream formats, a response body, or the v2 store of a snapshot.
 pub(crate) fn etcd_stream(random: &mut Rng) -> Vec<u8> {
     let with_length = |bytes: Vec<u8>| [&(bytes.len() as u64).to_be_bytes(), &*bytes].concat();
     let one = 1_u64.to_be_bytes().to_vec();
@@ -71,14 +73,15 @@ pub(crate) fn etcd_stream(random: &mut Rng) -> Vec<u8> {
         ),
         3..8 => several(random, 3, raft_message).into_iter().flat_map(with_length).collect(),
         _ => {
-            // A whole append, a keep-alive, and a continuation with one entry and a commit index.
+            // A full `MsgApp`, a keep-alive, and a continuation with one entry and a commit index.
             let whole = [vec![2], with_length(raft_message(random))].concat();
             [whole, vec![0, 1], one.clone(), with_length(numbers(&[0, 3, 2])), one].concat()
         }
     }
 }
 
-/// A stream has the same messages in any chunks. All contents survive being sent on.
+/// Checks that a stream decodes to the same messages however it is chunked, and that all contents
+/// round-trip.
 pub(crate) fn check_etcd_stream(input: &[u8]) -> bool {
     let frames_in = |chunks: &[&[u8]]| {
         transport_etcd::fuzzing::decode_frames(chunks, FROM, TO, FRAME_BYTES_MAX)
@@ -135,7 +138,7 @@ fn raft_message(random: &mut Rng) -> Vec<u8> {
     [head, body, rest, delimited(12, pick(random, &["", "CampaignTransfer"]))].concat()
 }
 
-/// Returns whether a frame contains a message.
+/// Checks that the messages in `frames` round-trip. Returns whether there are any.
 fn check_frames(frames: &[Bytes]) -> bool {
     let messages: Vec<_> = frames.iter().flat_map(|bytes| frame::decode(FROM, TO, bytes)).collect();
     for decoded in &messages {
@@ -149,7 +152,8 @@ fn check_response(response: PeerResponse) {
     assert_eq!(PeerResponse::from_wire(&response.clone().into_wire()), Some(response));
 }
 
-/// The text form of a timeline.
+/// Generates the text form of a timeline, which identifies a cluster's history across restores and
+/// forced starts.
 pub(crate) fn timeline(random: &mut Rng) -> Vec<u8> {
     let mut text = format!("{:x}", random.u8(..4));
     for _ in 0..random.u8(..4) {
@@ -159,7 +163,8 @@ pub(crate) fn timeline(random: &mut Rng) -> Vec<u8> {
     text.into_bytes()
 }
 
-/// A timeline survives being written and read, and both sides agree on whether it conflicts.
+/// Checks that a timeline round-trips, and that [`TimelineGate`] and a direct comparison agree on
+/// whether it conflicts.
 pub(crate) fn check_timeline(input: &[u8]) -> bool {
     let own: Timeline = "2,1@5+7".parse().expect("it is valid");
     let Ok(Ok(other)) = str::from_utf8(input).map(str::parse::<Timeline>) else { return false };

@@ -9,26 +9,27 @@ use crate::input::{number, pick_word};
 /// Enough for the operations of a nested transaction.
 const DEPTH_MAX: usize = 4;
 
-/// A message of this type. There are few keys and names, so that messages refer to each other.
+/// Generates a random message of type `kind`. It uses few distinct keys and names, so that messages
+/// refer to each other.
 pub(crate) fn message(random: &mut Rng, kind: &MessageDescriptor) -> Vec<u8> {
     nested(random, kind, 0)
 }
 
-/// A field with a number.
+/// Encodes a varint field.
 pub(crate) fn varint(tag: u32, value: u64) -> Vec<u8> {
     let mut field = Vec::new();
     encoding::uint64::encode(tag, &value, &mut field);
     field
 }
 
-/// A field with bytes, a text or a message.
+/// Encodes a length-delimited field: bytes, a string or a message.
 pub(crate) fn delimited(tag: u32, value: impl Into<Vec<u8>>) -> Vec<u8> {
     let mut field = Vec::new();
     encoding::bytes::encode(tag, &value.into(), &mut field);
     field
 }
 
-/// A message with these numbers in its fields 1, 2 and so on.
+/// Encodes a message with `values` as varints in fields 1, 2 and so on.
 pub(crate) fn numbers(values: &[u64]) -> Vec<u8> {
     (1..).zip(values).flat_map(|(tag, value)| varint(tag, *value)).collect()
 }

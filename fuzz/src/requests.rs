@@ -1,4 +1,4 @@
-//! What clients send: JSON, the forms of the v2 API, and tokens.
+//! Fuzz targets for client input: JSON gateway requests, v2 API forms, and auth tokens.
 
 use std::io::Write;
 use std::sync::LazyLock;
@@ -32,7 +32,7 @@ static JWT: LazyLock<Box<Jwt>> = LazyLock::new(|| {
     }
 });
 
-/// A byte that selects the type of the requests, and their texts.
+/// Generates a byte that selects a request type, followed by JSON requests of that type.
 pub(crate) fn json(random: &mut Rng) -> Vec<u8> {
     let choice = random.usize(..REQUEST_TYPES.len());
     let kind = &REQUEST_TYPES[choice];
@@ -42,7 +42,7 @@ pub(crate) fn json(random: &mut Rng) -> Vec<u8> {
     [&[choice as u8], text.as_bytes()].concat()
 }
 
-/// A request survives being converted to protobuf and back.
+/// Checks that a request round-trips between JSON and protobuf.
 pub(crate) fn check_json(input: &[u8]) -> bool {
     let Some((choice, body)) = input.split_first() else { return false };
     let kind = &REQUEST_TYPES[usize::from(*choice) % REQUEST_TYPES.len()];
@@ -56,7 +56,7 @@ pub(crate) fn check_json(input: &[u8]) -> bool {
     !messages.is_empty()
 }
 
-/// The sections are a header, a path and a form.
+/// Generates a v2 request as three sections: a header value, a path and a form.
 pub(crate) fn form(random: &mut Rng) -> Vec<u8> {
     const SWITCHES: &str =
         "dir noValueOnSuccess prevExist quorum recursive refresh sorted stream wait";
@@ -73,7 +73,7 @@ pub(crate) fn form(random: &mut Rng) -> Vec<u8> {
     ])
 }
 
-/// A value survives being escaped.
+/// Checks that a form value round-trips through percent-encoding.
 pub(crate) fn check_form(input: &[u8]) -> bool {
     let [header, path, form] = split(input)[..] else { return false };
     let Some(value) = v2::fuzzing::value(path, form) else { return false };
@@ -82,7 +82,7 @@ pub(crate) fn check_form(input: &[u8]) -> bool {
     v2::fuzzing::is_known_header(header)
 }
 
-/// The header and the claims of a token as two sections, or the options of `--auth-token`.
+/// Generates a JWT header and its claims as two sections, or a value for `--auth-token`.
 pub(crate) fn token(random: &mut Rng) -> Vec<u8> {
     let header = json!({ "alg": pick_word(random, "HS256 HS256 HS256 RS256 none"), "typ": "JWT" });
     let claims =
@@ -93,12 +93,13 @@ pub(crate) fn token(random: &mut Rng) -> Vec<u8> {
     }
 }
 
-/// A token is valid only with its signature, and its claims survive being signed again.
+/// Checks that a token is valid only with the right signature, and that its claims round-trip
+/// through signing.
 pub(crate) fn check_token(input: &[u8]) -> bool {
     let (now, text) = (UNIX_EPOCH + Duration::from_secs(1), String::from_utf8_lossy(input));
     assert_eq!(JWT.verify(&text, now), None);
     let [header, claims] = split(input)[..] else {
-        // The options for keys would open the files that the input names.
+        // Skip the key options, which would open the files that the input names.
         return !text.contains("-key") && AuthToken::parse(&text).is_ok();
     };
     let signed = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims));

@@ -1,4 +1,4 @@
-//! The list of targets.
+//! Lists the fuzz targets, each with its seed generator and its check.
 
 use fastrand::Rng;
 
@@ -24,15 +24,17 @@ pub const TARGETS: &[Target] = &[
     target("wal", files::log, files::check_log),
 ];
 
-/// Enough for most kinds of input that a generator knows.
+/// The number of seeds per target. It is enough to cover most kinds of input that a generator
+/// produces.
 const SEEDS: u64 = 128;
 
-/// The memory for any input. It also covers the check's own copies, and tables that are built once.
+/// The memory allowance for any input. It also covers the check's own copies, and lazily built
+/// tables.
 const BASE_BYTES_MAX: usize = 2 << 20;
-/// The further memory for each byte of an input.
+/// The additional memory allowance per input byte.
 const GROWTH_MAX: usize = 16;
 
-/// A group of parsers with one format of input.
+/// A fuzz target: a group of parsers that share one input format.
 pub struct Target {
     /// The name for `cargo xtask fuzz`.
     pub name: &'static str,
@@ -41,12 +43,12 @@ pub struct Target {
 }
 
 impl Target {
-    /// The target with this name.
+    /// Looks up a target by name.
     pub fn named(name: &str) -> Option<&'static Self> {
         TARGETS.iter().find(|target| target.name == name)
     }
 
-    /// The inputs from which mutations start. They are always the same, and many are valid.
+    /// Returns the seed corpus. It is deterministic, and many of its inputs are valid.
     pub fn seeds(&self) -> Vec<Vec<u8>> {
         (0..SEEDS).map(|seed| (self.generate)(&mut Rng::with_seed(seed))).collect()
     }
@@ -55,7 +57,7 @@ impl Target {
     ///
     /// # Panics
     ///
-    /// When the input reveals a bug.
+    /// Panics if the input reveals a bug.
     pub fn check(&self, input: &[u8]) -> bool {
         let (is_accepted, bytes) = memory::with_peak(|| (self.check)(input));
         let length = input.len();

@@ -12,7 +12,7 @@ pub(super) const IDENTIFIER: u8 = 0x06;
 pub(super) const SEQUENCE: u8 = 0x30;
 pub(super) const SET: u8 = 0x31;
 
-/// The tags that occur in certificates, and one of several bytes.
+/// The tags that occur in certificates, plus the first byte of a multi-byte tag.
 const TAGS: &[u8] =
     b"\x01\x02\x03\x04\x05\x06\x0c\x13\x17\x18\x1e\x1f\x30\x31\x80\x81\x82\x86\x87\xa0\xa1\xa3";
 
@@ -30,7 +30,8 @@ pub(super) fn sequence(elements: &[Vec<u8>]) -> Vec<u8> {
     element(SEQUENCE, elements.concat())
 }
 
-/// The tags and contents of the elements at the beginning, and the remaining bytes.
+/// Parses elements from the start of `bytes`. Returns their tags and contents, and the remaining
+/// bytes.
 pub(super) fn elements(mut bytes: &[u8]) -> (Vec<(u8, &[u8])>, &[u8]) {
     let mut found = Vec::new();
     loop {
@@ -48,13 +49,13 @@ pub(super) fn elements(mut bytes: &[u8]) -> (Vec<(u8, &[u8])>, &[u8]) {
     (found, bytes)
 }
 
-/// Changes one element at any depth. The lengths of the elements around it stay correct.
+/// Mutates one element at any depth, while keeping the lengths of the enclosing elements correct.
 pub(super) fn mutate(random: &mut Rng, bytes: &[u8]) -> Vec<u8> {
     let (found, rest) = elements(bytes);
     if found.is_empty() || !rest.is_empty() {
         return with_changed_bytes(random, bytes);
     }
-    // Of two elements, the longer one has more to change.
+    // Pick the longer of two random elements, because it offers more to mutate.
     let candidates = [(); 2].map(|()| random.usize(..found.len()));
     let chosen =
         candidates[usize::from(found[candidates[1]].1.len() > found[candidates[0]].1.len())];

@@ -11,14 +11,15 @@ use super::der::{
 use super::signers::{FAST_SIGNERS, SIGNERS};
 use crate::input::{mutate, pick, pick_word, several};
 
-/// The extensions that a chain varies. If it varied all, hardly any chain would be valid.
+/// The group of extensions that one chain varies. If a chain varied all of them, hardly any chain
+/// would be valid.
 #[derive(Clone, Copy)]
 pub(super) enum ExtensionGroup {
-    /// Names and constraints with this tag.
+    /// SANs and name constraints with this `GeneralName` tag.
     Names(u8),
     Policies,
     Usages,
-    /// Extensions that are only parsed.
+    /// Extensions that are parsed, but do not affect verification.
     References,
 }
 
@@ -45,7 +46,7 @@ const URIS: &str = "spiffe://a.test/b%20%ff?c#d https://u:p@b.a.test:1 s://a.tes
                     s://a.test/%";
 const ADDRESSES: &str = "10.0.0.0 10.0.0.1 10.0.0.9 9.0.0.0 :: ::1 ::ffff:10.0.0.1";
 
-/// The owner of a certificate.
+/// The subject of a certificate, with its key.
 #[derive(Clone)]
 pub(super) struct Subject {
     pub(super) signer: usize,
@@ -55,17 +56,17 @@ pub(super) struct Subject {
 }
 
 impl Subject {
-    /// A subject with `height` certificates below it.
+    /// Generates a subject that has `height` certificates below it in the chain.
     pub(super) fn new(random: &mut Rng, height: usize) -> Self {
         let signers = if random.u8(..4) == 0 { SIGNERS.len() } else { FAST_SIGNERS };
         let signer = random.usize(..signers);
-        // Some subjects have the name of their issuer.
+        // Some subjects have the same name as their issuer.
         let number = height + usize::from(random.u8(..6) == 0);
         let key = SIGNERS[signer].public_key.clone();
         Self { signer, name: name(random, number), key, is_ca: height > 0 }
     }
 
-    /// The same subject with a key of X25519 or DSA, or with an invalid point.
+    /// Replaces the subject's key with an X25519 key, a DSA key or an invalid curve point.
     pub(super) fn with_unusable_key(self, random: &mut Rng) -> Self {
         let number = element(INTEGER, [pick(random, &[0, 5, 5, 0xff])]);
         let dsa = [
@@ -109,7 +110,8 @@ pub(super) fn signed_fields(
     .concat()
 }
 
-/// A name with common names in any type of string.
+/// Generates a distinguished name, sometimes with a second common name in another ASN.1 string
+/// type.
 pub(super) fn name(random: &mut Rng, number: usize) -> Vec<u8> {
     let attribute = |tag, text: String| {
         element(SET, sequence(&[element(IDENTIFIER, [0x55, 4, 3]), element(tag, text)]))
@@ -146,15 +148,15 @@ fn extensions(random: &mut Rng, subject: &Subject, group: ExtensionGroup) -> Vec
     all.into_iter().map(write).collect()
 }
 
-/// An identifier and a value.
+/// The OID and the value of an extension.
 type Extension = (Vec<u8>, Vec<u8>);
 
-/// The extension with this number below 2.5.29.
+/// Returns the extension with the OID 2.5.29.`number`.
 fn standard(number: u8, value: Vec<u8>) -> Extension {
     (vec![0x55, 0x1d, number], value)
 }
 
-/// Alternative names, or name constraints.
+/// Generates SANs or name constraints.
 fn names(random: &mut Rng, subject: &Subject, tag: u8) -> Vec<Extension> {
     let name = |random: &mut Rng| match tag {
         ADDRESS => element(tag, address(random)),
@@ -199,7 +201,7 @@ fn network(random: &mut Rng) -> Vec<u8> {
     [&address, &mask[mask.len() - address.len()..]].concat()
 }
 
-/// Policies, their mappings, their constraints, and the limit for the policy that stands for all.
+/// Generates certificate policies, policy mappings, policy constraints and `inhibitAnyPolicy`.
 fn policies(random: &mut Rng) -> Vec<Extension> {
     let mut ids =
         [&[0x2a, 1][..], &[0x2a, 2], &[0x55, 0x1d, 32, 0]].map(|id| element(IDENTIFIER, id));
@@ -217,7 +219,7 @@ fn policies(random: &mut Rng) -> Vec<Extension> {
     ]
 }
 
-/// The key usage and the extended key usage.
+/// Generates the key usage and extended key usage extensions.
 fn usages(random: &mut Rng) -> Vec<Extension> {
     let purpose = |random: &mut Rng| match pick(random, &[0, 1, 2, 2, 3]) {
         0 => element(IDENTIFIER, [0x55, 0x1d, 37, 0]),
@@ -229,8 +231,8 @@ fn usages(random: &mut Rng) -> Vec<Extension> {
     ]
 }
 
-/// The identifiers of keys, the addresses of revocation lists and authorities, and a private
-/// extension with a number at Go's limit.
+/// Generates key identifiers, CRL distribution points, the AIA extension, and a private extension
+/// whose OID has an arc at the limit of what Go accepts.
 fn references(random: &mut Rng) -> Vec<Extension> {
     let uri = element(URI, "http://a.test");
     let access = sequence(&[element(IDENTIFIER, [0x2b, 6, 1, 5, 5, 7, 48, 1]), uri.clone()]);

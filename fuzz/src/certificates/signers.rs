@@ -9,10 +9,10 @@ use tls::rustls::{SignatureScheme, sign};
 
 use super::der::{SEQUENCE, element};
 
-/// The number of signers with Ed25519. They come first, and are the fastest.
+/// The number of Ed25519 signers. They come first in [`SIGNERS`], and are the fastest.
 pub(super) const FAST_SIGNERS: usize = 3;
 
-/// Each key with each of the algorithms that fit it.
+/// One signer for each combination of a key and a signature algorithm that it supports.
 pub(super) static SIGNERS: LazyLock<Vec<Signer>> = LazyLock::new(|| {
     let mut signers = Vec::new();
     for key in PrivateKeyDer::pem_slice_iter(include_bytes!("keys.pem")) {

@@ -1,8 +1,8 @@
-//! Inputs that libFuzzer has found, reduced to their cause.
+//! Regression tests for inputs that libFuzzer has found, each minimized to its cause.
 
 use fuzz::{Target, join};
 
-/// The varint of `u64::MAX`.
+/// `u64::MAX`, encoded as a varint.
 const HIGHEST: &[u8] = b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01";
 
 fn accepts(target: &str, sections: &[&[u8]]) -> bool {
@@ -11,7 +11,7 @@ fn accepts(target: &str, sections: &[&[u8]]) -> bool {
 
 #[test]
 fn a_wal_with_index_u64_max_is_rejected() {
-    // These records end with the key of their index.
+    // Each record ends with the protobuf tag of its index field, and the value is appended below.
     let (entry, hard_state, marker) = (b"\x02\x18", b"\x03\x18", b"\x05\x08");
     for records in [[entry, entry], [marker, hard_state]] {
         for (index, is_valid) in [(&[1][..], true), (HIGHEST, false)] {

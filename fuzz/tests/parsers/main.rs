@@ -1,4 +1,4 @@
-//! Runs all targets without libFuzzer, and compares the verifier of certificates with Go's.
+//! Runs all fuzz targets without libFuzzer, and compares the certificate verifier with Go's.
 
 mod findings;
 mod verifier;
@@ -8,7 +8,8 @@ use std::{env, panic};
 use fastrand::Rng;
 use fuzz::{TARGETS, mutate};
 
-/// The size of a test: the number in a variable, or one that takes seconds.
+/// Returns a test's iteration count: the value of an environment variable, or a default that takes
+/// a few seconds.
 fn iterations(env_var: &str, default: u64) -> u64 {
     env::var(env_var).map_or(default, |number| number.parse().expect("the variable is a number"))
 }

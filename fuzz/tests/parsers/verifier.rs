@@ -1,4 +1,4 @@
-//! Compares the verifier of certificates with Go's `crypto/x509`.
+//! Compares the certificate verifier with Go's `crypto/x509`.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::iterations;
 
-/// A seed beyond the usual ones. Its certificate has a further element after its version.
+/// A seed outside the default range, whose certificate has an extra element after its version.
 const RARE_SEED: u64 = 3532;
 
 #[test]
@@ -51,7 +51,7 @@ fn no_chain_is_accepted_that_go_rejects() {
     }
     assert!(laxer.is_empty(), "only Go rejects these seeds: {laxer:?}");
     assert!(accepted > count / 10, "too few chains are valid");
-    // The module `x509` of `tls` lists the oddities that only Go accepts.
+    // The `tls::x509` module lists the oddities that only Go accepts.
     assert!(only_go <= count / 200, "etcdd rejects too many valid chains");
 }
 
