@@ -1,4 +1,4 @@
-//! Limits the memory of members.
+//! Limits the memory of members by running them in a Linux cgroup (v1 or v2).
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,8 @@ use crate::member::Member;
 pub struct Cgroup(PathBuf);
 
 impl Cgroup {
-    /// `None` if this process may not limit the memory of its children.
+    /// Creates a child of this process's cgroup with a memory limit. Returns `None` if this process
+    /// is not allowed to do so.
     pub fn new(name: &str, limit_mib: usize) -> Option<Self> {
         let own = fs::read_to_string("/proc/self/cgroup").ok()?;
         let versions =
@@ -25,7 +26,7 @@ impl Cgroup {
         })
     }
 
-    /// Runs the member in this cgroup from its next start on.
+    /// Runs the member in this cgroup, beginning with its next start.
     pub fn add(&self, member: &mut Member) {
         let enter = r#"echo $$ >"$0/cgroup.procs" && exec "$@""#;
         member.set_launcher(&["sh", "-c", enter, self.0.to_str().expect("the path is text")]);

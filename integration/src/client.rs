@@ -20,18 +20,18 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{self, Channel, Endpoint};
 use ureq::Agent;
 
-/// A server times out a request after 7 s (5 s and two election timeouts). The client waits longer,
-/// so that it receives the server's error.
+/// A server times out a request after 7 s (5 s plus two election timeouts). The client waits
+/// longer, so that it receives the server's error.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// The number of records in one page of a long read.
+/// The page size of a paginated range read, in keys.
 const PAGE_LEN: i64 = 1_000;
 
-/// The error for a user that authenticates while authentication is disabled.
+/// The error that `Authenticate` returns while authentication is disabled.
 const AUTH_NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
 
 /// A client that sends requests to one of several members, and switches to the next member after a
-/// failure. It never repeats a request, so every request is executed at most once.
+/// failure. It never retries, so every request is executed at most once.
 #[derive(Debug)]
 pub struct Client {
     runtime: Runtime,
@@ -45,11 +45,11 @@ pub struct Client {
     connection: Option<Connection>,
 }
 
-/// A user of the cluster. In tests, the password of each user is its name.
+/// The name of an etcd user. In tests, each user's password equals the name.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct User(pub &'static str);
 
-/// How a client opens its gRPC connections. The default one uses no TLS.
+/// Opens the gRPC connections of a client. The default dialer does not use TLS.
 #[derive(Clone)]
 pub struct Dialer(Arc<dyn Fn(Endpoint) -> DialFuture + Send + Sync>);
 
@@ -57,7 +57,8 @@ type DialFuture = Pin<Box<dyn Future<Output = Result<Channel, transport::Error>>
 
 pub(crate) type Connection = InterceptedService<Channel, TokenInterceptor>;
 
-/// Adds the token of a user to each request; `None` if authentication is disabled.
+/// Adds the auth token to each request. The token is `None` if there is no user, or if
+/// authentication is disabled.
 #[derive(Clone)]
 pub(crate) struct TokenInterceptor(Option<MetadataValue<Ascii>>);
 
@@ -73,10 +74,10 @@ impl Interceptor for TokenInterceptor {
     }
 }
 
-/// Why a request failed.
+/// The reason why a request failed.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum RequestError {
-    /// The server answered with an error. After some errors, such as a timeout, the request may
+    /// The server responded with an error. After some errors, such as a timeout, the request may
     /// still have been executed.
     #[error("refused with code {code}: {message}")]
     Rejected {
@@ -85,7 +86,7 @@ pub enum RequestError {
         /// etcd's error text.
         message: String,
     },
-    /// No valid answer was received, for this reason.
+    /// No valid response arrived. The string describes the connection error or the timeout.
     #[error("no answer: {0}")]
     NoResponse(String),
 }
@@ -104,26 +105,26 @@ pub enum Consistency {
 pub struct Record {
     /// The key.
     pub key: String,
-    /// Its value.
+    /// The value.
     pub value: String,
-    /// The revision that created it.
+    /// The revision at which the key was created.
     pub create_revision: i64,
-    /// The revision that wrote it last.
+    /// The revision at which the key was last modified.
     pub mod_revision: i64,
-    /// How often it was written since its creation.
+    /// The number of writes to the key since its creation.
     pub version: i64,
 }
 
 /// The status that a member reports.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Status {
-    /// The member's id.
+    /// The member ID.
     pub member_id: u64,
-    /// The id of the leader, as far as this member knows; 0 if it knows no leader.
+    /// The ID of the leader that this member knows, or 0 if it knows none.
     pub leader: u64,
     /// The newest revision that this member has applied.
     pub revision: i64,
-    /// The raft term.
+    /// The Raft term.
     pub raft_term: u64,
     /// Whether the member is a learner.
     pub is_learner: bool,
@@ -132,7 +133,7 @@ pub struct Status {
 }
 
 impl Dialer {
-    /// A dialer that calls this function for each connection.
+    /// Creates a dialer that calls `dial` for each connection.
     pub fn new<F>(dial: impl Fn(Endpoint) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<Channel, transport::Error>> + 'static,
@@ -154,12 +155,12 @@ impl fmt::Debug for Dialer {
 }
 
 impl Client {
-    /// A client of these members.
+    /// Creates a client for the members with these client URLs.
     pub fn new(endpoints: Vec<String>) -> Self {
         Self::with_timeout(endpoints, REQUEST_TIMEOUT)
     }
 
-    /// A client of these members whose requests time out after `timeout`.
+    /// Creates a client whose requests time out after `timeout`.
     pub fn with_timeout(endpoints: Vec<String>, timeout: Duration) -> Self {
         assert!(!endpoints.is_empty(), "a client needs at least one endpoint");
         let agent = Agent::config_builder()
@@ -183,12 +184,12 @@ impl Client {
         }
     }
 
-    /// The same client, which opens its gRPC connections with this dialer.
+    /// Sets the dialer that opens the gRPC connections.
     pub fn with_dialer(self, dialer: Dialer) -> Self {
         Self { dialer, connection: None, ..self }
     }
 
-    /// The same client, which sends its requests as this user if authentication is enabled.
+    /// Sets the user as whom requests are sent while authentication is enabled.
     pub fn with_user(self, user: Option<User>) -> Self {
         Self { user, connection: None, ..self }
     }
@@ -241,8 +242,8 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// If the server rejects the request, or sends no valid answer. The next request then goes to
-    /// the next member.
+    /// Fails if the server rejects the request, or sends no valid response. The next request then
+    /// goes to the next member.
     pub fn put(&mut self, key: &str, value: &str) -> Result<i64, RequestError> {
         let (key, value) = (key.to_owned().into(), value.to_owned().into());
         let request = PutRequest { key, value, ..PutRequest::default() };
@@ -254,7 +255,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// As [`Client::put`].
+    /// Fails in the same cases as [`Client::put`].
     pub fn get(
         &mut self,
         key: &str,
@@ -270,12 +271,12 @@ impl Client {
         Ok(response.kvs.into_iter().next().map(Record::from))
     }
 
-    /// Reads all keys with this prefix, page by page at one revision. Returns that revision and the
-    /// records.
+    /// Reads all keys with this prefix, in pages at a single revision. Returns that revision and
+    /// the records.
     ///
     /// # Errors
     ///
-    /// As [`Client::put`].
+    /// Fails in the same cases as [`Client::put`].
     pub fn prefix(
         &mut self,
         prefix: &str,
@@ -309,11 +310,11 @@ impl Client {
         }
     }
 
-    /// The status of the current member.
+    /// Returns the status of the current member.
     ///
     /// # Errors
     ///
-    /// As [`Client::put`].
+    /// Fails in the same cases as [`Client::put`].
     pub fn status(&mut self) -> Result<Status, RequestError> {
         let response = self.call(|channel| async {
             MaintenanceClient::new(channel).status(StatusRequest::default()).await
@@ -329,11 +330,12 @@ impl Client {
         })
     }
 
-    /// Sends any bytes as the message of a call, and returns those of the first answer.
+    /// Calls the gRPC method at `path` with arbitrary bytes as the request message. Returns the
+    /// bytes of the first response message.
     ///
     /// # Errors
     ///
-    /// As [`Client::put`].
+    /// Fails in the same cases as [`Client::put`].
     pub fn send(&mut self, path: &str, message: &[u8]) -> Result<Vec<u8>, RequestError> {
         self.send_encoded(path, "identity", message)
     }
@@ -342,7 +344,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// As [`Client::put`].
+    /// Fails in the same cases as [`Client::put`].
     pub fn send_encoded(
         &mut self,
         path: &str,
@@ -352,7 +354,8 @@ impl Client {
         self.call(|channel| crate::raw::send(channel, path, encoding, message))
     }
 
-    /// The current member's hash at a revision, and the compacted revision at which it begins.
+    /// Returns the current member's `HashKV` at a revision, and the compacted revision at which the
+    /// hashed history starts.
     pub(crate) fn hash(&mut self, revision: i64) -> Result<(u32, i64), RequestError> {
         let response = self.call(|channel| async move {
             MaintenanceClient::new(channel).hash_kv(HashKvRequest { revision }).await
@@ -360,7 +363,7 @@ impl Client {
         Ok((response.hash, response.compact_revision))
     }
 
-    /// Asks the current member, which must lead, to transfer its leadership.
+    /// Transfers leadership to `target_id`. The current member must be the leader.
     pub(crate) fn move_leader(&mut self, target_id: u64) -> Result<(), RequestError> {
         let moved = self.call(|channel| async move {
             MaintenanceClient::new(channel).move_leader(MoveLeaderRequest { target_id }).await
@@ -373,7 +376,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// If no answer is received.
+    /// Fails if no response arrives.
     pub fn http_get(&self, path: &str) -> Result<(u16, String), RequestError> {
         let no_response = |error: ureq::Error| RequestError::NoResponse(error.to_string());
         let url = format!("{}/{path}", self.endpoints[self.current]);
@@ -384,7 +387,7 @@ impl Client {
 }
 
 impl RequestError {
-    /// Whether the server answered with an error that contains this text.
+    /// Whether the server responded with an error message that contains `text`.
     pub fn has_message(&self, text: &str) -> bool {
         matches!(self, Self::Rejected { message, .. } if message.contains(text))
     }
@@ -427,7 +430,8 @@ async fn connect(
     Ok(Connection::new(channel, TokenInterceptor(token)))
 }
 
-/// Converts an error status. A status with a source comes from the connection, not from the server.
+/// Converts a gRPC error status. A status with a source error comes from the connection, not from
+/// the server.
 fn status_error(status: &tonic::Status) -> RequestError {
     if std::error::Error::source(status).is_some() {
         return connection_error(status);
@@ -435,7 +439,7 @@ fn status_error(status: &tonic::Status) -> RequestError {
     RequestError::Rejected { code: status.code() as i64, message: status.message().to_owned() }
 }
 
-/// Converts an error of the connection, with all its causes.
+/// Converts a connection error, and includes its chain of causes in the message.
 fn connection_error(error: &dyn std::error::Error) -> RequestError {
     let mut message = error.to_string();
     let mut cause = error.source();

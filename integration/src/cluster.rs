@@ -19,28 +19,29 @@ use crate::tools::{Server, Tools};
 /// How many lines of each member's log a failing test prints.
 const TAIL_LINES: usize = 12;
 
-/// A hash of gigabytes takes longer than other requests, and a repeated one begins again.
+/// Hashing gigabytes takes longer than other requests, and a retry would start from scratch.
 const HASH_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-/// The members of one cluster, and the folder with their data.
+/// The members of one cluster, and the temporary directory with their data.
 ///
-/// Dropping it kills the processes and removes the folder. If the test panics, the end of each log
-/// is printed, and the logs are copied to a folder that is kept. If the variable `ETCDD_KEEP` is
-/// set, the data is kept too.
+/// Dropping the cluster kills the processes and removes the directory. If the test panics, the tail
+/// of each log is printed, and the logs are copied to a directory that is not removed. Set the
+/// environment variable `ETCDD_KEEP` to keep the data too.
 #[derive(Debug)]
 pub struct Cluster {
-    /// The members. A member that was removed from the cluster keeps its position.
+    /// The members. Other methods identify a member by its position in this list, which stays the
+    /// same after a member is removed from the cluster.
     pub members: Vec<Member>,
-    /// The user that asks the members for their status, if authentication is enabled.
+    /// The user for status requests, if authentication is enabled.
     pub user: Option<User>,
     server: Server,
     flags: Vec<String>,
-    /// The flags of `etcdctl` for TLS; empty if [`Cluster::secure_clients`] was not called.
+    /// The TLS flags for `etcdctl`; empty if [`Cluster::secure_clients`] was not called.
     client_flags: Vec<String>,
     dir: Option<TempDir>,
 }
 
-/// How a new member joins.
+/// The role in which a new member joins.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum JoinMode {
     /// As a learner, which has no vote until it is promoted.
@@ -60,7 +61,7 @@ impl Cluster {
         Self::start_server(Server::under_test(), members, flags)
     }
 
-    /// Starts a cluster of this server, with additional flags.
+    /// Starts a cluster that runs the given server binary, with additional flags.
     pub fn start_server(server: &Server, members: usize, flags: &[&str]) -> Self {
         let mut cluster = Self::prepare(server, members, flags);
         cluster.start_all();
@@ -72,8 +73,8 @@ impl Cluster {
         Self::prepare_in_networks(&[], server, members, flags)
     }
 
-    /// Prepares a cluster without starting it. The first members run in these places, and further
-    /// members run in the network of this process.
+    /// Prepares a cluster without starting it. The first members run in `networks`, one each, and
+    /// any others run in the network of this process.
     pub fn prepare_in_networks(
         networks: &[MemberNetwork],
         server: &Server,
@@ -87,12 +88,12 @@ impl Cluster {
         })
     }
 
-    /// Prepares a cluster without starting it. Its members use TLS for clients and for each other.
+    /// Prepares a cluster without starting it. Its members use TLS for client and peer traffic.
     pub fn prepare_secured(server: &Server, members: usize, flags: &[&str]) -> Self {
         Self::prepare_each(server, members, flags, |_, member| member.enable_tls())
     }
 
-    /// Starts a cluster of genuine etcd, such as `3.6`.
+    /// Starts a cluster of upstream etcd. `release` names an installed release, such as `3.6`.
     pub fn start_genuine(release: &str, members: usize, flags: &[&str]) -> Self {
         let etcd = Server::at(Tools::installed().etcd(release));
         let mut cluster = Self::prepare(&etcd, members, flags);
@@ -100,15 +101,16 @@ impl Cluster {
         cluster
     }
 
-    /// Starts members of the server under test on the journal at this URL. The cluster's name is
-    /// `test`, unless the flags have another one.
+    /// Starts members of the server under test that share a log in PostgreSQL (the journal) at
+    /// `url`. The cluster name is `test`, unless `flags` overrides it.
     pub fn start_journaled(url: &str, members: usize, flags: &[&str]) -> Self {
         let mut cluster = Self::prepare_journaled(url, members, flags);
         cluster.start_all();
         cluster
     }
 
-    /// Prepares such members without starting them. Each can start and stop alone.
+    /// Prepares the members of [`Cluster::start_journaled`] without starting them. They need no
+    /// quorum, so each can start and stop independently.
     pub fn prepare_journaled(url: &str, members: usize, flags: &[&str]) -> Self {
         let url = format!("--journal={url}");
         let journal = ["--consensus=journal", &url, "--journal-cluster=test"];
@@ -142,36 +144,37 @@ impl Cluster {
         Self { members, user: None, server, flags, client_flags, dir: Some(dir) }
     }
 
-    /// Lets the clients of a [secured](Self::prepare_secured) cluster connect with this dialer, and
-    /// `etcdctl` with these flags. Members that are added later use TLS, too.
+    /// Sets the TLS dialer for clients of a [secured](Self::prepare_secured) cluster, and the TLS
+    /// flags for `etcdctl`. Members that are added later use TLS too.
     pub fn secure_clients(&mut self, dialer: &Dialer, etcdctl_flags: Vec<String>) {
         self.members.iter_mut().for_each(|member| member.dialer.clone_from(dialer));
         self.client_flags = etcdctl_flags;
     }
 
-    /// Starts a new cluster of etcd, and waits until each member has applied the cluster's version.
-    /// A member serves clients before that, but cannot move to etcdd.
+    /// Starts a new cluster of upstream etcd, and waits until each member has applied the cluster
+    /// version. A member serves clients before that, but cannot be migrated to etcdd yet.
     pub fn start_etcd(&mut self) {
         self.start_all();
         let version = format!("\"{}\"", self.server.minor_version());
         for member in &mut self.members {
             member.wait_for_log(&["enabled capabilities for version", &version]);
-            // Before this line, SIGTERM kills etcd, and the version may not be on its disk.
+            // Until etcd has logged this message, SIGTERM kills it without a graceful shutdown, and
+            // the cluster version may not be on disk.
             if self.server.version >= (3, 5, 0) {
                 member.wait_for_log(&["successfully notified init daemon"]);
             }
         }
     }
 
-    /// Starts every member that is not running, and waits until these serve clients.
+    /// Starts every member that is not running, and waits until they all serve clients.
     pub fn start_all(&mut self) {
         let stopped: Vec<usize> =
             (0..self.members.len()).filter(|&i| !self.members[i].is_running()).collect();
         self.start_members(&stopped);
     }
 
-    /// Starts these members, and then waits until all of them serve clients. Members must be
-    /// started together if none of them can serve alone.
+    /// Starts the members at these positions, and then waits until all of them serve clients.
+    /// Members that need each other for a quorum must be started in one call.
     pub fn start_members(&mut self, positions: &[usize]) {
         for &position in positions {
             self.members[position].spawn();
@@ -181,33 +184,33 @@ impl Cluster {
         }
     }
 
-    /// The positions of the running members.
+    /// Returns the positions of the running members.
     pub fn running(&mut self) -> Vec<usize> {
         (0..self.members.len()).filter(|&i| self.members[i].is_running()).collect()
     }
 
-    /// The client URLs of all members, running or not.
+    /// Returns the client URLs of all members, running or not.
     pub fn endpoints(&self) -> Vec<String> {
         self.members.iter().map(|member| member.client_url.clone()).collect()
     }
 
-    /// The value of `--initial-cluster` for all members.
+    /// Returns the value of `--initial-cluster` that lists all members.
     pub fn initial_cluster(&self) -> String {
         self.members.iter().map(Member::initial_cluster_entry).collect::<Vec<_>>().join(",")
     }
 
-    /// The client URLs of the running members.
+    /// Returns the client URLs of the running members.
     pub fn running_endpoints(&mut self) -> Vec<String> {
         let running = self.running();
         running.iter().map(|&position| self.members[position].client_url.clone()).collect()
     }
 
-    /// A client of all members, running or not.
+    /// Returns a client for all members, running or not.
     pub fn client(&self) -> Client {
         Client::new(self.endpoints()).with_dialer(self.members[0].dialer.clone())
     }
 
-    /// etcd's own `etcdctl` of this release, with all members as endpoints.
+    /// Returns upstream etcd's `etcdctl` of this release, with all members as endpoints.
     pub fn etcdctl(&self, version: &str) -> Etcdctl {
         Etcdctl {
             path: Tools::installed().etcdctl(version),
@@ -216,13 +219,14 @@ impl Cluster {
         }
     }
 
-    /// The `etcdctl` of the same build as the server under test, with all members as endpoints.
+    /// Returns etcdd's `etcdctl` from the same build as the server under test, with all members as
+    /// endpoints.
     pub fn own_etcdctl(&self) -> Etcdctl {
         let path = Server::under_test().sibling("etcdctl");
         Etcdctl { path, endpoints: self.endpoints(), flags: self.client_flags.clone() }
     }
 
-    /// The positions of the running members and their statuses.
+    /// Returns the position and status of each running member.
     pub fn statuses(&mut self) -> Result<Vec<(usize, Status)>, String> {
         let mut statuses = Vec::new();
         for position in self.running() {
@@ -246,7 +250,8 @@ impl Cluster {
         })
     }
 
-    /// Transfers the leadership to a member, and waits until all running members report that.
+    /// Transfers leadership to a member, and waits until all running members report it as the
+    /// leader.
     pub fn make_leader(&mut self, position: usize) {
         let id = self.member_id(position);
         eventually(WAIT_MAX, "a transfer of the leadership", || {
@@ -260,12 +265,13 @@ impl Cluster {
         });
     }
 
-    /// Runs a check that needs a steady leader, and passes it the leader's position. A member that
-    /// stalls on a slow machine causes an election, and the check is then repeated.
+    /// Runs a check that needs a stable leader, and passes it the leader's position. On a slow
+    /// machine a member can stall and cause an election, so a failed check is retried if the leader
+    /// or the term has changed.
     ///
     /// # Panics
     ///
-    /// If the check fails although the term has not changed.
+    /// Panics if the check fails although the term has not changed.
     pub fn within_one_term(&mut self, check: impl Fn(&mut Self, usize) -> Result<(), String>) {
         let leader_and_term = |cluster: &mut Self| {
             let leader = cluster.leader();
@@ -279,8 +285,8 @@ impl Cluster {
         });
     }
 
-    /// Whether a running member has lost its leadership without a transfer, as a leader does that
-    /// has stalled. A leader that the test has killed or stopped does not count.
+    /// Whether a running member has lost leadership without a transfer, as happens to a stalled
+    /// leader. A leader that the test has killed or stopped does not count.
     pub fn had_unplanned_election(&mut self) -> bool {
         let mut leaders = 0;
         for position in self.running() {
@@ -298,7 +304,7 @@ impl Cluster {
         leaders > 1
     }
 
-    /// The id of a running member.
+    /// Returns the ID of a running member.
     pub fn member_id(&mut self, position: usize) -> u64 {
         let mut client = self.members[position].client().with_user(self.user);
         eventually(WAIT_MAX, "a status", || client.status()).member_id
@@ -341,7 +347,7 @@ impl Cluster {
         if mode == JoinMode::AsLearner {
             arguments.push("--learner");
         }
-        // Shortly after a change of its members, a cluster rejects the next one as unhealthy.
+        // Shortly after a membership change, the cluster rejects the next one as unhealthy.
         let output = eventually(WAIT_MAX, "member add", || etcdctl.try_run(&arguments));
         let initial_cluster = output
             .lines()
@@ -353,8 +359,8 @@ impl Cluster {
         self.members.len() - 1
     }
 
-    /// Waits until all running members have applied the addition of this one. A joining etcd exits
-    /// if it asks a member that lags.
+    /// Waits until all running members have applied the addition of the member at `position`. A
+    /// joining etcd exits if it fetches the member list from a member that lags behind.
     pub fn wait_until_listed(&mut self, position: usize) {
         for endpoint in self.running_endpoints() {
             let etcdctl = self.own_etcdctl().to(&[endpoint]);
@@ -371,7 +377,7 @@ impl Cluster {
         self.promote_with(&etcdctl, position);
     }
 
-    /// As [`Cluster::promote`], with this program and its endpoints.
+    /// Like [`Cluster::promote`], but uses the given `etcdctl` and its endpoints.
     pub fn promote_with(&mut self, etcdctl: &Etcdctl, position: usize) {
         let id = format!("{:x}", self.member_id(position));
         let mut client = self.members[position].client().with_user(self.user);
@@ -400,7 +406,7 @@ impl Cluster {
     ///
     /// # Panics
     ///
-    /// If their revisions differ until the timeout, or if their hashes differ.
+    /// Panics if their revisions do not converge before the timeout, or if their hashes differ.
     pub fn check_same_data(&mut self) {
         self.etcdctl("3.5.1").to(&self.running_endpoints()).check_same_data();
     }
@@ -410,17 +416,17 @@ impl Cluster {
     ///
     /// # Panics
     ///
-    /// If their hashes differ.
+    /// Panics if their hashes differ.
     pub fn check_same_data_so_far(&mut self) {
         self.etcdctl("3.5.1").to(&self.running_endpoints()).check_same_data_so_far();
     }
 
-    /// Waits until the running members have applied the revision that the newest one has, and have
-    /// the same hash there. Clients may write meanwhile, and a compaction may be unfinished.
+    /// Waits until all running members have the same hash at the highest revision that any of them
+    /// has applied. Clients may write meanwhile, and a compaction may be in progress.
     ///
     /// # Panics
     ///
-    /// If their hashes differ until the timeout.
+    /// Panics if the hashes still differ at the timeout.
     pub fn wait_for_same_hashes(&mut self) {
         let statuses = eventually(WAIT_MAX, "the statuses of all members", || self.statuses());
         let revisions = statuses.iter().map(|(_, status)| status.revision);
@@ -438,8 +444,8 @@ impl Cluster {
         });
     }
 
-    /// Checks that the data of all members is equal, and that each of them has the writes of the
-    /// load with the prefix `load` and no others.
+    /// Checks that all members have the same data, and that each holds exactly the writes in
+    /// `ledger`. The load must have used the prefix `load`.
     pub fn check_only_writes(&mut self, ledger: &Ledger) {
         self.check_same_data();
         for member in &self.members {
@@ -447,7 +453,7 @@ impl Cluster {
         }
     }
 
-    /// The folder with the data and the logs of all members.
+    /// Returns the directory with the data and logs of all members.
     pub fn path(&self) -> &std::path::Path {
         self.dir.as_ref().expect("the folder exists until the cluster is dropped").path()
     }
@@ -471,8 +477,8 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         if thread::panicking() {
             HAD_ELECTION.set(HAD_ELECTION.get() || self.had_unplanned_election());
-            // Before the members are killed: the remaining ones would fill the end of their logs
-            // with errors about lost connections.
+            // Print the logs before killing the members. Otherwise the last ones to be killed would
+            // fill the tail of their logs with errors about lost connections.
             for member in &self.members {
                 eprintln!("── {} ──\n{}", member.name, member.log_tail(TAIL_LINES));
             }

@@ -1,4 +1,4 @@
-//! Runs commands of `etcdctl`, each in a process of its own.
+//! Runs `etcdctl` commands, each in its own process.
 
 use std::path::PathBuf;
 use std::process::{Command, Output};
@@ -7,31 +7,32 @@ use std::time::Duration;
 use harness::{Process, WAIT_MAX, eventually};
 use serde_json::Value;
 
-/// An `etcdctl` program and the members that it connects to.
+/// An `etcdctl` binary and the members that it connects to.
 #[derive(Clone, Debug)]
 pub struct Etcdctl {
-    /// The program.
+    /// The path of the binary.
     pub path: PathBuf,
-    /// The members, as `--endpoints` takes them.
+    /// The client URLs for `--endpoints`.
     pub endpoints: Vec<String>,
-    /// Further flags, such as `--cert`.
+    /// Additional flags, such as `--cert`.
     pub flags: Vec<String>,
 }
 
 impl Etcdctl {
-    /// The same program with other endpoints.
+    /// Returns a copy that connects to other endpoints.
     pub fn to(&self, endpoints: &[String]) -> Self {
         Self { endpoints: endpoints.to_vec(), ..self.clone() }
     }
 
-    /// The same program for commands that wait for background work, such as `defrag`. Their
-    /// duration grows with the load of the machine, so the timeout only ends a test that hangs.
+    /// Raises the timeout, for commands that wait for background work, such as `defrag`. Their
+    /// duration grows with the machine's load, so the timeout only serves to fail a test that
+    /// hangs.
     pub fn with_long_timeout(mut self) -> Self {
         self.flags.push("--command-timeout=10m".to_owned());
         self
     }
 
-    /// Removes the member with this hexadecimal id, as soon as the cluster accepts the change.
+    /// Removes the member with this hexadecimal ID, retrying until the cluster accepts the change.
     pub fn remove_member(&self, id: &str) {
         let mut may_have_succeeded = false;
         eventually(WAIT_MAX, "member remove", || match self.try_run(&["member", "remove", id]) {
@@ -44,12 +45,13 @@ impl Etcdctl {
         });
     }
 
-    /// Repeats a change of members until it is refused for this reason. Shortly after an election
-    /// or another change, a cluster rejects it as unhealthy, or Raft drops it without an answer.
+    /// Retries a membership change until it is rejected with `reason`. Shortly after an election or
+    /// another change, the cluster rejects it as unhealthy instead, or Raft drops it without a
+    /// response.
     ///
     /// # Panics
     ///
-    /// If the change succeeds, or is refused for another reason.
+    /// Panics if the change succeeds, or is rejected for another reason.
     #[track_caller]
     pub fn wait_for_rejection(&self, arguments: &[&str], reason: &str) {
         eventually(WAIT_MAX, reason, || {
@@ -64,7 +66,7 @@ impl Etcdctl {
     ///
     /// # Panics
     ///
-    /// If the command fails.
+    /// Panics if the command fails.
     #[track_caller]
     pub fn run(&self, arguments: &[&str]) -> String {
         self.run_with_input(arguments, "")
@@ -74,7 +76,7 @@ impl Etcdctl {
     ///
     /// # Panics
     ///
-    /// If the command fails.
+    /// Panics if the command fails.
     #[track_caller]
     pub fn run_with_input(&self, arguments: &[&str], input: &str) -> String {
         match self.try_run_with_input(arguments, input) {
@@ -87,7 +89,7 @@ impl Etcdctl {
     ///
     /// # Errors
     ///
-    /// If the exit code is not 0: the exit status and the text on standard error.
+    /// Returns the exit status and the standard error text if the exit code is not 0.
     pub fn try_run(&self, arguments: &[&str]) -> Result<String, String> {
         self.try_run_with_input(arguments, "")
     }
@@ -96,7 +98,7 @@ impl Etcdctl {
     ///
     /// # Errors
     ///
-    /// As [`Etcdctl::try_run`].
+    /// Fails in the same way as [`Etcdctl::try_run`].
     pub fn try_run_with_input(&self, arguments: &[&str], input: &str) -> Result<String, String> {
         let output = self.output(arguments, input);
         if output.status.success() {
@@ -106,9 +108,10 @@ impl Etcdctl {
         }
     }
 
-    /// Runs a command with `input` on its standard input. Returns its exit status and both outputs.
+    /// Runs a command with `input` on its standard input. Returns its exit status, standard output
+    /// and standard error.
     pub fn output(&self, arguments: &[&str], input: &str) -> Output {
-        // The flag `--command-timeout` ends the command.
+        // No timeout is needed here, because `--command-timeout` limits the command.
         harness::output(&mut self.command(arguments), input, Duration::MAX)
     }
 
@@ -116,7 +119,7 @@ impl Etcdctl {
     ///
     /// # Panics
     ///
-    /// If the command fails, or if its output is not JSON.
+    /// Panics if the command fails, or if its output is not JSON.
     #[track_caller]
     pub fn json(&self, arguments: &[&str]) -> Value {
         let output = self.run(&[&["--write-out=json"], arguments].concat());
@@ -128,7 +131,7 @@ impl Etcdctl {
     ///
     /// # Panics
     ///
-    /// If their revisions differ until the timeout, or if their hashes differ.
+    /// Panics if their revisions do not converge before the timeout, or if their hashes differ.
     pub fn check_same_data(&self) {
         let revision = eventually(WAIT_MAX, "the same revision on all members", || {
             let revisions = self.revisions()?;
@@ -143,13 +146,13 @@ impl Etcdctl {
     ///
     /// # Panics
     ///
-    /// If their hashes differ.
+    /// Panics if their hashes differ.
     pub fn check_same_data_so_far(&self) {
         let revisions = eventually(WAIT_MAX, "the revisions of all members", || self.revisions());
         self.check_same_hash(revisions.into_iter().min().expect("there is at least one endpoint"));
     }
 
-    /// The newest revision of each member.
+    /// Returns the current revision of each member.
     fn revisions(&self) -> Result<Vec<i64>, String> {
         let output = self.try_run(&["--write-out=json", "endpoint", "status"])?;
         let output: Value = serde_json::from_str(&output).map_err(|error| error.to_string())?;
@@ -184,7 +187,7 @@ impl Etcdctl {
         let mut command = Command::new(&self.path);
         let mut words = self.flags.iter().map(String::as_str).chain(arguments.iter().copied());
         if words.any(|word| word.starts_with("--user")) {
-            // This timeout includes the check of the password, and its default is only 2 s.
+            // The dial timeout includes the password check, and its default is only 2 s.
             command.arg("--dial-timeout=30s");
         }
         command

@@ -1,35 +1,37 @@
-//! Tools for black-box tests: clusters of real server processes, and clients that connect to them.
+//! The support library for black-box tests: clusters of real server processes, and clients that
+//! connect to them.
 //!
-//! The server is any program that accepts etcd's flags. The variable `ETCDD_BIN` names it; the
-//! default is the etcdd of the same build. A test can kill, pause and add members. It can send
-//! requests with a gRPC client, with `etcdctl`, and with client programs in other languages, which
-//! ask for faults themselves.
+//! The server can be any binary that accepts etcd's flags. The environment variable `ETCDD_BIN`
+//! selects it; the default is the etcdd of the same build. A test can kill, pause and add members.
+//! It can send requests with a gRPC client, with `etcdctl`, or with client applications in other
+//! languages, which request fault injection themselves.
 //!
 //! ```text
 //!   test ──► Cluster ──► Member ──► Process     one server process per member, with its log
-//!     │         └─► Client, Etcdctl             requests by gRPC and by the command line
+//!     │         └─► Client, Etcdctl             requests over gRPC and from the command line
 //!     ├──► Load ──► Ledger                      writers, and the writes that were acknowledged
-//!     ├──► PinnedLoad                           clients at each member, while members fail
+//!     ├──► PinnedLoad                           clients pinned to each member, while members fail
 //!     ├──► Workload                             writers, watchers and leases, as in Kubernetes
-//!     └──► run_script                           a client program that asks for faults
+//!     └──► run_script                           a client application that requests faults
 //! ```
 //!
 //! # Invariants
 //!
-//! - Dropping a value ends its processes and removes its folders. A failed test keeps its logs and
-//!   prints their path.
+//! - Dropping a value kills its processes and removes its directories. A failed test keeps its logs
+//!   and prints their path.
 //! - Every wait is for a condition and has a timeout. No test sleeps for a fixed time.
-//! - `ETCDD_BIN` may name etcd itself, to check that a test describes etcd's behaviour. Tests of
-//!   features that only etcdd has then fail.
+//! - `ETCDD_BIN` may point to upstream etcd, to check that a test describes etcd's behavior. Tests
+//!   of features that only etcdd has then fail.
 //!
-//! # What it does not know
+//! # Dependencies
 //!
-//! The crates of the server. It uses only the interfaces that every client has.
+//! This crate does not depend on the server's crates. It uses only the interfaces that are
+//! available to every client.
 //!
 //! # Where to start
 //!
-//! [`Cluster::start`], then `tests/blackbox`, which has one file per topic. `integration/setup`
-//! installs etcd's own programs.
+//! Read [`Cluster::start`], then `tests/blackbox`, which has one file per topic.
+//! `integration/setup` installs the upstream etcd binaries.
 
 mod cgroup;
 mod client;

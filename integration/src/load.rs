@@ -1,4 +1,5 @@
-//! Writes in the background, and checks afterwards that no acknowledged write is lost.
+//! Generates a write load in the background, and checks afterwards that no acknowledged write was
+//! lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,8 +15,8 @@ use crate::client::{Client, Consistency, Dialer};
 /// A writer switches to another member before the server would report a timeout.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Threads that write until they are stopped. Each thread sends the next write when the previous
-/// one is answered, and writes every key once.
+/// Writer threads that run until they are stopped. Each thread has one write in flight at a time,
+/// and writes every key once.
 #[derive(Debug)]
 pub struct Load {
     prefix: String,
@@ -25,9 +26,9 @@ pub struct Load {
     writers: Vec<JoinHandle<Ledger>>,
 }
 
-/// The results of all writes, by key. Each key is written by a single request, which is never
-/// repeated. If the request was acknowledged, the key's revision is known. If not, the key may
-/// exist or not.
+/// The outcomes of all writes, by key. Each key is written by a single request, which is never
+/// retried. If the request was acknowledged, the key's revision is known. Otherwise the key may or
+/// may not exist.
 #[derive(Debug, Default)]
 pub struct Ledger {
     acknowledged: BTreeMap<String, i64>,
@@ -40,7 +41,7 @@ impl Load {
         Self::start_with_dialer(&Dialer::default(), prefix, endpoints, writers)
     }
 
-    /// As [`Load::start`], with connections of this dialer.
+    /// Like [`Load::start`], but opens connections with `dialer`.
     pub fn start_with_dialer(
         dialer: &Dialer,
         prefix: &str,
@@ -71,13 +72,13 @@ impl Load {
         *self.endpoints.lock() = endpoints;
     }
 
-    /// How many writes have been acknowledged so far.
+    /// Returns the number of writes that have been acknowledged so far.
     pub fn acknowledged(&self) -> u64 {
         self.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// Waits until this many further writes have been acknowledged. Only a cluster that stops
-    /// acknowledging causes a timeout, and a slow one does not.
+    /// Waits until this many more writes have been acknowledged. The timeout applies to each write,
+    /// so a slow cluster passes, and only a stuck one fails.
     pub fn wait_for_more(&self, writes: u64) {
         let before = self.acknowledged();
         for count in before..before + writes {
@@ -100,7 +101,7 @@ impl Load {
 }
 
 impl Drop for Load {
-    /// Stops the writers of a test that has failed, because the test may be repeated.
+    /// Stops the writers of a failed test, because the test may be retried.
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
     }
@@ -131,7 +132,7 @@ fn write(
             }
             Err(_) => {
                 ledger.unknown.insert(key);
-                // Limits the rate of attempts while no member answers.
+                // Back off, to limit the request rate while no member responds.
                 thread::sleep(Duration::from_millis(10));
                 let now = members();
                 if now != known {
@@ -149,7 +150,7 @@ fn value_of(key: &str) -> String {
 }
 
 impl Ledger {
-    /// The number of acknowledged writes.
+    /// Returns the number of acknowledged writes.
     pub fn len(&self) -> usize {
         self.acknowledged.len()
     }
@@ -165,7 +166,7 @@ impl Ledger {
     ///
     /// # Panics
     ///
-    /// If the keys do not match the ledger.
+    /// Panics if the keys do not match the ledger.
     pub fn check(&self, prefix: &str, client: &mut Client, consistency: Consistency) -> Vec<i64> {
         let (_, records) =
             eventually(WAIT_MAX, "a read of all keys", || client.prefix(prefix, consistency));
@@ -199,12 +200,12 @@ impl Ledger {
         revisions
     }
 
-    /// As [`Ledger::check`], for a cluster to which no other client has written. Then every
-    /// revision between the first and the last must belong to exactly one of the keys.
+    /// Like [`Ledger::check`], for a cluster to which no other client has written. Also checks that
+    /// every revision between the first and the last belongs to exactly one key.
     ///
     /// # Panics
     ///
-    /// If the keys do not match the ledger, or if a revision is missing.
+    /// Panics if the keys do not match the ledger, or if a revision is missing.
     pub fn check_exclusive(&self, prefix: &str, client: &mut Client, consistency: Consistency) {
         let revisions = self.check(prefix, client, consistency);
         for pair in revisions.windows(2) {

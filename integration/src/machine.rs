@@ -1,4 +1,5 @@
-//! A machine that runs `etcdd init` or `etcdd join`.
+//! Simulates a host that runs `etcdd init` or `etcdd join`, the commands that set up a member whose
+//! certificates and membership etcdd manages itself (autopilot).
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -10,24 +11,25 @@ use tempfile::TempDir;
 use crate::etcdctl::Etcdctl;
 use crate::tools::Server;
 
-/// A directory, two ports and a process. Dropping it kills the process and removes the files.
+/// A simulated host: a directory, two ports and a process. Dropping it kills the process and
+/// removes the files.
 pub struct Machine {
-    /// The name of its member.
+    /// The member name.
     pub name: &'static str,
-    /// Its address.
+    /// The loopback IP address.
     pub host: String,
-    /// The `etcdd` that it runs.
+    /// The path of the `etcdd` binary.
     pub binary: PathBuf,
-    /// The client port. Peers use the next one.
+    /// The client port. The peer port is one higher.
     pub port: u16,
-    /// The running `etcdd`.
+    /// The `etcdd` process, if one was started.
     pub process: Option<Process>,
-    /// The temporary directory that contains its files.
+    /// The temporary directory that contains the machine's files.
     pub dir: TempDir,
 }
 
 impl Machine {
-    /// A machine with two free ports and no files.
+    /// Creates a machine with two consecutive free ports and no files.
     pub fn new(name: &'static str) -> Self {
         let next = || free_address().rsplit(':').next()?.parse::<u16>().ok();
         let mut pairs = std::iter::from_fn(|| next().zip(next()));
@@ -43,16 +45,17 @@ impl Machine {
         }
     }
 
-    /// Takes another loopback address that no other test process has.
+    /// Switches to another loopback address that no other test process uses.
     pub fn change_address(&mut self) -> &mut Self {
         let mut octets = self.host.parse::<Ipv4Addr>().expect("an address").octets();
-        // Process IDs have at most 22 bits.
+        // Each test process derives its address from its process ID. IDs have at most 22 bits, so
+        // this bit is otherwise unused.
         octets[1] ^= 0x80;
         self.host = Ipv4Addr::from(octets).to_string();
         self
     }
 
-    /// The client URL.
+    /// Returns the client URL.
     pub fn url(&self) -> String {
         format!("https://{}:{}", self.host, self.port)
     }
@@ -63,12 +66,12 @@ impl Machine {
         self
     }
 
-    /// A path in the directory that `--dir` names.
+    /// Returns the path of a file in the directory that is passed as `--dir`.
     pub fn file(&self, name: &str) -> PathBuf {
         self.dir.path().join("a $machine").join(name)
     }
 
-    /// `etcdd` with these arguments, of which the first is `init`, `join` or `move`.
+    /// Builds an `etcdd` command for this machine. The first argument is `init`, `join` or `move`.
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.binary);
         command.args([arguments[0], "--address", &self.host]);
@@ -80,7 +83,8 @@ impl Machine {
         command
     }
 
-    /// Kills the running process, and starts this [command](Self::command).
+    /// Kills the running process, if any, and starts the [command](Self::command) with these
+    /// arguments.
     pub fn spawn(&mut self, arguments: &[&str]) -> &mut Self {
         self.process = None;
         self.process = Some(Process::spawn(&mut self.command(arguments), None));
@@ -100,7 +104,8 @@ impl Machine {
         self.wait_for("etcdd join ").rsplit(' ').next().expect("a word").trim_matches('\'').into()
     }
 
-    /// Checks that a command fails for this reason, and leaves no files.
+    /// Checks that a command fails with an error that contains `reason`, and leaves no files
+    /// behind.
     #[track_caller]
     pub fn check_rejected(&self, arguments: &[&str], reason: &str) {
         let result = output(&mut self.command(arguments), "", WAIT_MAX);
@@ -109,7 +114,7 @@ impl Machine {
         assert!(!self.file("").exists(), "the refusal has left files");
     }
 
-    /// `etcdctl` for this member, with a client certificate.
+    /// Returns an `etcdctl` that connects to this member with the given client certificate.
     pub fn etcdctl_with(&self, certificate: PathBuf, key: PathBuf) -> Etcdctl {
         let files = [("cacert", self.file("ca.crt")), ("cert", certificate), ("key", key)];
         Etcdctl {
@@ -119,13 +124,13 @@ impl Machine {
         }
     }
 
-    /// `etcdctl` for this member, as the root user.
+    /// Returns an `etcdctl` that connects to this member as the root user.
     pub fn etcdctl(&self) -> Etcdctl {
         self.etcdctl_with(self.file("root.pem"), self.file("root.pem")).with_long_timeout()
     }
 
-    /// Issues a certificate for the prefix `app/`. Returns `etcdctl` with it, for the member on
-    /// `at`.
+    /// Issues a client certificate that gives `user` access to the prefix `app/`. Returns an
+    /// `etcdctl` that uses the certificate and connects to the member on `at`.
     pub fn issue(&self, user: &str, at: &Self) -> Etcdctl {
         let directory = format!("--dir={}", self.dir.path().display());
         let files = self.etcdctl().json(&["cert", "issue", user, "--prefix=app/", &directory]);

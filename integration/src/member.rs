@@ -18,14 +18,15 @@ pub struct Member {
     pub name: String,
     /// The data directory.
     pub data_dir: PathBuf,
-    /// The URL for clients.
+    /// The client URL.
     pub client_url: String,
-    /// The URL for the other members.
+    /// The peer URL.
     pub peer_url: String,
     pub(crate) dialer: Dialer,
     server: Server,
     flags: Vec<String>,
-    /// The command that runs the server in its [`MemberNetwork`]; empty if it has none.
+    /// The command prefix that wraps the server, for example to enter its [`MemberNetwork`]. Empty
+    /// if the server is started directly.
     launcher: Vec<String>,
     log: PathBuf,
     process: Option<Process>,
@@ -34,7 +35,7 @@ pub struct Member {
 /// A separate network for a member, such as a network namespace.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct MemberNetwork {
-    /// The command that runs another command in this network. That command is appended to it.
+    /// The command prefix that runs a command in this network, such as `ip netns exec NAME`.
     pub prefix: Vec<String>,
     /// The address at which clients reach the member.
     pub client_host: String,
@@ -47,7 +48,7 @@ const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
 
 impl Member {
-    /// A member that has not been started, with free addresses and a data directory in `dir`.
+    /// Creates a member without starting it, with free addresses and a data directory in `dir`.
     pub(crate) fn new(name: String, server: &Server, dir: &Path, flags: &[String]) -> Self {
         let over_quic = flags.iter().any(|flag| flag == "--peer-transport=quic");
         let peer_scheme = if over_quic { "quic" } else { "http" };
@@ -73,14 +74,14 @@ impl Member {
         self.client_url = format!("http://{}:{CLIENT_PORT}", network.client_host);
     }
 
-    /// Makes the member use TLS. Must be called before its first start.
+    /// Switches the member's URLs to HTTPS. Must be called before its first start.
     pub(crate) fn enable_tls(&mut self) {
         for url in [&mut self.client_url, &mut self.peer_url] {
             *url = url.replacen("http://", "https://", 1);
         }
     }
 
-    /// The member's entry in `--initial-cluster`.
+    /// Returns the member's entry in `--initial-cluster`.
     pub fn initial_cluster_entry(&self) -> String {
         format!("{}={}", self.name, self.peer_url)
     }
@@ -90,44 +91,46 @@ impl Member {
         self.flags.push(flag);
     }
 
-    /// Removes the flags that begin with this text, for the next start.
+    /// Removes the flags that start with `prefix`, for the next start.
     pub fn remove_flags(&mut self, prefix: &str) {
         self.flags.retain(|flag| !flag.starts_with(prefix));
     }
 
-    /// Appends the member's command to this one, from the next start on.
+    /// Sets a command prefix that wraps the server's command line in future starts.
     pub fn set_launcher(&mut self, prefix: &[&str]) {
         self.launcher = prefix.iter().map(|&word| word.to_owned()).collect();
     }
 
-    /// Runs another server program from the next start on.
+    /// Sets the server binary for future starts.
     pub fn replace_binary(&mut self, server: &Server) {
         self.server = server.clone();
     }
 
-    /// The server program of the member.
+    /// Returns the member's server binary.
     pub fn server(&self) -> &Server {
         &self.server
     }
 
-    /// Stops the member with SIGTERM, and starts another program with the same flags on its data.
+    /// Stops the member with SIGTERM, and starts another server binary with the same flags and
+    /// data.
     pub fn restart_as(&mut self, server: &Server) {
         self.terminate();
         self.replace_binary(server);
         self.start();
     }
 
-    /// How many snapshots of a leader the current process has applied.
+    /// Returns the number of snapshots from a leader that the current process has applied.
     pub fn snapshots_applied(&mut self) -> usize {
         self.process().lines().iter().filter(|line| line.contains("\"applied snapshot\"")).count()
     }
 
-    /// How many snapshots the current process has saved. It trims its log after each.
+    /// Returns the number of snapshots that the current process has saved. The member trims its
+    /// Raft log after each.
     pub fn snapshots_saved(&mut self) -> usize {
         self.process().lines().iter().filter(|line| line.contains("\"saved snapshot")).count()
     }
 
-    /// The command that starts the member.
+    /// Builds the command that starts the member.
     pub fn command(&self) -> Command {
         let mut words = self.launcher.iter().map(OsString::from).collect::<Vec<_>>();
         words.push(self.server.path.clone().into());
@@ -140,8 +143,8 @@ impl Member {
         command
     }
 
-    /// The command that restores a snapshot into the member's data directory, with `cluster` as
-    /// `--initial-cluster`.
+    /// Builds the command that restores a snapshot into the member's data directory, with `cluster`
+    /// as `--initial-cluster`.
     pub fn restore_command(&self, etcdutl: &Path, file: &Path, cluster: &str) -> Command {
         let mut command = Command::new(etcdutl);
         command.args(["snapshot", "restore"]).arg(file).arg("--data-dir").arg(&self.data_dir);
@@ -172,7 +175,8 @@ impl Member {
         }
     }
 
-    /// Starts a member that must log a line with all these texts, and exit with a failure.
+    /// Starts the member, and checks that it logs a line with all these texts and exits with a
+    /// failure status.
     #[track_caller]
     pub fn fail_to_start(&mut self, texts: &[&str]) -> ExitStatus {
         self.spawn();
@@ -199,11 +203,11 @@ impl Member {
         self.process.as_mut().is_some_and(|process| !process.has_exited())
     }
 
-    /// The member's process.
+    /// Returns the member's process.
     ///
     /// # Panics
     ///
-    /// If the member was stopped or never started.
+    /// Panics if the member was stopped or never started.
     pub fn process(&mut self) -> &mut Process {
         self.process.as_mut().expect("the member was started and not stopped")
     }
@@ -236,7 +240,7 @@ impl Member {
         self.process().signal(Signal::STOP);
     }
 
-    /// Continues a paused process.
+    /// Resumes a paused process with SIGCONT.
     pub fn resume(&mut self) {
         self.process().signal(Signal::CONT);
     }
@@ -248,12 +252,12 @@ impl Member {
             .unwrap_or_else(|error| panic!("{}: {error}", self.data_dir.display()));
     }
 
-    /// A client that connects to this member only.
+    /// Returns a client that connects to this member only.
     pub fn client(&self) -> Client {
         Client::new(vec![self.client_url.clone()]).with_dialer(self.dialer.clone())
     }
 
-    /// The last lines of the member's log, which continues over all its starts.
+    /// Returns the last lines of the member's log file, which spans all its restarts.
     pub fn log_tail(&self, lines_max: usize) -> String {
         let text = fs::read(&self.log).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);

@@ -1,4 +1,6 @@
-//! Clients that stay at one member each and never repeat a request, while members fail.
+//! A load for failover tests, whose clients are each pinned to one member and never retry. It
+//! checks that no write is lost or applied twice, that no read is stale, and that a renewed lease
+//! survives. It also counts the requests that fail on healthy members.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,21 +18,22 @@ use crate::workload::requests::{PREFIX as LEASED_PREFIX, put_with_lease, renew};
 /// The prefix of the keys whose versions are counted.
 const PREFIX: &str = "counted/";
 
-/// A writer takes a new key after this many answers, or after one failure. Few keys then have a
-/// write with an unknown outcome, which could hide a write that was applied twice.
+/// A writer moves to a new key after this many acknowledged writes, or after one failure. Few keys
+/// then have a write with an unknown outcome, which could hide a write that was applied twice.
 const WRITES_PER_KEY: i64 = 4;
 
-/// The pause after each request. It leaves the processors to the members.
+/// The pause after each request, which leaves CPU time for the members.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// The TTL of both leases, in seconds. It is longer than an election.
 const TTL_S: i64 = 5;
 
-/// How many further answers show that a client is served. The first one may be an old one.
+/// The number of new responses that prove that a client is being served. The first may belong to a
+/// request from before the wait.
 const RESPONSES_MIN: u64 = 3;
 
-/// A writer, a reader and a client that renews a lease, at each member. Another lease is never
-/// renewed.
+/// Three clients for each member: a writer, a reader and a lease renewer. A second lease is never
+/// renewed, and must expire.
 #[derive(Debug)]
 pub struct PinnedLoad {
     endpoints: Vec<String>,
@@ -45,18 +48,19 @@ struct SharedState {
     lease: i64,
     has_lease_expired: AtomicBool,
     writes: Mutex<BTreeMap<String, WriteOutcomes>>,
-    /// The key of a recently answered write, and the lowest version that it has since.
+    /// The key of a recently acknowledged write, and the lowest version that a later read may
+    /// return.
     last_write: Mutex<Option<(String, i64)>>,
     stale_reads: AtomicU64,
-    /// The failures of requests at members that had no fault.
+    /// The number of failed requests on members that had no fault injected.
     failures: AtomicU64,
 }
 
 #[derive(Debug, Default)]
 struct MemberCounters {
-    /// Rises when a fault of the member begins and when it ends, so it is odd during a fault.
+    /// Incremented when a fault of the member starts and when it ends, so it is odd during a fault.
     fault_epoch: AtomicU64,
-    /// The answers to each of the [`ROLES`].
+    /// The number of successful responses for each of the [`ROLES`].
     responses: [AtomicU64; ROLES.len()],
 }
 
@@ -80,7 +84,7 @@ impl PinnedLoad {
     /// Grants the leases, starts the clients, and waits until all of them are served.
     pub fn start(endpoints: Vec<String>) -> Self {
         let mut client = Client::new(endpoints.clone());
-        // Without its renewals, the first lease would end before the second.
+        // The renewed lease is granted first, so without renewals it would expire before the other.
         let [lease, _] = ["renewed", "abandoned"].map(|name| {
             eventually(WAIT_MAX, "a lease", || put_with_lease(&mut client, name, TTL_S))
         });
@@ -98,7 +102,8 @@ impl PinnedLoad {
         load
     }
 
-    /// Announces a fault of a member. Its clients may fail until [`PinnedLoad::end_fault`].
+    /// Marks the start of an injected fault on a member. Requests of its clients may fail until
+    /// [`PinnedLoad::end_fault`].
     pub fn begin_fault(&self, member: usize) {
         self.shared.members[member].fault_epoch.fetch_add(1, Ordering::SeqCst);
     }
@@ -109,7 +114,7 @@ impl PinnedLoad {
         self.shared.members[member].fault_epoch.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Waits until each client of a member has received further answers.
+    /// Waits until each client of a member has received new responses.
     pub fn wait_for_responses(&self, member: usize) {
         for (role, responses) in ROLES.iter().zip(&self.shared.members[member].responses) {
             let target = responses.load(Ordering::SeqCst) + RESPONSES_MIN;
@@ -118,13 +123,14 @@ impl PinnedLoad {
         }
     }
 
-    /// Waits until the abandoned lease has ended, and stops the clients. All members must run.
-    /// Returns how many requests have failed at members without a fault. Each was printed.
+    /// Waits until the abandoned lease has expired, and stops the clients. All members must be
+    /// running. Returns the number of requests that failed on members without a fault. Each of
+    /// those failures has been printed.
     ///
     /// # Panics
     ///
-    /// If a write is lost or was applied twice, if a read was stale, or if the renewed lease has
-    /// ended.
+    /// Panics if a write was lost or applied twice, if a read was stale, or if the renewed lease
+    /// has expired.
     pub fn finish(mut self) -> u64 {
         let mut client = Client::new(self.endpoints.clone());
         let abandoned = format!("{LEASED_PREFIX}abandoned");
@@ -146,7 +152,7 @@ impl PinnedLoad {
 }
 
 impl Drop for PinnedLoad {
-    /// Stops the clients of a test that has failed, because the test may be repeated.
+    /// Stops the clients of a failed test, because the test may be retried.
     fn drop(&mut self) {
         self.shared.stop.store(true, Ordering::SeqCst);
     }

@@ -1,4 +1,4 @@
-//! gRPC calls with any bytes as their message.
+//! Sends gRPC calls with arbitrary bytes as the message, so that tests can send malformed requests.
 
 use std::future::poll_fn;
 
@@ -9,10 +9,10 @@ use tonic::client::GrpcService;
 use tonic::codegen::http::Request;
 use tonic::{Code, Response, Status};
 
-/// The bytes before a message: whether it is compressed, and its length.
+/// The size of gRPC's message prefix: the compression flag and the length.
 const PREFIX_BYTES: usize = 5;
 
-/// Sends one message, and returns the first one of the answer.
+/// Sends one message, and returns the first response message.
 pub(crate) async fn send<S>(
     mut channel: S,
     path: &str,

@@ -1,4 +1,4 @@
-//! A gRPC proxy or a gateway, as a process.
+//! Runs `grpc-proxy` or the TCP `gateway` as a child process.
 
 use std::process::Command;
 
@@ -7,7 +7,7 @@ use harness::{Process, WAIT_MAX, free_address};
 use crate::client::Client;
 use crate::tools::Server;
 
-/// A running gRPC proxy or gateway. Dropping it ends the process.
+/// A running gRPC proxy or TCP gateway. Dropping it kills the process.
 #[derive(Debug)]
 pub struct Relay {
     /// The URL for clients without TLS.
@@ -31,7 +31,7 @@ impl Relay {
         Self::gateway_at(&free_address(), server, endpoints, flags)
     }
 
-    /// As [`Relay::gateway`], at this address.
+    /// Like [`Relay::gateway`], but listens on `address`.
     pub fn gateway_at(
         address: &str,
         server: &Server,
@@ -43,7 +43,7 @@ impl Relay {
         Self::start(command, address, endpoints, "ready to proxy client requests")
     }
 
-    /// A client that connects to this process only.
+    /// Returns a client that connects to this process only.
     pub fn client(&self) -> Client {
         Client::new(vec![self.url.clone()])
     }

@@ -1,14 +1,16 @@
-//! Repeats a test that a stall or a network change of the machine has spoiled.
+//! Retries a test that failed because of its environment: the machine stalled, which caused an
+//! election or a lease expiry, or its network configuration changed.
 
 use std::cell::Cell;
 use std::panic::{self, AssertUnwindSafe};
 
-/// A test fails with this text if a short lease has ended although its client renews it. The
-/// programs in `clients` print the same text. The simulator, which controls its clock, checks that
-/// no lease expires too early.
+/// The failure message of a test whose short lease expired although its client was renewing it. The
+/// applications in `clients` print the same text. Retrying hides no bug, because the simulator,
+/// which controls its clock, checks that no lease expires too early.
 pub const LEASE_EXPIRED: &str = "the renewed lease has expired";
 
-/// A test fails with this text if its expectation holds only for the leader that it has chosen.
+/// The failure message of an expectation that holds only while the member that the test chose is
+/// the leader.
 pub const OTHER_LEADER: &str = "another member may lead";
 
 /// Chromium aborts its requests, even on loopback, when any network interface changes. Starting a
@@ -19,21 +21,21 @@ const NETWORK_CHANGED: &str = "net::ERR_NETWORK_CHANGED";
 const ELECTION_ERRORS: [&str; 4] =
     ["deadline exceeded", "request timed out", "leader changed", "etcdserver: no leader"];
 
-/// A fault of the server can also cause elections and expiries, so there are few attempts.
+/// A server bug can also cause elections and lease expiries, so the limit is low.
 const ATTEMPTS_MAX: usize = 3;
 
 thread_local! {
-    /// Whether the panic of this thread has dropped a cluster that had an unplanned election.
+    /// Whether a cluster that was dropped during this thread's panic had an unplanned election.
     pub(crate) static HAD_ELECTION: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs a test that starts its own cluster on this thread. The test is repeated if it fails with
-/// [`LEASE_EXPIRED`], if the browser saw a network change, or if an
-/// [unplanned election](crate::Cluster::had_unplanned_election) explains its failure.
+/// Runs a test that starts its own cluster on this thread. The test is retried if it fails with
+/// [`LEASE_EXPIRED`], if the browser saw a network change, or if an [unplanned
+/// election](crate::Cluster::had_unplanned_election) explains its failure.
 ///
 /// # Panics
 ///
-/// If the test fails in another way, or if every attempt is spoiled.
+/// Panics if the test fails for any other reason, or if the last attempt fails too.
 pub fn retry_if_flaky<T>(test: impl Fn() -> T) -> T {
     for attempt in 1..ATTEMPTS_MAX {
         HAD_ELECTION.set(false);
@@ -51,8 +53,8 @@ pub fn retry_if_flaky<T>(test: impl Fn() -> T) -> T {
     test()
 }
 
-/// Whether an election explains this failure. It explains neither wrong data, nor requests that
-/// fail until a wait has timed out.
+/// Whether an election explains this failure. An election explains neither wrong data, nor requests
+/// that keep failing until a wait times out.
 fn is_explained_by_election(failure: &str) -> bool {
     let is_interrupted = ELECTION_ERRORS.iter().any(|error| failure.contains(error));
     failure.contains(OTHER_LEADER) || is_interrupted && !failure.contains("timed out after")
@@ -62,7 +64,7 @@ fn is_explained_by_election(failure: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// How often a test runs that always fails with this text after an election.
+    /// Counts the runs of a test that always fails with this text after an election.
     fn attempts(failure: &str) -> usize {
         let count = Cell::new(0);
         let test = || {

@@ -1,28 +1,29 @@
-//! Runs client programs in other languages, and causes the faults that they ask for.
+//! Runs test applications that use third-party client libraries, and injects the faults that they
+//! request.
 //!
-//! The variable `ENDPOINTS` contains the client URLs of the members, separated by commas. The
-//! program tests the features of its client library, and exits with 0 if all tests pass. It prints
-//! these lines to its standard output:
+//! The application finds the client URLs of the members in the environment variable `ENDPOINTS`,
+//! separated by commas. It tests the features of its client library, and exits with 0 if all tests
+//! pass. It prints these lines to its standard output:
 //!
 //! - `covered: <feature>` for each feature that it has tested.
-//! - `fault: kill-leader` to have the leader killed, and `fault: heal` to have it started again.
-//!   After each of these, the program waits until it reads the line `done` from its standard input.
+//! - `fault: kill-leader` to have the leader killed, and `fault: heal` to have it restarted. After
+//!   each of these, the application waits until it reads the line `done` from its standard input.
 //!
-//! All other lines are for people.
+//! All other lines are only diagnostic output.
 
 use std::process::Command;
 use std::time::Duration;
 
 use crate::cluster::Cluster;
 
-/// A program that prints nothing for this long is considered to hang.
+/// An application that prints nothing for this long is considered hung.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// Runs a program against the cluster. Returns the features that it has covered.
+/// Runs an application against the cluster. Returns the features that it has covered.
 ///
 /// # Panics
 ///
-/// If the program fails, hangs, or asks for no fault.
+/// Panics if the application fails, hangs, or requests no fault.
 pub fn run_script(cluster: &mut Cluster, command: &mut Command) -> Vec<String> {
     command.env("ENDPOINTS", cluster.endpoints().join(","));
     let mut process = harness::Process::spawn(command, None);
@@ -59,14 +60,14 @@ pub fn run_script(cluster: &mut Cluster, command: &mut Command) -> Vec<String> {
     covered
 }
 
-/// Kills the leader. Returns its position if it stays down. If the other members are no majority,
-/// the leader is started again at once.
+/// Kills the leader, and returns its position if it stays down. If the other members do not form a
+/// quorum, the leader is restarted immediately.
 fn kill_leader(cluster: &mut Cluster) -> Option<usize> {
     let leader = cluster.kill_leader();
     if cluster.members.len() < 3 {
         cluster.members[leader].start();
         return None;
     }
-    // There is no wait for a new leader: the program continues while the others elect one.
+    // Do not wait for a new leader, so that the application continues during the election.
     Some(leader)
 }

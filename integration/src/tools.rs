@@ -1,5 +1,5 @@
-//! Finds the programs that tests run: the server under test, and the programs that
-//! `integration/setup` installs.
+//! Locates the binaries that tests run: the server under test, earlier releases of etcdd, and the
+//! tools that `integration/setup` installs.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,7 +8,7 @@ use std::{env, fs};
 
 use harness::installed;
 
-/// A released version. Later ones must read its data, and work in a cluster with it.
+/// A release of etcdd. Later releases must read its data, and work in a cluster with it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Release {
     /// The release with data format 1.
@@ -24,7 +24,7 @@ pub enum Release {
 }
 
 impl Release {
-    /// The commit of the release.
+    /// Returns the Git commit of the release.
     pub fn commit(self) -> &'static str {
         match self {
             Self::V0_1_0 => "826e2c9",
@@ -36,17 +36,17 @@ impl Release {
     }
 }
 
-/// The server under test.
+/// A server binary: etcdd or upstream etcd.
 #[derive(Clone, Debug)]
 pub struct Server {
-    /// The path of the program.
+    /// The path of the binary.
     pub path: PathBuf,
-    /// The release of etcd that `--version` prints, such as 3.7.1.
+    /// The etcd version that `--version` prints, such as 3.7.1.
     pub version: (u32, u32, u32),
 }
 
 impl Server {
-    /// The server that `ETCDD_BIN` names, or else the etcdd of the same build as this test.
+    /// Returns the server that `ETCDD_BIN` names, or else the etcdd of the same build as this test.
     pub fn under_test() -> &'static Self {
         static SERVER: LazyLock<Server> = LazyLock::new(|| {
             let path = env::var_os("ETCDD_BIN").map_or_else(built_etcdd, PathBuf::from);
@@ -55,8 +55,9 @@ impl Server {
         &SERVER
     }
 
-    /// Whether the parts that these flags choose are compiled in. The data directory is invalid, so
-    /// the server does not start. It reports a missing part before it opens the directory.
+    /// Whether the components that these flags select are compiled in. Runs the server with an
+    /// invalid data directory, so that it exits immediately. The server reports a missing component
+    /// before it opens the directory.
     pub fn has_components(&self, flags: &[&str]) -> bool {
         let mut command = Command::new(&self.path);
         let output = command.args(flags).arg("--data-dir=/dev/null/nowhere").output();
@@ -65,9 +66,9 @@ impl Server {
         !String::from_utf8_lossy(&output.stderr).contains("is not compiled in")
     }
 
-    /// The server of a release: `COMMIT/etcdd` in the folder that `ETCDD_RELEASES` names. Without
-    /// that file, the server is built from the history of this repository and kept beside the
-    /// installed tools.
+    /// Returns the server of an earlier release: `COMMIT/etcdd` in the directory that
+    /// `ETCDD_RELEASES` names. If that file does not exist, the server is built from this
+    /// repository's Git history and cached in the tools directory.
     pub fn of_release(release: Release) -> Self {
         let releases_dir = env::var_os("ETCDD_RELEASES");
         let prebuilt = releases_dir
@@ -76,7 +77,7 @@ impl Server {
         Self::at(prebuilt.filter(|path| path.exists()).unwrap_or_else(built))
     }
 
-    /// The server with this path. Runs it with `--version`.
+    /// Returns the server at this path. Runs it once with `--version`.
     pub fn at(path: PathBuf) -> Self {
         let output = Command::new(&path).arg("--version").output().unwrap_or_else(|error| {
             panic!(
@@ -92,24 +93,25 @@ impl Server {
         Self { path, version }
     }
 
-    /// The path of another program of the same build.
+    /// Returns the path of another binary from the same build, such as `etcdctl`.
     pub fn sibling(&self, name: &str) -> PathBuf {
         let path = self.path.with_file_name(name);
         assert!(path.exists(), "{} is missing: run cargo build", path.display());
         path
     }
 
-    /// The log line that the server prints when it has joined its cluster and serves clients.
+    /// Returns the log message that the server prints when it has joined its cluster and serves
+    /// clients.
     pub fn ready_line(&self) -> &'static str {
         if self.version < (3, 5, 0) { "serving client traffic" } else { harness::READY_LINE }
     }
 
-    /// The major and the minor version, such as `3.6`.
+    /// Returns the major and minor version, such as `3.6`.
     pub fn minor_version(&self) -> String {
         format!("{}.{}", self.version.0, self.version.1)
     }
 
-    /// Whether this is etcdd and not etcd itself, whose program is called `etcd`.
+    /// Whether this is etcdd rather than upstream etcd, whose binary is called `etcd`.
     pub fn is_etcdd(&self) -> bool {
         self.path.file_name().is_some_and(|name| name != "etcd")
     }
@@ -126,33 +128,33 @@ fn parse_version(word: &str) -> Option<(u32, u32, u32)> {
     Some((numbers.next()??, numbers.next()??, numbers.next()??))
 }
 
-/// The etcdd of the same build. Tests are in `target/<profile>/deps`, and programs one folder
-/// above.
+/// Returns the path of the etcdd from the same build. Tests are in `target/<profile>/deps`, and
+/// binaries are one directory above.
 fn built_etcdd() -> PathBuf {
     let test = env::current_exe().expect("a running test has a path");
     let profile = test.ancestors().nth(2).expect("tests are built in target/<profile>/deps");
     profile.join("etcdd")
 }
 
-/// The programs that `integration/setup` has installed.
+/// The tools that `integration/setup` has installed.
 #[derive(Clone, Debug)]
 pub struct Tools {
     root: PathBuf,
 }
 
 impl Tools {
-    /// The folder that `ETCDD_TOOLS` names, or the one in the user's cache.
+    /// Returns the tools in the directory that `ETCDD_TOOLS` names, or else in the user's cache.
     pub fn installed() -> Self {
         Self { root: harness::tools_dir() }
     }
 
-    /// etcd's own `etcdctl` of an installed release: 3.4.23, 3.5.1, 3.6 or 3.7.
+    /// Returns the path of upstream `etcdctl` of an installed release: 3.4.23, 3.5.1, 3.6 or 3.7.
     pub fn etcdctl(&self, version: &str) -> PathBuf {
         installed(&format!("etcd-{version}/bin/etcdctl"))
     }
 
-    /// etcd itself, of an installed release: 3.4.23, 3.5.1, 3.6 or 3.7. `integration/setup
-    /// migration` also installs the newest 3.5.
+    /// Returns the path of upstream etcd of an installed release: 3.4.23, 3.5.1, 3.6 or 3.7.
+    /// `integration/setup migration` also installs the newest 3.5.
     pub fn etcd(&self, version: &str) -> PathBuf {
         if version == "3.7" {
             return self.etcd_3_7();
@@ -160,38 +162,39 @@ impl Tools {
         installed(&format!("etcd-{version}/bin/etcd"))
     }
 
-    /// etcd 3.7, the release with which etcdd is compatible.
+    /// Returns the path of etcd 3.7, the release with which etcdd is compatible.
     pub fn etcd_3_7(&self) -> PathBuf {
         installed("etcd-3.7/etcd")
     }
 
-    /// A Python with the clients that use the JSON gateway: `etcd3gw`, `tooz` and `patroni`.
+    /// Returns the path of a Python interpreter that has the JSON gateway clients `etcd3gw`, `tooz`
+    /// and `patroni`.
     pub fn python_over_json(&self) -> PathBuf {
         installed("python-over-json/bin/python")
     }
 
-    /// The folder with PostgreSQL's programs.
+    /// Returns the directory with the PostgreSQL binaries.
     pub fn postgresql(&self) -> PathBuf {
         installed("postgresql/bin")
     }
 
-    /// The folder with `prometheus` and `promtool`.
+    /// Returns the directory with `prometheus` and `promtool`.
     pub fn prometheus(&self) -> PathBuf {
         installed("prometheus/bin")
     }
 
-    /// The folder with `kubeadm`, `kube-apiserver` and `kubectl`. `integration/setup kubernetes`
-    /// installs it.
+    /// Returns the directory with `kubeadm`, `kube-apiserver` and `kubectl`, which
+    /// `integration/setup kubernetes` installs.
     pub fn kubernetes(&self) -> PathBuf {
         installed("kubernetes/bin")
     }
 
-    /// The client program `client-go` or `client-rust`.
+    /// Returns the path of the test application `client-go` or `client-rust`.
     pub fn client(&self, name: &str) -> PathBuf {
         installed(&format!("bin/{name}"))
     }
 
-    /// The command that runs the client program in Java.
+    /// Builds the command that runs the Java test application.
     pub fn java_client(&self) -> Command {
         let classes = installed("java/classes");
         let libraries = installed("java/dependency");
@@ -201,9 +204,12 @@ impl Tools {
         command
     }
 
+    /// Builds etcdd and `etcdctl` at this commit, unless they are cached. Returns the path of
+    /// etcdd.
     fn build_release(&self, commit: &str) -> PathBuf {
-        // Releases share their intermediate files. Cargo tells their sources apart only by the time
-        // of the last change, so each is unpacked with the present time, after the previous build.
+        // Releases share their intermediate build files, and Cargo distinguishes their sources only
+        // by modification time. So each release is unpacked with the current time, and the lock
+        // ensures that this happens after the previous build.
         fs::create_dir_all(&self.root).expect("the tools directory can be created");
         let lock = fs::File::create(self.root.join(".releases.lock"));
         let _lock = lock.and_then(|file| file.lock().map(|()| file)).expect("a file is locked");
@@ -215,7 +221,7 @@ impl Tools {
             drop(fs::remove_dir_all(&source));
             fs::create_dir_all(&source).expect("the folder for the release can be created");
             let archive = root.join("source.tar");
-            // git must run in the top folder, because it only archives the current folder.
+            // Git must run in the repository root, because it only archives the current directory.
             let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
             let mut git = Command::new("git");
             git.current_dir(repository).args(["archive", "--output"]).arg(&archive);
@@ -223,13 +229,15 @@ impl Tools {
             run_build_step(Command::new("tar").arg("-xmf").arg(&archive).arg("-C").arg(&source));
             let mut cargo = Command::new("cargo");
             cargo.current_dir(&source).env("CARGO_TARGET_DIR", root.join("target"));
-            // With the same intermediate folder and profile, most libraries are compiled already.
+            // Reuse the workspace's build directory and profile, in which most dependencies are
+            // already compiled.
             let etcdd = built_etcdd();
             let shared = etcdd.ancestors().nth(2).expect("programs are in target/<profile>");
             cargo.env("CARGO_BUILD_BUILD_DIR", shared).env("CARGO_INCREMENTAL", "0");
             cargo.args(["--config", "profile.dev.debug=false"]);
-            // The release's own crates need another profile than ours. Otherwise they would have
-            // the same files, and Cargo would link old code into the next build of the workspace.
+            // The release's own crates need a profile that differs from ours. Otherwise their
+            // artifacts would have the same file names, and Cargo would link old code into the next
+            // workspace build.
             cargo.args(["--config", "profile.dev.debug-assertions=false"]);
             cargo.args(["--config", "profile.dev.package.'*'.debug-assertions=true"]);
             run_build_step(cargo.args(["build", "--locked", "--bin=etcdd", "--bin=etcdctl"]));

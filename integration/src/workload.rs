@@ -1,12 +1,14 @@
-//! Clients that use a cluster as the API servers of Kubernetes do, and that check its promises: no
-//! acknowledged write is lost, no watcher misses an event, and no lease ends early.
+//! A workload that uses a cluster as Kubernetes API servers do, and checks its guarantees: no
+//! acknowledged write is lost, no watcher misses an event, and no lease expires early.
 //!
-//! They send the kinds of calls that `cargo xtask bench kubernetes` sends: conditional updates and
-//! deletes, paged lists, watches with progress requests, keys with leases, and compactions. That
-//! load runs for a fixed time on fixed members without TLS. This one follows the members of a
-//! changing cluster, has fewer and smaller objects below one watch, and compacts at each check.
+//! The clients send the same kinds of calls as `cargo xtask bench kubernetes`: conditional updates
+//! and deletes, paginated lists, watches with progress requests, keys with leases, and compactions.
+//! The benchmark runs for a fixed time on fixed members without TLS. This workload follows
+//! membership changes, has fewer and smaller objects under a single watched prefix, and compacts at
+//! each check.
 //!
-//! All revisions that a cluster creates meanwhile must be those of the workload.
+//! No other client may write to the cluster while the workload runs, because the watchers expect to
+//! see every revision.
 
 mod history;
 mod lists;
@@ -27,13 +29,13 @@ use crate::client::{Client, Consistency, Dialer, RequestError, User};
 use crate::cluster::Cluster;
 use crate::member::Member;
 
-/// One watcher for each member of a usual cluster.
+/// One watcher for each member of a three-member cluster.
 const WATCHERS: usize = 3;
 
 /// Each writer sends ten requests a second.
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// After a stall, a writer makes up for the requests of at most this time.
+/// After a stall, a writer catches up on at most this much time's worth of requests.
 const BACKLOG_MAX: Duration = Duration::from_secs(10);
 
 /// The interval between two pages of a list, as in the benchmark.
@@ -45,28 +47,28 @@ const FIRST_WITH_ORDERED_PROGRESS: (u32, u32, u32) = (3, 5, 13);
 /// A client switches to another member before the server would report a timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Limits the rate of attempts while no member answers.
+/// Limits the retry rate while no member responds.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// The TTL of the lease that is renewed, in seconds. Only a stall that also ends every other wait
-/// of a test lets it expire.
+/// The TTL of the renewed lease, in seconds. It can only expire in a stall so long that every other
+/// wait in the test times out too.
 const RENEWED_TTL: i64 = 60;
 const RENEW_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The TTL of a lease that is left to expire, in seconds. It is the lowest one that etcd grants.
 const EXPIRING_TTL: u8 = 2;
 
-/// The TTL of the leases of Kubernetes events, in seconds. They outlast the restart of a member.
+/// The TTL of the leases of Kubernetes Event objects, in seconds. They outlast a member restart.
 const EVENT_TTL: u8 = 10;
 const EVENT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Writers, watchers, a reader of lists, and clients with leases. Each has a thread, and continues
-/// with the next member after a failure.
+/// Writers, watchers, a lister, and clients with leases. Each runs on its own thread, and switches
+/// to the next member after a failure.
 #[derive(Debug)]
 pub struct Workload {
     shared: Arc<SharedState>,
     threads: Vec<JoinHandle<()>>,
-    /// The lease that is renewed.
+    /// The ID of the renewed lease.
     lease: i64,
 }
 
@@ -75,7 +77,8 @@ struct SharedState {
     dialer: Dialer,
     user: Option<User>,
     endpoints: Mutex<Vec<String>>,
-    /// Counts the changes of `endpoints`. After each, the clients spread over the members again.
+    /// Incremented when `endpoints` is updated, which makes the clients spread over the members
+    /// again.
     generation: AtomicUsize,
     stop: AtomicBool,
     /// Whether writers send their requests without pauses.
@@ -83,9 +86,9 @@ struct SharedState {
     /// The acknowledged writes with their revisions.
     acknowledged: Mutex<Vec<(i64, Change)>>,
     histories: [Mutex<WatchHistory>; WATCHERS],
-    /// How many lists have been read completely.
+    /// The number of lists that have been read to the end.
     completed_lists: AtomicUsize,
-    /// The first promise that the cluster has broken.
+    /// The first violation of a guarantee that a client has seen.
     violation: Mutex<Option<String>>,
 }
 
@@ -132,8 +135,8 @@ impl Workload {
         Self { shared, threads, lease }
     }
 
-    /// Adds a client that sends this many puts a second. It does not wait for answers, so slow
-    /// ones do not lower its rate.
+    /// Adds a client that sends this many puts a second. It does not wait for responses, so slow
+    /// responses do not lower its rate.
     pub fn add_steady_puts(&mut self, per_second: u32) {
         let (shared, period) = (Arc::clone(&self.shared), Duration::from_secs(1) / per_second);
         self.threads.push(thread::spawn(move || {
@@ -150,8 +153,8 @@ impl Workload {
         self.shared.is_unthrottled.store(false, Ordering::Relaxed);
     }
 
-    /// Waits until this many further writes have been acknowledged. Only a cluster that stops
-    /// acknowledging causes a timeout, and a slow one does not.
+    /// Waits until this many more writes have been acknowledged. The timeout applies to each write,
+    /// so a slow cluster passes, and only a stuck one fails.
     pub fn wait_for_more(&self, writes: usize) {
         let acknowledged = || self.shared.acknowledged.lock().len();
         let before = acknowledged();
@@ -173,7 +176,7 @@ impl Workload {
     ///
     /// # Panics
     ///
-    /// If the cluster has broken a promise.
+    /// Panics if the cluster has violated a guarantee.
     pub fn check(&self, cluster: &mut Cluster) {
         *self.shared.endpoints.lock() = cluster.running_endpoints();
         self.shared.generation.fetch_add(1, Ordering::Relaxed);
@@ -200,7 +203,7 @@ impl Workload {
     ///
     /// # Panics
     ///
-    /// If that happens before its TTL is over.
+    /// Panics if the lease is revoked before its TTL has elapsed.
     pub fn let_a_lease_expire(&self, cluster: &mut Cluster) {
         const NAME: &str = "events/a";
         let mut client = cluster.client().with_user(self.shared.user);
@@ -215,12 +218,12 @@ impl Workload {
         assert!(lived.as_secs() >= u64::from(EXPIRING_TTL), "a lease has ended after {lived:?}");
     }
 
-    /// Checks the cluster a last time, and stops the clients. Checks that the keys of each running
-    /// member are those that follow from the events.
+    /// Runs a final [check](Self::check), and stops the clients. Then checks that each running
+    /// member has exactly the keys that result from replaying the watch events.
     ///
     /// # Panics
     ///
-    /// If the cluster has broken a promise.
+    /// Panics if the cluster has violated a guarantee.
     pub fn finish(mut self, cluster: &mut Cluster) {
         self.check(cluster);
         until("a whole list, and a progress notification for each watcher", || {
@@ -243,8 +246,8 @@ impl Workload {
         }
     }
 
-    /// Waits until each watcher has passed the acknowledged writes, and checks its events. Returns
-    /// the revision of the newest write.
+    /// Waits until each watcher has caught up with the acknowledged writes, and checks its events.
+    /// Returns the revision of the newest write.
     fn check_histories(&self) -> i64 {
         let acknowledged = self.shared.acknowledged.lock().clone();
         let newest = acknowledged.iter().map(|(revision, _)| *revision).max().unwrap_or(0);
@@ -269,15 +272,15 @@ impl Workload {
 }
 
 impl Drop for Workload {
-    /// Stops the clients of a test that has failed.
+    /// Stops the clients of a failed test.
     fn drop(&mut self) {
         self.shared.stop.store(true, Ordering::Relaxed);
     }
 }
 
 impl SharedState {
-    /// Repeats a step until the workload stops. The client with this number begins at the member
-    /// with the same number. The step's second argument tells whether it must return.
+    /// Calls `step` in a loop until the workload stops. Client `number` starts at the member with
+    /// the same index. A long-running step must return when its second argument returns true.
     fn run_client(
         &self,
         number: usize,
@@ -366,7 +369,8 @@ fn list(shared: &SharedState, number: usize) {
     });
 }
 
-/// Writes keys whose leases are not renewed. Each key must exist until its TTL is over.
+/// Writes keys with leases that are never renewed, like Kubernetes Event objects. Each key must
+/// exist until its TTL has elapsed.
 fn write_event_keys(shared: &SharedState, number: usize) {
     let ttl = Duration::from_secs(EVENT_TTL.into());
     let (mut sequence, mut live_keys) = (0_u64, Vec::<(String, Instant)>::new());

@@ -1,7 +1,8 @@
-//! A member of another architecture beside members of this machine's.
+//! Tests a cluster in which one member runs another CPU architecture under an emulator, alongside
+//! native members.
 //!
-//! `ETCDD_FOREIGN` is the folder of its programs, and `ETCDD_EMULATOR` the command that runs them.
-//! `cargo xtask integration arm64` sets both.
+//! `ETCDD_FOREIGN` is the directory with the foreign binaries, and `ETCDD_EMULATOR` is the command
+//! that runs them. `cargo xtask integration arm64` sets both.
 
 use std::env;
 use std::path::PathBuf;
@@ -10,10 +11,10 @@ use integration::{
     Cluster, Consistency, Etcdctl, Ledger, Load, Member, Server, WAIT_MAX, eventually,
 };
 
-/// More writes than the log keeps, so that a member which has missed them needs a snapshot.
+/// More writes than the log retains, so that a member which has missed them needs a snapshot.
 const WRITES: u64 = 200;
 
-/// The timers leave time for the emulator.
+/// The long timeouts allow for the slow emulator.
 const FLAGS: [&str; 4] = [
     "--election-timeout=5000",
     "--heartbeat-interval=500",
@@ -26,7 +27,7 @@ fn required_env(name: &str) -> String {
         .unwrap_or_else(|_| panic!("{name} is not set: run cargo xtask integration arm64"))
 }
 
-/// Lets a member run the other architecture from its next start on.
+/// Makes a member run the foreign binary from its next start on.
 fn make_foreign(member: &mut Member) {
     let path = PathBuf::from(required_env("ETCDD_FOREIGN")).join("etcdd");
     member.replace_binary(&Server { path, ..Server::under_test().clone() });
@@ -38,8 +39,8 @@ fn make_native(member: &mut Member) {
     member.set_launcher(&[]);
 }
 
-/// Writes keys with a new prefix, and records them. A load on other members would outrun an
-/// emulated one, which would then never catch up.
+/// Writes keys with a new prefix through one member, and records them. A continuous load on other
+/// members would outrun an emulated one, which would then never catch up.
 fn write_through(member: &Member, writes: u64, ledgers: &mut Vec<(String, Ledger)>) {
     let prefix = format!("load-{:02}", ledgers.len());
     let load = Load::start(&prefix, vec![member.client_url.clone()], 4);
@@ -69,7 +70,7 @@ fn both_architectures_exchange_writes_snapshots_and_directories() {
     }
     cluster.check_same_data();
 
-    // A snapshot file of the other architecture has the hash of the cluster.
+    // A snapshot file from the foreign member must have the same hash as the cluster.
     let (etcdctl, file) =
         (cluster.own_etcdctl().with_long_timeout(), cluster.path().join("saved.db"));
     let file = file.to_str().expect("temporary paths are UTF-8");
@@ -81,7 +82,7 @@ fn both_architectures_exchange_writes_snapshots_and_directories() {
     let hashed = integration::succeed(etcdutl.args(["hashkv", file]));
     assert!(hashed.starts_with(&format!("{before}, ")), "{hashed} instead of {before}");
 
-    // The two members that start have only directories of the other architecture.
+    // Both members that start now have a data directory that the other architecture has written.
     cluster.members.iter_mut().for_each(Member::kill);
     make_foreign(&mut cluster.members[0]);
     make_native(&mut cluster.members[2]);

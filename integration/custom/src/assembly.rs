@@ -1,4 +1,5 @@
-//! Registers the parts and the service of this server.
+//! Registers this server's custom components (a storage engine and a Raft log) and its gRPC
+//! service.
 
 use std::sync::Arc;
 
@@ -6,10 +7,10 @@ use server::{Assembly, Parts};
 
 use crate::{count, engine, log};
 
-/// The name of both parts, for the flags `--backend` and `--raft-log`.
+/// The name that selects both components, in the flags `--backend` and `--raft-log`.
 const NAME: &str = "journal";
 
-/// The compiled-in parts of etcdd, the parts of this crate, and its service.
+/// Returns etcdd's compiled-in components, plus this crate's components and service.
 pub fn assembly() -> Assembly {
     let mut parts = Parts::compiled_in();
     parts.engines.offer(NAME, Arc::new(engine::Part));

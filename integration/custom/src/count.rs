@@ -1,4 +1,4 @@
-//! The gRPC service `Count`, which counts keys without reading them.
+//! A custom gRPC service, `Count`, which counts the keys with a prefix without reading them.
 
 use axum::Router;
 use mvcc::Interval;
@@ -10,7 +10,7 @@ use crate::wire::{Keys, Prefix};
 
 struct Counting(Handle);
 
-/// The routes that the server adds to etcd's API.
+/// Returns the routes that the server adds to etcd's API.
 pub(crate) fn routes(member: &Handle) -> Router {
     let service = CountServer::new(Counting(member.clone()));
     Router::new().route_service("/custom.v1.Count/{method}", service)
@@ -33,8 +33,8 @@ impl Count for Counting {
     }
 }
 
-/// The end of the interval of all keys with a prefix, as in etcd's requests. A single zero byte
-/// means that the interval has no end.
+/// Returns the `range_end` that selects all keys with a prefix, as in etcd's requests. A single
+/// zero byte means that the range is unbounded.
 fn end_of(mut prefix: Vec<u8>) -> Vec<u8> {
     while let Some(last) = prefix.pop() {
         if let Some(next) = last.checked_add(1) {

@@ -1,4 +1,4 @@
-//! A replicated counter: a state machine that has nothing to do with etcd's.
+//! A replicated counter, as an example of a custom state machine that is unrelated to etcd's.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -10,15 +10,17 @@ use machine::kit::{AppliedPosition, snapshot_of};
 use machine::{BasicContext, Marker, Snapshot, StateMachine, Verdicts};
 use units::{Entry, Index};
 
-/// It has one record: the sum in eight bytes, and then the applied position.
+/// The table has one record: the sum in eight bytes, followed by the applied position.
 const TABLE: Table = Table { id: 1, name: "counter" };
 const KEY: &[u8] = b"state";
 
-/// The state is stored after so many entries. After a crash, the log has the later ones.
+/// The state is persisted after this many entries. After a crash, the later entries are replayed
+/// from the Raft log.
 const UNSTORED_MAX: u64 = 8;
 
-/// A sum. A command is a number to add, and its answer is the new sum, both as `i64` in big-endian
-/// bytes. The answer is empty if the command is malformed, or if the sum would overflow.
+/// A replicated sum. A command is a number to add, and its response is the new sum, both as
+/// big-endian `i64`. The response is empty if the command is malformed, or if the sum would
+/// overflow.
 pub struct Counter {
     engine: Arc<dyn Backend>,
     position: AppliedPosition,
@@ -28,9 +30,9 @@ pub struct Counter {
 }
 
 impl Counter {
-    /// Opens the counter in an engine. Readers find the sum in `published`.
+    /// Opens the counter in a storage engine. Readers find the sum in `published`.
     pub fn open(engine: Arc<dyn Backend>, published: Arc<AtomicI64>) -> Result<Self, Fault> {
-        // A former process may have ended between a write and its sync.
+        // A previous process may have exited between a write and its sync.
         engine.sync()?;
         let (mut sum, mut position) = (0, AppliedPosition::default());
         if let Some(mut record) = engine.view().get(TABLE, KEY)? {
@@ -55,7 +57,7 @@ impl Counter {
 impl StateMachine for Counter {
     type Context = dyn BasicContext;
     type Error = Fault;
-    /// The id of each request, with its answer.
+    /// The ID of each request, with its response.
     type Group = Vec<(u64, Bytes)>;
     type Request = Infallible;
 

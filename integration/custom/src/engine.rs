@@ -1,9 +1,10 @@
-//! A storage engine that keeps all data in memory and writes each batch to a journal.
+//! A storage engine that keeps all data in memory, and appends each batch to a journal file (see
+//! `journal.rs`).
 //!
 //! It is simple, and suitable for small amounts of data. A batch is durable after a sync; a crash
-//! loses batches only from the end of the journal. A start reads the whole journal. If the journal
-//! is several times larger than the data, a sync rewrites it; `defragment` always rewrites it.
-//! Writes wait until the journal is rewritten.
+//! loses batches only from the end of the journal. Startup replays the whole journal. If the
+//! journal is several times larger than the data, a sync rewrites it; `defragment` always rewrites
+//! it. Writes block during a rewrite.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -20,24 +21,26 @@ use server::EnginePart;
 
 use crate::journal::Journal;
 
-/// The part that the flag `--backend` chooses.
+/// The component that the `--backend` flag selects.
 pub(crate) struct Part;
 
-/// The engine.
+/// An in-memory storage engine that a journal file makes durable.
 pub struct JournalEngine {
     memory: MemBackend,
     journal: Mutex<Writing>,
-    /// Locked during a sync, so that an older mark cannot replace a newer one.
+    /// Serializes syncs, so that an older sync cannot overwrite the journal's mark (its synced
+    /// length) after a newer one.
     syncing: Mutex<()>,
 }
 
+/// The state that writers share.
 struct Writing {
     journal: Journal,
-    /// The ids of all tables that have been written.
+    /// The IDs of all tables that have been written.
     tables: BTreeSet<u8>,
 }
 
-/// The minimum size of a journal that a sync rewrites. Smaller ones are not worth the work.
+/// A sync only rewrites a journal that is larger than this. Smaller ones are not worth the work.
 const JOURNAL_BYTES_MIN: u64 = 8 << 20;
 
 /// A sync rewrites the journal if it is larger than the data by this factor.
@@ -57,7 +60,7 @@ impl JournalEngine {
     ///
     /// # Errors
     ///
-    /// If the directory contains other files, is in use, or is damaged.
+    /// Fails if the directory contains other files, is in use, or is damaged.
     pub fn open(directory: &Path) -> Result<Self, Fault> {
         let (journal, records) = Journal::open(directory)?;
         let memory = MemBackend::open(&MemDisk::new())?;
@@ -120,7 +123,7 @@ impl Backend for JournalEngine {
         self.memory.replace(&mut again)
     }
 
-    /// Rewrites the journal. Writes wait until it is finished.
+    /// Rewrites the journal. Writes block until the rewrite is finished.
     fn defragment(&self) -> Result<(), Fault> {
         let _one = self.syncing.lock();
         let mut writing = self.journal.lock();
@@ -140,7 +143,7 @@ impl Writing {
         self.tables.extend(batch.operations().iter().map(|(table, _)| table.id));
     }
 
-    /// Replaces the journal by one that only contains the records of the view.
+    /// Replaces the journal with one that contains only the records of the view.
     fn rewrite(&mut self, view: &dyn View) -> Result<(), Fault> {
         let mut content = Copied::new(view, &self.tables)?;
         self.journal.rewrite(&mut || {
@@ -155,7 +158,7 @@ impl Writing {
     }
 }
 
-/// Records that collect the ids of their tables while they are read.
+/// Wraps a record stream, and collects the table IDs of the records that are read from it.
 struct Noting<'a> {
     records: &'a mut dyn Records,
     tables: &'a mut BTreeSet<u8>,
@@ -199,7 +202,8 @@ const DELETE: u8 = 1;
 const DELETE_RANGE: u8 = 2;
 const DELETE_FROM: u8 = 3;
 
-/// Encodes operations. Each has its kind, its table, and one or two strings with their lengths.
+/// Encodes a batch. Each operation consists of its kind, its table ID, and one or two
+/// length-prefixed byte strings.
 fn encode(operations: &[(Table, Operation)]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for (table, operation) in operations {
@@ -221,7 +225,8 @@ fn encode(operations: &[(Table, Operation)]) -> Vec<u8> {
     bytes
 }
 
-/// The table with this id. The journal does not contain the names of tables.
+/// Returns the table with this ID. The name is a placeholder, because the journal does not store
+/// table names.
 fn named(id: u8) -> Table {
     Table { id, name: "a table" }
 }

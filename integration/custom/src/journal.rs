@@ -1,13 +1,15 @@
-//! A file of records. A crash can only lose records at its end that were not synced.
+//! An append-only file of checksummed records, on which this crate's engine and Raft log are built.
+//! A crash can only lose unsynced records at the end.
 //!
 //! ```text
-//!   mark        number of the journal · its synced bytes · CRC-32C   (replaced by a rename)
+//!   mark        journal number N · synced length · CRC-32C   (replaced by a rename)
 //!   journal.N   record …     record: length u32 · CRC-32C u32 · bytes
 //!   lock
 //! ```
 //!
-//! The mark contains the length of the synced data. An invalid record before this position is an
-//! error. After this position, the file is truncated at the first invalid record.
+//! The `mark` file names the current journal file, and stores the length of its synced data. An
+//! invalid record before that offset is corruption. After that offset, the file is truncated at the
+//! first invalid record.
 
 use std::fmt;
 use std::fs::{self, File, TryLockError};
@@ -19,13 +21,14 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 
 const MARK: &str = "mark";
+/// The temporary file that is renamed to [`MARK`].
 const MAKING: &str = "mark.tmp";
 const LOCK: &str = "lock";
 const MARK_BYTES: usize = 8 + 8 + 4;
 const HEAD_BYTES: usize = 4 + 4;
 
-/// Appended records are buffered. They are written to the file when the buffer has this size, or at
-/// a sync.
+/// Appended records are buffered, and written to the file when the buffer reaches this size or at
+/// the next sync.
 const PENDING_BYTES_MAX: usize = 1 << 20;
 
 /// An open journal. Its lock prevents other processes from opening it.
@@ -33,7 +36,7 @@ pub(crate) struct Journal {
     directory: PathBuf,
     number: u64,
     file: Arc<File>,
-    /// Bytes in the file.
+    /// The number of bytes in the file.
     written: u64,
     /// Records that are not in the file yet.
     pending: Vec<u8>,
@@ -45,20 +48,21 @@ struct Lock(File);
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        // A process that another thread is starting shares the file, and would keep its lock.
+        // Unlock explicitly. A child process that another thread is spawning shares the file
+        // descriptor, and would keep the lock held.
         let _ends_with_the_file = self.0.unlock();
     }
 }
 
-/// The data that was written up to some point in time. It can be synced while further records are
-/// appended.
+/// The records that had been written to the file at some point in time. They can be synced while
+/// more records are appended.
 pub(crate) struct Written {
     number: u64,
     file: Arc<File>,
     bytes: u64,
 }
 
-/// Why a journal cannot be used.
+/// The reason why a journal cannot be used.
 #[derive(Debug)]
 pub(crate) enum Trouble {
     Corrupt { file: PathBuf, offset: u64, what: &'static str },
@@ -105,7 +109,8 @@ impl Journal {
         let mut this = Self { directory, number, file, written, pending: Vec::new(), _lock: lock };
         this.remove_leftovers()?;
         if written != synced {
-            // The caller uses these records, so they must not be lost in a later crash.
+            // The caller is going to use these unsynced records, so a later crash must not lose
+            // them.
             this.sync()?;
         }
         Ok((this, records))
@@ -117,7 +122,7 @@ impl Journal {
         if self.pending.len() >= PENDING_BYTES_MAX { self.write() } else { Ok(()) }
     }
 
-    /// Writes all appended records to the file. The result can be synced.
+    /// Writes all buffered records to the file, and returns a handle with which to sync them.
     pub(crate) fn written(&mut self) -> Result<Written, Trouble> {
         self.write()?;
         Ok(Written { number: self.number, file: Arc::clone(&self.file), bytes: self.written })
@@ -129,8 +134,8 @@ impl Journal {
         written.sync(&self.directory)
     }
 
-    /// Replaces all records by these, atomically and durably. If an error occurs, the old records
-    /// remain.
+    /// Replaces all records with those that `records` yields, atomically and durably. If an error
+    /// occurs, the old records remain.
     pub(crate) fn rewrite<E: From<Trouble>>(
         &mut self,
         records: &mut dyn FnMut() -> Result<Option<Vec<u8>>, E>,
@@ -169,7 +174,7 @@ impl Journal {
         Ok(())
     }
 
-    /// The size of the journal in bytes, with the records that are still buffered.
+    /// Returns the size of the journal in bytes, including the buffered records.
     pub(crate) fn bytes(&self) -> u64 {
         self.written + self.pending.len() as u64
     }
@@ -214,7 +219,8 @@ fn journal(directory: &Path, number: u64) -> PathBuf {
     directory.join(format!("journal.{number}"))
 }
 
-/// Whether the directory contains other files than those of a start that was interrupted early.
+/// Whether the directory contains any files besides those that an interrupted first start leaves
+/// behind.
 fn holds_something(directory: &Path) -> Result<bool, Trouble> {
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
@@ -269,7 +275,7 @@ fn put_record(into: &mut Vec<u8>, record: &[u8]) {
     into.put_slice(record);
 }
 
-/// The valid records of a journal, and the position after the last one.
+/// Parses the valid records of a journal. Returns them with the offset after the last one.
 fn records(path: &Path, mut content: Bytes, synced: u64) -> Result<(Vec<Bytes>, u64), Trouble> {
     let length = content.len() as u64;
     let (mut records, mut at) = (Vec::new(), 0);
@@ -299,7 +305,7 @@ fn next(content: &mut Bytes) -> Option<Bytes> {
     })
 }
 
-/// Converts an error of the operating system.
+/// Returns a function that adds the operation and the path to an I/O error.
 fn trouble(doing: &'static str, path: &Path) -> impl Fn(io::Error) -> Trouble {
     let path = path.to_path_buf();
     move |error| Trouble::Io { doing, path: path.clone(), error }

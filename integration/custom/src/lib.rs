@@ -1,18 +1,18 @@
-//! An example of a server that is built on etcdd's crates, with its own storage engine, raft log
+//! An example of a server that is built on etcdd's crates, with its own storage engine, Raft log
 //! and gRPC service.
 //!
 //! ```text
 //!   custom-etcdd --raft-log=journal --backend=journal …
 //! ```
 //!
-//! Both flags can be omitted, because this build has no other engine and no other raft log.
+//! Both flags can be omitted, because this build has no other engine and no other Raft log.
 //!
-//! `journal.rs` is a file of records, which both parts use. `engine.rs` and `log.rs` are the parts.
-//! `count.rs` is the service. `tests/` runs the test suites of etcdd's contracts, and a cluster of
-//! three members in one process.
+//! `engine.rs` and `log.rs` are the two components. Both store their data in the append-only file
+//! of `journal.rs`. `count.rs` is the service. `tests/` runs etcdd's conformance suites on the
+//! components, and a three-member cluster in one process.
 //!
-//! `counter.rs` is a state machine that has nothing to do with etcd's. `tests/counter` runs it on
-//! three members with etcdd's WAL, raft and gRPC transport.
+//! `counter.rs` is a custom state machine that is unrelated to etcd's. `tests/counter` runs it on
+//! three members with etcdd's WAL, Raft and gRPC transport.
 
 mod assembly;
 mod count;

@@ -1,4 +1,5 @@
-//! A raft log that keeps its entries in memory and writes each change to a journal.
+//! A Raft log that keeps its entries in memory, and appends each change to a journal file (see
+//! `journal.rs`).
 //!
 //! It is suitable for clusters with few writes. An entry is durable after a sync; a crash loses
 //! entries only from the end of the log. A trim or a snapshot rewrites the journal.
@@ -14,10 +15,10 @@ use units::{ClusterId, ConfState, Entry, EntryKind, HardState, Index, NodeId, Po
 
 use crate::journal::Journal;
 
-/// The part that the flag `--raft-log` chooses.
+/// The component that the `--raft-log` flag selects.
 pub(crate) struct Part;
 
-/// The log.
+/// An in-memory Raft log that a journal file makes durable.
 pub struct JournalLog {
     memory: Box<dyn RaftLog>,
     journal: Journal,
@@ -57,7 +58,7 @@ impl JournalLog {
     ///
     /// # Errors
     ///
-    /// If the directory already contains a log or other files.
+    /// Fails if the directory already contains a log or other files.
     pub fn create(directory: &Path, identity: Identity) -> Result<Opened, Fault> {
         if Journal::is_begun(directory) {
             let directory = directory.display().to_string();
@@ -65,8 +66,8 @@ impl JournalLog {
         }
         let (mut journal, records) = Journal::open(directory)?;
         if let Some(first) = records.into_iter().next() {
-            // An earlier attempt was interrupted after it had written the identity. It is continued
-            // if the identity is the same.
+            // An earlier attempt was interrupted after it had written the identity. Resume it if
+            // the identity is the same.
             let earlier = Record::decode(first);
             if !matches!(earlier, Some(Record::Identity(earlier)) if earlier == identity) {
                 let directory = directory.display().to_string();
@@ -88,7 +89,7 @@ impl JournalLog {
     ///
     /// # Errors
     ///
-    /// If there is no log, or if it is in use or damaged.
+    /// Fails if there is no log, or if it is in use or damaged.
     pub fn open(directory: &Path) -> Result<Opened, Fault> {
         let damaged = |what: &str| {
             let file = directory.display().to_string();
@@ -116,7 +117,7 @@ impl JournalLog {
         Ok(Opened { log: Box::new(log), marker, ..opened })
     }
 
-    /// Replaces the journal by one that only contains the current state of the log.
+    /// Replaces the journal with one that contains only the current state of the log.
     fn rewrite(&mut self) -> Result<(), Fault> {
         let reader = self.memory.reader();
         let (first, last) = reader.bounds();
@@ -135,7 +136,7 @@ impl JournalLog {
         self.journal.rewrite(&mut || Ok(records.next().map(|record| record.encode())))
     }
 
-    /// Makes the log begin after a marker.
+    /// Makes the log start after the marker's position, and rewrites the journal.
     fn begin_after(&mut self, marker: &Marker) -> Result<(), Fault> {
         self.marker = marker.clone();
         self.hard_state.commit = self.hard_state.commit.max(marker.position.index);
@@ -204,7 +205,7 @@ impl Record {
                 bytes.put_u8(HARD_STATE);
                 bytes.put_u64(term.0);
                 bytes.put_u64(commit.0);
-                // No member has the id 0.
+                // No member has the ID 0, so it stands for no vote.
                 bytes.put_u64(vote.map_or(0, |vote| vote.0));
             }
             Self::Marker(Marker { position, conf_state }) => {

@@ -1,4 +1,4 @@
-//! The server program. It has etcd's flags and API, with the parts and the service of this crate.
+//! The server binary. It has etcd's flags and API, plus this crate's components and gRPC service.
 
 use std::process::ExitCode;
 

@@ -1,5 +1,5 @@
-//! Runs members with the parts and the service of this crate: one as a program, and a cluster of
-//! three in one process.
+//! Runs members with this crate's components and service: one as a separate process, and a cluster
+//! of three inside the test process.
 
 use std::process::Command;
 
@@ -12,8 +12,8 @@ use server::{Config, Member};
 use tokio::sync::Mutex;
 use tonic::transport::{Channel, Endpoint};
 
-/// The tests run one at a time. A program that one test starts shares the sockets of the other for
-/// a moment, and a member could then not listen again after its restart.
+/// Serializes the tests. A child process that one test spawns briefly inherits the sockets of the
+/// other test, which could keep a restarting member from binding its port.
 static TURN: Mutex<()> = Mutex::const_new(());
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_custom-etcdd");
@@ -47,7 +47,7 @@ async fn the_program_serves_with_these_parts_and_no_others() {
         let key = format!("key/{life}").into();
         let put = PutRequest { key, value: "v".into(), ..PutRequest::default() };
         soon(client.put(put)).await.expect("the put succeeds");
-        // The keys that were written before the program was killed are counted too.
+        // The keys that were written before the process was killed are counted too.
         assert_eq!(count(&setup, "key/").await, life);
         drop(program);
     }
@@ -80,7 +80,7 @@ async fn a_cluster_of_these_parts_keeps_its_data_across_a_restart() {
         let key = format!("even{}/{number}", number % 2 == 0).into();
         let put = PutRequest { key, value: "v".into(), ..PutRequest::default() };
         soon(async {
-            // A put can fail while the leader changes. It is then repeated.
+            // A put can fail during a leader change, and is then retried.
             while let Err(status) = client.put(put.clone()).await {
                 assert_eq!(status.code(), tonic::Code::Unavailable, "{status}");
             }

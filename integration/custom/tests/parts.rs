@@ -1,4 +1,4 @@
-//! Runs the test suites of etcdd's contracts on the parts of this crate.
+//! Runs etcdd's conformance suites for storage engines and Raft logs on this crate's components.
 
 mod counter;
 
@@ -27,7 +27,7 @@ mod engine {
     }
 
     backend::suite!(Subject(TempDir::new().expect("a temporary directory")));
-    // The tests of `merge_soon` are left out, because this engine returns space during a sync.
+    // The tests of `merge_soon` are left out, because this engine reclaims space during a sync.
     backend::suite!(Subject(TempDir::new().expect("a temporary directory"));
         defragmenting_returns_space_beside_writes
     );

@@ -1,4 +1,4 @@
-//! The events that a watcher has received.
+//! Records the events that a watcher receives, and checks that none is missing or duplicated.
 
 use std::collections::BTreeMap;
 
@@ -14,10 +14,10 @@ pub(super) struct Change {
     pub(super) value: Option<String>,
 }
 
-/// The changes of consecutive revisions.
+/// The changes that one watcher has received, by revision, without gaps.
 #[derive(Debug)]
 pub(super) struct WatchHistory {
-    /// The revision before the first one.
+    /// The revision after which the history starts.
     base_revision: i64,
     revisions: BTreeMap<i64, Vec<Change>>,
     /// How many progress notifications have arrived.
@@ -27,7 +27,7 @@ pub(super) struct WatchHistory {
 }
 
 impl WatchHistory {
-    /// An empty history that begins after this revision.
+    /// Creates an empty history that starts after this revision.
     pub(super) fn after(before: i64) -> Self {
         Self {
             base_revision: before,
@@ -37,17 +37,17 @@ impl WatchHistory {
         }
     }
 
-    /// The newest revision.
+    /// Returns the newest revision.
     pub(super) fn last_revision(&self) -> i64 {
         self.revisions.last_key_value().map_or(self.base_revision, |(revision, _)| *revision)
     }
 
-    /// The changes of a revision.
+    /// Returns the changes of a revision.
     pub(super) fn at(&self, revision: i64) -> &[Change] {
         self.revisions.get(&revision).map_or(&[], Vec::as_slice)
     }
 
-    /// Adds the events of one response. They must begin a new revision, and leave no gap.
+    /// Adds the events of one watch response. They must start a new revision, and leave no gap.
     pub(super) fn extend(&mut self, events: Vec<Event>) -> Result<(), String> {
         let known = self.last_revision();
         for event in events {
@@ -72,13 +72,13 @@ impl WatchHistory {
         Ok(())
     }
 
-    /// The first revision that both histories have, and in which they differ.
+    /// Returns the first revision that both histories contain with different changes.
     pub(super) fn first_difference(&self, other: &Self) -> Option<i64> {
         let mut pairs = self.revisions.iter().zip(&other.revisions);
         pairs.find(|(ours, theirs)| ours != theirs).map(|((revision, _), _)| *revision)
     }
 
-    /// The keys that exist at a revision, each with the revision of its last put and its value.
+    /// Returns the keys that exist at a revision, each with its mod revision and its value.
     pub(super) fn keys_at(&self, last: i64) -> BTreeMap<String, (i64, String)> {
         let mut keys = BTreeMap::new();
         for (&revision, changes) in self.revisions.range(..=last) {

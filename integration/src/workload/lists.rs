@@ -1,4 +1,5 @@
-//! Paged lists, as an API server of Kubernetes reads them.
+//! Reads all keys in pages, as a Kubernetes API server does, and checks that the result is
+//! consistent.
 
 use bytes::Bytes;
 use proto::etcdserverpb::kv_client::KvClient;
@@ -7,10 +8,11 @@ use proto::etcdserverpb::{RangeRequest, RangeResponse};
 use super::requests::{PREFIX, PREFIX_END};
 use crate::client::{Client, RequestError};
 
-/// Few enough that the keys of three writers fill several pages.
+/// Small enough that the keys of three writers fill several pages.
 const PAGE_LEN: i64 = 10;
 
-/// A list of all keys. Its first page has the newest revision, and the others have the same one.
+/// The progress of a paginated read of all keys. The first page is read at the current revision,
+/// and the later pages at that same revision.
 #[derive(Debug)]
 pub(super) struct PaginatedList {
     /// The first key that the next page may contain.
@@ -19,12 +21,12 @@ pub(super) struct PaginatedList {
     revision: i64,
     /// The revision of a write that was acknowledged before the list began.
     revision_min: i64,
-    /// The number of keys according to the first page, minus those received.
+    /// The key count that the first page reported, minus the keys received so far.
     remaining: i64,
 }
 
 impl PaginatedList {
-    /// A list that must contain the write with this revision.
+    /// Starts a list that must include the write at `revision_min`.
     pub(super) fn new(revision_min: i64) -> Self {
         Self { next_key: PREFIX.into(), revision: 0, revision_min, remaining: 0 }
     }
@@ -41,7 +43,8 @@ impl PaginatedList {
         client.call(|channel| async { KvClient::new(channel).range(request).await })
     }
 
-    /// Checks the next page. The error describes a list that is outdated, unordered or incomplete.
+    /// Checks the next page, and advances past it. Fails if the list is stale, unordered or
+    /// incomplete.
     pub(super) fn add(&mut self, page: &RangeResponse) -> Result<(), String> {
         if self.revision == 0 {
             self.revision = page.header.as_ref().map_or(0, |header| header.revision);

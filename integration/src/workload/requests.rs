@@ -1,4 +1,4 @@
-//! The requests of an API server of Kubernetes.
+//! The requests that the workload sends. They imitate those of a Kubernetes API server.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -28,25 +28,27 @@ use crate::client::{Client, Connection, Record, RequestError};
 pub(crate) const PREFIX: &str = "/registry/";
 pub(super) const PREFIX_END: &str = "/registry0";
 
-/// The number of keys that each writer changes in turn.
+/// The number of keys that each writer cycles through.
 const OBJECTS: usize = 8;
 
 /// One in this many writes deletes its key. The number shares no factor with [`OBJECTS`].
 const DELETES_ONE_IN: usize = 9;
 
-/// The number of keys that steady puts change in turn.
+/// The number of keys that [`put_steadily`] cycles through.
 const STEADY_KEYS: usize = 256;
 
-/// The most steady puts without an answer. etcd refuses writes when 5,000 wait to be applied.
+/// The maximum number of steady puts in flight. etcd rejects writes when 5,000 are waiting to be
+/// applied.
 const IN_FLIGHT_MAX: usize = 4_000;
 
-/// How often an idle watcher checks whether it must end.
+/// How often an idle watcher checks whether it must stop.
 const IDLE_CHECK: Duration = Duration::from_millis(100);
 
-/// How often a watcher asks for its progress. Kubernetes does so while a consistent list waits.
+/// How often a watcher sends a progress request. Kubernetes sends them while a consistent list is
+/// waiting.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Changes its own keys by transactions that compare the revision of the last change.
+/// Updates its own set of keys with compare-and-swap transactions on the mod revision.
 pub(super) struct Writer {
     number: usize,
     sequence: usize,
@@ -59,8 +61,8 @@ impl Writer {
         Self { number, sequence: 0, revisions: [0; OBJECTS] }
     }
 
-    /// Changes the next key. Returns the change with its revision, or `None` if an earlier request
-    /// has changed the key without an answer.
+    /// Changes the next key. Returns the change with its revision, or `None` if the comparison
+    /// failed because an earlier, unacknowledged request had changed the key.
     pub(super) fn write(
         &mut self,
         client: &mut Client,
@@ -91,8 +93,8 @@ impl Writer {
     }
 }
 
-/// Begins a put after each `period`, also if earlier ones have no answer, until `should_stop` returns
-/// true. Adds the acknowledged ones to the list, with their revisions.
+/// Starts a put every `period`, even if earlier ones are still in flight, until `should_stop`
+/// returns true. Adds each acknowledged put to `acknowledged`, with its revision.
 pub(super) fn put_steadily(
     client: &mut Client,
     period: Duration,
@@ -117,7 +119,7 @@ pub(super) fn put_steadily(
     })
 }
 
-/// Grants a lease, and attaches the key with this name to it. Returns the lease's id.
+/// Grants a lease, and attaches the key with this name to it. Returns the lease ID.
 pub(crate) fn put_with_lease(
     client: &mut Client,
     name: &str,
@@ -137,7 +139,7 @@ pub(crate) fn renew(client: &mut Client, id: i64) -> Result<i64, RequestError> {
     client.call(|channel| keep_alive(channel, id))
 }
 
-/// Compacts the history up to a revision, unless that has been done.
+/// Compacts the history up to a revision. Succeeds if it is already compacted.
 pub(super) fn compact(client: &mut Client, revision: i64) -> Result<(), RequestError> {
     let request = CompactionRequest { revision, physical: false };
     match client.call(|channel| async move { KvClient::new(channel).compact(request).await }) {
@@ -146,7 +148,7 @@ pub(super) fn compact(client: &mut Client, revision: i64) -> Result<(), RequestE
     }
 }
 
-/// All keys at a revision, each with the revision of its last put and its value.
+/// Reads all keys at a revision, each with its mod revision and its value.
 pub(super) fn keys(
     client: &mut Client,
     revision: i64,
@@ -158,8 +160,8 @@ pub(super) fn keys(
     Ok(records.map(|record| (record.key, (record.mod_revision, record.value))).collect())
 }
 
-/// Continues a history with the events of one member, until `should_stop` returns true. The inner error
-/// describes events that are missing or repeated.
+/// Watches one member and appends its events to `history`, until `should_stop` returns true. The
+/// inner error describes missing or duplicate events.
 pub(super) fn watch(
     client: &mut Client,
     history: &Mutex<WatchHistory>,
@@ -168,7 +170,8 @@ pub(super) fn watch(
     client.call(|channel| receive_events(channel, history, should_stop))
 }
 
-/// The transaction that makes a change if its key has this revision, and reads the key otherwise.
+/// Builds a transaction that makes the change if the key has this mod revision, and reads the key
+/// otherwise.
 fn conditional_txn(change: &Change, revision: i64) -> TxnRequest {
     let key = || Bytes::from(change.key.clone());
     let write = match change.value.clone() {
@@ -217,8 +220,8 @@ async fn receive_events(
     history: &Mutex<WatchHistory>,
     should_stop: &dyn Fn() -> bool,
 ) -> Result<Response<Result<(), String>>, Status> {
-    // After this read, the member is not behind the history. Older releases of etcd lose the events
-    // of a watcher that waits for a future revision while they install a snapshot.
+    // This linearizable read ensures that the member is not behind the history. Older etcd releases
+    // lose the events of a watcher that waits for a future revision while they install a snapshot.
     let read = RangeRequest { key: PREFIX.into(), ..RangeRequest::default() };
     KvClient::new(channel.clone()).range(read).await?;
     let start_revision = history.lock().last_revision() + 1;
@@ -244,7 +247,8 @@ async fn receive_events(
         let Ok(response) = timeout(IDLE_CHECK, responses.message()).await else { continue };
         let response = response?.ok_or_else(stream_closed)?;
         if response.canceled {
-            // The next watcher continues the history. If none can, the wait for its events fails.
+            // The next watch resumes the history. If none can, the test's wait for the events times
+            // out.
             return Err(Status::aborted(response.cancel_reason));
         }
         let extended = if is_created && response.events.is_empty() {

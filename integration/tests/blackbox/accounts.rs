@@ -1,6 +1,6 @@
-//! Users and roles, as programs with etcd's clients use them. Each program sends the same requests
-//! to three members of etcd 3.7 and to three members of the server under test, also while the
-//! leader is down. The answers must be equal.
+//! Tests users and roles through etcd's clients. Each client sends the same requests to a
+//! three-member cluster of etcd 3.7 and to one of the server under test, including while the leader
+//! is down. The responses must be equal.
 
 use std::process::Command;
 use std::thread;
@@ -48,7 +48,7 @@ const CREATE: &str = "
     get alice/key --user=alice:wrong
 ";
 
-/// The users that send [`REQUESTS`], with their passwords. The first one is no user.
+/// The credentials with which [`REQUESTS`] are sent. The first caller is anonymous.
 const CALLERS: [&str; 4] = ["", "guest:guest", "alice:alice", "root:root"];
 
 const REQUESTS: &str = "
@@ -71,7 +71,7 @@ const REQUESTS: &str = "
     compaction 1
 ";
 
-/// The requests of alice while the leader is down, and after it is back.
+/// The requests that alice sends while the leader is down, and after its restart.
 const FAILOVER_REQUESTS: &str = "
     put alice/key value
     get alice/key
@@ -132,7 +132,7 @@ fn java_gets_the_same_responses_as_from_etcd() {
     });
 }
 
-/// Each member logs what commands do to users and roles. Passwords are in no line.
+/// Each member logs the changes to users and roles, and never logs a password.
 #[test]
 fn members_log_the_same_auth_changes_as_etcd() {
     compare_with_etcd("log", |cluster| {
@@ -149,22 +149,22 @@ fn members_log_the_same_auth_changes_as_etcd() {
     });
 }
 
-/// What a line of a log says about a change of users or roles.
+/// Returns a log line without its variable fields, if it reports a change to users or roles.
 fn parse_auth_change(line: &str) -> Option<String> {
     let mut line: Map<String, Value> = serde_json::from_str(line).ok()?;
     let message = line["msg"].as_str()?;
     let is_change = ["user-name", "role-name"].iter().any(|field| line.contains_key(*field))
         || message.ends_with("abled authentication")
         || message.starts_with("authentication is already enabled");
-    // Only the member that gets the password logs this.
+    // Only the member that receives the password logs this.
     let is_change = is_change && message != "invalid password";
-    // Only Go adds a stack trace to errors.
+    // Only etcd adds a stack trace to errors.
     line.retain(|field, _| !["ts", "caller", "stacktrace"].contains(&field.as_str()));
     is_change.then(|| Value::from(line).to_string())
 }
 
-/// Starts three members that accept users. Passwords are hashed with the lowest cost, because the
-/// tests have many of them.
+/// Starts three members, and waits until they accept auth requests. Passwords are hashed with the
+/// lowest bcrypt cost, because the tests hash many of them.
 pub(crate) fn start(server: &Server) -> Cluster {
     let mut cluster = Cluster::prepare(server, 3, &["--bcrypt-cost=4"]);
     cluster.user = Some(User("root"));
@@ -177,7 +177,8 @@ pub(crate) fn start(server: &Server) -> Cluster {
     cluster
 }
 
-/// Runs a program on both servers at the same time, and compares the answers that it returns.
+/// Runs a scenario against etcd and the server under test in parallel, and compares the responses
+/// that it returns.
 fn compare_with_etcd(name: &str, scenario: impl Fn(&mut Cluster) -> Vec<String> + Sync) {
     let etcd = Server::at(Tools::installed().etcd_3_7());
     let run_on = |server: &Server| {
@@ -201,7 +202,7 @@ fn compare_with_etcd(name: &str, scenario: impl Fn(&mut Cluster) -> Vec<String> 
     }
 }
 
-/// Runs all commands. Returns each with its answer.
+/// Runs all command lists. Returns each command with its output.
 fn run_etcdctl_scenario(cluster: &mut Cluster, version: &str) -> Vec<String> {
     let mut responses = run_all(&cluster.etcdctl(version), CREATE);
     for caller in CALLERS {
@@ -220,7 +221,7 @@ fn run_etcdctl_scenario(cluster: &mut Cluster, version: &str) -> Vec<String> {
     responses
 }
 
-/// An `etcdctl` that sends its requests as this user.
+/// Returns an `etcdctl` that authenticates as `user`, given as `name:password`.
 fn etcdctl_as(cluster: &mut Cluster, version: &str, user: &str) -> Etcdctl {
     let mut ctl = cluster.etcdctl(version).to(&cluster.running_endpoints());
     if !user.is_empty() {
@@ -245,7 +246,7 @@ fn run_all(ctl: &Etcdctl, commands: &str) -> Vec<String> {
     commands.map(run).collect()
 }
 
-/// Waits until the candidate is elected, and lets it resign by a signal.
+/// Waits until the candidate is elected, and then makes it resign with SIGINT.
 fn elect(ctl: &Etcdctl, arguments: &[&str], candidate: &str) -> String {
     let mut process = ctl.spawn(arguments);
     let is_elected = process.wait_for_line(candidate, WAIT_MAX).is_ok();
@@ -256,7 +257,8 @@ fn elect(ctl: &Etcdctl, arguments: &[&str], candidate: &str) -> String {
     format!("elected: {is_elected}, {status}, {}", error_message(&process.lines().join("\n")))
 }
 
-/// The error that a command reports, without its log, which contains times and addresses.
+/// Extracts the error that a command reports, without its log lines, which contain times and
+/// addresses.
 fn error_message(error: &str) -> String {
     let lines = error.lines().filter_map(|line| line.find("Error: ").map(|at| &line[at..]));
     lines.collect::<Vec<_>>().join(", ")

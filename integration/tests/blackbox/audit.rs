@@ -1,4 +1,5 @@
-//! The audit log.
+//! Tests the audit log (`--audit-log-outputs`): which calls it records, that it contains no
+//! secrets, and how it handles slow or full outputs.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
@@ -9,7 +10,8 @@ use integration::{Cluster, Etcdctl, succeed};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// The transactions of a flood. Their records are twice the size of an output's buffer.
+/// The number of transactions that [`flood`] sends. Their records are twice the size of an output's
+/// buffer.
 const FLOOD_TXNS: u64 = 250;
 
 struct AuditedMember {
@@ -26,7 +28,8 @@ impl AuditedMember {
         Self { ctl: cluster.own_etcdctl(), cluster, dir }
     }
 
-    /// Runs commands. One that starts with `!` must fail.
+    /// Runs `etcdctl` commands. A command that starts with `!` must fail, and the others must
+    /// succeed.
     fn run(&self, lines: &[&str]) {
         for line in lines {
             let result = self.ctl.try_run(&Vec::from_iter(line.trim_start_matches('!').split(' ')));
@@ -204,12 +207,13 @@ fn a_full_disk_leaves_whole_lines_and_a_blocked_output_delays_no_other_output() 
     assert_eq!(text.lines().map(calls_in).sum::<u64>(), FLOOD_TXNS);
 }
 
-/// The number of calls that a line accounts for.
+/// Returns the number of calls that a line accounts for: one, or the count of dropped records that
+/// it reports.
 fn calls_in(line: &str) -> u64 {
     serde_json::from_str::<Value>(line).expect("it is JSON")["dropped"].as_u64().unwrap_or(1)
 }
 
-/// Writes about 10 MB of records, in [`FLOOD_TXNS`] transactions.
+/// Generates about 10 MB of audit records, with [`FLOOD_TXNS`] transactions.
 fn flood(ctl: &Etcdctl) {
     let lines =
         (0..128 * FLOOD_TXNS).map(|at| format!("{{\"key\":\"{at:0300}\",\"value\":\"\"}}\n"));
@@ -296,7 +300,8 @@ fn a_record_has_a_size_limit_and_keeps_its_writes() {
 fn an_unauthorized_call_that_times_out_has_the_size_limit_of_a_denial() {
     let mut it = AuditedMember::start(&[]);
     it.run(&["user add root:secret", "auth enable"]);
-    // Without the second voter, no transaction gets as far as its denial.
+    // Adding a voter that never starts removes the quorum, so the transaction times out before its
+    // permissions are checked.
     it.ctl.run(&[
         "member",
         "add",

@@ -1,4 +1,5 @@
-//! Clusters that look after themselves.
+//! Tests of the autopilot, with which a cluster manages its own membership, certificates and
+//! backups. This file has the functions that the submodules share.
 
 mod access;
 mod access_model;
@@ -25,14 +26,16 @@ use std::process::Command;
 use integration::{Cluster, Etcdctl, Machine, Process, Server, WAIT_MAX, eventually};
 use serde_json::Value;
 
-/// Keys of age that protect nothing but these tests. The first one belongs to the recipient.
+/// Test-only keys for the `age` encryption format. The first identity (private key) matches the
+/// recipient (public key).
 pub(crate) const RECIPIENT: &str = "age1zxrynnu90njf529hwl4n8gz5sukt00kkk3ytfjqap7904pv509asjydm5h";
 const IDENTITIES: [&str; 2] = [
     "AGE-SECRET-KEY-1DUG5GKY3VZKS40SMN7LZAPA8RQVJ99WFN34V6LLSY2F6KZU0K0FSRS3W2N",
     "AGE-SECRET-KEY-1ME5FV7KH6C8RLU9EL25R26HHHL9WSQX89SMZVGN2XHX6LHUR0FGS2WL338",
 ];
 
-/// Writes the right and the wrong key, with the line ends of Windows.
+/// Writes the matching and the non-matching identity to files with Windows line endings. Returns
+/// their paths.
 pub(crate) fn identity_files(dir: &Path) -> [String; 2] {
     [0, 1].map(|at| {
         let path = dir.join(format!("identity-{at}"));
@@ -41,7 +44,7 @@ pub(crate) fn identity_files(dir: &Path) -> [String; 2] {
     })
 }
 
-/// Members with the autopilot, of which the first three are the founders.
+/// Prepares members with `--autopilot`. The first three are the bootstrap members.
 fn prepare_with_autopilot(members: usize, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::prepare(Server::under_test(), members, flags);
     let urls = Vec::from_iter(cluster.members.iter().map(|member| member.peer_url.clone()));
@@ -53,7 +56,8 @@ fn prepare_with_autopilot(members: usize, flags: &[&str]) -> Cluster {
     cluster
 }
 
-/// The voters a, b and c with the keys of the CAs, and their join token.
+/// Starts a cluster of the voters a, b and c, and waits until each has the CA keys. Returns the
+/// machines and the join token.
 pub(crate) fn three_machines(flags: &[&str]) -> ([Machine; 3], String) {
     let mut machines = ["a", "b", "c"].map(Machine::new);
     let token = machines[0].init(flags);
@@ -65,14 +69,14 @@ pub(crate) fn three_machines(flags: &[&str]) -> ([Machine; 3], String) {
     (machines, token)
 }
 
-/// Runs a command whose words have no spaces. It must fail with this text.
+/// Runs a command line, split at spaces, and checks that it fails with this text.
 #[track_caller]
 fn check_fails(etcdctl: &Etcdctl, line: &str, text: &str) {
     let error = etcdctl.try_run(&Vec::from_iter(line.split(' '))).expect_err(line);
     assert!(error.contains(text), "{line}: {error}");
 }
 
-/// Runs a command whose words have no spaces. It must succeed. Returns its standard error.
+/// Runs a command line, split at spaces, and checks that it succeeds. Returns its standard error.
 #[track_caller]
 fn run_for_stderr(etcdctl: &Etcdctl, line: &str) -> String {
     let output = etcdctl.output(&Vec::from_iter(line.split(' ')), "");
@@ -81,15 +85,15 @@ fn run_for_stderr(etcdctl: &Etcdctl, line: &str) -> String {
     stderr
 }
 
-/// Runs a program with a terminal. Its input and output are those of the returned process.
+/// Spawns a command in a pseudo-terminal. The returned process reads and writes that terminal.
 fn spawn_in_terminal(command: &Command) -> Process {
     let words = [command.get_program()].into_iter().chain(command.get_args());
     let line = String::from_iter(words.map(|word| format!(" '{}'", word.display())));
     Process::spawn(Command::new("script").args(["-qec", &format!("exec{line}"), "/dev/null"]), None)
 }
 
-/// Runs `etcdctl` with a terminal, and types these replies. Returns whether it has succeeded, and
-/// what the terminal shows.
+/// Runs `etcdctl` in a pseudo-terminal, and types these replies. Returns whether it succeeded, and
+/// the terminal output.
 fn run_interactive(etcdctl: &Etcdctl, line: &str, replies: &[&str]) -> (bool, String) {
     let mut command = Command::new(&etcdctl.path);
     command.args(&etcdctl.flags).args(["--endpoints", &etcdctl.endpoints[0]]).args(line.split(' '));
@@ -104,7 +108,8 @@ fn append_setting(machine: &Machine, line: &str) {
     fs::write(machine.file("etcdd.conf"), format!("{text}{line}\n")).expect("it is writable");
 }
 
-/// Waits until exactly these members vote or are replicas, and the autopilot has nothing to do.
+/// Waits until exactly these members are healthy voters and replicas, and the autopilot is idle.
+/// The names are separated by spaces.
 #[track_caller]
 pub(crate) fn wait_for_roles(etcdctl: &Etcdctl, voters: &str, replicas: &str) {
     eventually(WAIT_MAX, &format!("voters {voters} and replicas {replicas}"), || {

@@ -1,4 +1,5 @@
-//! Saves backups with `etcdctl backup`, and starts members from them.
+//! Tests `etcdctl backup`: saves full and incremental backups, and starts members from them. A
+//! *chain* is a full backup and the incremental backups after it.
 
 mod files;
 mod history;
@@ -13,7 +14,7 @@ use integration::{
 };
 use serde_json::Value;
 
-/// A cluster, our `etcdctl`, and the target of its backups.
+/// A cluster, etcdd's `etcdctl`, and a backup target.
 struct BackupFixture {
     cluster: Cluster,
     ctl: Etcdctl,
@@ -51,13 +52,13 @@ impl BackupFixture {
         names
     }
 
-    /// Runs commands that are separated by semicolons, and returns their output.
+    /// Runs `etcdctl` commands that are separated by semicolons, and returns their output.
     fn run(&self, commands: &str) -> String {
         let run = |command: &str| self.ctl.run(&Vec::from_iter(command.split_whitespace()));
         commands.split(';').map(run).collect()
     }
 
-    /// A program that gets no settings or credentials from the environment of the test.
+    /// Builds a command that inherits no settings or credentials from the test's environment.
     fn isolated_command(&self, path: PathBuf) -> Command {
         let mut command = Command::new(path);
         command.env_clear().envs(self.env.clone()).env("TMPDIR", self.path("tmp"));
@@ -67,7 +68,8 @@ impl BackupFixture {
         command
     }
 
-    /// A subcommand of `backup`. The target is inserted after its first word.
+    /// Builds an `etcdctl backup` subcommand. The target is inserted after the first word of
+    /// `line`.
     fn command(&self, line: &str) -> Command {
         let (mut command, mut words) =
             (self.isolated_command(self.ctl.path.clone()), line.split_whitespace());
@@ -111,7 +113,7 @@ impl BackupFixture {
         self.backup("list").iter().map(|backup| backup["number"].clone()).collect()
     }
 
-    /// The revision, the compacted revision and the hash of the first member.
+    /// Returns the revision, the compacted revision and the hash of the first member.
     fn state(&self) -> [Value; 3] {
         let response = &self.ctl.json(&["endpoint", "hashkv"])[0]["HashKV"];
         [&response["header"]["revision"], &response["compact_revision"], &response["hash"]]
@@ -135,7 +137,7 @@ impl BackupFixture {
         self.restart_with_peer_url(file, &self.cluster.members[0].peer_url.clone());
     }
 
-    /// As [`Self::restart_from`]. The peer URL determines the ID of the cluster.
+    /// Like [`Self::restart_from`], with this peer URL, which determines the cluster ID.
     fn restart_with_peer_url(&mut self, file: &str, peer_url: &str) {
         let mut restore = self.isolated_command(self.etcdutl.clone());
         let member = &mut self.cluster.members[0];
@@ -194,7 +196,8 @@ fn a_restored_member_has_the_hash_of_the_restore_point() {
 #[test]
 fn upstream_etcd_is_backed_up_and_restored() {
     let fixture = BackupFixture::with_etcd(Tools::installed().etcd_3_7());
-    // etcd cannot repeat the hash of its compacted revision, so nothing proves its chain.
+    // etcd cannot compute the hash at its compacted revision, so the chain cannot be verified, and
+    // a full backup follows.
     check_point_in_time_restores(fixture, "compacted");
 }
 
@@ -209,7 +212,7 @@ fn large_changes_are_received_in_fragments() {
         for key in 0..90 {
             client.put(&format!("long/{key:030000}"), "").expect("the key is written");
         }
-        // The last revision alone is larger than a message may be.
+        // The events of the last revision alone exceed the message size limit.
         fixture.run("del --prefix long/");
         fixture.ctl.flags.push("--max-recv-bytes=2200000".to_owned());
         fixture.save("changes");
@@ -332,7 +335,7 @@ fn backups_of_divergent_histories_are_not_mixed() {
     let mut fixture = BackupFixture::start();
     fixture.run("put a 1; put b 1; put c 1");
     fixture.save("first");
-    // These requests advance the raft index, so that only the data shows the restore.
+    // The extra deletes advance the Raft index, so that only the data reveals the restore.
     let rewrite = |fixture: &mut BackupFixture, commands: &str, requests: usize| {
         fixture.roll_back("--rev=2");
         fixture.run(&format!("{commands}{}", "; del absent".repeat(requests)));
@@ -346,7 +349,8 @@ fn backups_of_divergent_histories_are_not_mixed() {
     rewrite(&mut fixture, "put b 2; put c 2; compaction 2", 20);
     save_new(&fixture);
     assert_eq!(fixture.backup("restore out --rev=4")[0]["number"], 3);
-    // Only the timeline shows this restore: the last key is equal, and hashes are not comparable.
+    // Only the timeline (the ID of the cluster's history) reveals this restore: the last key is
+    // equal, and the hashes are not comparable.
     rewrite(&mut fixture, "put b 3; put c 2; compaction 3", 30);
     save_new(&fixture);
 

@@ -1,4 +1,5 @@
-//! etcdd beside etcd, with the entries that careless clients cause, and with members that differ.
+//! Tests mixed clusters, in which etcdd members run alongside etcd members: unusual log entries
+//! that careless clients cause, and members whose states diverge.
 
 use integration::{
     Cluster, Consistency, Etcdctl, JoinMode, Server, Tools, User, WAIT_MAX, eventually,
@@ -8,10 +9,10 @@ use proto::OUT_OF_SERVICE;
 use crate::doctor::{Report, commands_in, run_in_shell, shell};
 use crate::migration::{check_problem, put, put_v2};
 
-/// A message whose first field is a name that is not UTF-8.
+/// A protobuf message whose first field is a name in Latin-1, which is not valid UTF-8.
 const NON_UTF8_NAME: &[u8] = b"\x0a\x06m\xfcller";
 
-/// Replaces these members of etcd, and lets the first member lead.
+/// Restarts these etcd members as etcdd, and makes the first member the leader.
 fn migrate_members(cluster: &mut Cluster, positions: &[usize]) {
     for position in positions {
         cluster.members[*position].restart_as(Server::under_test());
@@ -19,7 +20,7 @@ fn migrate_members(cluster: &mut Cluster, positions: &[usize]) {
     cluster.make_leader(0);
 }
 
-/// Our `etcdctl` at the first member.
+/// Returns etcdd's `etcdctl`, connected to the first member.
 fn first_etcdctl(cluster: &Cluster) -> Etcdctl {
     cluster.own_etcdctl().to(&cluster.endpoints()[..1])
 }
@@ -44,7 +45,7 @@ fn wait_until_out_of_service(cluster: &Cluster, position: usize) -> String {
     })
 }
 
-/// Makes a history after which the hashes of etcd and of release 0.1.2 differ.
+/// Creates a history for which the hashes of etcd and of release 0.1.2 differ.
 pub(crate) fn delete_all_and_put_one(etcdctl: &Etcdctl) {
     run_all(etcdctl, "put a 1; put a 2; put b 1; compact 4 --physical");
     etcdctl.run_with_input(&["txn"], "\ndel a --from-key\nput a 3\n\n\n");
@@ -66,7 +67,8 @@ fn names_that_are_not_utf_8_change_nothing() {
             );
         }
     };
-    // The conversion meets them in the log, and then the members do, under both leaders.
+    // etcdd first sees these entries in the WAL that it converts, and then while it runs, under
+    // both an etcd and an etcdd leader.
     send_all();
     etcdctl.run(&["put", "stored", ""]);
     migrate_members(&mut cluster, &[1, 2]);
@@ -107,7 +109,7 @@ fn members_that_cannot_apply_an_entry_keep_voting_and_explain_how_to_replace_the
         eventually(WAIT_MAX, "etcd leads", || (cluster.leader() == 0).then_some(()).ok_or("no"));
     }
     assert!(!watching.lines().iter().any(|line| line == "later"));
-    // Clients with all endpoints go elsewhere.
+    // Clients that have all endpoints fail over to a healthy member.
     for etcdctl in [cluster.etcdctl("3.7"), cluster.own_etcdctl()] {
         (0..6).for_each(|_| drop(etcdctl.run(&["put", "any", "member"])));
     }
@@ -141,7 +143,7 @@ fn a_too_deep_v2_key_does_not_break_the_quorum_even_in_a_snapshot() {
     assert_eq!(put_v2(&cluster.members[0], &deep).0, 201);
     wait_until_out_of_service(&cluster, 1);
     check_problem(&first_etcdctl(&cluster), "more than 60 levels");
-    // etcd keeps 5,000 entries for followers.
+    // etcd retains 5,000 entries for slow followers, so write more than that to force a snapshot.
     cluster.members[1].kill();
     let load = integration::Load::start("load", cluster.endpoints()[..1].to_vec(), 16);
     load.wait_for_more(5_100);
@@ -191,7 +193,8 @@ fn the_cluster_version_follows_an_etcd_upgrade() {
 fn an_old_entry_on_which_etcd_may_diverge_raises_no_alarm_in_a_learner() {
     let mut cluster = Cluster::start_genuine("3.6", 1, &[]);
     let etcdctl = first_etcdctl(&cluster);
-    // The learner then meets the entry after it has begun to serve.
+    // These large values make the learner receive the later role changes only after it has started
+    // to serve.
     (0..8).for_each(|_| drop(etcdctl.run_with_input(&["put", "large"], &"v".repeat(1 << 20))));
     etcdctl.run(&["role", "add", "r"]);
     for key in 0..12 {
@@ -213,7 +216,7 @@ fn members_whose_roles_differ_block_migrate_finish() {
     let mut cluster = Cluster::start_genuine("3.5.1", 3, &[]);
     migrate_members(&mut cluster, &[2]);
     let etcdctl = first_etcdctl(&cluster);
-    // The two programs show the role root differently.
+    // etcd and etcdd report the root role differently, which must not count as a difference.
     etcdctl.run(&["role", "add", "root"]);
     wait_until_equal(&etcdctl);
     // Only etcd 3.5.1 grants a reversed range.
@@ -227,7 +230,8 @@ fn members_whose_roles_differ_block_migrate_finish() {
     etcdctl.wait_for_rejection(&["migrate", "finish"], &expected);
 }
 
-/// etcd 3.6 makes the writes of a failed transaction on all members but the one that was called.
+/// etcd 3.6 applies the writes of a failed transaction on all members except the one that received
+/// the request.
 #[test]
 fn an_etcd_member_that_lacks_a_write_is_reported_and_does_not_affect_etcdd() {
     let mut cluster = Cluster::start_genuine("3.6", 3, &[]);

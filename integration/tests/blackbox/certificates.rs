@@ -1,6 +1,6 @@
-//! Certificates as common tools create them by default. Each is tested with etcd 3.7 and with the
-//! server under test, and with etcd's `etcdctl` and ours. All combinations must accept or reject it
-//! alike.
+//! Tests the certificates that common tools create by default. Each is tried with etcd 3.7 and the
+//! server under test, and with upstream `etcdctl` and etcdd's. All combinations must agree on
+//! whether it is accepted.
 //!
 //! `openssl` creates all certificates, with the extensions that the respective tool writes.
 
@@ -28,12 +28,12 @@ struct CertificateCase {
     /// The tool or command that creates such certificates.
     tool: &'static str,
     key: &'static [&'static str],
-    /// The subject, as `openssl` takes it.
+    /// The subject, in the syntax of `openssl -subj`.
     subject: &'static str,
-    /// The extensions, as lines of an OpenSSL configuration. `$hosts` is replaced by the names of
-    /// the hosts.
+    /// The extensions, as lines of an OpenSSL configuration. `$hosts` is replaced by the SANs of
+    /// the members.
     extensions: &'static str,
-    /// Further flags of `openssl x509`.
+    /// Additional flags for `openssl x509`.
     flags: &'static [&'static str],
     /// The error that both servers log when they reject the certificate; `None` if it is accepted.
     rejection: Option<&'static str>,
@@ -52,9 +52,9 @@ const WRONG_USAGE: Option<&str> = Some(
     "tls: failed to verify certificate: x509: certificate specifies an incompatible key usage",
 );
 
-/// Certificates of clients.
+/// The client certificates to test.
 const CLIENTS: &[CertificateCase] = &[
-    // OpenSSL before 3.2 creates an X.509 certificate of version 1 here.
+    // OpenSSL before 3.2 creates an X.509 version 1 certificate here.
     CertificateCase { tool: "openssl x509 -req", ..DEFAULT_CASE },
     CertificateCase { tool: "openssl, P-521", key: P521, ..DEFAULT_CASE },
     CertificateCase { tool: "openssl, RSA with 1024 bits", key: RSA_1024, ..DEFAULT_CASE },
@@ -126,7 +126,7 @@ const CLIENTS: &[CertificateCase] = &[
     },
 ];
 
-/// Certificates of servers.
+/// The server certificates to test.
 const SERVERS: &[CertificateCase] = &[
     CertificateCase { tool: "openssl, with hosts", extensions: "$hosts", ..DEFAULT_CASE },
     CertificateCase { tool: "openssl, P-521", key: P521, extensions: "$hosts", ..DEFAULT_CASE },
@@ -149,7 +149,7 @@ const SERVERS: &[CertificateCase] = &[
     },
 ];
 
-/// A folder with an authority and the certificates that it has signed.
+/// A temporary directory with a CA and the certificates that it has signed.
 struct CertificateDir(TempDir);
 
 impl CertificateDir {
@@ -172,7 +172,7 @@ impl CertificateDir {
     }
 
     /// Creates `<name>.pem` and its key with `openssl req -x509`. By default this makes a
-    /// self-signed authority.
+    /// self-signed CA.
     fn self_sign(&self, name: &str, subject: &str, flags: &[&str]) {
         let (key, out) = (format!("{name}-key.pem"), format!("{name}.pem"));
         let usual = ["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2"];
@@ -180,7 +180,7 @@ impl CertificateDir {
         self.openssl(&[&usual[..], &named, flags].concat());
     }
 
-    /// Creates `<name>.pem` and its key.
+    /// Creates `<name>.pem` and its key, signed by the CA.
     fn certify(&self, name: &str, case: &CertificateCase) {
         let (key, out) = (format!("{name}-key.pem"), format!("{name}.pem"));
         let (algorithm, options) = case.key.split_first().expect("a key has an algorithm");
@@ -199,23 +199,23 @@ impl CertificateDir {
         self.openssl(&sign);
     }
 
-    /// The flags of an `etcdctl` that uses this certificate.
+    /// Returns the `etcdctl` flags for using this client certificate.
     fn client_flags(&self, name: &str) -> Vec<String> {
         client_tls_flags(self.0.path(), name)
     }
 }
 
-/// The extension with the addresses of all members of this process.
+/// Returns the SAN extension that covers all members that this process starts.
 fn san_extension() -> String {
     format!("subjectAltName=DNS:localhost,IP:127.0.0.1,IP:{}", loopback_ip())
 }
 
-/// etcd 3.7, and the server under test.
+/// Returns etcd 3.7 and the server under test.
 fn servers() -> [Server; 2] {
     [Server::at(Tools::installed().etcd_3_7()), Server::under_test().clone()]
 }
 
-/// etcd's `etcdctl`, and the one of the same build as the server under test.
+/// Returns upstream `etcdctl`, and etcdd's from the same build as the server under test.
 fn clients(cluster: &Cluster) -> [Etcdctl; 2] {
     [cluster.etcdctl("3.5.1"), cluster.own_etcdctl()]
 }
@@ -281,8 +281,8 @@ fn server_certificates_are_accepted_and_rejected_as_in_etcd() {
     for server in servers() {
         let cluster = start(&server, &files, &[]);
         for (number, case) in SERVERS.iter().enumerate() {
-            // Both servers read their certificate again for each connection. They start with the
-            // first one, because etcd exits if its files are incomplete when it starts.
+            // Both servers reload their certificate for each connection. They start with the first
+            // case, because etcd exits if its files are incomplete at startup.
             if number > 0 {
                 files.certify("member", case);
             }

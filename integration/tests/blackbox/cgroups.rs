@@ -1,7 +1,9 @@
-//! Within the memory of a container, etcdd serves each request that etcd serves there.
+//! Tests that under a container's memory limit, etcdd serves every request that etcd serves under
+//! the same limit.
 //!
-//! `ETCDD_CGROUP_MIB=128,256,512` selects the limits, and more keys. If no cgroup can be made,
-//! etcd's peak decides what it has served, and etcdd gets `--memory-limit`.
+//! Set `ETCDD_CGROUP_MIB=128,256,512` to choose the limits, and to run a further step with more
+//! keys. If no cgroup can be created, a request counts as served if the server's peak memory stays
+//! below the limit, and etcdd is started with `--memory-limit`.
 
 use std::{env, io, process, thread};
 
@@ -15,10 +17,11 @@ use ureq::Agent;
 
 use crate::memory::{peak_bytes, put_keys};
 
-/// The keys of each step for each MiB of the limit. The last ones fill a quarter of it.
+/// The number of keys in each step, per MiB of the limit. The keys of the last step fill a quarter
+/// of the limit.
 const KEYS_PER_MIB: [usize; 4] = [40, 80, 160, 320];
 
-/// Three quarters of this are the lowest `--memory-limit`.
+/// The smallest limit without a cgroup. Three quarters of it is the lowest valid `--memory-limit`.
 const WITHOUT_CGROUP_MIB_MIN: usize = 344;
 
 type Call = fn(&str) -> Result<(), String>;
@@ -60,7 +63,7 @@ fn etcdd_serves_what_etcd_serves_within_the_same_memory() {
                 assert!(ours.is_within_limit(), "{name} of {keys} keys: {peak} MiB");
                 compared += usize::from(etcd_served);
                 if !etcd_served {
-                    // A restart frees memory, so both servers get one.
+                    // A restart frees memory, so restart both servers to keep the comparison fair.
                     [&mut etcd, &mut ours].into_iter().for_each(|one| one.member().restart());
                 }
             }
@@ -70,7 +73,7 @@ fn etcdd_serves_what_etcd_serves_within_the_same_memory() {
     }
 }
 
-/// A single member within a limit. The fields are dropped in this order.
+/// A single member with a memory limit. The fields must be dropped in this order.
 struct LimitedMember {
     cluster: Cluster,
     cgroup: Option<Cgroup>,

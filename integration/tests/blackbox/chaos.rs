@@ -1,5 +1,5 @@
 //! Kills members with SIGKILL many times while clients write at full speed. `cargo xtask nemesis`
-//! has more faults and parts, with a light load.
+//! covers more kinds of faults and more components, but with a light load.
 //!
 //! etcd 3.4.23 passes these tests. etcd 3.5.0 to 3.5.2 fail occasionally: they may save the applied
 //! index before the changes of its entry. After a crash, members can then have equal indexes and
@@ -14,11 +14,11 @@ use integration::{Cluster, Load};
 /// The number of rounds if `ETCDD_ROUNDS` is not set.
 const ROUNDS: usize = 10;
 
-/// The number of rounds for RocksDB, which the nemesis seeds of the suites do not use.
+/// The number of rounds for RocksDB, which the nemesis runs in the test suites do not cover.
 const ROCKSDB_ROUNDS: usize = 3;
 
-/// With a low snapshot count, snapshots are taken and the log is trimmed all the time. So kills
-/// also happen during these steps.
+/// With a low snapshot count, members constantly take snapshots and trim their logs, so kills also
+/// hit those steps.
 #[test]
 fn five_members_survive_rounds_of_kill_9_with_snapshots() {
     run_kill_rounds(5, &["--snapshot-count=200"], ROUNDS);
@@ -30,7 +30,7 @@ fn members_with_log_and_engine_in_rocksdb_survive_kill_9() {
     run_kill_rounds(3, &flags, ROCKSDB_ROUNDS);
 }
 
-/// The number in an environment variable, if it is set.
+/// Parses the number in an environment variable, if it is set.
 pub(crate) fn env_number<T: FromStr>(name: &str) -> Option<T> {
     let text = env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name} is {text:?}, which is not a number")))

@@ -1,6 +1,6 @@
-//! Client programs in other languages. Each tests the features of its client library before the
-//! leader is killed, while it is down, and after it is back. The programs print what they have
-//! tested.
+//! Runs the test applications for third-party client libraries (Python, Rust, Go and Node). Each
+//! tests the features of its library before the leader is killed, while it is down, and after its
+//! restart, and prints what it has covered.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -58,7 +58,7 @@ fn node_with_three_members() {
     check_client("Node etcd3 1.1", node, 3);
 }
 
-/// The command that runs a script of `clients/python`, which uses gRPC.
+/// Builds the command that runs a script in `clients/python` with the gRPC client library.
 pub(crate) fn python(script: &str) -> Command {
     run_python(&installed("python/bin/python"), script)
 }
@@ -73,7 +73,7 @@ fn python_over_json() -> Command {
 
 fn run_python(python: &Path, script: &str) -> Command {
     let mut command = Command::new(python);
-    // The output is not buffered, and no compiled files are left in the repository.
+    // `-u` disables output buffering, and `-B` keeps compiled files out of the repository.
     command.args(["-u", "-B"]).arg(client_file(&format!("python/{script}")));
     command
 }
@@ -84,7 +84,7 @@ fn node() -> Command {
     command
 }
 
-/// The path of a file in the folder `clients`.
+/// Returns the path of a file in the `clients` directory.
 fn client_file(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("clients").join(path)
 }

@@ -1,5 +1,5 @@
-//! Goes through the help of etcd's programs. Each command must exist in our programs, and must give
-//! the same results with etcdd as with etcd 3.7.
+//! Tests every command that the `--help` of upstream `etcdctl` and `etcdutl` lists. Each must exist
+//! in etcdd's binaries, and must give the same results against etcdd as against etcd 3.7.
 
 mod session;
 
@@ -61,7 +61,7 @@ fn compare_with_etcd(release: &str) {
         assert!(steps.iter().any(|step| step.invokes(leaf)), "the script does not run `{leaf}`");
     }
 
-    // The servers run in turn at the same addresses, so that they compute the same ids.
+    // The servers run one after the other at the same addresses, so that they compute the same IDs.
     let etcd = Server::at(Tools::installed().etcd_3_7());
     let mut cluster = prepare(&etcd);
     let [theirs, ours] = [&etcd, Server::under_test()]
@@ -74,7 +74,8 @@ fn compare_with_etcd(release: &str) {
     println!("etcdctl {release}: {} commands in {} steps", leaves.len(), steps.len());
 }
 
-/// Member 0 founds a cluster, and 1 joins it. Member 2 is a cluster of its own with a small quota.
+/// Prepares three members. Member 0 bootstraps a cluster, and member 1 joins it. Member 2 is a
+/// separate cluster with a small quota.
 fn prepare(server: &Server) -> Cluster {
     let flags = ["--strict-reconfig-check=false", "--bcrypt-cost=4"];
     let mut cluster = Cluster::prepare(server, 3, &flags);

@@ -1,11 +1,12 @@
-//! A member compacts its history by itself, and logs the same lines as etcd.
+//! Tests that a member compacts its history automatically, logs the same lines as etcd, and follows
+//! the compaction flags.
 
 use integration::{Cluster, Server, Tools, WAIT_MAX, eventually};
 
 use crate::debug::metric;
 
-/// Writes keys until revision 4, and waits until the member has compacted to it. Returns the lines
-/// of this compaction, and the settings that the member logs when it starts.
+/// Writes keys up to revision 4, and waits until the member has compacted to it. Returns the log
+/// lines of this compaction, and the settings that the member logs at startup.
 fn compact(server: &Server) -> Vec<String> {
     let mut cluster = Cluster::start_server(server, 1, &["--auto-compaction-retention=1s"]);
     let etcdctl = cluster.etcdctl("3.5.1");
@@ -33,7 +34,7 @@ fn compact(server: &Server) -> Vec<String> {
     compaction.chain([settings.to_owned()]).collect()
 }
 
-/// The line without the value of a field that always differs.
+/// Removes the value of a field that differs between runs from a log line.
 fn without_value(line: &str, field: &str) -> String {
     let Some((before, value)) = line.split_once(&format!("\"{field}\":\"")) else {
         return line.to_owned();

@@ -1,5 +1,5 @@
-//! One connection with as many leases, watchers and cancelled requests as thousands of clients
-//! would have. Its member is paused for a while.
+//! Tests a single connection that carries as many leases, watchers and cancelled requests as
+//! thousands of clients would, while its member is temporarily paused.
 
 use std::time::Duration;
 
@@ -34,8 +34,8 @@ const CANCELLED_READS: usize = 2_000;
 /// The timeout after which the client cancels these reads.
 const CANCEL_AFTER: Duration = Duration::from_millis(500);
 
-/// The TTL of the leases. No lease expires during the test, which only checks that each renewal is
-/// answered.
+/// The TTL of the leases. No lease expires during the test, which only checks that each renewal
+/// gets a response.
 const TTL_S: i64 = 3_600;
 
 /// The number of concurrent requests while the leases are granted.
@@ -44,12 +44,12 @@ const CONCURRENT_GRANTS: usize = 512;
 /// The number of writes in a transaction. This is etcd's limit.
 const OPERATIONS_MAX: usize = 128;
 
-/// The number of renewals that are sent while the member is paused and reads none. They fit into
-/// the flow-control window of a stream.
+/// The number of renewals that are sent while the member is paused and not reading. They fit into
+/// the flow-control window of one stream.
 const PIPELINED_RENEWALS: i64 = 15_000;
 
-/// The flow-control window of the connection. The library `h2` derives from it how many small
-/// unread messages it accepts.
+/// The flow-control window of the connection. The `h2` crate uses it to limit how many small unread
+/// messages it accepts.
 const WINDOW_BYTES: u32 = 1 << 30;
 
 #[test]
@@ -126,8 +126,9 @@ async fn write(channel: &Channel, leases: i64) {
     }
 }
 
-/// A stream that yields after each message. So each message is sent in its own frame, as other
-/// client libraries do; tonic would combine all messages that are ready.
+/// Returns a stream that yields to the scheduler before each message, so that each message is sent
+/// in its own frame, as other client libraries do. tonic would otherwise combine all messages that
+/// are ready.
 fn one_by_one<T: Send + 'static>(
     messages: impl Iterator<Item = T> + Send + 'static,
 ) -> impl Stream<Item = T> + Send + 'static {
@@ -137,14 +138,15 @@ fn one_by_one<T: Send + 'static>(
     })
 }
 
-/// Waits for the next answer of a stream. No single answer takes long, even if there are many.
+/// Waits for the next response on a stream. The timeout applies to each response, so their number
+/// does not matter.
 async fn next<T>(responses: &mut Streaming<T>) -> T {
     let response = within("the next answer", responses.message()).await;
     response.expect("the stream does not fail").expect("each request has an answer")
 }
 
-/// Renews all leases on one stream without waiting for answers, as etcd's Go client does. Notifies
-/// `sent` when [`PIPELINED_RENEWALS`] requests are sent.
+/// Renews all leases on one stream without waiting for responses, as etcd's Go client does.
+/// Notifies `sent` when [`PIPELINED_RENEWALS`] requests have been sent.
 async fn renew(channel: Channel, leases: i64, sent: oneshot::Sender<()>) {
     let mut sent = Some(sent);
     let requests = (1..=leases).map(move |id| {
@@ -177,8 +179,8 @@ async fn watch(channel: Channel, watchers: i64, created: oneshot::Sender<()>) {
     created.send(()).expect("the test waits for it");
     let mut seen = vec![false; usize::try_from(watchers).expect("the number is positive")];
     for _ in 0..watchers {
-        // This wait has no timeout, because the changes are made later. The test has a timeout for
-        // this task.
+        // This wait has no timeout, because the keys are written later. The test applies a timeout
+        // to the whole task.
         let response = responses.message().await.expect("the stream does not fail");
         let response = response.expect("each watcher gets an event");
         assert_eq!(response.events.len(), 1);

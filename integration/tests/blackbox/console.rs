@@ -1,4 +1,5 @@
-//! The HTTP side of the console: in a member, and by `etcdctl console` for a cluster or a file.
+//! Tests the HTTP API of the web console, as served by a member, and by `etcdctl console` for a
+//! cluster or a snapshot file. The API's `survey` call returns an overview of all members.
 
 mod browser;
 
@@ -17,7 +18,7 @@ use crate::inspect::POD;
 
 const ENABLE: &str = "--enable-console";
 
-/// Sends requests as the console's page does.
+/// An HTTP client that sends requests as the console's web page does.
 #[derive(Clone)]
 struct ConsoleClient {
     url: String,
@@ -27,7 +28,7 @@ struct ConsoleClient {
 
 struct HttpResponse {
     code: u16,
-    /// In lower case.
+    /// The status line and the headers, in lower case.
     head: String,
     body: Vec<u8>,
 }
@@ -65,7 +66,7 @@ impl ConsoleClient {
     fn send(&self, method: &str, path: &str, body: &str) -> HttpResponse {
         let lines = self.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n"));
         let (host, lines, length) = (&self.host, lines.collect::<Vec<_>>().concat(), body.len());
-        // With HTTP/1.0, the body of the answer has no chunks.
+        // With HTTP/1.0, the response body is not chunked.
         let request = format!(
             "{method} {path} HTTP/1.0\r\nHost: {host}\r\n{lines}\
              Content-Length: {length}\r\n\r\n{body}"
@@ -79,7 +80,7 @@ impl ConsoleClient {
         HttpResponse { code, head, body: response.split_off(end + 4) }
     }
 
-    /// The answer to a call, or its error.
+    /// Calls the console API. Returns the JSON body, as an error unless the status is 200.
     fn try_call(&self, name: &str, request: &Value) -> Result<Value, Value> {
         let response = self.send("POST", &format!("/console/api/{name}"), &request.to_string());
         assert!(!response.head.contains("access-control-"), "{}", response.head);
@@ -98,7 +99,7 @@ impl ConsoleClient {
         assert!(error.contains(text), "{name}: {error}");
     }
 
-    /// The names in all pages of a listing.
+    /// Lists keys with the `tree` call, and returns the names from all result pages.
     fn list(&self, mut request: Value) -> Vec<String> {
         let mut names = Vec::new();
         loop {
@@ -138,7 +139,7 @@ fn fill(ctl: &Etcdctl) {
     ctl.run_with_input(&["import", "-"], &lines.collect::<Vec<_>>().concat());
 }
 
-/// Checks the keys of [`fill`].
+/// Checks that the console shows the keys that [`fill`] wrote.
 fn check_keys(client: &ConsoleClient) {
     for limit in [1, 2, 200] {
         let list = |prefix| client.list(json!({"prefix": encoded(prefix), "limit": limit}));
@@ -287,7 +288,7 @@ fn a_member_queries_the_other_members_with_the_users_token() {
     let report = client.call("doctor", &nothing);
     assert!(rows(&report["findings"]).iter().any(|one| one["id"] == "member-down"), "{report}");
 
-    // The pages open without a quorum.
+    // The console still loads without a quorum.
     cluster.members[2].kill();
     assert_eq!(client.call("info", &json!({"user": "root"}))["is_root"], true);
     let overview = client.call("survey", &nothing);
@@ -344,7 +345,7 @@ fn etcdctl_shows_an_upstream_etcd_cluster() {
         let overview = client.try_call("survey", &json!({}))?;
         if overview["members"][0]["counters"].is_object() { Ok(()) } else { Err(overview) }
     });
-    // The calls that the pages repeat append nothing to the log.
+    // The calls that the web page polls must not append to the Raft log.
     let index = || client.call("v3/maintenance/status", &json!({}))["raftIndex"].clone();
     eventually(WAIT_MAX, "an unchanged log", || {
         let before = index();

@@ -19,12 +19,12 @@ fn convert(source: &Path, output: &Path, timeout: &str) -> Process {
     Process::spawn(&mut command, None)
 }
 
-/// How many conversions are attempted until one is killed before it completes. On a busy machine,
-/// the kill may come too late.
+/// The maximum number of attempts to kill a conversion before it completes. On a busy machine, the
+/// kill may come too late.
 const ATTEMPTS: usize = 10;
 
-/// Starts a conversion and kills it when it prints this step. Returns false if the conversion has
-/// completed before, and then removes its output.
+/// Starts a conversion, and kills it when it prints this step. If the conversion completes first,
+/// removes its output and returns false.
 fn kill_at_step(step: &str, source: &Path, output: &Path) -> bool {
     let mut killed = convert(source, output, "10s");
     killed.wait_for_line(step, WAIT_MAX).expect("the conversion reaches this step");
@@ -36,9 +36,9 @@ fn kill_at_step(step: &str, source: &Path, output: &Path) -> bool {
     !is_done
 }
 
-/// Stops each member in turn, converts its data directory, and starts it with the result. A first
-/// conversion of each member is killed, each time in a later step. The member must not start with
-/// its incomplete output.
+/// Stops the members one at a time, converts each data directory, and starts the member with the
+/// result. The first conversion of each member is killed, each time at a later step, and the member
+/// must refuse to start with the incomplete output.
 #[test]
 fn members_are_converted_one_by_one_under_load() {
     let mut cluster = Cluster::start(3);

@@ -1,4 +1,4 @@
-//! The corruption checks raise no alarm in an intact cluster.
+//! Tests that the corruption checks raise no false alarm in a healthy cluster.
 
 use integration::{Cluster, Release, Server, WAIT_MAX, eventually, retry_if_flaky};
 
@@ -15,8 +15,9 @@ fn compactions_restarts_and_older_members_raise_no_alarm() {
     cluster.members[2].replace_binary(&old_server);
     CHECKS.iter().for_each(|flag| cluster.members[2].remove_flags(flag));
     cluster.start_all();
-    // The third member must not lead, because an older one would check nothing. It gets the long
-    // timeout only after it has joined: that timeout also delays the retry of a lost proposal.
+    // The third member runs an old release that does no checks, so a long election timeout keeps it
+    // from leading. It gets that timeout only after it has joined, because the timeout also delays
+    // the retry of a lost proposal.
     cluster.terminate(2);
     cluster.members[2].add_flag("--election-timeout=50000".to_owned());
     cluster.members[2].add_flag("--initial-election-tick-advance=false".to_owned());
@@ -30,8 +31,9 @@ fn compactions_restarts_and_older_members_raise_no_alarm() {
     assert_eq!(cluster.etcdctl("3.5.1").run(&["alarm", "list"]), "");
 }
 
-/// Writes and compacts for some rounds, until a leader has logged this text. Every second
-/// compaction is at the deletion of the last key, for which etcd's hash has special rules.
+/// Writes and compacts for at least three rounds, until a leader has logged this text. Every second
+/// compaction is at the revision that deletes the last key, for which etcd's hash has special
+/// rules.
 fn write_and_compact_until(cluster: &mut Cluster, text: &str) {
     let etcdctl = cluster.etcdctl("3.5.1").to(&cluster.endpoints()[..2]);
     let mut client = cluster.members[0].client();

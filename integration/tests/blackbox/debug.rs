@@ -1,4 +1,5 @@
-//! Profiles, read by Go's own tool, the figures of the heap, and the pages about calls.
+//! Tests the debug endpoints: pprof profiles, read with Go's `pprof` tool; heap metrics; and the
+//! call traces at `/debug/requests` and `/debug/events`.
 
 use std::fs;
 use std::io::Write;
@@ -10,7 +11,7 @@ use integration::{Cluster, Load, WAIT_MAX, eventually, succeed};
 use crate::gateway::connect;
 use crate::paths::{request, send};
 
-/// The functions of a profile, as `go tool pprof -top` prints them.
+/// Returns the functions in a profile, as `go tool pprof -top` prints them.
 fn pprof_top(cluster: &Cluster, profile: &str) -> String {
     let url = format!("{}/debug/pprof/{profile}", cluster.members[0].client_url);
     let mut pprof = Command::new(installed("bin/pprof"));
@@ -18,7 +19,7 @@ fn pprof_top(cluster: &Cluster, profile: &str) -> String {
     succeed(pprof.args(["-top", "-timeout=120", "-nodefraction=0", &url]))
 }
 
-/// Waits until a page contains a text, and returns the page.
+/// Polls an HTTP endpoint until its response contains `text`, and returns that response.
 fn wait_for_body(url: &str, path: &str, text: &str) -> String {
     eventually(WAIT_MAX, text, || {
         let body = send(url, "GET", path, "");
@@ -26,7 +27,8 @@ fn wait_for_body(url: &str, path: &str, text: &str) -> String {
     })
 }
 
-/// The value of a metric without labels, at the first member.
+/// Returns the value of a metric on the first member. `name` must include the labels, if there are
+/// any.
 pub(crate) fn metric(cluster: &Cluster, name: &str) -> f64 {
     let (_, body) = cluster.members[0].client().http_get("metrics").expect("the member serves");
     let value = body.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
@@ -46,7 +48,7 @@ fn pprof_reads_profiles_of_a_working_member() {
     load.wait_for_more(1);
     load.finish();
 
-    // Each of these values is sampled with a chance of 86 %.
+    // The heap profiler samples each of these values with a probability of 86%.
     for number in 0..10 {
         cluster.client().put(&number.to_string(), &"x".repeat(1 << 20)).expect("it is written");
     }
@@ -60,7 +62,7 @@ fn pprof_reads_profiles_of_a_working_member() {
     wait_for_body(url, "/debug/pprof/other", "Unknown profile");
     wait_for_body(url, "/debug/requests", "404 Not Found");
 
-    // A recording excludes others until its client disconnects.
+    // A running CPU profile blocks other CPU profiles until its client disconnects.
     let short = "/debug/pprof/profile?seconds=1&debug=1";
     let endless = request("GET", &format!("/debug/pprof/profile?seconds={}", u64::MAX), "");
     let recording = eventually(WAIT_MAX, "a refusal", || {
@@ -104,7 +106,7 @@ fn pprof_reads_profiles_of_threads() {
     wait_for_body(url, "/debug/pprof/trace", "501 Not Implemented");
 }
 
-/// The address at which a process has begun.
+/// Returns the address of a process's entry point.
 fn entry_point(pid: u32) -> usize {
     const AT_ENTRY: usize = 9;
     let bytes = fs::read(format!("/proc/{pid}/auxv")).expect("the member runs");
@@ -120,7 +122,7 @@ fn heap_metrics_grow_with_the_data() {
             .map(|name| metric(&cluster, &format!("go_memstats_{name}")) / 1e6)
     };
     let before = read();
-    // The ring of recent changes keeps these values.
+    // The in-memory ring buffer of recent changes retains these values.
     for _ in 0..8 {
         cluster.client().put("key", &"x".repeat(1_000_000)).expect("it is written");
     }

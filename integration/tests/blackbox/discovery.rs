@@ -1,4 +1,5 @@
-//! Members find each other by DNS, or by the keys of another cluster.
+//! Tests cluster discovery: members find each other through DNS SRV records, or through keys in
+//! another cluster (the discovery service).
 
 mod name_server;
 
@@ -10,14 +11,15 @@ use tls::authority::{Authority, Subject};
 
 use self::name_server::NameServer;
 
-/// Members whose flags do not list their cluster.
+/// Prepares members that have no `--initial-cluster` flag.
 fn prepare_without_initial_cluster(members: usize, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::prepare(Server::under_test(), members, flags);
     cluster.members.iter_mut().for_each(|member| member.remove_flags("--initial-cluster="));
     cluster
 }
 
-/// Runs a program to its end, and checks its exit code and its output. Returns the output.
+/// Runs a command until it exits, and checks its exit code and that its output contains `text`.
+/// Returns the output.
 #[track_caller]
 fn check_exit(command: &mut Command, code: i32, text: &str) -> String {
     let mut process = Process::spawn(command, None);
@@ -27,7 +29,7 @@ fn check_exit(command: &mut Command, code: i32, text: &str) -> String {
     output
 }
 
-/// `etcdctl` for a cluster in the domain `a.test`.
+/// Builds an `etcdctl` command that discovers a cluster in the domain `a.test`.
 fn etcdctl(dns: &NameServer, arguments: &[&str]) -> Command {
     let mut command = dns.for_command(Command::new(Server::under_test().sibling("etcdctl")));
     command.args(["--discovery-srv=a.test", "--endpoints=,"]).args(arguments);
@@ -119,7 +121,7 @@ fn the_first_members_to_register_bootstrap_the_cluster() {
     check_exit(late.env("ETCD_DISCOVERY_PASSWORD", "other"), 1, "authentication failed");
     cluster.members[0].add_flag("--discovery-password=sesame".to_owned());
     cluster.members[1].add_flag("--discovery-user=root:sesame".to_owned());
-    // A member that is killed while it waits keeps its place.
+    // A member that is killed while it waits for peers keeps its registration.
     for _ in 0..2 {
         let first = &mut cluster.members[0];
         first.kill();
@@ -136,7 +138,7 @@ fn the_first_members_to_register_bootstrap_the_cluster() {
     for log in cluster.members.iter().map(|member| member.log_tail(usize::MAX)).chain([log]) {
         assert!(!log.contains("sesame"), "{log}");
     }
-    // A member with data does not need the service.
+    // A member with data does not need the discovery service.
     drop(service);
     cluster.members[0].restart();
 }

@@ -1,5 +1,5 @@
-//! Members with full disks. They reject writes before a write to the disk can fail, and still
-//! answer reads. They accept writes again as soon as there is free space.
+//! Tests members whose disks are full. A member rejects writes before a disk write can fail, and
+//! still serves reads. It accepts writes again as soon as there is free space.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use crate::large_stores::{
 use crate::migration::put;
 use crate::timelines::{FENCED, force_new_cluster, wait_for_timeline};
 
-/// The size of the disk. The first files of the raft log fit, with a little space left.
+/// The default disk size. The initial Raft log files fit, with a little space left.
 const DISK_MIB: u32 = 400;
 
 /// The gRPC status code `RESOURCE_EXHAUSTED`.
@@ -42,7 +42,7 @@ fn a_single_member_rejects_writes_and_serves_reads_while_its_disk_is_full() {
     check_reads_succeed(&mut client);
     assert!(cluster.members[0].is_running(), "the member stopped because of a full disk");
 
-    // The same holds after a crash, because the member has reserved the space that a start needs.
+    // The same holds after a crash, because the member has reserved the space it needs to start.
     cluster.members[0].kill();
     cluster.start_all();
     write_until_rejected(&mut client);
@@ -221,8 +221,8 @@ fn check_reads_succeed(client: &mut Client) {
     }
 }
 
-/// A small disk in memory, which is unmounted when this value is dropped. It must be declared
-/// before the cluster that uses it, so that it is dropped after the members.
+/// A small tmpfs, which is unmounted on drop. Declare it before the cluster that uses it, so that
+/// it is dropped after the members.
 pub(crate) struct Disk {
     dir: TempDir,
 }
@@ -251,13 +251,13 @@ impl Disk {
         self.dir.path().join("filler")
     }
 
-    /// Takes the space that is free now. A failed allocation is undone, and the members also write
-    /// meanwhile, so the file grows in steps.
+    /// Fills the space that is currently free. The filler file grows in steps, because a failed
+    /// allocation is undone entirely, and the members write concurrently.
     pub(crate) fn fill(&self) {
         self.fill_up_to(0);
     }
 
-    /// The same, except for these bytes.
+    /// Fills the disk until only `left_bytes` are free.
     fn fill_up_to(&self, left_bytes: u64) {
         const STEP_BYTES: u64 = 8 << 20;
         let file = File::options().create(true).append(true).open(self.filler());

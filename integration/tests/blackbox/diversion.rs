@@ -1,4 +1,5 @@
-//! A member that cannot serve sends its clients to the others, and keeps those that have no other.
+//! Tests client diversion: a member that cannot serve, for example because it is partitioned, sends
+//! its clients to other members. Clients that have no other endpoint stay connected.
 
 use std::fs;
 use std::path::PathBuf;
@@ -21,11 +22,12 @@ use crate::migration::put;
 
 const DIVERTING: &str = "sending clients to other members";
 
-/// gRPC's answers to a health check.
+/// The encoded responses of the gRPC health check.
 const SERVING: [u8; 2] = [8, 1];
 const NOT_SERVING: [u8; 2] = [8, 2];
 
-/// Three members. The first is a follower, and has a fault while the returned file exists.
+/// Starts three members. The first is a follower, and suffers `fault` while the returned file
+/// exists.
 fn cluster_with_fault(fault: &str, flags: &[&str]) -> (Cluster, PathBuf) {
     let mut cluster = Cluster::prepare(Server::under_test(), 3, flags);
     let switch = cluster.path().join("fault");
@@ -45,7 +47,8 @@ fn wait_for_health(member: &Member, expected: [u8; 2]) {
     });
 }
 
-/// Writes and reads through clients that begin at any of their endpoints. No write is repeated.
+/// Writes and reads keys with clients that may start at any of their endpoints, and checks that no
+/// write is applied twice.
 fn check_calls(etcdctl: &Etcdctl, prefix: &str) {
     let etcdctl = etcdctl.clone().with_long_timeout();
     for key in (0..6).map(|number| format!("{prefix}/{number}")) {
@@ -72,7 +75,7 @@ fn compact_other_keys(cluster: &Cluster) {
     etcdctl.run(&["compact", "--physical", &revision]);
 }
 
-/// Checks that the watchers get a new value, and have seen no progress notification.
+/// Checks that the watchers receive a new value, and have seen no progress notification.
 fn check_watchers(writer: &Member, watchers: &[Process], value: &str) {
     eventually(WAIT_MAX, "a put", || writer.client().put("before", value));
     for watcher in watchers {
@@ -187,7 +190,7 @@ fn clients_leave_a_partitioned_member() {
     check_calls(&cluster.own_etcdctl().to(std::slice::from_ref(&proxy.url)), "proxy");
     fs::remove_file(&cut).expect("the file exists");
     wait_for_health(&cluster.members[0], SERVING);
-    // A refused write that had been proposed would be applied now.
+    // If a rejected write had been proposed after all, it would be applied now.
     put(&cluster.members[0], "after");
     let stored = cluster.own_etcdctl().json(&["get", "--prefix", "own/"]);
     assert!((0..6).all(|position| stored["kvs"][position]["version"] == 1), "{stored}");
@@ -197,7 +200,7 @@ fn clients_leave_a_partitioned_member() {
 fn watchers_that_have_opted_in_leave_a_member_whose_disk_stalls() {
     let (cluster, stall) = cluster_with_fault("FAULT_STALL_BY", &[]);
     let (server, endpoints) = (Server::under_test(), cluster.endpoints());
-    // Each of these begins at its first endpoint.
+    // Both the proxy and our `etcdctl` start at their first endpoint, the member that will stall.
     let proxy = Relay::proxy(server, &endpoints, &[]);
     let clients =
         [cluster.own_etcdctl(), cluster.etcdctl("3.7").to(std::slice::from_ref(&proxy.url))];
@@ -230,7 +233,7 @@ fn clients_leave_a_member_whose_disk_is_full() {
     check_calls(&cluster.own_etcdctl(), "low");
     let alone = cluster.etcdctl("3.7").to(&cluster.endpoints()[..1]);
     alone.wait_for_rejection(&["put", "a", "1"], "database space exceeded");
-    // This takes the space of the reserve, too.
+    // Fill the disk again, to also take the space that the reserve file held.
     disk.fill();
     cluster.members[0].wait_for_log(&["disk is full"]);
     put(&cluster.members[1], "during");
@@ -252,7 +255,7 @@ fn a_client_with_one_endpoint_waits_as_with_etcd() {
     assert!(etcdctl.run(&["get", "--consistency=s", "before"]).contains("before"));
     etcdctl.run(&["snapshot", "save", &cluster.path().join("saved").to_string_lossy()]);
     watcher.wait_for_line("no leader", WAIT_MAX).expect("the watcher requires a leader");
-    // This is etcd's answer after 7 s, which is longer than 100 refused attempts would take.
+    // etcd returns this error after 7 s, which is longer than 100 rejected attempts would take.
     read.wait_for_line("etcdserver: request timed out", WAIT_MAX).expect("the read is admitted");
     write.wait_for_line("DeadlineExceeded", WAIT_MAX).expect("the write is retried");
     fs::remove_file(&cut).expect("the file exists");
@@ -268,7 +271,7 @@ fn a_reader_behind_the_gateway_leaves_a_stalled_member() {
     fs::write(&stall, "").expect("the folder is writable");
     put(&cluster.members[1], "during");
     wait_for_health(&cluster.members[0], NOT_SERVING);
-    // The gateway chooses the members in turn.
+    // The gateway chooses members round-robin.
     (0..3).for_each(|_| assert!(behind.run(&["get", "during"]).contains("during")));
 }
 
@@ -297,7 +300,7 @@ fn a_watcher_whose_login_the_member_missed_is_diverted_instead_of_denied() {
     let endpoint = Endpoint::from_shared(urls[0].clone()).expect("it is a URL");
     Runtime::new().expect("threads start").block_on(async {
         let mut client = WatchClient::new(endpoint.connect().await.expect("the member listens"));
-        // A stream may end before the member has read its request.
+        // Try several times, because a stream may close before the member has read its request.
         for _ in 0..5 {
             let create = WatchRequest { request_union: request_union.clone() };
             let mut request = Request::new(stream::iter([create]));

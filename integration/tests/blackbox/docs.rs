@@ -13,7 +13,7 @@ const WRITE_KEYS: &str = "etcdctl put /app/color blue && etcdctl put /app/size 1
 const CHECK_KEYS: &str = "etcdctl get /app/color --print-value-only | grep -x blue";
 const LOSE_MACHINE: &str = "systemctl stop etcdd && rm -r /var/lib/etcdd /etc/etcdd/machine";
 
-/// A cluster from the guide, with two keys at revision 3.
+/// Sets up the cluster from the static cluster guide, with two keys at revision 3.
 fn static_cluster() -> Machines {
     let mut machines = Machines::new();
     machines.follow_page("guide/static-cluster.md");

@@ -1,4 +1,5 @@
-//! Each finding of `etcdctl doctor` is caused in a running cluster, and a healthy cluster has none.
+//! Tests `etcdctl doctor`. The submodules cause each finding in a running cluster, and check that a
+//! healthy cluster has none.
 
 mod advice;
 mod data;
@@ -14,15 +15,16 @@ use harness::output;
 use integration::{Cluster, Etcdctl, Member, Server, WAIT_MAX, eventually};
 use serde_json::Value;
 
-/// The shortest time between the two samples. A later flag overrides it.
+/// A minimal interval between the two samples that `doctor` takes. A later flag overrides it.
 const INTERVAL: &str = "--interval=100ms";
 
-/// What `etcdctl doctor -w json` has printed.
+/// The output of `etcdctl doctor -w json`.
 #[derive(Debug)]
 pub(crate) struct Report(Value);
 
 impl Report {
-    /// Runs the command. Checks its exit code, and that each finding has evidence and a command.
+    /// Runs `etcdctl doctor`. Checks its exit code, and that each finding has evidence and a
+    /// suggested command.
     pub(crate) fn run(etcdctl: &Etcdctl, flags: &[&str]) -> Result<Self, String> {
         let output =
             etcdctl.output(&[&["doctor", "--write-out=json", INTERVAL], flags].concat(), "");
@@ -40,8 +42,9 @@ impl Report {
         Ok(report)
     }
 
-    /// Repeats the command until the findings match all patterns. A pattern is an id, followed by
-    /// members that the finding must name. With `!` before it, no finding may match.
+    /// Reruns `etcdctl doctor` until the findings match all patterns. A pattern is a finding ID,
+    /// followed by members that the finding must name. If a pattern starts with `!`, no finding may
+    /// match it.
     #[track_caller]
     pub(crate) fn wait_for(etcdctl: &Etcdctl, flags: &[&str], patterns: &[&str]) -> Self {
         eventually(WAIT_MAX, &patterns.join(", "), || {
@@ -75,7 +78,7 @@ impl Report {
         self.find(pattern).unwrap_or_else(|| panic!("no {pattern} in {:#}", self.0))
     }
 
-    /// Checks that the summary or the evidence of a finding contains a text.
+    /// Checks that the summary or evidence of a finding contains `text`.
     #[track_caller]
     pub(crate) fn check_mentions(&self, pattern: &str, text: &str) {
         let finding = self.finding(pattern);
@@ -83,14 +86,15 @@ impl Report {
         assert!(reported.contains(text), "no {text:?} in {finding:#}");
     }
 
-    /// The commands of a finding: its own, and then those between backticks in its advice.
+    /// Returns the commands that a finding suggests: its `command` field, and then those quoted in
+    /// backticks in its advice.
     #[track_caller]
     fn commands(&self, pattern: &str) -> Vec<&str> {
         let text = |field: &str| self.finding(pattern)[field].as_str().expect("it is a text");
         [text("command")].into_iter().chain(commands_in(text("advice"))).collect()
     }
 
-    /// The first command of a finding that contains this text, with its placeholders filled.
+    /// Returns the finding's first command that contains `text`, with its placeholders filled in.
     #[track_caller]
     pub(crate) fn command(
         &self,
@@ -103,13 +107,14 @@ impl Report {
         placeholders.iter().fold(command.to_owned(), |line, (name, word)| line.replace(name, word))
     }
 
-    /// Pastes the first command of a finding that contains this text into a shell.
+    /// Runs the finding's first command that contains `text` in a shell, and returns its output.
     #[track_caller]
     pub(crate) fn follow(&self, pattern: &str, text: &str) -> String {
         run_in_shell(&self.command(pattern, text, &[]))
     }
 
-    /// Restarts the running members, one at a time, as the command with this text says.
+    /// Restarts the running members, one at a time, with the flags from the finding's command that
+    /// contains `text`.
     #[track_caller]
     fn restart_all(&self, pattern: &str, text: &str, cluster: &mut Cluster) {
         for position in cluster.running() {
@@ -118,17 +123,18 @@ impl Report {
     }
 }
 
-/// Restarts a member as a command `etcdd ... FLAGS` says.
+/// Restarts a member with the flags from a suggested command of the form `etcdd ... FLAGS`.
 fn restart(member: &mut Member, command: &str) {
     let flags = command.strip_prefix("etcdd ... ").unwrap_or_else(|| panic!("{command}"));
     flags.split(' ').for_each(|flag| member.add_flag(flag.to_owned()));
     member.restart();
 }
 
-/// Runs each call of a line until it succeeds. Returns the output of the last one.
+/// Runs each `&&`-separated command in `line`, and retries it until it succeeds. Returns the output
+/// of the last one.
 #[track_caller]
 pub(crate) fn run_in_shell(line: &str) -> String {
-    // A prompt for a password gets this one.
+    // The input for a password prompt and its confirmation.
     const TYPED: &str = "root\nroot\n";
     line.split(" && ").fold(String::new(), |_, call| {
         eventually(WAIT_MAX, call, || {
@@ -139,12 +145,12 @@ pub(crate) fn run_in_shell(line: &str) -> String {
     })
 }
 
-/// The commands between the backticks of a text.
+/// Returns the commands that are quoted in backticks in `text`.
 pub(crate) fn commands_in(text: &str) -> impl Iterator<Item = &str> {
     text.split('`').skip(1).step_by(2)
 }
 
-/// A shell that has our `etcdctl` in its path.
+/// Builds a command that runs `line` in Bash, with our `etcdctl` in `PATH`.
 pub(crate) fn shell(line: &str) -> Command {
     let binary = Server::under_test().sibling("etcdctl");
     let directory = binary.parent().expect("a program is in a folder").display();

@@ -1,4 +1,5 @@
-//! `etcdctl downgrade` lowers the cluster's version, and raises it again.
+//! Tests that `etcdctl downgrade` lowers the cluster version, and that cancelling the downgrade
+//! raises it again.
 
 use integration::{Client, Cluster, WAIT_MAX, eventually};
 

@@ -1,5 +1,6 @@
-//! Runs all commands of etcd's `etcdctl`, of two releases, for keys, transactions, watches, leases
-//! and the cluster. Each runs before the leader is killed, while it is down, and after it is back.
+//! Runs the key, transaction, watch, lease and cluster commands of etcd's own `etcdctl`, versions
+//! 3.4 and 3.5. Each command runs before the leader is killed, while it is down, and after it is
+//! back.
 
 use integration::{
     Cluster, Etcdctl, LEASE_EXPIRED, Process, Tools, WAIT_MAX, eventually, retry_if_flaky,
@@ -65,7 +66,7 @@ fn run_all_commands(version: &str, members: usize) {
     );
 }
 
-/// A watch and a keep-alive that continue while the leader changes.
+/// A watch and a lease keep-alive that must survive leader changes.
 struct LongRunningClients {
     watch: Process,
     keep_alive: Process,
@@ -75,7 +76,8 @@ struct LongRunningClients {
 impl LongRunningClients {
     fn start(ctl: &Etcdctl) -> Self {
         let watch = ctl.spawn(&["watch", "--prefix", "long/"]);
-        // `watch` prints nothing when it has been created. So this writes until it prints an event.
+        // `watch` does not print a confirmation when it is established, so write until it prints an
+        // event.
         eventually(WAIT_MAX, "the watch's first event", || {
             ctl.run(&["put", "long/start", "started"]);
             watch.wait_for_line("started", std::time::Duration::from_millis(200))
@@ -87,8 +89,9 @@ impl LongRunningClients {
         long
     }
 
-    /// Waits for the next renewal. `etcdctl` gives up if an election takes longer than the TTL. It
-    /// is then started again, because a new leader must give the lease its whole TTL.
+    /// Waits for the next lease renewal. `etcdctl` gives up if an election takes longer than the
+    /// TTL. It is then restarted, and the lease must still exist, because a new leader resets every
+    /// lease to its full TTL.
     fn wait_for_renewal(&mut self, ctl: &Etcdctl) {
         eventually(WAIT_MAX, "a renewal", || {
             let lines = self.keep_alive.lines_from(self.keep_alive.lines().len(), WAIT_MAX);
@@ -120,7 +123,7 @@ impl LongRunningClients {
             panic!("{}", if error.contains("lease not found") { LEASE_EXPIRED } else { &error });
         }
         assert_eq!(ctl.run(&["get", "leased-for-long"]), "");
-        // The server reports that the lease has ended, so the command exits.
+        // The server reports that the lease is gone, so the command exits.
         self.keep_alive.wait(WAIT_MAX).expect("the keep-alive ends with its lease");
     }
 }
@@ -135,7 +138,7 @@ fn move_leader(cluster: &mut Cluster, version: &str, to: usize) {
         let is_refused = error.contains("etcdserver: bad leader transferee");
         if is_refused { Ok(()) } else { Err(error) }
     });
-    // A leader gives up a transfer after an election timeout, so a slow one is repeated.
+    // A leader aborts a transfer after an election timeout, so retry if the transfer is too slow.
     eventually(WAIT_MAX, "a transfer and one back", || {
         let from = cluster.leader();
         let to = if from == to { (to + 1) % cluster.members.len() } else { to };
@@ -150,11 +153,11 @@ fn move_leader(cluster: &mut Cluster, version: &str, to: usize) {
     });
 }
 
-/// One run of all commands, with its own keys.
+/// One run of all commands, under its own key prefix.
 struct CommandRound {
     ctl: Etcdctl,
-    /// The same program with running members only, because some commands fail if one endpoint does
-    /// not answer.
+    /// Like `ctl`, but with only the running members as endpoints, because some commands fail if
+    /// any endpoint does not respond.
     live: Etcdctl,
     is_3_5: bool,
     name: &'static str,
@@ -186,8 +189,8 @@ impl CommandRound {
         self.watches();
         self.leases();
         self.compaction();
-        // Must come after the steps above, because the expiry of the key adds a revision that they
-        // do not expect.
+        // This must follow the steps above, because the key's expiry adds a revision that they do
+        // not expect.
         let expiring = self.key("lease/expiring");
         put_with_short_lease(&self.ctl, &expiring, 1);
         self.member_count();
@@ -274,7 +277,7 @@ impl CommandRound {
         self.check_fails(&["put", "", "empty"], "etcdserver: key is not provided");
         let consistency = |c: &str| self.run(&["get", key, &format!("--consistency={c}")]);
         assert_eq!(consistency("l"), format!("{key}\nfive\n"));
-        // The member that answers a serializable read may not have applied the last write.
+        // The member that serves a serializable read may not have applied the last write.
         eventually(WAIT_MAX, "a serializable read", || match consistency("s") {
             seen if seen == format!("{key}\nfive\n") => Ok(()),
             seen => Err(seen),
@@ -283,7 +286,8 @@ impl CommandRound {
 
     fn range_options(&self) {
         let key = |i: &str| self.key(&format!("range/{i}"));
-        // Keys ascending, values descending; d is the oldest and the most often written.
+        // The values descend as the keys ascend. `d` is the oldest key, and has the highest
+        // version.
         for (name, value) in [("d", "1"), ("a", "4"), ("b", "3"), ("c", "2"), ("d", "1")] {
             self.run(&["put", &key(name), value]);
         }
@@ -457,8 +461,8 @@ impl CommandRound {
         assert!(remaining.starts_with(&expected), "{remaining}");
         let in_any_order =
             [format!("attached keys([{a} {b}])\n"), format!("attached keys([{b} {a}])\n")];
-        // The leader answers this request. It may apply a put later than the member that received
-        // it.
+        // The leader serves this request, and may apply a put later than the member that received
+        // the put.
         eventually(WAIT_MAX, "the lease's keys", || {
             let keys = self.run(&["lease", "timetolive", &lease, "--keys"]);
             let all = in_any_order.iter().any(|suffix| keys.ends_with(suffix));
@@ -539,7 +543,7 @@ impl CommandRound {
     fn endpoints(&self) {
         let count = self.live.endpoints.len();
         let health = self.live.run(&["endpoint", "health"]);
-        // 3.4 prints this to standard error.
+        // etcdctl 3.4 prints the health lines to standard error.
         let expected = if self.is_3_5 { count } else { 0 };
         let healthy = "is healthy: successfully committed proposal: took = ";
         assert_eq!(
@@ -626,7 +630,7 @@ impl CommandRound {
     }
 }
 
-/// Writes a key with a new lease, and returns the lease's id.
+/// Writes a key with a new lease, and returns the lease ID.
 fn put_with_short_lease(ctl: &Etcdctl, key: &str, ttl: u32) -> String {
     // On a slow machine, the lease can expire before the key is attached or read.
     eventually(WAIT_MAX, "a key with a short lease", || {

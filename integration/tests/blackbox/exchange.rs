@@ -1,5 +1,6 @@
-//! Data moves from each release of etcd to etcdd and back, as a snapshot file and as a data
-//! directory. The histories are random; `ETCDD_HISTORIES` sets their number.
+//! Moves data from each etcd release to etcdd and back, both as a snapshot file and as a data
+//! directory. The data comes from random write histories, and `ETCDD_HISTORIES` sets how many are
+//! tried.
 
 mod file_systems;
 mod files;
@@ -23,7 +24,7 @@ use serde_json::{Value, json};
 use self::history::{AS_ROOT, Session};
 pub(crate) use self::host::has_placeholder;
 
-/// With a low snapshot count, etcd writes `.snap` files during a history.
+/// With a low snapshot count, etcd writes `.snap` files while a history is written.
 const FLAGS: [&str; 3] =
     ["--bcrypt-cost=4", "--snapshot-count=50", "--strict-reconfig-check=false"];
 
@@ -54,7 +55,7 @@ fn seeds() -> impl Iterator<Item = u64> {
     0..std::env::var("ETCDD_HISTORIES").map_or(1, |count| count.parse().expect("it is a number"))
 }
 
-/// The programs of etcdd or of a release of etcd.
+/// The binaries of etcdd, or of one etcd release.
 struct Binaries {
     server: Server,
     etcdctl: PathBuf,
@@ -71,12 +72,12 @@ impl Binaries {
         let tools = Tools::installed();
         let server = tools.etcd(release);
         let etcdctl = tools.etcdctl(release);
-        // In etcd 3.4, `etcdctl` has the commands for files.
+        // In etcd 3.4, the commands that work on files are in `etcdctl`.
         let name = if release == "3.4.23" { "etcdctl" } else { "etcdutl" };
         Self { server: Server::at(server), etcdutl: etcdctl.with_file_name(name), etcdctl }
     }
 
-    /// Starts a cluster that has users.
+    /// Starts a cluster with authentication enabled.
     fn start(&self, members: usize) -> Cluster {
         let cluster = Cluster::start_server(&self.server, members, &FLAGS);
         Session::new(&cluster.members[0]).enable_auth();
@@ -91,7 +92,7 @@ impl Binaries {
         file
     }
 
-    /// Restores a new cluster, without starting it.
+    /// Restores a snapshot file into a new cluster, without starting it.
     fn restore(&self, file: &str, members: usize, flags: &[&str]) -> Cluster {
         let cluster = Cluster::prepare(&self.server, members, &FLAGS);
         for member in &cluster.members {
@@ -104,7 +105,7 @@ impl Binaries {
         cluster
     }
 
-    /// Runs `etcdutl`. Returns its output, or its exit code and its error.
+    /// Runs `etcdutl`. Returns its output, or its exit code and error message.
     fn attempt(&self, arguments: &[&str]) -> Result<String, (Option<i32>, String)> {
         let output = Command::new(&self.etcdutl).args(arguments).output().expect("it starts");
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
@@ -131,7 +132,7 @@ fn seeded_rng(binaries: &Binaries, seed: u64) -> Rng {
     Rng::with_seed(seed * 10 + u64::from(binaries.server.version.1))
 }
 
-/// Writes a history, and returns the cluster's content.
+/// Writes a random history, and returns the cluster's content.
 fn write_history(cluster: &Cluster, random: &mut Rng) -> Value {
     let session = Session::as_root(&cluster.members[0]);
     session.write(random);
@@ -218,7 +219,7 @@ fn data_directory_round_trip(release: &str, seed: u64) {
 }
 
 /// Stops one member, writes a history that it misses, and kills the others, whose databases then
-/// lack the last entries of their logs. Returns the content.
+/// lack the last entries of their logs. Returns the cluster's content.
 fn write_and_crash(cluster: &mut Cluster, random: &mut Rng) -> Value {
     cluster.terminate(2);
     let content = write_history(cluster, random);
@@ -226,7 +227,7 @@ fn write_and_crash(cluster: &mut Cluster, random: &mut Rng) -> Value {
     content
 }
 
-/// A digest of each file below a directory, by its relative path.
+/// Returns a digest of each file under `directory`, keyed by relative path.
 fn digests(directory: &Path) -> BTreeMap<PathBuf, u64> {
     let mut all = BTreeMap::new();
     for entry in fs::read_dir(directory).expect("it can be read") {
@@ -235,7 +236,7 @@ fn digests(directory: &Path) -> BTreeMap<PathBuf, u64> {
         if path.is_dir() {
             all.extend(digests(&path).into_iter().map(|(below, sum)| (name.join(below), sum)));
         } else {
-            // Most of a segment of the log is zeros, and hashing is slow in tests.
+            // Skip zero pages: a WAL segment is mostly zeros, and hashing is slow in test builds.
             let (content, mut hasher) = (fs::read(&path).expect("it opens"), DefaultHasher::new());
             content
                 .chunks(4096)

@@ -1,4 +1,4 @@
-//! The leader fails while clients at all members write, read and renew a lease.
+//! Tests leader failover while clients of every member write, read and renew a lease.
 
 use std::time::Duration;
 
@@ -56,11 +56,12 @@ fn a_failover_alongside_etcd_applies_nothing_twice() {
     });
 }
 
-/// The followers' connections to the leader close and are refused, but the leader's own stay.
+/// The followers' connections to the leader close, and new ones are refused, but the leader's
+/// outbound connections stay open.
 #[test]
 fn restarting_a_proxy_in_front_of_the_leader_causes_no_election() {
     let server = Server::under_test();
-    // The relay must be back before the leader misses its quorum for an election timeout.
+    // The relay must be back before the leader has gone without a quorum for an election timeout.
     let mut cluster = Cluster::prepare(server, MEMBERS, &["--election-timeout=3000"]);
     let advertised = cluster.members[0].peer_url.replace("http://", "");
     let hidden = [format!("http://{}", free_address())];
@@ -68,12 +69,13 @@ fn restarting_a_proxy_in_front_of_the_leader_causes_no_election() {
     let start_relay = || Relay::gateway_at(&advertised, server, &hidden, &["--retry-delay=50ms"]);
     let mut relay = start_relay();
     cluster.start_all();
-    // A stalled machine causes elections, too.
+    // Retry, because a stalled test machine can also cause an election.
     eventually(WAIT_MAX, "a restart of the relay within one term", || {
         cluster.make_leader(0);
         let before = term_after_writes(&cluster);
         relay.process.kill();
-        // No acknowledgement reaches the leader. An early election would end before this timeout.
+        // This put only passes time, because no acknowledgement reaches the leader. A premature
+        // election would finish before the put times out.
         let leader = vec![cluster.members[0].client_url.clone()];
         let put_result = Client::with_timeout(leader, Duration::from_millis(400)).put("a", "");
         relay = start_relay();
@@ -83,7 +85,7 @@ fn restarting_a_proxy_in_front_of_the_leader_causes_no_election() {
     });
 }
 
-/// The highest term of the members, after each of them has answered a write.
+/// Completes a write through each member, and returns the highest term among them.
 fn term_after_writes(cluster: &Cluster) -> u64 {
     let terms = cluster.members.iter().map(|member| {
         let mut client = member.client();
@@ -93,7 +95,7 @@ fn term_after_writes(cluster: &Cluster) -> u64 {
     terms.max().expect("a cluster has members")
 }
 
-/// Hits the leader of a new cluster with each fault.
+/// Starts a cluster, and injects each fault into its leader. No request to another member may fail.
 fn check_failovers(flags: &[&str], faults: &[Fault]) {
     retry_if_flaky(|| {
         let mut cluster = Cluster::start_with(MEMBERS, flags);
@@ -106,8 +108,9 @@ fn check_failovers(flags: &[&str], faults: &[Fault]) {
     });
 }
 
-/// Lets the first member keep its program. A leader of each program is killed. Requests may fail,
-/// because a member repeats no proposal that it has sent to the other program.
+/// Moves all members but the first to the build under test, and kills a leader of each
+/// implementation. Requests may fail, because a member does not retry a proposal that it has
+/// forwarded to the other implementation.
 fn check_mixed_failovers(mut cluster: Cluster) {
     for member in &mut cluster.members[1..] {
         member.restart_as(Server::under_test());
@@ -122,7 +125,8 @@ fn check_mixed_failovers(mut cluster: Cluster) {
     cluster.wait_for_same_hashes();
 }
 
-/// Takes the leader away until the other members serve their clients, and then brings it back.
+/// Keeps the leader down until the other members serve their clients again, and then brings it
+/// back.
 fn fail_leader(cluster: &mut Cluster, load: &PinnedLoad, fault: Fault) {
     let leader = cluster.leader();
     let member = &mut cluster.members[leader];

@@ -1,5 +1,5 @@
-//! The figures that etcd's clients and their users know: limits, defaults, and the first numbers of
-//! a new cluster.
+//! Checks the numbers that etcd's clients and users rely on: limits, defaults, and the initial
+//! values of a new cluster.
 
 use integration::{Cluster, free_address};
 use proto::etcdserverpb::auth_client::AuthClient;
@@ -23,13 +23,13 @@ use tonic::{Response, Status};
 
 use crate::frames::RawHttp2Client;
 
-/// The number of the setting `SETTINGS_MAX_CONCURRENT_STREAMS` of HTTP/2.
+/// The identifier of HTTP/2's `SETTINGS_MAX_CONCURRENT_STREAMS`.
 const MAX_CONCURRENT_STREAMS: u16 = 3;
 
-/// More revisions than the first response to a watcher contains.
+/// More revisions than fit into the first watch response.
 const REVISIONS: usize = 1_005;
 
-/// The name of a figure, its value, and what the member says.
+/// A description, the expected value, and the value that the member reports.
 type Row = (&'static str, &'static str, String);
 
 #[test]
@@ -43,7 +43,7 @@ fn limits_defaults_and_initial_values_match_etcd() {
     runtime.expect("a Tokio runtime can be created").block_on(async {
         let endpoint = Endpoint::from_shared(url).expect("the URL is valid");
         let channel = endpoint.connect().await.expect("the member listens");
-        // The first rows need a store without keys.
+        // This must come first, because it needs an empty store.
         rows.extend(first_numbers(&channel).await);
         rows.extend(sizes(&channel).await);
         rows.extend(leases(&channel).await);
@@ -55,7 +55,7 @@ fn limits_defaults_and_initial_values_match_etcd() {
     println!("{} figures", rows.len());
 }
 
-/// The defaults of flags, from the log.
+/// Reads the flag defaults from the member's log.
 fn settings(cluster: &mut Cluster) -> Vec<Row> {
     let mut line = |text: &str| -> Value {
         let line = cluster.members[0].wait_for_log(&[text]);
@@ -81,12 +81,12 @@ fn settings(cluster: &mut Cluster) -> Vec<Row> {
     ];
     let mut rows: Vec<Row> =
         table.iter().map(|(name, value)| (*name, *value, settings[name].to_string())).collect();
-    // The time that a request may take.
+    // This is also the request timeout.
     rows.push(("publish-timeout", "\"7s\"", published["publish-timeout"].to_string()));
     rows
 }
 
-/// An answer in words, or the message of an error.
+/// Formats a response with `format_response`, or returns the error message.
 fn describe<T>(
     response: Result<Response<T>, Status>,
     format_response: impl FnOnce(T) -> String,
@@ -105,6 +105,7 @@ fn put(key: &'static str, length: usize) -> PutRequest {
     PutRequest { key: key.into(), value: vec![b'x'; length].into(), ..PutRequest::default() }
 }
 
+/// Reads the initial hash, quota, revisions and key version of a new cluster.
 async fn first_numbers(channel: &Channel) -> Vec<Row> {
     let mut maintenance = MaintenanceClient::new(channel.clone());
     let (mut kv, mut auth) = (KvClient::new(channel.clone()), AuthClient::new(channel.clone()));
@@ -160,7 +161,7 @@ async fn sizes(channel: &Channel) -> Vec<Row> {
         (
             "a message that is longer by 512 KiB",
             "grpc: received message larger than max (2097153 vs. 2097152)",
-            // The field has a head of four bytes.
+            // The field's tag and length take four bytes.
             outcome(kv.put(put("", 2_097_149)).await),
         ),
         ("a transaction with 128 operations", "done", outcome(kv.txn(txn(128)).await)),
@@ -210,7 +211,7 @@ async fn watches(channel: &Channel) -> Vec<Row> {
         WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
     };
     let requests = futures_util::stream::iter([create(0), create(1)]);
-    // A stream of watchers ends when its requests end.
+    // Keep the request stream open, because closing it ends the watch stream.
     let requests = futures_util::StreamExt::chain(requests, futures_util::stream::pending());
     let responses = WatchClient::new(channel.clone()).watch(requests).await;
     let mut responses = responses.expect("it begins").into_inner();

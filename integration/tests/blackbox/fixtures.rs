@@ -1,4 +1,5 @@
-//! The data of released versions in `integration/fixtures`.
+//! Unpacks and checks the archives in `integration/fixtures`, which hold data written by earlier
+//! releases.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,7 +12,7 @@ pub(crate) fn unpack(name: &str, into: &Path) {
     succeed(Command::new("tar").args(["-xzf", &archive, "-C"]).arg(into));
 }
 
-/// Checks the hash that the release returned for its last revision.
+/// Checks that the member has the revision and KV hash that the earlier release reported.
 #[track_caller]
 pub(crate) fn check_hash(etcdctl: &Etcdctl, revision: i64, hash: u32) {
     etcdctl.run(&["get", "any"]);

@@ -1,7 +1,8 @@
-//! Every flag of etcd 3.7: by its flag, by its variable, and by its key in a configuration file.
+//! Tests every flag of etcd 3.7 on the command line, as an environment variable, and as a key in a
+//! configuration file.
 //!
-//! A member starts with all flags. It must warn of those that `etcdd --help` marks as without
-//! effect, so no flag is ignored silently.
+//! A member starts with all flags set. It must warn about each one that `etcdd --help` marks as
+//! having no effect, so that no flag is ignored silently.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,11 +17,12 @@ use tls::authority::{Authority, Subject};
 struct FlagCase {
     flag: &'static str,
     value: &'static str,
-    /// The key in a configuration file, and its sections before dots. Empty if the flag has none.
+    /// The flag's key in a configuration file, as a dotted path. Empty if the flag has no key.
     key: &'static str,
     /// The value in a configuration file.
     file_value: &'static str,
-    /// What the line `starting an etcd server` contains then. Empty if it does not show the flag.
+    /// Text that the log line `starting an etcd server` must contain. Empty if that line does not
+    /// include the flag.
     logged: &'static str,
 }
 
@@ -30,13 +32,13 @@ impl FlagCase {
     }
 }
 
-/// A flag whose value is the same in a configuration file.
+/// A flag that has the same name and value in a configuration file.
 const fn same(flag: &'static str, value: &'static str, logged: &'static str) -> FlagCase {
     FlagCase { flag, value, key: flag, file_value: value, logged }
 }
 
-/// A flag whose value has another type in a configuration file: a duration, a list or a text that
-/// looks like a number.
+/// A flag whose value is written differently in a configuration file: a duration, a list, or a
+/// string that looks like a number.
 const fn typed(
     flag: &'static str,
     value: &'static str,
@@ -46,7 +48,7 @@ const fn typed(
     FlagCase { flag, value, key: flag, file_value, logged }
 }
 
-/// A flag whose key is in a section.
+/// A flag whose key is nested in a section, and whose value is written differently there.
 const fn nested_typed(
     flag: &'static str,
     value: &'static str,
@@ -56,17 +58,17 @@ const fn nested_typed(
     FlagCase { flag, value, key, file_value, logged: "" }
 }
 
-/// A flag whose key is in a section, and whose value is the same there.
+/// A flag whose key is nested in a section, and whose value is the same there.
 const fn nested(flag: &'static str, value: &'static str, key: &'static str) -> FlagCase {
     nested_typed(flag, value, key, value)
 }
 
-/// A flag without a key.
+/// A flag that a configuration file cannot set.
 const fn keyless(flag: &'static str, value: &'static str) -> FlagCase {
     FlagCase { flag, value, key: "", file_value: "", logged: "" }
 }
 
-/// `{…}` stands for an address or a folder.
+/// `{…}` is a placeholder for an address or a directory.
 const FLAGS: [FlagCase; 111] = [
     same("advertise-client-urls", "{client}", r#""advertise-client-urls":["{client}"]"#),
     same("auth-token", "simple", ""),
@@ -114,7 +116,7 @@ const FLAGS: [FlagCase; 111] = [
         "discovery-config.client.endpoints",
         "['{client}']",
     ),
-    // Its other value is an error.
+    // This is the default, because the only other value is rejected.
     keyless("discovery-fallback", "exit"),
     nested(
         "discovery-insecure-skip-tls-verify",
@@ -180,7 +182,7 @@ const FLAGS: [FlagCase; 111] = [
     same("host-whitelist", "a.example", r#""host-whitelist":["a.example"]"#),
     same("initial-advertise-peer-urls", "{peer}", r#""initial-advertise-peer-urls":["{peer}"]"#),
     same("initial-cluster", "m={peer}", r#""initial-cluster":"m={peer}""#),
-    // Its other value needs a cluster that exists.
+    // This is the default, because `existing` needs a running cluster.
     same("initial-cluster-state", "new", r#""initial-cluster-state":"new""#),
     same("initial-cluster-token", "a", r#""initial-cluster-token":"a""#),
     same("initial-election-tick-advance", "false", r#""initial-election-tick-advance":false"#),
@@ -246,22 +248,23 @@ const FLAGS: [FlagCase; 111] = [
 
 const SUITE: &str = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256";
 
-/// Flags that this file does not list: the one for the file itself, and the one that starts no
-/// member.
+/// Flags that the table omits: one names the configuration file, and the other starts no member.
 const UNLISTED_FLAGS: [&str; 2] = ["config-file", "version"];
 
-/// This flag excludes `--peer-cert-allowed-cn`, so the member that reads a file has only this one.
+/// This flag conflicts with `--peer-cert-allowed-cn`. The configuration file case sets only this
+/// one, and the other cases set only the other.
 const HOSTNAME_FLAG: &str = "peer-cert-allowed-hostname";
 const CN_FLAG: &str = "peer-cert-allowed-cn";
 
-/// Flags that exclude `--initial-cluster`, and the error for both. `discovery.rs` uses them.
+/// Flags that conflict with `--initial-cluster`, each with the resulting error. `discovery.rs`
+/// tests what they do.
 const DISCOVERY: [(&str, &str); 3] = [
     ("discovery-endpoints", "multiple discovery or bootstrap flags are set"),
     ("discovery-srv", "multiple discovery or bootstrap flags are set"),
     ("discovery-token", "both --discovery-token and --discovery-endpoints must be set"),
 ];
 
-/// How a setting is given.
+/// How the settings are passed to the server.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum ConfigSource {
     File,
@@ -269,7 +272,7 @@ enum ConfigSource {
     Environment,
 }
 
-/// The folder and the addresses of a member.
+/// A member's temporary directory and addresses.
 struct MemberSetup {
     dir: TempDir,
     placeholders: [(&'static str, String); 6],
@@ -302,7 +305,7 @@ impl MemberSetup {
     fn start(&self, source: ConfigSource, rows: &[&FlagCase]) -> Process {
         let mut command = Command::new(&Server::under_test().path);
         command.current_dir(self.dir.path());
-        // No setting may make the member ask a real name server.
+        // No setting may make the member query a real DNS server.
         command.env("ETCDD_DNS_SERVER", "none");
         match source {
             ConfigSource::Flags => {
@@ -319,7 +322,7 @@ impl MemberSetup {
                 let path = self.dir.path().join("etcd.yml");
                 fs::write(&path, self.fill(&config_file(rows))).expect("it can be written");
                 command.arg("--config-file").arg(path);
-                // Other flags do not count then, not even wrong ones.
+                // With a configuration file, other flags are ignored, even invalid ones.
                 command.arg("--heartbeat-interval=0");
             }
         }
@@ -327,7 +330,7 @@ impl MemberSetup {
     }
 }
 
-/// A configuration file with Windows line ends and a byte-order mark.
+/// Renders a YAML configuration file, with Windows line endings and a byte-order mark.
 fn config_file(rows: &[&FlagCase]) -> String {
     let mut text = "\u{feff}".to_owned();
     let keys: BTreeMap<Vec<&str>, &str> =
@@ -344,7 +347,7 @@ fn config_file(rows: &[&FlagCase]) -> String {
     text
 }
 
-/// What `--help` tells about a flag: the line with its name and default, and its meaning.
+/// Returns a flag's two lines in the `--help` output: its name and default, and its description.
 fn help_of<'a>(help: &'a str, flag: &str) -> (&'a str, &'a str) {
     let mut lines = help.lines();
     let prefix = format!("  --{flag} '");
@@ -422,7 +425,8 @@ fn check_member(source: ConfigSource, rows: &[&FlagCase], help: &str) {
     check_log_file(&setup.dir.path().join("etcd.log"), ready);
 }
 
-/// Waits for a line in a log file. The member writes it to other outputs first.
+/// Waits for a line in a log file, which can lag because the member writes to its other outputs
+/// first.
 fn check_log_file(path: &Path, line: &str) {
     eventually(WAIT_MAX, line, || {
         let text = fs::read_to_string(path).map_err(|error| error.to_string())?;

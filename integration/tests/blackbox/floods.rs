@@ -1,5 +1,5 @@
-//! Clients that send too much, too slowly, or never read. The member's memory stays below a bound
-//! that follows from its limits, and the member serves its other clients.
+//! Tests clients that send too much, send too slowly, or never read. The member's memory must stay
+//! below a bound that follows from its limits, and the member must keep serving other clients.
 
 mod entries;
 
@@ -21,10 +21,10 @@ use crate::websockets::{Socket, handshake};
 
 const MIB: usize = 1 << 20;
 
-/// Memory that a member may need in addition for its usual work.
+/// The extra memory that a member may use for its normal work.
 const SLACK: usize = 48 * MIB;
 
-/// A member and its memory before the flood.
+/// A single member, and its resident memory before the flood.
 struct FloodedMember {
     cluster: Cluster,
     before: usize,
@@ -35,7 +35,7 @@ impl FloodedMember {
         Self::from_cluster(Cluster::start_with(1, flags))
     }
 
-    /// A member that accepts connections with and without TLS on one port.
+    /// Starts a member that accepts TLS and plaintext connections on the same port.
     fn with_both_schemes() -> Self {
         let mut cluster = Cluster::prepare(Server::under_test(), 1, &["--auto-tls"]);
         let member = &mut cluster.members[0];
@@ -46,7 +46,7 @@ impl FloodedMember {
     }
 
     fn from_cluster(mut cluster: Cluster) -> Self {
-        // The first requests need memory that is used again for later ones.
+        // Warm up, because the first requests allocate memory that later ones reuse.
         let mut client = cluster.client();
         for number in 0..100 {
             client.put(&format!("key-{number}"), "value").expect("the member serves");
@@ -59,29 +59,30 @@ impl FloodedMember {
         &self.cluster.members[0].client_url
     }
 
-    /// Checks that the member's memory was never larger than before by more than `bytes_max` and
-    /// [`SLACK`], and that it answers another client.
+    /// Checks that the member serves another client, and that its peak memory has grown by at most
+    /// `bytes_max` plus [`SLACK`].
     fn check(&mut self, what: &str, bytes_max: usize) {
         self.cluster.client().put("after", what).expect("the member serves others");
         check_peak(&mut self.cluster.members[0], what, self.before, bytes_max);
     }
 }
 
-/// Checks that a member's memory has not exceeded `before` by more than `bytes_max` and [`SLACK`].
+/// Checks that a member's peak memory exceeds `before` by at most `bytes_max` plus [`SLACK`].
 fn check_peak(member: &mut Member, what: &str, before: usize, bytes_max: usize) {
     let (grown, cap) = (memory_bytes(member, "VmHWM:").saturating_sub(before), bytes_max + SLACK);
     println!("{what}: {} + {} MiB, at most + {} MiB", before / MIB, grown / MIB, cap / MIB);
     assert!(grown <= cap, "{what}: the memory has grown by {} MiB", grown / MIB);
 }
 
-/// Forgets the largest memory of a member so far. Returns its current memory.
+/// Resets a member's peak memory (`VmHWM`), and returns its current resident memory.
 fn reset_peak(member: &mut Member) -> usize {
     let path = format!("/proc/{}/clear_refs", member.process().pid());
     fs::write(path, "5").expect("the member is a child");
     memory_bytes(member, "VmRSS:")
 }
 
-/// A row of the process's status: its memory now (`VmRSS`) or its largest so far (`VmHWM`).
+/// Reads a field of the member's `/proc/PID/status`: its current (`VmRSS`) or peak (`VmHWM`)
+/// resident memory.
 fn memory_bytes(member: &mut Member, field: &str) -> usize {
     let status = format!("/proc/{}/status", member.process().pid());
     let status = fs::read_to_string(status).expect("the member runs");
@@ -93,7 +94,7 @@ fn memory_bytes(member: &mut Member, field: &str) -> usize {
 fn endlessly_opened_streams_use_bounded_memory() {
     const STREAMS: u32 = 60_000;
     const STREAMS_MAX: usize = 1_000;
-    /// More than a stream takes whose call waits for its message.
+    /// An upper bound on the memory of one stream whose call is waiting for its request.
     const STREAM_BYTES: usize = 16 << 10;
     let mut flooded = FloodedMember::new(&[&format!("--max-concurrent-streams={STREAMS_MAX}")]);
     let mut client = RawHttp2Client::connect(flooded.url());
@@ -118,7 +119,8 @@ fn incomplete_json_requests_use_bounded_memory() {
 /// Sends the same unfinished request on many streams.
 fn leave_unfinished(path: &str, request: &[u8]) {
     const STREAMS: u32 = 300;
-    /// The unfinished messages of a connection. While a buffer grows, it needs its memory twice.
+    /// The limit on a connection's incomplete messages, doubled because a growing buffer briefly
+    /// needs its memory twice.
     const UNFINISHED_BYTES_MAX: usize = 2 * 32 * MIB;
     const STREAM_WINDOW_BYTES: usize = 256 << 10;
     let mut flooded = FloodedMember::new(&[]);
@@ -126,7 +128,7 @@ fn leave_unfinished(path: &str, request: &[u8]) {
     let first = client.open(path, STREAMS);
     let mut left: Vec<(u32, &[u8])> =
         (0..STREAMS).map(|number| (first + 2 * number, request)).collect();
-    // The member has taken all that it takes when it accepts nothing more after two pings.
+    // Send until the member applies backpressure: it accepts no more data after two pings.
     let mut idle = 0;
     while idle < 2 {
         let mut sent = 0;
@@ -146,22 +148,22 @@ fn unread_grpc_responses_use_bounded_memory() {
     let range = RangeRequest { key: "large".into(), ..RangeRequest::default() };
     let read = RequestOp { request: Some(Request::RequestRange(range)) };
     let txn = TxnRequest { success: vec![read], ..TxnRequest::default() };
-    // The unsent answers of a connection, and those that are made at the same time. Each of these
-    // is copied once.
+    // The bound covers a connection's unsent responses, and the responses that are being built
+    // concurrently, each of which is copied once.
     never_read("/etcdserverpb.KV/Txn", &length_prefixed(&txn.encode_to_vec()), (32 + 2 * 32) * MIB);
 }
 
 #[test]
 fn unread_json_responses_use_bounded_memory() {
     let txn = br#"{"success":[{"request_range":{"key":"bGFyZ2U="}}]}"#;
-    // The text is longer than the message by a third, and is made from another copy.
+    // The JSON is a third longer than the protobuf message, and is built from another copy.
     never_read("/v3/kv/txn", txn, (43 + (3 + 1) * 32) * MIB);
 }
 
 #[test]
 fn large_ranges_are_streamed_from_disk_in_bounded_memory() {
     const KEYS: usize = 400;
-    /// The engine's cache, the beginning of the answer, and three pieces.
+    /// The engine's cache, the start of the response, and three chunks.
     const RANGE_BYTES_MAX: usize = (64 + 32 + 3 * 5) * MIB;
     let mut cluster = Cluster::start_with(1, &["--unsafe-no-fsync"]);
     let value = |number: usize| format!("{number:04}").repeat(MIB / 4);
@@ -173,7 +175,7 @@ fn large_ranges_are_streamed_from_disk_in_bounded_memory() {
     cluster.terminate(0);
     cluster.start_all();
     let mut flooded = FloodedMember::from_cluster(cluster);
-    // The start has read the log, so the peak of the memory is reset.
+    // Reset the peak, which includes reading the Raft log at startup.
     reset_peak(&mut flooded.cluster.members[0]);
 
     let get = ["get", "--prefix", "long/", "--print-value-only", "--command-timeout=5m"];
@@ -199,21 +201,21 @@ fn large_ranges_are_streamed_from_disk_in_bounded_memory() {
         if count == 1.0 { Ok(()) } else { Err(count) }
     });
 
-    // The gateway collects the pieces.
+    // The JSON gateway joins the chunks into one response.
     let json = r#"{"key":"bG9uZy8=","range_end":"bG9uZzA=","limit":40}"#;
     let response = gateway::call(flooded.url(), "kv/range", json);
     assert_eq!(response["kvs"].as_array().map(Vec::len), Some(40));
     assert!(response["more"] == true && response["count"] == "400");
     assert_eq!(metric(&flooded.cluster, canceled), 1.0);
 
-    // The view of a range that is not read does not keep the member from stopping.
+    // An unread range holds a view of the store, which must not block shutdown.
     let mut unread = RawHttp2Client::connect(flooded.url());
     unread.call("/etcdserverpb.KV/Range", &length_prefixed(&range.encode_to_vec()), 1);
     unread.wait_for_response();
     assert!(flooded.cluster.terminate(0).success());
 }
 
-/// Reads the key `large` in many calls, without accepting the answers.
+/// Requests the key `large` in many calls, and never reads the responses.
 fn never_read(path: &str, request: &[u8], unsent_bytes_max: usize) {
     const CALLS: u32 = 400;
     let mut flooded = FloodedMember::new(&[]);
@@ -222,7 +224,7 @@ fn never_read(path: &str, request: &[u8], unsent_bytes_max: usize) {
     let mut client = RawHttp2Client::connect(flooded.url());
     client.call(path, request, CALLS);
     client.ping();
-    // When these are answered, the member has also had the time to answer the others.
+    // By the time these puts complete, the member has also had time to process the unread calls.
     let mut other = flooded.cluster.client();
     for _ in 0..CALLS {
         other.put("other", "value").expect("the member serves others");
@@ -234,9 +236,9 @@ fn never_read(path: &str, request: &[u8], unsent_bytes_max: usize) {
 fn unread_watch_events_use_bounded_memory() {
     const STREAMS: u32 = 10;
     const WRITES: usize = 200;
-    /// The queue of each stream with the change that is being sent, and the ring of recent changes.
-    /// On a busy machine, the allocator returns freed memory late, so it can be twice as much. All
-    /// changes together are 2,000 MiB.
+    /// Each stream's queue and the event that it is sending, plus the ring buffer of recent events.
+    /// The bound is doubled, because on a busy machine the allocator returns freed memory late. All
+    /// events together are 2,000 MiB.
     const EVENT_BYTES_MAX: usize = 2 * (STREAMS as usize * (4 + 1) + 16) * MIB;
     let mut flooded = FloodedMember::new(&["--unsafe-no-fsync"]);
     let value = "x".repeat(MIB);
@@ -247,7 +249,7 @@ fn unread_watch_events_use_bounded_memory() {
             integration::eventually(WAIT_MAX, "a put", || writer.put("watched", &value));
         }
     };
-    // The writes alone also need memory, up to a limit that they have reached after some hundred.
+    // The writes alone also use memory, which levels off after a few hundred writes.
     write();
     write();
     flooded.before = memory_bytes(&mut flooded.cluster.members[0], "VmHWM:");
@@ -289,9 +291,10 @@ fn unread_snapshot_downloads_use_bounded_memory() {
         client
     };
     let client = stall(&mut flooded, 4);
-    // Four downloads run, each with its queues and some values.
+    // Four downloads run at a time, each with its queues and a few values.
     flooded.check("unread snapshots", 4 * 10 * MIB);
-    // Interrupted downloads make room for others, and those do not keep the member from stopping.
+    // Interrupted downloads free their slots for new ones, and stalled downloads do not block
+    // shutdown.
     drop(client);
     let _client = stall(&mut flooded, 8);
     assert!(flooded.cluster.terminate(0).success());
@@ -300,7 +303,8 @@ fn unread_snapshot_downloads_use_bounded_memory() {
 #[test]
 fn websockets_that_never_read_use_bounded_memory() {
     let mut flooded = FloodedMember::new(&[]);
-    // The first bytes of frames: pings, renewals, and the parts of a message without an end.
+    // Each pair is the opcode byte of the first frame and of the following frames: pings, lease
+    // renewals, and fragments of a message that never ends.
     let _sockets = [(0x89, 0x89), (0x81, 0x81), (0x01, 0x00)].map(|(first, following)| {
         let text = format!("{:125}", r#"{"ID":1}"#);
         let frame = |kind: u8| [&[kind, 0x80 | 125, 0, 0, 0, 0], text.as_bytes()].concat();
@@ -317,13 +321,14 @@ fn websockets_that_never_read_use_bounded_memory() {
     flooded.check("flooded websockets", 3 * 8 * MIB);
 }
 
-/// The connections of [`write_endlessly`].
+/// The number of connections that [`write_endlessly`] opens.
 const CONNECTIONS: usize = 50;
 
-/// The most bytes that a member reads of a head or a handshake.
+/// The most bytes of request headers or of a TLS handshake that a member reads.
 const HEADER_BYTES_MAX: usize = MIB;
 
-/// Writes to many connections until the member closes them.
+/// Opens many connections. On each, writes `prefix` and then repeats `more` until the member closes
+/// it.
 fn write_endlessly(url: &str, prefix: &[u8], more: &[u8]) -> Vec<TcpStream> {
     /// More than the kernel's buffers hold for a connection.
     const BYTES_MAX: usize = 32 * MIB;
@@ -351,7 +356,7 @@ fn endless_headers_and_tls_handshakes_use_bounded_memory() {
     let in_text = write_endlessly(&url, prefix, &header);
     let (prefix, more) = endless_headers();
     let in_frames = write_endlessly(&url, &prefix, &more);
-    // A TLS record with the first message of a handshake, which claims to have 16 MiB.
+    // A TLS record with the first handshake message, which claims a length of 16 MiB.
     let record = [&[22, 3, 1, 0x40, 0][..], &[0; 0x4000]].concat();
     let mut prefix = record.clone();
     prefix[5..9].copy_from_slice(&[1, 0xff, 0xff, 0xff]);
@@ -387,7 +392,7 @@ fn connect_endlessly(request: &str) {
     earlier.put("before", "flood").expect("the member serves");
     let (_, address) = flooded.url().split_once("://").expect("the URL has a scheme");
     let address = address.parse().expect("the host is a number");
-    // Beyond the limit, connections wait in the kernel's queue, until that is full too.
+    // Beyond the member's limit, connections wait in the listen backlog, until that is full too.
     let connect = |_| {
         let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(3)).ok()?;
         stream.write_all(request.as_bytes()).expect("the kernel takes it");
@@ -402,6 +407,6 @@ fn connect_endlessly(request: &str) {
     let open = fs::read_dir(format!("/proc/{pid}/fd")).expect("the member runs").count();
     assert!(open < DESCRIPTORS - 100, "{open} descriptors for {} connections", connections.len());
     drop(connections);
-    // The values are in the engine, in the log's cache and in the ring of recent changes.
+    // The values are in the engine, the Raft log's cache, and the ring buffer of recent events.
     flooded.check("idle connections", 4 * 20 * MIB);
 }

@@ -1,5 +1,5 @@
-//! An HTTP/2 client that writes its frames itself. So it can do what client libraries prevent: open
-//! streams without end, leave messages unfinished, and not accept answers.
+//! An HTTP/2 client that writes raw frames, so that it can do what client libraries prevent: open
+//! unlimited streams, leave messages incomplete, and never read responses.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -10,13 +10,13 @@ use integration::WAIT_MAX;
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEADER_BYTES: usize = 9;
 
-/// The longest frame that every server accepts.
+/// The largest frame payload that every server accepts.
 const FRAME_BYTES_MAX: usize = 16 << 10;
 
-/// The flow-control window that a connection and its streams have at first.
+/// The initial flow-control window of a connection and of its streams.
 const WINDOW_BYTES: i64 = 65_535;
 
-/// The setting `SETTINGS_INITIAL_WINDOW_SIZE`.
+/// The identifier of `SETTINGS_INITIAL_WINDOW_SIZE`.
 const INITIAL_WINDOW: u16 = 4;
 
 const DATA: u8 = 0;
@@ -31,15 +31,15 @@ const ACK: u8 = 0x01;
 const END_STREAM: u8 = 0x01;
 const END_HEADERS: u8 = 0x04;
 
-/// A connection, which obeys the server's flow control and never lets the server send more than the
-/// first 64 KiB.
+/// An HTTP/2 connection that obeys the server's flow control, but never extends its own window, so
+/// the server can send only the first 64 KiB.
 pub(crate) struct RawHttp2Client {
     stream: TcpStream,
-    /// The server's settings, by their numbers.
+    /// The server's settings, by identifier.
     pub(crate) settings: BTreeMap<u16, u32>,
-    /// The bytes that the server accepts in the whole connection.
+    /// The remaining send window of the connection, in bytes.
     connection_window: i64,
-    /// The same for each stream that has sent or may send data.
+    /// The remaining send window of each stream that `send` has been called for.
     stream_windows: BTreeMap<u32, i64>,
     next_stream_id: u32,
 }
@@ -63,8 +63,8 @@ impl RawHttp2Client {
         client
     }
 
-    /// Opens streams for calls without sending their messages. Returns the first one. The others
-    /// have the next odd numbers.
+    /// Opens streams for calls, without sending their requests. Returns the first stream ID. The
+    /// others have the following odd IDs.
     pub(crate) fn open(&mut self, path: &str, streams: u32) -> u32 {
         let (first, headers) = (self.next_stream_id, headers(path));
         self.next_stream_id += 2 * streams;
@@ -74,7 +74,7 @@ impl RawHttp2Client {
         first
     }
 
-    /// Makes complete calls with the same body.
+    /// Sends `calls` complete requests with the same body.
     pub(crate) fn call(&mut self, path: &str, body: &[u8], calls: u32) {
         let headers = headers(path);
         let mut frames = Vec::new();
@@ -86,8 +86,8 @@ impl RawHttp2Client {
         self.write(&frames);
     }
 
-    /// Sends the beginning of these bytes on a stream, as far as flow control allows. Returns how
-    /// many were sent.
+    /// Sends as much of `bytes` on a stream as flow control allows. Returns the number of bytes
+    /// sent.
     pub(crate) fn send(&mut self, stream: u32, bytes: &[u8]) -> usize {
         let initial = self.settings.get(&INITIAL_WINDOW).map_or(WINDOW_BYTES, |&size| size.into());
         let window = self.stream_windows.entry(stream).or_insert(initial);
@@ -101,18 +101,19 @@ impl RawHttp2Client {
         allowed
     }
 
-    /// Waits until the server has read everything that was sent.
+    /// Sends a ping and waits for its acknowledgement, which shows that the server has read
+    /// everything sent before.
     pub(crate) fn ping(&mut self) {
         self.write(&frame(PING, 0, 0, &[1; 8]));
         while self.read() != Some(PING) {}
     }
 
-    /// Waits until the server begins an answer.
+    /// Waits for the headers of a response.
     pub(crate) fn wait_for_response(&mut self) {
         while self.read() != Some(HEADERS) {}
     }
 
-    /// Reads a frame. Returns its kind, or `None` for the server's own ping.
+    /// Reads a frame. Returns its type, or `None` for a ping that the server initiated.
     fn read(&mut self) -> Option<u8> {
         let mut header = [0; FRAME_HEADER_BYTES];
         self.stream.read_exact(&mut header).expect("the connection is open");
@@ -161,22 +162,22 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-/// A gRPC message: whether it is compressed, its length, and its bytes.
+/// Adds gRPC's message prefix: the compression flag and the length.
 pub(crate) fn length_prefixed(message: &[u8]) -> Vec<u8> {
     let length = u32::try_from(message.len()).expect("it is short").to_be_bytes();
     [&[0][..], &length, message].concat()
 }
 
-/// The beginning of a connection whose first request has endless headers, and the frame with which
-/// they go on.
+/// Returns the start of a connection whose first request never finishes its headers, and a
+/// `CONTINUATION` frame that can be repeated after it.
 pub(crate) fn endless_headers() -> (Vec<u8>, Vec<u8>) {
     let prefix = [PREFACE, &frame(SETTINGS, 0, 0, &[]), &frame(HEADERS, 0, 1, &headers("/"))];
-    // A header with the name `a`, which is not added to the table.
+    // A literal header named `a`, which is not added to HPACK's dynamic table.
     let header = [&[0x00, 1, b'a', 100][..], &[b'b'; 100]].concat();
     (prefix.concat(), frame(CONTINUATION, 0, 1, &header.repeat(100)))
 }
 
-/// The headers of a gRPC call, or of a call to the JSON gateway, encoded with HPACK (RFC 7541).
+/// Encodes the headers of a gRPC or JSON gateway call with HPACK (RFC 7541).
 fn headers(path: &str) -> Vec<u8> {
     let text = |text: &str| {
         let length = u8::try_from(text.len()).expect("it has less than 127 bytes");

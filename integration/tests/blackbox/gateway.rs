@@ -1,4 +1,4 @@
-//! HTTP clients: the JSON gateway, and the flags that restrict who may use it.
+//! Tests the JSON gateway, and the flags that restrict which HTTP clients may use it.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -8,7 +8,7 @@ use integration::{Client, Cluster, Consistency, WAIT_MAX, free_address};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// Sends a request over a new connection, and returns the whole answer.
+/// Sends a request over a new connection, and returns the whole response.
 pub(crate) fn exchange(mut connection: impl Read + Write, request: &str) -> String {
     connection.write_all(request.as_bytes()).expect("the request is sent");
     let mut response = String::new();
@@ -16,7 +16,7 @@ pub(crate) fn exchange(mut connection: impl Read + Write, request: &str) -> Stri
     response
 }
 
-/// A request to the JSON gateway for the key `a`, with an additional header.
+/// Builds a JSON gateway request for the key `a`, with an additional header.
 fn range_request(host: &str, header: &str) -> String {
     format!(
         "POST /v3/kv/range HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n{header}\
@@ -31,23 +31,23 @@ pub(crate) fn connect(url: &str) -> TcpStream {
     stream
 }
 
-/// Makes a call of the gateway. Returns its answers, or its error.
+/// Calls the JSON gateway. Returns the response messages, or the error as a message.
 pub(crate) fn collect_responses(url: &str, path: &str, text: &str) -> Vec<Value> {
-    // With HTTP/1.0, the body of the answer has no chunks.
+    // With HTTP/1.0, the response body is not chunked.
     let head = format!("POST /v3/{path} HTTP/1.0\r\nHost: a\r\nContent-Length: {}", text.len());
     let response = exchange(connect(url), &format!("{head}\r\n\r\n{text}"));
     let (_, body) = response.split_once("\r\n\r\n").expect("a body follows the head");
     body.lines().map(|line| serde_json::from_str(line).expect(line)).collect()
 }
 
-/// The same for a call that has one answer and must succeed.
+/// Makes a unary call to the JSON gateway, checks that it succeeds, and returns the response.
 pub(crate) fn call(url: &str, path: &str, text: &str) -> Value {
     let response = collect_responses(url, path, text).remove(0);
     assert!(response["code"].is_null(), "{path}: {response}");
     response
 }
 
-/// Enables authentication, and returns a token of the user root.
+/// Enables authentication, and returns a token for the `root` user.
 pub(crate) fn log_in(url: &str) -> String {
     let root = r#"{"name":"root","password":"r"}"#;
     call(url, "auth/user/add", root);
@@ -116,7 +116,7 @@ fn the_gateway_can_be_turned_off() {
 #[test]
 fn a_connection_stays_usable_after_a_rejected_request() {
     let cluster = Cluster::start(1);
-    // Such a body does not arrive in one read.
+    // A body of this size does not arrive in one read.
     let rest =
         format!("HTTP/1.1\r\nHost: a\r\nContent-Length: 200000\r\n\r\n{}", " ".repeat(200_000));
     for refused in ["POST /v3/x", "PUT /v3/kv/put", "POST /v3", "POST /x", "POST /version"] {

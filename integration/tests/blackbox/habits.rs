@@ -1,4 +1,5 @@
-//! Paths, logs and requests as people and their libraries write them.
+//! Tests everyday usage that is easy to overlook: unnormalized paths, compressed requests, local
+//! time zones, shell completion, and tools that run as root.
 
 use std::fs;
 use std::io::Write;
@@ -144,7 +145,7 @@ fn files_keep_their_owner_if_root_runs_a_tool() {
     let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
     let (root, wal) = (cluster.members[0].data_dir.clone(), cluster.path().join("wal"));
     cluster.members[0].add_flag(format!("--wal-dir={}", wal.display()));
-    // Each stop leaves files, so that there are some to merge.
+    // Each stop flushes new files, so that `defrag` has some to merge.
     for _ in 0..2 {
         cluster.start_all();
         cluster.own_etcdctl().run(&["put", "key", "value"]);

@@ -1,4 +1,4 @@
-//! Runs the commands that only our `etcdctl` has for inspecting keys, against etcdd and etcd.
+//! Tests the key inspection commands that only our `etcdctl` has, against both etcdd and etcd.
 
 mod copies;
 mod history;
@@ -9,11 +9,11 @@ mod top;
 use integration::{Cluster, Etcdctl, Server, Tools};
 use serde_json::{Value, json};
 
-/// A pod `web` in the namespace `shop`, in the encoding of Kubernetes.
+/// A pod `web` in the namespace `shop`, in Kubernetes' protobuf encoding.
 pub(crate) const POD: &str =
     "k8s\0\n\t\n\x02v1\x12\x03Pod\x12\x11\n\r\n\x03web\x12\0\x1a\x04shop\x12\0";
 
-/// A cluster and our `etcdctl` for it.
+/// Starts a cluster, and returns it with our `etcdctl` pointed at it.
 fn start(server: &Server, members: usize, flags: &[&str]) -> (Cluster, Etcdctl) {
     let cluster = Cluster::start_server(server, members, flags);
     let ctl = cluster.own_etcdctl();
@@ -53,7 +53,8 @@ fn run(ctl: &Etcdctl, line: &str) -> [String; 2] {
     [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Waits until the member has a time for its current revision, and returns that time.
+/// Waits until the member has recorded a timestamp for its current revision, and returns that
+/// timestamp.
 pub(crate) fn recorded_time(ctl: &Etcdctl) -> String {
     let start = format!("Using revision {} for ", ctl.json(&["get", "k"])["header"]["revision"]);
     integration::eventually(integration::WAIT_MAX, "a sample", || {

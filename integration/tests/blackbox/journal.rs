@@ -1,4 +1,5 @@
-//! Clusters whose entries are ordered by a journal in a real PostgreSQL.
+//! Tests clusters with `--consensus=journal`, whose entries are ordered by a log in PostgreSQL (the
+//! journal) instead of by Raft. The tests run a real PostgreSQL.
 //!
 //! A leader steps down if its database stalls, so each step waits for its result.
 
@@ -26,7 +27,7 @@ const SHORT_TIMEOUTS: [&str; 2] = ["--heartbeat-interval=50", "--election-timeou
 fn keys_watches_leases_locks_and_users_are_shared_by_all_members() {
     retry_if_flaky(|| {
         let database = Postgres::start();
-        // No member has created the tables or the cluster, and all try at once.
+        // The tables and the cluster do not exist yet, so all members race to create them.
         let mut cluster = Cluster::start_journaled(&database.url(), 3, &["--bcrypt-cost=4"]);
         let leader = cluster.leader();
         let [leader, first, second] =
@@ -81,7 +82,7 @@ fn check_lock(first: &Etcdctl, second: &Etcdctl) {
     waiter.wait_for_line("mutex/", WAIT_MAX).expect("the lock is handed on");
 }
 
-/// etcd's own `etcdctl`, with one member as its endpoint.
+/// Returns etcd's own `etcdctl`, with one member as its only endpoint.
 fn etcdctl_at(cluster: &Cluster, position: usize) -> Etcdctl {
     cluster.etcdctl("3.7").to(&cluster.endpoints()[position..=position])
 }
@@ -93,14 +94,15 @@ fn put(member: &Member, key: &str) {
     eventually(WAIT_MAX, "a put", || client.put(key, "value"));
 }
 
-/// Whether a linearizable read finds a key. Afterwards the member has applied all earlier writes.
+/// Returns whether a linearizable read finds `key`. Afterwards, the member has applied all earlier
+/// writes.
 #[track_caller]
 fn has_key(member: &Member, key: &str) -> bool {
     let mut client = member.client();
     eventually(WAIT_MAX, "a read", || client.get(key, Consistency::Linearizable)).is_some()
 }
 
-/// The sum of the member's series that begin with this text; 0 if there is none.
+/// Sums the member's metric series that start with `prefix`. Returns 0 if there are none.
 #[track_caller]
 fn metric(member: &Member, prefix: &str) -> f64 {
     let (_, page) = eventually(WAIT_MAX, "the metrics", || member.client().http_get("metrics"));
@@ -108,7 +110,7 @@ fn metric(member: &Member, prefix: &str) -> f64 {
     series.filter_map(|line| line.rsplit_once(' ')?.1.parse::<f64>().ok()).sum()
 }
 
-/// The command that creates a cluster with this name from a snapshot.
+/// Builds the command that restores a snapshot file into the database, as a cluster called `name`.
 fn restore_command(file: &Path, database: &Postgres, name: &str) -> Command {
     let mut command = Command::new(Server::under_test().sibling("etcdutl"));
     command.args(["snapshot", "restore"]).arg(file);

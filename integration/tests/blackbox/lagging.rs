@@ -1,5 +1,5 @@
-//! Members that were down, paused or are new catch up: from the leader's log if it still has the
-//! entries, and else by a snapshot.
+//! Tests that stopped, paused and new members catch up: from the leader's Raft log if it still has
+//! the entries, and otherwise from a snapshot.
 
 use integration::{Cluster, Consistency, JoinMode, Load, Server, retry_if_flaky};
 
@@ -50,7 +50,7 @@ fn catch_up_by_snapshot() {
     let load = Load::start("load", cluster.endpoints(), 32);
     load.wait_for_more(100);
 
-    // The member does not only miss puts, but also a delete, a lease and a compaction.
+    // Besides puts, the member misses a delete, a lease grant and a compaction.
     cluster.members[stopped].kill();
     let etcdctl = cluster.etcdctl("3.5.1").to(&cluster.running_endpoints());
     let lease =
@@ -67,7 +67,7 @@ fn catch_up_by_snapshot() {
     load.wait_for_more(50);
 
     // A paused member may need no snapshot, because many of the messages that it missed are still
-    // in its sockets. The end of this test checks that it has caught up.
+    // in its socket buffers. The end of this test checks that it has caught up.
     let paused = (cluster.leader() + 1) % 3;
     cluster.members[paused].pause();
     load.wait_for_more(missed_writes);

@@ -1,4 +1,5 @@
-//! The cost of catching up and of compacting follows the change, not the size of the store.
+//! Tests catch-up, snapshot transfer and compaction with large stores. Their cost must depend on
+//! the size of the change, not on the size of the store.
 
 use std::io::{self, Read};
 use std::iter;
@@ -15,7 +16,7 @@ use integration::{
 
 use crate::doctor::Report;
 
-/// The log is trimmed after a few entries.
+/// Flags that make a member trim its Raft log after a few entries.
 pub(crate) const SHORT_LOG: [&str; 2] = ["--snapshot-count=5", "--snapshot-catchup-entries=2"];
 
 /// Puts an incompressible value of 1 MB for each key. Returns the last revision.
@@ -27,7 +28,8 @@ pub(crate) fn put_megabytes(member: &Member, keys: Range<usize>) -> i64 {
     keys.map(put).fold(0, i64::max)
 }
 
-/// Writes until the member has synced its engine twice, so that it has had reason to trim its log.
+/// Writes until the member has synced its engine twice, which gives it the chance to trim its Raft
+/// log.
 pub(crate) fn write_past_a_trim(member: &mut Member) {
     let (saved, mut client) = (member.snapshots_saved(), member.client());
     eventually(WAIT_MAX, "two syncs of the engine", || {
@@ -36,7 +38,8 @@ pub(crate) fn write_past_a_trim(member: &mut Member) {
     });
 }
 
-/// Stops a member, and writes until it needs a snapshot. Returns the leader's position.
+/// Stops a member, and writes until it needs a snapshot to catch up. Returns the leader's index in
+/// `members`.
 pub(crate) fn leave_behind(cluster: &mut Cluster, position: usize, megabytes: usize) -> usize {
     cluster.terminate(position);
     let leader = cluster.leader();
@@ -112,7 +115,7 @@ fn a_rate_limited_snapshot_resumes_over_quic() {
 pub(crate) const SLOW_SNAPSHOTS: [&str; 3] =
     [SHORT_LOG[0], SHORT_LOG[1], "--snapshot-rate-limit=10kB"];
 
-/// Lets the third member begin to receive a snapshot. Returns the leader's position.
+/// Makes the third member start receiving a snapshot. Returns the leader's index in `members`.
 pub(crate) fn start_slow_snapshot(cluster: &mut Cluster) -> usize {
     let leader = leave_behind(cluster, 2, 4);
     cluster.members[2].spawn();
@@ -122,7 +125,7 @@ pub(crate) fn start_slow_snapshot(cluster: &mut Cluster) -> usize {
 
 #[test]
 fn a_snapshot_has_no_rate_limit_once_the_quorum_needs_it() {
-    // A busy disk can stall the writes too early, which lifts the limit.
+    // Retry, because a busy disk can stall writes, which lifts the limit too early.
     let (mut cluster, leader) = eventually(WAIT_MAX, "a snapshot that stays limited", || {
         let mut cluster = Cluster::start_with(3, &SLOW_SNAPSHOTS);
         let leader = start_slow_snapshot(&mut cluster);
@@ -134,7 +137,7 @@ fn a_snapshot_has_no_rate_limit_once_the_quorum_needs_it() {
     put_megabytes(&cluster.members[leader], 0..1);
 }
 
-/// Damages the engine's files that have values of [`put_megabytes`].
+/// Applies `damage` to the engine files that hold values from [`put_megabytes`].
 fn damage_files(member: &Member, damage: fn(&Path) -> io::Result<()>) {
     let files = fs::read_dir(member.data_dir.join("member/lsm/tree-1/tables"));
     for entry in files.expect("the engine exists").flatten() {
@@ -165,12 +168,13 @@ fn a_leader_with_a_damaged_or_missing_file_leaves_the_snapshot_to_another_voter(
     }
 }
 
-/// A cluster whose third member has damaged values that nothing reads, and its revision.
+/// Starts a cluster whose third member has damaged values that nothing reads. Returns it with its
+/// revision.
 fn with_hidden_damage(megabytes: usize) -> (Cluster, i64) {
     let mut cluster = Cluster::start(3);
     let revision = put_megabytes(&cluster.members[0], 0..megabytes);
     cluster.wait_for_same_hashes();
-    // No merge is due afterwards, and the caches are empty.
+    // After these steps, no background merge is pending, and the caches are empty.
     cluster.own_etcdctl().with_long_timeout().run(&[
         "compaction",
         "--physical",
@@ -230,7 +234,7 @@ fn exchange_records_with_last_member(cluster: &mut Cluster) {
     cluster.members[0].wait_for_log(&["sending database snapshot", r#""format":"records""#]);
 }
 
-/// Forwards connections, and closes each one after its client has sent so many bytes.
+/// Runs a TCP proxy that closes each connection after its client has sent `bytes` bytes.
 fn forward_and_break(from: &str, to: String, bytes: u64) {
     let listener = TcpListener::bind(from).expect("the member has released its port");
     let copy = |from: &TcpStream, mut to: &TcpStream, bytes: u64| {

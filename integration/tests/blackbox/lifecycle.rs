@@ -1,4 +1,4 @@
-//! Members that start in an unusual order, or without the data that they once had.
+//! Tests members that start in an unusual order, or that have lost their data.
 
 use integration::{Cluster, Consistency, JoinMode, Member, Server, Tools, WAIT_MAX, eventually};
 
@@ -106,7 +106,7 @@ fn a_member_keeps_its_data_if_the_others_have_bootstrapped_the_cluster_again() {
     cluster.members.iter_mut().for_each(|member| _ = member.terminate());
     cluster.members[1..].iter_mut().for_each(Member::wipe);
     cluster.start_members(&[1, 2]);
-    // The new history overtakes the terms of the old one.
+    // Raise the new cluster's term above the old cluster's.
     for round in 0..8 {
         cluster.make_leader(1 + round % 2);
     }

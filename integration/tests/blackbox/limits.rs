@@ -1,4 +1,5 @@
-//! The list of etcd's limits and rules, `limits.txt`, and the entries that no other test checks.
+//! Checks that each entry of `limits.txt`, the list of etcd's limits and rules, has a test, and
+//! tests the entries that are not covered elsewhere.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,7 +16,7 @@ use crate::gateway::{call, collect_responses, connect, exchange, log_in};
 use crate::paths::{request, rows};
 use crate::websockets::{Socket, WATCH, with_etcd_and_etcdd};
 
-/// Fails when a test or a constant that the list names is removed or changed.
+/// Fails if a test or constant that the list refers to is removed or changed.
 #[test]
 fn every_entry_has_a_test_or_a_reason() {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests");
@@ -41,7 +42,7 @@ fn every_entry_has_a_test_or_a_reason() {
     assert_eq!(names.len(), 173);
 }
 
-/// A number in an answer of the gateway, which leaves out zeros.
+/// Parses a number in a JSON gateway response, which omits fields that are zero.
 fn number(value: &Value) -> u64 {
     value.as_str().map_or(0, |text| text.parse().expect("it is a number"))
 }
@@ -81,7 +82,7 @@ fn ids_headers_tokens_and_files_have_the_same_form_as_in_etcd() {
     );
 }
 
-/// Only watchers that ask for it get regular progress responses.
+/// Checks that only watchers that request progress notifications get them.
 fn progress(url: &str) {
     let mut watch = Socket::open(url, "watch", "");
     watch.round_trip(WATCH);
@@ -92,7 +93,7 @@ fn progress(url: &str) {
     }
 }
 
-/// The hashes of the last ten compactions are kept.
+/// Checks that the hashes of the last ten compactions are retained.
 fn kept_hashes(url: &str) {
     let hash = |revision: u64| {
         collect_responses(url, "maintenance/hashkv", &json!({ "revision": revision }).to_string())
@@ -107,7 +108,7 @@ fn kept_hashes(url: &str) {
     assert_eq!(hash(2)["message"], "etcdserver: mvcc: required revision has been compacted");
 }
 
-/// A snapshot arrives in pieces of 32 KiB, followed by its SHA-256.
+/// Checks that a snapshot arrives in chunks of 32 KiB, followed by its SHA-256.
 fn snapshot(url: &str) {
     let version = eventually(WAIT_MAX, "a storage version", || {
         let status = call(url, "maintenance/status", "{}");
@@ -131,7 +132,8 @@ fn snapshot(url: &str) {
     }
 }
 
-/// Only the owner can enter a data directory, and the log has its full size from the start.
+/// Checks that only the owner can access the data directory, and that WAL segments are
+/// preallocated.
 fn files(data_dir: &Path) {
     let found = |name| fs::metadata(data_dir.join(name)).expect(name);
     for directory in ["", "member", "member/wal"] {
@@ -167,7 +169,7 @@ fn requests_cost_as_much_of_the_quota_as_in_etcd() {
     let cluster = Cluster::start_with(1, &["--quota-backend-bytes=20000"]);
     let url = &cluster.members[0].client_url;
     let free = 20_000 - number(&call(url, "maintenance/status", "{}")["dbSizeInUse"]);
-    // The larger branch counts, although it does not run.
+    // The larger branch counts toward the quota, even though it does not run.
     let txn_with_cost = |cost: u64| {
         let value = STANDARD.encode(vec![0; cost as usize - 256 - 1]);
         let nested = json!({ "success": [{ "request_put": { "key": "YQ==", "value": value } }] });

@@ -1,6 +1,6 @@
-//! Programs that take turns by a lock. Some of them implement the lock with keys, and others use
-//! the lock service of the server. At most one of them may hold the lock, also while the leader
-//! changes.
+//! Tests client applications that compete for one lock. Some implement the lock with keys, and
+//! others use the server's lock service. At most one may hold the lock at a time, even during a
+//! leader change.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -10,10 +10,10 @@ use integration::{Cluster, Consistency, Etcdctl, Process, Server, Tools, WAIT_MA
 
 use crate::accounts;
 
-/// How often each program acquires the lock.
+/// How many times each client acquires the lock.
 const ACQUISITIONS: usize = 15;
 
-/// Creates the user that the programs use.
+/// Commands that create the clients' user, and enable authentication.
 const ACCOUNTS: [&str; 9] = [
     "user add root:root",
     "user grant-role root root",
@@ -71,7 +71,8 @@ fn lock_holders_never_overlap_across_a_leader_change() {
     cluster.check_same_data();
 }
 
-/// Acquires the lock several times by `etcdctl`, and writes two keys while it holds the lock.
+/// Acquires the lock repeatedly with `etcdctl`, and each time writes a `begin` and an `end` key
+/// while holding it.
 fn lock_repeatedly(ctl: &Etcdctl, worker: &str) {
     let flags = format!("--endpoints={} --user=alice:alice", ctl.endpoints.join(","));
     let mut acquired = 0;
@@ -89,7 +90,8 @@ fn lock_repeatedly(ctl: &Etcdctl, worker: &str) {
     }
 }
 
-/// Checks by the revisions of the written keys that the turns do not overlap.
+/// Checks that the critical sections do not overlap, using the revisions of their `begin` and `end`
+/// keys.
 fn check_mutual_exclusion(cluster: &Cluster) {
     let (_, records) = cluster
         .client()
@@ -103,7 +105,7 @@ fn check_mutual_exclusion(cluster: &Cluster) {
             _ => sections.entry(section).or_default().1 = Some(record.mod_revision),
         }
     }
-    // A turn without an end was interrupted when the leader changed.
+    // A section without an `end` key was interrupted by the leader change.
     let mut sections: Vec<(i64, i64, &str)> = sections
         .into_iter()
         .filter_map(|(section, (begin, end))| Some((begin, end?, section)))

@@ -1,9 +1,9 @@
-//! etcd 3.7 and the server under test go through the same life of a cluster, and log the same
-//! lines, with the same levels and fields.
+//! Takes etcd 3.7 and the server under test through the same cluster lifecycle, and checks that
+//! both log the same lines, with the same levels and fields.
 //!
-//! The test compares the lines for which `life` waits. With `ETCDD_ALL_LINES=1` it also demands
-//! that every other line of etcd is either logged or explained in `log_lines/absent.txt`. That form
-//! runs on demand, because etcd logs further lines on a busy machine.
+//! The test compares the lines that the `life` module waits for. With `ETCDD_ALL_LINES=1`, it also
+//! requires every other etcd line to be either logged or explained in `log_lines/absent.txt`. That
+//! mode is off by default, because etcd logs additional lines on a busy machine.
 
 mod life;
 
@@ -16,20 +16,21 @@ use serde_json::{Map, Value};
 
 use self::life::LifecycleRun;
 
-/// A log line, with the names of members instead of their ids and URLs.
+/// A parsed log line, with member IDs and URLs replaced by member names.
 type LogLine = Map<String, Value>;
 
-/// The parts of etcd's messages for which etcdd has no line, and the fields that it lacks.
+/// Lists the etcd messages that etcdd does not log, and the fields that it omits or that have other
+/// values.
 const ABSENT: &str = include_str!("log_lines/absent.txt");
 
-/// Fields whose name contains one of these words differ between runs or programs. Only the types
-/// of their values are compared.
+/// A field whose name contains one of these words differs between runs or implementations, so only
+/// the type of its value is compared.
 const VARYING_WORDS: [&str; 11] = [
     "bytes", "caller", "dir", "index", "path", "percent", "request", "response", "size", "term",
     "took",
 ];
 
-/// The same for fields with exactly these names.
+/// Like [`VARYING_WORDS`], for fields with exactly these names.
 const VARYING_FIELDS: [&str; 4] = ["local-server-version", "msg", "storage-version", "ts"];
 
 #[test]
@@ -56,7 +57,7 @@ fn a_cluster_logs_the_same_lines_as_etcd_throughout_its_lifecycle() {
     assert!(differences.is_empty(), "{differences:#?}");
 }
 
-/// The fields of etcd's line that ours lacks, or has with another value.
+/// Describes each field of etcd's line that ours lacks, or has with a different value.
 fn differences(ours: &LogLine, theirs: &LogLine) -> Vec<String> {
     let message = pattern(theirs);
     let is_equal = |name: &str, value: &Value| {
@@ -69,7 +70,7 @@ fn differences(ours: &LogLine, theirs: &LogLine) -> Vec<String> {
             if varies { own.is_string() == value.is_string() } else { own == value }
         })
     };
-    // Go's logger adds its stack to each error.
+    // etcd's logger adds a stack trace to each error.
     let fields = theirs.iter().filter(|(name, _)| *name != "stacktrace");
     let differing = fields.filter(|(name, value)| !is_equal(name, value));
     differing
@@ -78,12 +79,12 @@ fn differences(ours: &LogLine, theirs: &LogLine) -> Vec<String> {
         .collect()
 }
 
-/// The message without its numbers and the names of members.
+/// Returns the message without its digits, which also makes member names equal.
 fn pattern(line: &LogLine) -> String {
     line["msg"].as_str().expect("a message is text").replace(|c: char| c.is_ascii_digit(), "")
 }
 
-/// The rows of `absent.txt` that begin with this word, without it.
+/// Returns the rows of `absent.txt` that start with `kind`, without that word.
 fn rows(kind: &str) -> impl Iterator<Item = &'static str> {
     ABSENT.lines().filter_map(move |row| row.strip_prefix(kind)).map(str::trim_start)
 }

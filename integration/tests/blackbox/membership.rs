@@ -49,7 +49,7 @@ fn a_cluster_grows_from_one_to_three_and_back() {
         ledger.check_exclusive("load/", &mut client, Consistency::Linearizable);
         let etcdctl = cluster.etcdctl("3.5.1").to(&cluster.running_endpoints());
         assert_eq!(etcdctl.run(&["member", "list"]).lines().count(), 1);
-        // The last member is a complete cluster, also after a restart.
+        // The last member is a working cluster by itself, even after a restart.
         cluster.members[leader].restart();
         ledger.check("load/", &mut client, Consistency::Linearizable);
         println!(
@@ -130,11 +130,10 @@ fn try_harmful_changes() {
         "etcdserver: too many learner members in cluster",
     );
     etcdctl.remove_member(id);
-    // No attempt that has timed out was executed.
+    // None of the attempts that timed out has taken effect.
     assert_eq!(etcdctl.run(&["member", "list"]).lines().count(), 3);
 
-    // One of three members is down. Without one of the other two, the cluster would lose its
-    // majority.
+    // With one of three members down, removing either of the other two would lose the quorum.
     let away = cluster.leader();
     cluster.members[away].kill();
     cluster.leader();

@@ -1,4 +1,5 @@
-//! A member stays within `--memory-limit` beside greedy clients, and serves a quiet one.
+//! Tests that a member stays within `--memory-limit` under greedy clients, and still serves a
+//! well-behaved one.
 
 use std::fs;
 use std::io::Write;
@@ -19,8 +20,8 @@ use crate::websockets::Socket;
 const MIB: usize = 1 << 20;
 const LIMIT_MIB: usize = 512;
 
-/// Connections of each greedy kind. The limits of single connections allow each of them 16 MiB or
-/// more, so together they would take twice the member's limit.
+/// The number of connections for each kind of greedy client. The per-connection limits allow each
+/// of them 16 MiB or more, so together they could take twice the member's limit.
 const CONNECTIONS: usize = 16;
 
 #[test]
@@ -69,7 +70,7 @@ fn connections_with_unfinished_headers_are_closed_when_memory_is_tight() {
         let mut cluster = Cluster::start_with(1, &["--memory-limit=256MiB"]);
         let url = cluster.members[0].client_url.clone();
         let mut greedy: Vec<TcpStream> = (0..100).map(|_| connect(&url)).collect();
-        // The member may close a connection before all of its head is written.
+        // The member may close a connection before all of its headers are written.
         greedy.retain_mut(|stream| stream.write_all(&headers).is_ok());
         cluster.members[0].wait_for_log(&["closed a stalled connection"]);
         let mut quiet = cluster.client();
@@ -82,7 +83,7 @@ fn websocket_messages_and_v2_watches_count_toward_the_memory_budget() {
     let cluster = Cluster::start_with(1, &["--enable-v2"]);
     let url = &cluster.members[0].client_url;
     let mut socket = Socket::open(url, "watch", "");
-    // The head of a masked binary frame of 1 MiB, and half of its payload.
+    // The header of a masked binary frame of 1 MiB, and half of its payload.
     let half = [&[0x82, 0xff][..], &MIB.to_be_bytes(), &[0; 4], &vec![0; MIB / 2]].concat();
     socket.0.get_mut().write_all(&half).expect("the member reads");
     let mut watch = connect(url);
@@ -123,7 +124,7 @@ fn large_ranges_are_served_as_json_and_sorted_within_the_smallest_limit() {
     assert!(peak_bytes(&mut cluster.members[0]) < 256 * MIB);
 }
 
-/// Writes the keys with these numbers below `k`, with values of 800 bytes.
+/// Writes a key with the prefix `k` and an 800-byte value for each of `numbers`.
 pub(crate) fn put_keys(client: &mut Client, numbers: Range<usize>) -> Result<(), RequestError> {
     const BATCH: usize = 125;
     let put = |number| {
@@ -147,7 +148,7 @@ fn unread_transactions(url: &str) -> RawHttp2Client {
     client
 }
 
-/// Transactions that write, and whose answers are larger than the limit together.
+/// Sends write transactions without reading the responses, which together exceed the memory limit.
 fn unread_writes(url: &str) -> RawHttp2Client {
     let put = PutRequest { key: "written".into(), ..PutRequest::default() };
     let range = RangeRequest { key: "large/0".into(), ..RangeRequest::default() };
@@ -172,7 +173,7 @@ fn unread_sorted_ranges(url: &str) -> RawHttp2Client {
     client
 }
 
-/// Begins large puts, and sends as much of each as flow control allows at first.
+/// Starts large puts, and sends only as much of each as the initial flow-control window allows.
 fn unfinished_puts(url: &str) -> RawHttp2Client {
     const STREAMS: u32 = 64;
     let message = length_prefixed(&vec![0; MIB]);
@@ -184,7 +185,7 @@ fn unfinished_puts(url: &str) -> RawHttp2Client {
     client
 }
 
-/// The largest resident size of a member so far.
+/// Returns a member's peak resident memory.
 pub(crate) fn peak_bytes(member: &mut Member) -> usize {
     let status = fs::read_to_string(format!("/proc/{}/status", member.process().pid()));
     let status = status.expect("the member runs");

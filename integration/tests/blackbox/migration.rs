@@ -1,5 +1,6 @@
-//! Clusters in which etcd and etcdd run together: one migration, and the steps that are refused.
-//! `tests/migration` has the other releases of etcd.
+//! Tests mixed clusters, in which etcd and etcdd members run together: one full migration, and the
+//! operations that are rejected. `etcdctl migrate` calls a mixed cluster "open", and an etcdd-only
+//! cluster "closed". `tests/migration` covers the other etcd releases.
 
 #[path = "../migration/row.rs"]
 mod row;
@@ -11,7 +12,7 @@ use integration::{
 };
 use ureq::Agent;
 
-/// The command that the refusals of an open cluster name.
+/// The command that errors suggest when a mixed cluster rejects an operation.
 const FINISH: &str = "etcdctl migrate finish";
 
 #[test]
@@ -46,14 +47,14 @@ fn v2_keys_survive_the_migration() {
         (200 | 201, _) => Ok(()),
         other => Err(format!("{other:?}")),
     });
-    // The commit index becomes durable with the next entry.
+    // Write once more, because the commit index becomes durable only with the next entry.
     put(member, "other");
     let output = cluster.own_etcdctl().output(&["migrate", "check"], "");
     assert!(String::from_utf8_lossy(&output.stdout).contains("has v2 keys"), "{output:?}");
     cluster.members.iter_mut().for_each(|member| member.restart_as(Server::under_test()));
     let etcdctl = cluster.own_etcdctl();
     eventually(WAIT_MAX, FINISH, || etcdctl.try_run(&["migrate", "finish"]));
-    // After this write, the member has applied the entry that closes the cluster.
+    // After this write, the member has applied the entry that makes the cluster etcdd-only.
     put(&cluster.members[1], "closed");
     let (status, text) = cluster.members[1].client().http_get("v2/keys/a").expect("etcdd answers");
     assert!(status == 200 && text.contains(r#""value":"1""#), "{status}: {text}");
@@ -70,7 +71,7 @@ fn an_open_cluster_refuses_what_etcd_cannot_apply() {
     etcdctl.wait_for_rejection(&["downgrade", "enable", "3.4"], FINISH);
     let error = etcdctl.try_run(&["migrate", "finish"]).expect_err("a member runs etcd");
     assert!(error.contains("cannot finish: ") && error.contains("runs etcd"), "{error}");
-    // This write needs both members, so etcd has survived all entries.
+    // This write needs both members, so it shows that no entry has crashed etcd.
     put(&cluster.members[0], "after the refusals");
     cluster.wait_for_same_hashes();
 }
@@ -134,7 +135,7 @@ fn start_etcd(release: &str, members: usize, flags: &[&str]) -> (Cluster, Server
     (cluster, etcd)
 }
 
-/// Checks that `migrate check` fails, and reports a problem with this text.
+/// Checks that `migrate check` fails, and reports a problem that contains `text`.
 pub(crate) fn check_problem(etcdctl: &Etcdctl, text: &str) {
     let output = etcdctl.output(&["migrate", "check"], "");
     let report = String::from_utf8_lossy(&output.stdout);
@@ -143,8 +144,8 @@ pub(crate) fn check_problem(etcdctl: &Etcdctl, text: &str) {
     assert!(is_named && is_counted && output.status.code() == Some(1), "{output:?}");
 }
 
-/// Checks that etcdd ends with this text on the directory of a member, and that etcd still serves
-/// on it.
+/// Checks that etcdd exits with `text` when started on a member's data directory, and that etcd can
+/// still start on that directory.
 fn check_conversion_is_rejected(member: &mut Member, etcd: &Server, text: &str) {
     member.terminate();
     member.replace_binary(Server::under_test());
@@ -158,7 +159,7 @@ pub(crate) fn put(member: &Member, key: &str) {
     eventually(WAIT_MAX, "a put", || client.put(key, ""));
 }
 
-/// Sets a key of the v2 API. Returns the status and the body of the answer.
+/// Sets a key through the v2 API. Returns the response's status and body.
 pub(crate) fn put_v2(member: &Member, key: &str) -> (u16, String) {
     let config = Agent::config_builder().http_status_as_error(false).proxy(None);
     let agent = config.timeout_global(Some(WAIT_MAX)).build().new_agent();

@@ -1,4 +1,4 @@
-//! Members behind real proxies, and addresses as people write them.
+//! Tests members behind real HTTP proxies, and unusual but valid forms of addresses and URLs.
 
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -16,13 +16,14 @@ use crate::migration::put;
 
 #[derive(Clone, Copy)]
 enum Proxy {
-    /// It speaks only HTTP/1.1, and buffers requests.
+    /// Speaks only HTTP/1.1, and buffers requests.
     Nginx,
-    /// It accepts HTTP/2, and drops trailers.
+    /// Accepts HTTP/2, and drops trailers.
     Haproxy,
 }
 
-/// Lets a member listen at another address, behind a proxy at its peer URL.
+/// Moves a member's peer listener to another address, and starts a proxy to it at the advertised
+/// peer URL.
 fn put_behind_proxy(cluster: &mut Cluster, position: usize, proxy: Proxy) -> Process {
     let (inner, file) = (free_address(), cluster.path().join(format!("proxy-{position}")));
     let member = &mut cluster.members[position];
@@ -76,7 +77,7 @@ fn raft_messages_peer_rpcs_snapshots_and_joins_pass_through_proxies() {
         cluster.start_all();
         let load = Load::start("load", cluster.endpoints(), 2);
         load.wait_for_more(100);
-        // The snapshot exceeds nginx's limit for the body of a request.
+        // These values make the snapshot exceed nginx's request body limit.
         for key in ["a", "b", "c"] {
             cluster.own_etcdctl().run_with_input(&["put", key], &key.repeat(1 << 20));
         }
@@ -121,7 +122,7 @@ fn peer_connections_stay_open_until_the_updated_peer_urls_respond() {
     }
 }
 
-/// A member at `localhost`, and its port.
+/// Starts a member on `localhost`, and returns its cluster and client port.
 fn local_member() -> (Cluster, u16) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let port = listener.local_addr().expect("it is bound").port();
@@ -160,7 +161,7 @@ fn etcdctl_obeys_https_proxy_and_no_proxy() {
         let member = TcpStream::connect(("127.0.0.1", port))?;
         let (mut responses, mut back) = (member.try_clone()?, client.get_ref().try_clone()?);
         thread::spawn(move || io::copy(&mut responses, &mut back));
-        // The client may reset the connection when it has its answer.
+        // The client may reset the connection once it has its response.
         drop(io::copy(&mut client, &mut &member));
         Ok(head)
     });
@@ -172,7 +173,8 @@ fn etcdctl_obeys_https_proxy_and_no_proxy() {
     put("member.invalid:2379", "other.invalid");
     let head = connecting.join().expect("it does not panic").expect("the proxy works");
     assert!(head.starts_with("CONNECT member.invalid:2379 ") && head.contains("dXNlcjpzZWNyZXQ="));
-    // The proxy is gone. This address reaches the machine itself, and is no loopback address.
+    // The proxy has stopped, so this works only through `NO_PROXY`. The address reaches the local
+    // machine, but is not a loopback address.
     put(&format!("0.0.0.0:{port}"), "0.0.0.0");
 }
 

@@ -1,4 +1,4 @@
-//! Peer links on which only one side can connect.
+//! Tests peer links on which only one of the two members can dial the other.
 
 use integration::{Cluster, Etcdctl, Server, WAIT_MAX, eventually};
 
@@ -20,7 +20,8 @@ fn update_peer_url(cluster: &mut Cluster, position: usize, url: &str) {
     eventually(WAIT_MAX, "the update", || etcdctl.try_run(&["member", "update", &id, &flag]));
 }
 
-/// Restarts the first member on another port than its registered one. Returns the registered URL.
+/// Restarts the first member on a different port from the one in its registered peer URL. Returns
+/// the registered URL.
 fn make_first_member_undialable(cluster: &mut Cluster) -> String {
     let member = &mut cluster.members[0];
     member.terminate();
@@ -83,7 +84,8 @@ fn peer_tls_is_enabled_member_by_member() {
 fn a_one_way_link_between_etcd_members_is_reported_and_works_with_etcdd() {
     let mut cluster = Cluster::start_genuine("3.7", 3, &[]);
     make_first_member_undialable(&mut cluster);
-    // etcd's metrics show only the peers that it has not reached since its start.
+    // Restart a peer, because etcd's metrics reveal only peers that it has never reached since it
+    // started.
     cluster.members[1].restart();
     eventually(WAIT_MAX, "failed probes", || {
         cluster.own_etcdctl().try_run(&["migrate", "check"]).map_or(Ok(()), Err)

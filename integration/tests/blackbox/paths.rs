@@ -1,4 +1,5 @@
-//! Every HTTP path of etcd at each kind of address, and the rules that clients can observe there.
+//! Tests every HTTP endpoint of etcd on the client, metrics and peer URLs, and the API rules that
+//! clients can observe there. The cases are in `paths.txt` and `rules.txt`.
 
 use integration::{Cluster, Server, free_address};
 
@@ -22,10 +23,10 @@ fn every_rule_holds_with_configured_limits() {
     check(include_str!("rules.txt"), &flags);
 }
 
-/// Sends the requests of a list to a new member. A line has the kind of address, the method, the
-/// path and the body. After `=>` follow the code and texts of the answer, separated by `|`. A text
-/// after `!` must be absent. Case and spaces do not count. A line that begins with `etcdd:` is a
-/// known difference from etcd.
+/// Sends the requests in `list` to a new member, and checks the responses. Each line has the kind
+/// of URL, the method, the path and the body. After `=>` come the expected status code and
+/// substrings of the response, separated by `|`. A substring that starts with `!` must be absent.
+/// Case and spaces are ignored. A line that starts with `etcdd:` is a known difference from etcd.
 fn check(list: &str, flags: &[&str]) {
     let metrics_url = format!("http://{}", free_address());
     let metrics_flag = format!("--listen-metrics-urls={metrics_url}");
@@ -55,7 +56,7 @@ fn check(list: &str, flags: &[&str]) {
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
 }
 
-/// The lines of a list that apply to the server under test, without comments.
+/// Returns the lines of `list` that apply to the server under test, without comments.
 pub(crate) fn rows(list: &str) -> impl Iterator<Item = &str> {
     let lines = list.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines.filter_map(|line| match line.strip_prefix("etcdd: ") {
@@ -64,13 +65,13 @@ pub(crate) fn rows(list: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// The head of a request, and its body.
+/// Formats an HTTP/1.1 request.
 pub(crate) fn request(method: &str, path: &str, body: &str) -> String {
     let headers = format!("Host: a\r\nConnection: close\r\nContent-Length: {}", body.len());
     format!("{method} {path} HTTP/1.1\r\n{headers}\r\n\r\n{body}")
 }
 
-/// Sends a request, and returns the answer with its head.
+/// Sends a request, and returns the response including its headers.
 pub(crate) fn send(url: &str, method: &str, path: &str, body: &str) -> String {
     exchange(connect(url), &request(method, path, body))
 }

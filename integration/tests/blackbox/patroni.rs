@@ -1,5 +1,5 @@
-//! Patroni, which keeps PostgreSQL available. It elects the primary server by a key with a lease,
-//! over etcd's JSON gateway, or by a key with a TTL, over the v2 API.
+//! Tests etcdd with Patroni, which provides high availability for PostgreSQL. Patroni elects the
+//! primary with a leased key through etcd's JSON gateway, or with a TTL key through the v2 API.
 
 mod years;
 
@@ -11,26 +11,26 @@ use std::time::Duration;
 use integration::{Client, Cluster, Process, Tools, WAIT_MAX, eventually, free_address};
 use serde_json::{Value, json};
 
-/// The timeout for the first start of a machine, which loads Python and creates or copies a
-/// database. On a busy machine, that takes many times as long as the start of a member.
+/// The timeout for a node's first start, which loads Python and creates or copies a database. On a
+/// busy machine, that takes many times as long as starting a member.
 const START_TIMEOUT: Duration = WAIT_MAX.saturating_mul(3);
 
-/// The timeout for a failover. Patroni accepts no lease below 20 s.
+/// The timeout for a failover. Patroni's minimum lease TTL is 20 s.
 const FAILOVER_TIMEOUT: Duration = WAIT_MAX.saturating_mul(2);
 
-/// The password of all users of the databases.
+/// The password of all PostgreSQL users.
 const PASSWORD: &str = "secret";
 
-/// Kills the main process of PostgreSQL from inside.
+/// An SQL command that kills PostgreSQL's main process.
 const KILL_POSTGRES: &str = "copy (select) to program 'kill -9 $(head -n 1 postmaster.pid)'";
 
 #[test]
 fn patroni_replaces_a_crashed_database() {
-    // Patroni gives up its key, and starts the database again as a replica.
+    // Patroni releases its leader key, and restarts the database as a replica.
     fail_over(EtcdApi::V3, |node| drop(node.run_sql(KILL_POSTGRES)));
 }
 
-/// This takes more than 20 s, because the key of the lost machine must expire.
+/// This takes more than 20 s, because the lost node's leader key must expire.
 #[test]
 fn patroni_replaces_a_lost_machine() {
     fail_over(EtcdApi::V3, PatroniNode::crash);
@@ -41,14 +41,15 @@ fn patroni_replaces_a_crashed_database_over_the_v2_api() {
     fail_over(EtcdApi::V2, |node| drop(node.run_sql(KILL_POSTGRES)));
 }
 
-/// The API of etcd that Patroni uses.
+/// The etcd API that Patroni uses.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EtcdApi {
     V2,
     V3,
 }
 
-/// Lets the primary crash while a member of the cluster is down.
+/// Crashes the primary with `crash` while one etcdd member is down, and checks that Patroni fails
+/// over.
 fn fail_over(store: EtcdApi, crash: impl FnOnce(&mut PatroniNode)) {
     let flags: &[&str] = if store == EtcdApi::V2 { &["--enable-v2"] } else { &[] };
     let mut cluster = Cluster::start_with(3, flags);
@@ -96,7 +97,7 @@ struct PatroniNode {
 }
 
 impl PatroniNode {
-    /// A machine that has not been started.
+    /// Creates a node without starting it.
     fn new(name: &'static str, parent_dir: &Path, store: EtcdApi, connection: Value) -> Self {
         let dir = parent_dir.join(name);
         fs::create_dir(&dir).expect("the folder of the cluster is writable");
@@ -114,9 +115,9 @@ impl PatroniNode {
 
     /// Starts Patroni, which starts PostgreSQL.
     ///
-    /// PostgreSQL refuses to run as root. So `unshare` starts both as another user, who still may
-    /// read the files of the user that runs this test. It also isolates the processes, so that all
-    /// of them end when `unshare` is killed.
+    /// PostgreSQL refuses to run as root, so `unshare` starts both as another user, who can still
+    /// read the test's files. It also puts the processes in a PID namespace, so that they all exit
+    /// when `unshare` is killed.
     fn start(&mut self) {
         let settings = self.dir.join("patroni.yml");
         // Every JSON document is also a YAML document.
@@ -170,14 +171,14 @@ impl PatroniNode {
                     "dynamic_shared_memory_type": "mmap",
                     "shared_buffers": "16MB",
                     "fsync": "off",
-                    // Needs a library that is not installed.
+                    // JIT needs a library that is not installed.
                     "jit": "off",
                 },
             },
         })
     }
 
-    /// Kills all processes of the machine, and waits until they have ended.
+    /// Kills all processes of the node, and waits until they have exited.
     fn crash(&mut self) {
         if let Some(mut process) = self.process.take() {
             process.kill();
@@ -185,7 +186,7 @@ impl PatroniNode {
         }
     }
 
-    /// Whether Patroni reports that its server has this role: `primary` or `replica`.
+    /// Checks that Patroni reports `role` for its server: `primary` or `replica`.
     fn check_role(&self, role: &str) -> Result<(), String> {
         let client = Client::new(vec![format!("http://{}", self.api)]);
         match client.http_get(role) {
@@ -205,7 +206,7 @@ impl PatroniNode {
         if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
     }
 
-    /// Whether the server has exactly these entries.
+    /// Checks that the `entries` table has exactly the `expected` names.
     fn check_entries(&self, expected: &str) -> Result<(), String> {
         let found = self.run_sql("select string_agg(name, ' ' order by name) from entries")?;
         if found == expected { Ok(()) } else { Err(format!("{}: {found:?}", self.name)) }

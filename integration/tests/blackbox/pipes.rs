@@ -1,4 +1,4 @@
-//! Input files that are pipes, and output to a pipe that closes.
+//! Tests input files that are pipes, and output to a closed pipe.
 
 use std::process::Command;
 
@@ -8,7 +8,8 @@ use integration::{Cluster, Server, WAIT_MAX, succeed};
 use crate::migration::put;
 use crate::secured::{Certificates, prepare_with_server};
 
-/// A script that runs its arguments, with a pipe for each file in a flag.
+/// A script that runs its arguments as a command, and replaces each file in a `--flag=FILE`
+/// argument with a pipe.
 const WITH_PIPES: &str = r#"
     for word; do
         if [[ $word = --*=* && -f ${word#*=} ]]; then

@@ -1,5 +1,6 @@
-//! Power cuts under the real programs. Each scenario runs once on a disk that takes an image at
-//! every sync. The programs then continue from what a power cut leaves of each image.
+//! Tests the real binaries against power cuts. Each scenario runs once on a simulated disk that
+//! records an image at every fsync. The binaries then restart from what a power cut would leave of
+//! each image.
 
 mod members;
 mod site;
@@ -90,7 +91,8 @@ fn a_snapshot_file_is_replaced_completely_or_not_at_all() {
     run_scenario(tools::save_snapshots);
 }
 
-/// The disk ignores the syncs of one kind of path, as if the program did not have them.
+/// Tests the scenarios themselves. The disk ignores the fsyncs of one kind of path, as if the code
+/// had omitted them, and the scenario must then fail.
 #[test]
 fn the_scenarios_detect_each_missing_fsync() {
     type PathFilter = fn(&Path) -> bool;

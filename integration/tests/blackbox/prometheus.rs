@@ -1,5 +1,5 @@
-//! Prometheus reads the metrics of all members, and evaluates the alerts of etcd's mixin. Many
-//! operators use these alerts.
+//! Runs a real Prometheus that scrapes all members and evaluates the alerts of etcd's monitoring
+//! mixin, which many operators use.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 const ALERTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/blackbox/alerts.yml");
 
-/// The alerts for lost members. Whether the others are raised depends on the speed of the machine.
+/// The alerts for lost members. Whether the other alerts fire depends on the speed of the machine.
 const LOST_MEMBER_ALERTS: [&str; 3] =
     ["etcdMembersDown", "etcdInsufficientMembers", "etcdNoLeader"];
 
@@ -36,20 +36,20 @@ const DASHBOARD_SERIES: [&str; 17] = [
     "process_resident_memory_bytes",
 ];
 
-/// The timeout for values of all alerts. etcd measures the round trips between members every 30 s,
-/// and a rate needs two measurements.
+/// How long to wait for every alert expression to have a value. etcd measures peer round trips
+/// every 30 s, and a rate needs two samples.
 const VALUES_TIMEOUT: Duration = WAIT_MAX.saturating_mul(3);
 
 #[test]
 fn alerts_have_values_and_report_lost_members() {
-    // With this flag, members also measure the duration of calls.
+    // With this flag, members also export gRPC latency histograms.
     let mut cluster = Cluster::start_with(3, &["--metrics=extensive"]);
     for member in &cluster.members {
         check_format(&cluster, &member.client());
     }
     let prometheus = Prometheus::start(&cluster);
     let mut clients: Vec<Client> = cluster.members.iter().map(|member| member.client()).collect();
-    // With few bytes, members would put off the syncs of their engines for minutes.
+    // With small values, members would postpone syncing their engines for minutes.
     let value = "v".repeat(16 << 10);
     for rule in eventually(WAIT_MAX, "evaluated rules", || prometheus.rules()) {
         for comparison in rule.query.split(" and ") {
@@ -91,7 +91,7 @@ fn the_packaged_alerts_report_old_and_missing_backups() {
     integration::succeed(promtool.args(["test", "rules", cases]));
 }
 
-/// Checks a member's metrics with the tool that comes with Prometheus.
+/// Checks the format of a member's metrics with `promtool`.
 fn check_format(cluster: &Cluster, client: &Client) {
     let (code, text) = client.http_get("metrics").expect("the member answers");
     assert_eq!(code, 200, "{text}");
@@ -100,19 +100,19 @@ fn check_format(cluster: &Cluster, client: &Client) {
     let mut promtool = Command::new(Tools::installed().prometheus().join("promtool"));
     promtool.args(["check", "metrics"]).stdin(File::open(&path).expect("the file was written"));
     let output = promtool.stderr(Stdio::piped()).output().expect("promtool can be started");
-    // The code is 3 if the format is valid, but some names do not follow Prometheus' conventions.
-    // This is so for many names of etcd.
+    // The exit code is 3 if the format is valid but some names violate Prometheus' conventions, as
+    // many of etcd's metric names do.
     let printed = String::from_utf8_lossy(&output.stderr);
     assert!(matches!(output.status.code(), Some(0 | 3)), "{}: {printed}\n{text}", output.status);
 }
 
-/// A Prometheus server that reads the metrics of a cluster every second.
+/// A Prometheus server that scrapes a cluster every second.
 struct Prometheus {
     client: Client,
     _process: Process,
 }
 
-/// A rule that raises an alert if its expression holds for some minutes.
+/// An alerting rule, which fires if its expression holds for some minutes.
 struct AlertRule {
     alert: String,
     /// The expression in one line, as Prometheus prints it.
@@ -147,14 +147,14 @@ impl Prometheus {
         Self { client: Client::new(vec![format!("http://{address}")]), _process: process }
     }
 
-    /// Sends a request to the API. Returns the data of the answer.
+    /// Sends a request to Prometheus' HTTP API, and returns the response's `data` field.
     fn call_api(&self, path: &str) -> Result<Value, String> {
         let (_, text) = self.client.http_get(path).map_err(|failure| failure.to_string())?;
         let mut response: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
         if response["status"] == "success" { Ok(response["data"].take()) } else { Err(text) }
     }
 
-    /// All rules, after Prometheus has evaluated them.
+    /// Returns all rules, or an error if Prometheus has not evaluated them yet.
     fn rules(&self) -> Result<Vec<AlertRule>, String> {
         let data = self.call_api("api/v1/rules")?;
         let rules = data["groups"][0]["rules"].as_array().ok_or("no rules")?;
@@ -175,11 +175,12 @@ impl Prometheus {
     ///
     /// # Errors
     ///
-    /// If a side has no value, or not for all members.
+    /// Returns an error if either side has no value, or lacks a value for some member.
     fn compare(&self, comparison: &str, members: usize) -> Result<Vec<f64>, String> {
         let operators = [" > ", " < ", " >= ", " == "];
         let sides = operators.iter().filter_map(|operator| comparison.rsplit_once(operator));
-        // The comparison whose value decides is the last one. Others are inside of its left side.
+        // Split at the last operator, which is the outermost one. Any others are inside its left
+        // side.
         let (left, right) = sides.max_by_key(|(left, _)| left.len()).ok_or("no comparison")?;
         let query = format!("({left}) - ({right})");
         let encoded: String = query.bytes().map(|byte| format!("%{byte:02x}")).collect();
@@ -188,7 +189,7 @@ impl Prometheus {
         let mut instances = BTreeSet::new();
         for series in data["result"].as_array().into_iter().flatten() {
             let value = series["value"][1].as_str().and_then(|text| text.parse::<f64>().ok());
-            // A rate of calls has no value for those that were never called.
+            // A rate has no value for methods that were never called.
             if let Some(value) = value.filter(|value| value.is_finite()) {
                 found.push(value);
                 instances.insert(series["metric"]["instance"].as_str());

@@ -1,4 +1,4 @@
-//! `grpc-proxy start`, in front of etcdd and of etcd.
+//! Tests `etcdd grpc-proxy start` in front of both etcdd and etcd.
 
 use std::fs;
 use std::process::Command;
@@ -23,7 +23,7 @@ use tonic::transport::{Channel, Endpoint};
 
 const HEALTHY: &str = r#"{"health":"true","reason":""}"#;
 
-/// A member of etcdd, and then one of etcd.
+/// Starts a single-member etcdd cluster, and then an etcd one.
 fn clusters() -> impl Iterator<Item = Cluster> {
     let servers = [Server::under_test().clone(), Server::at(Tools::installed().etcd_3_7())];
     servers.into_iter().map(|server| Cluster::start_server(&server, 1, &["--bcrypt-cost=4"]))
@@ -35,7 +35,7 @@ fn start(cluster: &Cluster, flags: &[&str]) -> (Relay, Etcdctl) {
     (proxy, etcdctl)
 }
 
-/// Checks that a program prints this reason and exits with 1.
+/// Checks that a command prints `reason` and exits with code 1.
 #[track_caller]
 pub(crate) fn assert_refused(command: &mut Command, reason: &str) {
     let mut process = Process::spawn(command, None);
@@ -54,7 +54,7 @@ fn value(client: &mut Client, key: &str, consistency: Consistency) -> String {
     client.get(key, consistency).expect("it is answered").expect("the key exists").value
 }
 
-/// A stream of watchers, and its connection.
+/// A watch stream and its connection.
 struct WatchStream {
     runtime: Runtime,
     channel: Channel,
@@ -63,7 +63,7 @@ struct WatchStream {
 }
 
 impl WatchStream {
-    /// Creates watchers of the keys below `w/`.
+    /// Opens a stream with `count` watchers on the prefix `w/`.
     fn create(url: &str, count: usize) -> Self {
         let runtime = Runtime::new().expect("a runtime can be created");
         let endpoint = Endpoint::from_shared(url.to_owned()).expect("the URL is valid");
@@ -89,7 +89,7 @@ impl WatchStream {
         message.expect("the stream has no error").expect("the stream is open")
     }
 
-    /// Sends a progress request, and returns the revision of its answer.
+    /// Sends a progress request, and returns the revision in the response.
     fn progress(&mut self) -> i64 {
         let request_union = Some(RequestUnion::ProgressRequest(WatchProgressRequest::default()));
         self.requests.send(WatchRequest { request_union }).expect("the stream is open");
@@ -98,7 +98,7 @@ impl WatchStream {
         response.header.expect("it has a header").revision
     }
 
-    /// The values of the keys below `w/`, by RangeStream.
+    /// Reads the values under `w/` with `RangeStream`.
     fn values(&self) -> Vec<Vec<u8>> {
         let (key, range_end) = ("w/".into(), "w0".into());
         let request = RangeRequest { key, range_end, ..RangeRequest::default() };

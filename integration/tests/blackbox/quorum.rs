@@ -1,4 +1,4 @@
-//! Clusters of one to seven members, with a majority and without one.
+//! Tests clusters of one to seven members, with and without a quorum.
 
 use std::thread;
 
@@ -39,7 +39,7 @@ fn seven_members_tolerate_three_failures() {
     check_fault_tolerance(7);
 }
 
-/// Status codes of gRPC.
+/// gRPC status codes.
 const DEADLINE_EXCEEDED: i64 = 4;
 const UNAVAILABLE: i64 = 14;
 
@@ -56,7 +56,7 @@ fn check_fault_tolerance(members: usize) {
     load.wait_for_more(50);
     check_writes_succeed(&mut cluster);
 
-    // After one more kill, the remaining members are no majority.
+    // After one more kill, the remaining members have no quorum.
     cluster.kill_leader();
     let survivors = cluster.running();
     check_only_serializable_reads_succeed(&cluster, &survivors);
@@ -95,7 +95,7 @@ fn check_writes_succeed(cluster: &mut Cluster) {
 }
 
 fn check_only_serializable_reads_succeed(cluster: &Cluster, survivors: &[usize]) {
-    // The requests run in parallel, because each of them waits for the timeout of its member.
+    // The requests run in parallel, because each one waits for its member's request timeout.
     thread::scope(|scope| {
         for &position in survivors {
             let member = &cluster.members[position];

@@ -4,9 +4,9 @@
 use integration::{Cluster, RequestError, WAIT_MAX, eventually};
 
 const QUOTA: &str = "--quota-backend-bytes=16000000";
-/// The number of keys. They are overwritten in turn, so nearly all stored data is history.
+/// The number of keys. They are overwritten round-robin, so nearly all stored data is history.
 const KEYS: usize = 5;
-/// This number of values always exceeds the quota.
+/// This many writes always exceed the quota.
 const WRITES_MAX: usize = 200;
 
 /// Repeats the procedure several times, as it would happen in production.
@@ -19,7 +19,7 @@ fn compacting_and_defragmenting_let_a_full_member_accept_writes_each_time() {
         let mut client = cluster.client();
         let written =
             (0..WRITES_MAX).map(|write| client.put(&format!("key-{}", write % KEYS), &value));
-        // A write that times out proves nothing, so the next one follows.
+        // A timeout says nothing about the quota, so continue with the next write.
         let full = written.filter_map(Result::err).find(|failure| !has_timed_out(failure));
         let Some(RequestError::Rejected { message, .. }) = full else {
             panic!("round {round}: no write above the quota was rejected: {full:?}");
@@ -52,7 +52,7 @@ fn the_database_size_has_dropped_when_defrag_returns() {
     etcdctl.run(&["defrag"]);
     etcdctl.run(&["del", "--prefix", "key-"]);
     let revision = client.status().expect("the member runs").revision;
-    // The hash of this compaction still reads the old files when it has ended.
+    // When this compaction returns, its hash computation is still reading the old files.
     etcdctl.run(&["compact", "--physical", &revision.to_string()]);
     etcdctl.run(&["defrag"]);
     let status = etcdctl.json(&["endpoint", "status"]);

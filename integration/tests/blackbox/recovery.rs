@@ -1,4 +1,4 @@
-//! `--force-new-cluster` after all members were killed.
+//! Tests recovery with `--force-new-cluster` after all members were killed.
 
 use integration::{Cluster, Consistency, JoinMode, Load};
 
@@ -19,7 +19,8 @@ fn the_last_member_forces_a_new_cluster_that_can_grow() {
         member.wait_for_log(&[line]);
         member.kill();
     }
-    // After the second line, the recovery is durable.
+    // Once the second of these lines is logged, the recovery is durable, so the flag can be
+    // removed.
     member.remove_flags("--force-new-cluster");
     member.start();
     let new = cluster.add_and_start(JoinMode::AsVoter);

@@ -1,8 +1,8 @@
-//! What scripts and monitoring for the last release rely on.
+//! Tests compatibility with the last release, for the scripts and monitoring that depend on it.
 //!
-//! The files in `released/` record its flags with their defaults, its routes, its metrics, and the
-//! output and the exit codes of etcdd's own commands. The first three may grow. `CONTRIBUTING.md`
-//! says how to record a release.
+//! The baseline files in `released/` record that release's flags with their defaults, its routes,
+//! its metrics, and the output and exit codes of etcdd's own commands. New flags, routes and
+//! metrics may be added. `CONTRIBUTING.md` explains how to record a release.
 
 mod commands;
 mod interfaces;
@@ -25,12 +25,12 @@ fn write_baseline(name: &str, text: &str) {
     fs::write(baseline_path(name), text).expect("the record can be written");
 }
 
-/// Whether the programs under test are a release that replaces the records.
+/// Returns whether this run records new baselines from the binaries under test.
 fn is_recording() -> bool {
     env::var_os("ETCDD_RECORD").is_some()
 }
 
-/// Waits until `observe` finds each line of a record.
+/// Waits until `observe` returns every line of the baseline `name`.
 #[track_caller]
 fn check_lines(name: &str, observe: impl Fn() -> BTreeSet<String>) {
     if is_recording() {

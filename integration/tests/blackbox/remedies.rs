@@ -1,4 +1,5 @@
-//! The remedies of `migrate` and of fatal errors are followed word for word.
+//! Follows the fixes that `etcdctl migrate` and fatal errors suggest, exactly as printed, and
+//! checks that they work.
 
 use std::fs;
 use std::process::Output;
@@ -16,7 +17,8 @@ use crate::doctor::{commands_in, run_in_shell, shell};
 use crate::migration::{check_problem, put};
 use crate::secured::{Certificates, prepare_with_server};
 
-/// Pastes the first command of the line with this text, as soon as `migrate` prints such a line.
+/// Waits until `etcdctl migrate ACTION` prints a line that contains `text`, and runs the first
+/// command quoted in that line.
 #[track_caller]
 fn follow_advice(etcdctl: &Etcdctl, action: &str, text: &str) -> String {
     run_in_shell(&eventually(WAIT_MAX, text, || {
@@ -27,7 +29,7 @@ fn follow_advice(etcdctl: &Etcdctl, action: &str, text: &str) -> String {
     }))
 }
 
-/// Runs a line that must fail. Returns its error.
+/// Runs a shell command that must fail. Returns its standard error.
 #[track_caller]
 fn run_expecting_error(line: &str) -> String {
     let output = output(&mut shell(line), "", WAIT_MAX);
@@ -160,7 +162,7 @@ fn wal_dir(member: &Member) -> std::path::PathBuf {
     member.data_dir.join("member/wal")
 }
 
-/// Changes a byte of an early entry.
+/// Flips a bit in an early WAL entry.
 fn damage_log(member: &mut Member) {
     let files = fs::read_dir(wal_dir(member)).expect("there is a log").flatten();
     let file = files.map(|file| file.path()).find(|path| path.extension() == Some("wal".as_ref()));

@@ -1,4 +1,4 @@
-//! Leases when the leader changes.
+//! Tests lease TTLs and renewals across leader changes.
 
 use std::fs;
 
@@ -6,7 +6,7 @@ use integration::{Cluster, Server, WAIT_MAX, eventually};
 
 use crate::doctor::members::set_faults;
 
-/// Leases of 100 s, so that no machine is too slow for them.
+/// Long enough that a lease does not expire even on a slow machine.
 const TTL_S: i64 = 100;
 
 fn grant(cluster: &Cluster) -> String {

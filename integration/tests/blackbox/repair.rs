@@ -1,4 +1,5 @@
-//! Members whose data differs or is damaged get a copy from the others.
+//! Tests member repair: a member whose data has diverged or is damaged replaces it with a copy from
+//! the other members.
 
 mod outdated;
 
@@ -13,16 +14,18 @@ use integration::{
 pub(crate) const HASH_CHECK_FLAG: &str = "--corrupt-check-time=300ms";
 const REPAIRED: &str = "repaired local member";
 
-/// The log lines at the beginning of each step of a repair.
+/// The log line at the start of each step of a repair.
 const REPAIR_STEPS: [&str; 4] =
     ["starting a repair", "fetching a copy", "verified the copy", "replacing the data"];
 
-/// Prepares three members from snapshots of one history, in which `key` has the values 0, 1 and 2.
-/// Each member gets the snapshot with its value, so they also differ in their revisions.
+/// Prepares three members from snapshots of one history, in which `key` takes the values 0, 1 and
+/// 2. Each member is restored from the snapshot with its entry of `values`, so members with
+/// different values also have different revisions.
 pub(crate) fn restore_from_snapshots(values: [usize; 3], flags: &[&str]) -> Cluster {
     let cluster = Cluster::prepare(Server::under_test(), 3, flags);
     let file = |value| format!("{}/{value}.db", cluster.path().display());
-    // The snapshots of etcd have no timeline, which would keep these members apart.
+    // Take the snapshots from etcd. Snapshots from etcdd have a timeline, which would keep these
+    // members from forming a cluster.
     let origin = Cluster::start_genuine("3.7", 1, &[]);
     for value in 0..3 {
         etcdctl(&origin, 0).run(&["put", "key", &value.to_string()]);
@@ -43,13 +46,14 @@ fn etcdctl(cluster: &Cluster, position: usize) -> Etcdctl {
     cluster.own_etcdctl().to(&cluster.endpoints()[position..=position])
 }
 
-/// Asks the second member for the repair of the first one.
+/// Requests a repair of the first member through the second one.
 fn repair(cluster: &mut Cluster) -> Result<String, String> {
     let id = format!("{:x}", cluster.member_id(0));
     etcdctl(cluster, 1).try_run(&["member", "repair", &id])
 }
 
-/// Repeats a repair until it fails for this reason, because an election can be another reason.
+/// Retries a repair until it fails with `reason`, because an election can make it fail for another
+/// reason.
 fn wait_for_repair_failure(cluster: &mut Cluster, reason: &str) {
     eventually(WAIT_MAX, reason, || {
         let why = repair(cluster).expect_err("there is no majority");
@@ -70,7 +74,8 @@ fn wait_for_alarms(cluster: &Cluster, expected: &str) {
     });
 }
 
-/// Checks that writes continue, and that the first member has all of them and the others' hash.
+/// Checks that writes continue, and that the first member has all of them and the same hash as the
+/// others.
 fn check_intact(cluster: &mut Cluster, load: Load) {
     load.wait_for_more(50);
     let ledger = load.finish();
@@ -79,7 +84,8 @@ fn check_intact(cluster: &mut Cluster, load: Load) {
     wait_for_alarms(cluster, "");
 }
 
-/// Starts the cluster. Its leader is the first member, and checks only after all members run.
+/// Starts the cluster with the first member as its leader. Only that member runs periodic hash
+/// checks, and it starts last, so that each check includes all members.
 fn start_with_hash_check(cluster: &mut Cluster) {
     cluster.members[0].add_flag(HASH_CHECK_FLAG.to_owned());
     cluster.start_members(&[1, 2]);
@@ -146,7 +152,8 @@ fn a_member_of_the_majority_passes_the_initial_check() {
 fn a_history_with_a_lower_term_is_rejected_permanently() {
     let mut cluster = restore_from_snapshots([0, 0, 0], &["--auto-repair"]);
     let engine = cluster.members[0].data_dir.join("member/lsm");
-    // Alone, the first member commits entries of a new term at each start.
+    // As a forced single-member cluster, the first member commits entries in a new term at each
+    // start.
     let member = &mut cluster.members[0];
     member.add_flag("--force-new-cluster".to_owned());
     for _ in 0..8 {
@@ -154,14 +161,14 @@ fn a_history_with_a_lower_term_is_rejected_permanently() {
         member.terminate();
     }
     member.remove_flags("--force-new-cluster");
-    // Without a timeline, only the terms show the other history.
+    // Without a timeline, only the terms reveal that the histories differ.
     fs::remove_file(member.data_dir.join("member/timeline.json")).expect("it exists");
     fs::remove_dir_all(&engine).expect("it exists");
     cluster.start_members(&[1, 2]);
     let load = Load::start("load", cluster.endpoints()[1..].to_vec(), 4);
     load.wait_for_more(100);
     load.finish();
-    // The second start has no majority to ask.
+    // The second start must also fail, although there is then no majority to query.
     for other in [1, 2] {
         cluster.members[0].fail_to_start(&["another history"]);
         assert!(!engine.exists());
@@ -177,7 +184,7 @@ fn a_learner_is_not_promoted_while_hashes_differ() {
     let named = format!("memberID:{} alarm:CORRUPT", cluster.member_id(0));
     eventually(WAIT_MAX, "the alarm", || {
         let listed = etcdctl(&cluster, 1).try_run(&["alarm", "list"])?;
-        // The alarm names no member if a voter has answered too late.
+        // The alarm names no member if a voter has responded too late.
         let is_raised = listed.lines().any(|line| line == named || line == "alarm:CORRUPT");
         if is_raised { Ok(()) } else { Err(listed) }
     });
@@ -250,7 +257,7 @@ fn largest_file(directory: &Path) -> (u64, PathBuf) {
     files.max().unwrap_or_default()
 }
 
-/// Stops a member, and changes the largest file of its engine.
+/// Stops a member, and applies `change` to the largest file of its engine.
 fn damage(member: &mut Member, change: fn(&mut Vec<u8>)) {
     member.terminate();
     let (_, file) = largest_file(&member.data_dir.join("member/lsm"));
@@ -262,7 +269,7 @@ fn damage(member: &mut Member, change: fn(&mut Vec<u8>)) {
 #[test]
 fn damaged_files_are_replaced_at_runtime_and_at_startup() {
     let mut cluster = Cluster::start_with(3, &["--auto-repair"]);
-    // These values need more than one chunk.
+    // A copy of these values takes more than one chunk.
     for number in 0..30 {
         let value: String = (0..50_000).map(|_| fastrand::alphanumeric()).collect();
         eventually(WAIT_MAX, "a put", || cluster.client().put(&format!("large/{number}"), &value));
@@ -275,7 +282,7 @@ fn damaged_files_are_replaced_at_runtime_and_at_startup() {
         bytes[middle] ^= 1;
     });
     member.start();
-    // This read meets the damage. It fails, unless the repair is faster than its timeout.
+    // This read hits the damage. It fails, unless the repair finishes before its timeout.
     drop(reader.spawn(&["endpoint", "hashkv", "--command-timeout=1s"]).wait(WAIT_MAX));
     member.wait_for_log(&[REPAIRED]);
     eventually(WAIT_MAX, "a hash", || reader.try_run(&["endpoint", "hashkv"]));
@@ -294,7 +301,7 @@ fn a_lost_engine_is_replaced_once_there_is_a_majority_despite_kills() {
     replace_a_lost_engine("--peer-transport=grpc", &REPAIR_STEPS[1..]);
 }
 
-/// This test has no kills, because QUIC peers would need five seconds to notice each.
+/// This test kills no member, because QUIC peers would take five seconds to detect each kill.
 #[test]
 fn a_lost_engine_is_replaced_once_there_is_a_majority_over_quic() {
     replace_a_lost_engine("--peer-transport=quic", &[]);

@@ -1,4 +1,5 @@
-//! Learners with `--learner-serves`: they answer all calls, and still count for no quorum.
+//! Tests read replicas: learners with `--learner-serves`, which serve all calls but do not count
+//! toward the quorum.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use ureq::Agent;
 
 const LEARNER_SERVES: &str = "--learner-serves";
 
-/// Without this flag, members can be added only after some seconds.
+/// Without this flag, members can be added only after a few seconds.
 const NO_RECONFIG_CHECK: &str = "--strict-reconfig-check=false";
 
 #[test]
@@ -71,7 +72,7 @@ fn reads_at_a_replica_are_linearizable_with_raftrs() {
 }
 
 fn read_with_and_without_a_quorum(consensus: &str) {
-    // The leader stays in office for a while after it has lost its quorum.
+    // With this timeout, the leader does not step down for a while after losing its quorum.
     let mut cluster =
         Cluster::start_with(3, &[NO_RECONFIG_CHECK, consensus, "--election-timeout=5000"]);
     let replica = add_replica(&mut cluster);
@@ -119,7 +120,7 @@ fn a_replica_serves_for_a_leader_that_runs_etcd() {
     check_leases(&ctl.to(&endpoints[replica..]), &ctl.to(&endpoints[..1]));
 }
 
-/// Adds a learner of the server under test with the flag, and starts it. Returns its position.
+/// Adds and starts a read replica that runs the server under test. Returns its index in `members`.
 pub(crate) fn add_replica(cluster: &mut Cluster) -> usize {
     let position = cluster.add(JoinMode::AsLearner);
     let member = &mut cluster.members[position];
@@ -139,7 +140,8 @@ fn check_reads(cluster: &Cluster, voter: usize, replica: usize) {
     }
 }
 
-/// Uses a lease through the replica. Only the leader can renew it and tell its remaining time.
+/// Uses a lease through the replica, although only the leader can renew a lease or report its
+/// remaining TTL.
 fn check_leases(replica: &Etcdctl, voter: &Etcdctl) {
     let id = replica.json(&["lease", "grant", "600"])["ID"].as_i64();
     let lease = format!("{:x}", id.expect("a lease has an id"));

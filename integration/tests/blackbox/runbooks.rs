@@ -1,8 +1,9 @@
-//! etcd's runbooks, with the same commands on etcd 3.7 and on etcdd.
+//! Runs etcd's disaster recovery runbooks with the same commands on etcd 3.7 and on etcdd, and
+//! compares the results. The members are called `a`, `b` and `c`.
 //!
-//! After each step, the test checks which members serve, writes a key at each of them, and compares
-//! the keys that they have. Each runbook runs twice in a row. Then it runs once more for each step
-//! before which the members that were declared dead can return.
+//! After each step, the test checks which members serve, writes a key through each of them, and
+//! compares the keys that they have. Each runbook runs twice in a row. It then runs again for each
+//! step before which the members that were presumed dead could come back.
 
 mod site;
 
@@ -15,7 +16,8 @@ use self::site::{CheckResult, RunbookCluster};
 struct Step {
     command: &'static str,
     serving: &'static str,
-    /// If the dead members return first: who serves then, and who serves after the command.
+    /// If the dead members come back before this step: the members that serve before the command,
+    /// and those that serve after it.
     after_return: Option<[&'static str; 2]>,
 }
 
@@ -45,7 +47,7 @@ const FORCE: &[Step] = &[
     step("add c", "abc").if_dead_return("ab", "abc"),
 ];
 
-/// Pacemaker never starts the survivor without the flag.
+/// Pacemaker never restarts the surviving member without `--force-new-cluster`.
 const FORCE_WITHOUT_RESTART: &[Step] = &[
     step("lose bc", ""),
     step("stop a", ""),
@@ -54,7 +56,7 @@ const FORCE_WITHOUT_RESTART: &[Step] = &[
     step("add c", "abc"),
 ];
 
-/// The dead members return without their disks, and with the flags of their first start.
+/// The dead members come back with empty disks, and with the flags of their first start.
 const FORCE_WITH_WIPED_MEMBERS: &[Step] = &[
     step("lose bc", ""),
     step("stop a", ""),
@@ -68,7 +70,8 @@ const FORCE_WITH_WIPED_MEMBERS: &[Step] = &[
     step("add c", "abc"),
 ];
 
-/// All members boot without their volumes, and one is forced when its volume is back.
+/// All members boot without their volumes. When one gets its volume back, it is started with
+/// `--force-new-cluster`.
 const FORCE_AFTER_EMPTY_BOOT: &[Step] = &[
     step("stop abc", ""),
     step("save a", ""),
@@ -124,12 +127,12 @@ const MOVE: &[Step] = &[
     step("start bc", "abc"),
 ];
 
-/// A sequence after which other members serve on etcdd than on etcd.
+/// A sequence of steps after which etcd and etcdd differ in which members serve.
 struct Difference {
-    /// Words from its row in `compatibility.md`.
+    /// Text from the row that documents this difference in `compatibility.md`.
     listed_as: &'static str,
     steps: &'static [Step],
-    /// The last command, and who serves then on etcd and on etcdd.
+    /// The last command, and the members that serve after it on etcd and on etcdd.
     last: (&'static str, [&'static str; 2]),
 }
 
@@ -209,7 +212,7 @@ fn compare(steps: &[Step]) {
     }
 }
 
-/// Runs a script on etcd and on etcdd at the same time, and compares what it has read.
+/// Runs `script` on etcd and on etcdd concurrently, and compares the keys that it returns.
 fn on_both(script: impl Fn(&mut RunbookCluster, usize) -> Vec<CheckResult> + Sync) {
     let [etcd_keys, etcdd_keys] = thread::scope(|scope| {
         let script = &script;
@@ -223,7 +226,8 @@ fn on_both(script: impl Fn(&mut RunbookCluster, usize) -> Vec<CheckResult> + Syn
     etcd_keys.iter().zip(&etcdd_keys).for_each(|(etcd, etcdd)| assert_eq!(etcdd, etcd));
 }
 
-/// Returns the keys of the serving members after each step.
+/// Runs `steps`, and returns the keys of the serving members after each one. The dead members come
+/// back before the step at index `return_before`.
 fn play(
     site: &mut RunbookCluster,
     steps: &[Step],

@@ -1,4 +1,5 @@
-//! The command that a damaged member names saves its intact data.
+//! Tests `etcdutl snapshot salvage`, which saves the intact data of a damaged member to a snapshot
+//! file. A member that cannot start prints this command in its error message.
 
 use std::fs;
 use std::path::Path;
@@ -9,8 +10,8 @@ use integration::{Cluster, Member, Release, Server, succeed};
 use crate::migration::put;
 use crate::stale_logs::{copy, wal_directory};
 
-/// Damages a member whose engine has 10 keys, and whose log has 10 more. Salvages and restores its
-/// data, and returns the report and the number of keys.
+/// Damages a member whose storage engine has 10 keys, and whose Raft log has 10 more. Salvages and
+/// restores its data, and returns the salvage report and the number of recovered keys.
 fn salvage_after(damage: impl Fn(&Member)) -> (String, u64) {
     let mut cluster = Cluster::start(1);
     let [old_engine, before] = ["engine", "before"].map(|name| cluster.path().join(name));
@@ -22,7 +23,7 @@ fn salvage_after(damage: impl Fn(&Member)) -> (String, u64) {
     copy(&engine, &old_engine);
     member.start();
     (10..20).for_each(|number| put(member, &format!("key-{number:02}")));
-    // A start raises the high-water mark.
+    // Starting raises the high-water mark, the index that the log is required to reach.
     member.terminate();
     member.start();
     member.kill();
@@ -46,7 +47,7 @@ fn salvage_after(damage: impl Fn(&Member)) -> (String, u64) {
     (report, keys.expect("it is a number"))
 }
 
-/// Flips a bit in each place where a file below this directory has the text.
+/// Flips a bit in the first occurrence of `text` in each file below `directory`.
 fn flip_bit(directory: &Path, text: &str) {
     for path in succeed(Command::new("grep").args(["-rl", text]).arg(directory)).lines() {
         let mut bytes = fs::read(path).expect("it is readable");
@@ -101,13 +102,14 @@ fn the_log_of_another_cluster_is_not_applied() {
     }
 }
 
-/// A killed single member whose engine has the key `recent` only in its redo file.
+/// Returns a single-member cluster that was killed while its engine had the key `recent` only in
+/// the redo file, which holds the incremental syncs since the last flush.
 fn killed_with_redo_file(bootstrap_server: &Server) -> Cluster {
     let mut cluster = Cluster::start_server(bootstrap_server, 1, &[]);
     let member = &mut cluster.members[0];
     member.restart_as(Server::under_test());
     let redo = member.data_dir.join("member/lsm/tree-1/redo");
-    // The first sync after a start is a flush, which would take a single put.
+    // The first sync after a start is a full flush, so a single put would not reach the redo file.
     harness::until("an incremental sync", || {
         put(member, "early");
         fs::metadata(&redo).is_ok_and(|file| file.len() > 0)

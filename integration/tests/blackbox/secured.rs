@@ -1,4 +1,5 @@
-//! Members with certificates, tested with etcd's `etcdctl` and with ours.
+//! Tests TLS for clients and peers: certificate checks, revocation and rotation. The clients are
+//! etcd's `etcdctl` and ours.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -14,11 +15,11 @@ use integration::{
 use tempfile::TempDir;
 use tls::authority::{Authority, Subject};
 
-/// The log messages of a member that rejects the certificate of a client or of a peer.
+/// What a member logs when it rejects the certificate of a client or of a peer.
 const CLIENT_REJECTED: &str = "rejected connection on client endpoint";
 const PEER_REJECTED: &str = "rejected connection on peer endpoint";
 
-/// A folder with an authority and the certificates that it has signed.
+/// A test CA, and a temporary directory with the certificates that it has signed.
 pub(crate) struct Certificates {
     ca: Authority,
     files: TempDir,
@@ -37,32 +38,32 @@ impl Certificates {
         self.files.path().join(name)
     }
 
-    /// Makes this authority the only one that members and clients trust.
+    /// Makes `ca` the only CA that members and clients trust.
     fn trust(&self, ca: &Authority) {
         fs::write(self.path("ca.pem"), ca.certificate()).expect("the file can be written");
     }
 
-    /// Creates the certificate in the files of a member, with this common name.
+    /// Issues a certificate with this common name, and writes it to the member's certificate files.
     fn issue_for_member(&self, ca: &Authority, member: &str, common_name: &str) {
         let subject =
             Subject { hosts: &["127.0.0.1", &loopback_ip()], ..Subject::here(common_name) };
         self.issue(ca, member, subject);
     }
 
-    /// Creates a certificate. Returns its serial number.
+    /// Issues a certificate, writes its files under `name`, and returns its serial number.
     fn issue(&self, ca: &Authority, name: &str, subject: Subject<'_>) -> u64 {
         let certified = ca.certify(subject);
         certified.write(self.files.path(), name);
         certified.serial
     }
 
-    /// Certifies a member, and returns its flags for clients and for peers.
+    /// Issues a member's certificate, and returns the member's client and peer TLS flags.
     pub(crate) fn member_flags(&self, name: &str) -> Vec<String> {
         self.issue_for_member(&self.ca, name, name);
         member_tls_flags(self.files.path(), name)
     }
 
-    /// The flags of an `etcdctl` that uses this certificate.
+    /// Returns the `etcdctl` flags for the client certificate called `name`.
     pub(crate) fn client_flags(&self, name: &str) -> Vec<String> {
         client_tls_flags(self.files.path(), name)
     }
@@ -89,14 +90,14 @@ pub(crate) fn prepare_with_server(
     cluster
 }
 
-/// Runs a command with these flags.
+/// Runs `etcdctl` with `flags` in front of `arguments`.
 fn attempt(ctl: &Etcdctl, flags: &[String], arguments: &[&str]) -> Result<String, String> {
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     ctl.try_run(&[&flags[..], arguments].concat())
 }
 
-/// Repeats a command that must fail until its error contains `why`, and returns the error. A
-/// rejected client retries until its timeout, which can end before the first handshake.
+/// Retries a command that must fail until its error contains `why`, and returns the error. A
+/// rejected client retries until its timeout, which can expire before the first handshake.
 pub(crate) fn wait_for_tls_error(
     ctl: &Etcdctl,
     flags: &[String],
@@ -144,8 +145,8 @@ fn serve_clients_with_certificates(flags: &[&str]) {
     attempt(ctl, &client, &["put", "greeting", "meanwhile"]).expect("two members are a majority");
     cluster.start_all();
     let returned = ctl.to(&[cluster.members[1].client_url.clone()]);
-    // A linearizable read returns the new value at once, because the member asks the leader. A
-    // serializable read returns it when the member has caught up.
+    // A linearizable read returns the new value at once, because the member gets a read index from
+    // the leader. A serializable read returns it when the member has caught up.
     let found = attempt(&returned, &client, &["get", "greeting"]);
     assert_eq!(found.as_deref(), Ok("greeting\nmeanwhile\n"));
     eventually(WAIT_MAX, "the restarted member to catch up", || {
@@ -230,7 +231,7 @@ fn connections_with_other_protocols_delay_no_client() {
     let elsewhere = Subject { hosts: &["elsewhere.example"], ..Subject::here("m0") };
     certificates.issue(&certificates.ca, "m0", elsewhere);
     wait_for_tls_error(&ctl, &valid, &["get", "k"], "x509: ");
-    // The silent connections are still open. They do not delay the exit of the member either.
+    // The silent connections are still open. They must not delay the member's shutdown either.
     assert_eq!(cluster.members[0].terminate().code(), Some(0));
     drop(silent);
 
@@ -264,10 +265,11 @@ fn a_peer_with_a_wrong_name_is_rejected_over_quic() {
     println!("over QUIC, a peer with a wrong name is rejected too");
 }
 
-/// Starts the third member with a certificate that has a wrong name, checks that the others reject
-/// it, and then gives it a valid certificate. Returns the log line of the first member.
+/// Starts the third member with a certificate that has a wrong common name, checks that the others
+/// reject it, and then gives it a valid certificate. Returns the line in which the first member
+/// logs the rejection.
 fn check_peer_is_rejected(certificates: &Certificates, mut cluster: Cluster) -> String {
-    // The trusted authority has signed this certificate, but its name is not allowed.
+    // The trusted CA has signed this certificate, but its common name is not allowed.
     certificates.issue_for_member(&certificates.ca, "m2", "intruder");
     cluster.members[2].spawn();
     cluster.start_members(&[0, 1]);
@@ -351,7 +353,7 @@ fn auto_tls_generates_self_signed_certificates() {
 #[test]
 fn the_gateway_works_over_tls_with_every_protocol() {
     let certificates = Certificates::new();
-    // The list of hosts does not apply with TLS.
+    // `--host-whitelist` does not apply with TLS.
     let mut cluster = prepare(&certificates, 1, &["--host-whitelist=other", "--bcrypt-cost=4"]);
     cluster.start_all();
     let check_all_protocols = |expected: &str| {

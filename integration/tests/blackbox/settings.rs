@@ -1,4 +1,5 @@
-//! The defaults of etcd's flags, and unusual values with which a member starts or does not start.
+//! Checks that flags have etcd's defaults (`defaults.txt`), and that unusual flag values are
+//! accepted or rejected as in etcd (`settings.txt`).
 
 use integration::{Cluster, Server, WAIT_MAX, free_address};
 

@@ -1,4 +1,5 @@
-//! Members that are stopped with a signal.
+//! Tests graceful shutdown on SIGTERM and SIGINT, including leadership transfer and restarts under
+//! load.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
@@ -16,7 +17,7 @@ fn a_member_exits_cleanly_on_a_signal() {
     for signal in [Signal::TERM, Signal::INT] {
         let mut client = cluster.client();
         client.put("kept", "over the end").expect("put");
-        // An open watch must not delay the exit of the member.
+        // An open watch must not delay the member's shutdown.
         let watch = cluster.etcdctl("3.5.1").spawn(&["watch", "kept", "--rev=1"]);
         watch.wait_for_line("over the end", WAIT_MAX).expect("an event");
         let member = &mut cluster.members[0];
@@ -58,7 +59,7 @@ fn a_leader_transfers_leadership_before_it_exits() {
     let load = Load::start("load", cluster.endpoints(), 4);
     for _ in 0..3 {
         load.wait_for_more(100);
-        // A leader gives up a transfer after an election timeout, so a slow round is repeated.
+        // A leader abandons a transfer after an election timeout, so a slow round is retried.
         eventually(WAIT_MAX, "a successor before the leader exits", || {
             cluster.start_all();
             let leader = cluster.leader();
@@ -126,8 +127,8 @@ fn a_rolling_restart_under_load_loses_no_writes() {
     println!("each member in turn is stopped and restarted; {} writes", ledger.len());
 }
 
-/// Whether a member has the expected exit status after a signal. etcdd exits with 0. etcd is ended
-/// by the signal, which a shell reports as 143 or 130.
+/// Returns whether a member has the expected exit status after a signal. etcdd exits with 0. etcd
+/// is terminated by the signal, which a shell reports as 143 or 130.
 fn is_expected_exit(status: ExitStatus, signal: Signal) -> bool {
     if Server::under_test().is_etcdd() {
         status.success()

@@ -1,5 +1,5 @@
-//! A member catches up behind a router with 5 Mbit/s and a queue of 1,000 packets. Pings and new
-//! connections wait for over two seconds in that queue.
+//! Tests that a member catches up over a slow link: a router limited to 5 Mbit/s, with a queue of
+//! 1,000 packets. Pings and new connections wait for over two seconds in that queue.
 
 use std::process::{self, Command};
 
@@ -20,7 +20,7 @@ impl Router {
         let (router, subnet) = (format!("slow{id}"), format!("198.19.{}", id % 256));
         let mut this = Self { namespaces: Vec::new(), members: Vec::new() };
         this.add_namespace(&router, "ip_forward", "1");
-        // The last port leads to the test itself.
+        // The first three ports lead to the members, and the last one to the test process.
         for port in 0..4 {
             let name = format!("{router}-{port}");
             let [gateway, host] = [1, 2].map(|number| format!("{subnet}.{}", 4 * port + number));
@@ -72,7 +72,7 @@ fn a_member_receives_24_mb_in_one_snapshot_or_from_the_log() {
         leave_behind(&mut cluster, 2, 24);
         let member = &mut cluster.members[2];
         member.spawn();
-        // The link alone needs 40 seconds.
+        // At the link's rate, the transfer alone takes 40 seconds.
         member.process().wait_for_line(READY_LINE, 3 * WAIT_MAX).expect("the member catches up");
         cluster.wait_for_same_hashes();
         assert_eq!(count_lines(&mut cluster.members[2], "receiving database snapshot"), snapshots);

@@ -1,4 +1,7 @@
-//! A member whose log or whole disk was rolled back does not serve the old data.
+//! Tests members whose Raft log or whole data directory is replaced with a copy from another time.
+//!
+//! A member detects a stale log by its high-water mark, a file with a committed index that the log
+//! must contain. It then refuses to start, instead of serving the old data.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,18 +23,19 @@ pub(crate) fn copy(from: &Path, to: &Path) {
     succeed(Command::new("cp").arg("-r").args([from, to]));
 }
 
-/// The greater of the two numbers in the file.
+/// Reads the member's high-water mark, which is the greater of the two indexes in its file.
 fn high_water_mark(member: &Member) -> u64 {
     let bytes = fs::read(member.data_dir.join("member/high-water-mark")).expect("it exists");
     let number = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("it fits"));
     number(0).max(number(4096))
 }
 
-/// Three killed members. Each has a copy of its log from before the key `new` in `DATA_DIR.old`,
-/// and only its mark shows that this copy is stale.
+/// Returns a cluster of three killed members. Each has a copy of its log from before the key `new`
+/// in `DATA_DIR.old`, and only its high-water mark shows that this copy is stale.
 fn cluster_with_old_logs() -> Cluster {
     let mut cluster = Cluster::start(3);
-    // The entries of the start, and of any election, cause a sync of the engine instead of a mark.
+    // The entries that a start or an election appends trigger an engine sync instead of raising the
+    // high-water mark, so keep writing until the mark has advanced.
     let write_until_marked = |cluster: &Cluster, key: &str| {
         put(&cluster.members[0], key);
         let status = cluster.own_etcdctl().json(&["endpoint", "status"]);
@@ -66,7 +70,7 @@ fn a_stale_log_is_refused_until_it_is_replaced_or_repaired() {
     for member in &cluster.members[..2] {
         copy(&member.data_dir.with_extension("new"), &wal_directory(member));
     }
-    // A member of an earlier release has no mark.
+    // Data directories of earlier releases have no high-water mark.
     fs::remove_file(cluster.members[0].data_dir.join("member/high-water-mark")).expect("it exists");
     cluster.start_members(&[0, 1]);
     cluster.members[2].add_flag("--auto-repair".to_owned());
@@ -113,7 +117,7 @@ fn a_log_that_is_lost_right_after_the_first_start_is_detected() {
     member.fail_to_start(&["is missing", SALVAGE]);
 }
 
-/// Copies with `cp -a`, and leaves the files that the source lacks.
+/// Copies with `cp -a`, without deleting the files that exist only in the destination.
 fn copy_over(from: &Path, to: &Path) {
     succeed(Command::new("cp").arg("-aT").args([from, to]));
 }
@@ -153,7 +157,7 @@ fn a_member_starts_from_a_data_dir_copied_over_an_older_one() {
 
 #[test]
 fn a_whole_data_dir_can_be_copied_over_a_newer_one_but_its_log_alone_cannot() {
-    // Few writes leave a redo file, and many leave segments.
+    // A few writes leave a redo file behind, and many writes leave WAL segments.
     for megabytes in [0, 10] {
         let mut cluster = Cluster::start(1);
         let member = &mut cluster.members[0];
@@ -231,7 +235,8 @@ fn a_rolled_back_former_sole_voter_stops_and_refuses_to_restart() {
     roll_back_sole_voter(false);
 }
 
-/// The former learner takes the copy for its leader, so the real cluster elects no other.
+/// The former learner accepts the rolled-back member as its leader, so the real cluster elects no
+/// other leader.
 #[test]
 fn a_rolled_back_sole_voter_with_a_learner_stops_too() {
     roll_back_sole_voter(true);

@@ -1,4 +1,5 @@
-//! Flags, variables and data directories with which a server starts, and those that it rejects.
+//! Tests which flags, environment variables and data directories the server accepts at startup, and
+//! how it rejects the others.
 
 use std::fs;
 use std::path::Path;
@@ -6,8 +7,8 @@ use std::process::Command;
 
 use integration::{Cluster, Consistency, Process, Server, WAIT_MAX, eventually};
 
-/// Runs the server with only these flags, in an empty folder, until it exits. Returns its exit code
-/// and its output.
+/// Runs the server with only these flags, in an empty directory, until it exits. Returns its exit
+/// code and its output.
 fn run(flags: &[&str]) -> (Option<i32>, String) {
     run_with_env(&[], flags)
 }
@@ -27,7 +28,7 @@ fn a_member_and_the_tools_report_their_release_and_commit() {
     let (_, version) = run(&["--version"]);
     let release = version.lines().find_map(|line| line.strip_prefix("Git SHA: etcdd-"));
     let release = release.expect("the server names its release");
-    // A copy of the source without Git has no commit.
+    // A build from a source tree without Git metadata has no commit.
     let (number, commit) = release.split_once('+').unwrap_or((release, ""));
     assert_eq!(number, env!("CARGO_PKG_VERSION"));
     let has_git = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.git")).exists();
@@ -86,7 +87,7 @@ fn bad_flags_are_refused() {
     for (flags, code, text) in &rows {
         let (actual, printed) = run(flags);
         assert_eq!(actual, Some(*code), "{flags:?}:\n{printed}");
-        // In a line of the log, a quote is escaped.
+        // Log lines escape quotes.
         assert!(
             printed.replace("\\\"", "\"").contains(text),
             "{flags:?}: not {text:?}:\n{printed}"
@@ -174,7 +175,7 @@ fn bad_flags() -> Vec<BadFlags> {
     ]
 }
 
-/// A variable replaces its flag. It is an error if both are set.
+/// An environment variable can be used instead of its flag. Setting both is an error.
 #[test]
 fn environment_variables_can_replace_flags() {
     let start = |flags: &[&str]| run_with_env(&[("ETCD_ELECTION_TIMEOUT", "60000")], flags);
@@ -193,8 +194,8 @@ fn a_second_server_cannot_use_a_locked_data_dir() {
     let mut cluster = Cluster::start(1);
     cluster.client().put("first", "here").expect("put");
 
-    // A second server on the same folder, with other addresses, must not serve clients. It may
-    // exit, or log that it waits for the lock.
+    // A second server with the same data directory and other addresses must not serve clients. It
+    // may exit, or log that it waits for the lock.
     let mut second = Cluster::prepare(Server::under_test(), 1, &[]);
     second.members[0].data_dir = cluster.members[0].data_dir.clone();
     second.members[0].spawn();
@@ -248,8 +249,7 @@ fn foreign_data_dirs_are_refused() {
     println!("rejected: a file, the folder of a proxy, an invalid log");
 }
 
-/// The first record of the log contains the ids of the cluster and the member. Flags cannot change
-/// them.
+/// The first WAL record contains the cluster ID and the member ID. Flags cannot change them.
 #[test]
 fn the_initial_flags_apply_only_to_the_first_start() {
     let mut cluster = Cluster::start(1);
@@ -263,7 +263,7 @@ fn the_initial_flags_apply_only_to_the_first_start() {
     let read = cluster.client().get("key", Consistency::Linearizable);
     assert!(matches!(read, Ok(Some(_))), "{read:?}");
 
-    // Without its data, the member has a new id, which the existing cluster does not know.
+    // Without its data, the member has a new ID, which the existing cluster does not know.
     cluster.members[0].kill();
     cluster.members[0].wipe();
     let status = cluster.members[0].fail_to_start(&["cannot fetch cluster info from peer urls"]);

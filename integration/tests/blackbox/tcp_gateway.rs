@@ -1,4 +1,4 @@
-//! `gateway start`: connections are forwarded to the members that answer.
+//! Tests `etcdd gateway start`, the TCP gateway that forwards connections to reachable members.
 
 use std::process::Command;
 
@@ -8,7 +8,7 @@ use crate::proxy::assert_refused;
 
 #[test]
 fn the_gateway_avoids_a_member_until_it_is_reachable_again() {
-    // The members belong to different clusters, so that each answers without the other.
+    // The members belong to different clusters, so that each serves requests without the other.
     let (mut first, mut second) = (Cluster::start(1), Cluster::start(1));
     let ids = [first.member_id(0), second.member_id(0)];
     let endpoints = [first.endpoints(), second.endpoints()].concat();

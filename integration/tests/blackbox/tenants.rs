@@ -1,4 +1,4 @@
-//! Quotas of prefixes and limits of users, with `etcdctl quota` and `etcdctl limit`.
+//! Tests prefix quotas (`etcdctl quota`) and per-user limits (`etcdctl limit`).
 
 use std::path::Path;
 use std::process::Command;
@@ -21,7 +21,8 @@ fn run(ctl: &Etcdctl, line: &str) -> String {
     ctl.run(&words(line))
 }
 
-/// Sets a limit, as soon as a new cluster has raised its level.
+/// Runs `etcdctl` until it succeeds. A new cluster rejects quotas and limits until it has raised
+/// its command level, which enables these features.
 #[track_caller]
 fn run_with_retries(ctl: &Etcdctl, line: &str) -> String {
     eventually(WAIT_MAX, line, || ctl.try_run(&words(line)))
@@ -38,7 +39,7 @@ fn json_rows(ctl: &Etcdctl, line: &str) -> Vec<Value> {
     output.lines().map(|line| serde_json::from_str(line).expect(line)).collect()
 }
 
-/// Checks that a member has the quota of two keys for `a/`, and enforces it.
+/// Checks that a member has a quota of two keys for the prefix `a/`, and enforces it.
 #[track_caller]
 fn check_is_full(cluster: &Cluster, position: usize) {
     let member = &cluster.members[position];
@@ -100,7 +101,7 @@ fn a_full_prefix_refuses_growth_on_all_members_and_after_a_crash() {
 fn a_byte_quota_allows_shrinking_and_makes_du_exact() {
     let cluster = Cluster::start(1);
     let ctl = cluster.own_etcdctl();
-    // A member estimates the size of more than 1,000 keys.
+    // With more than 1,000 keys, `du` normally reports an estimate.
     let line = |at: usize| json!({"key": format!("a/b/{at}"), "value": "v".repeat(at % 7)});
     let lines: String = (0..3_000).map(|at| line(at).to_string() + "\n").collect();
     ctl.run_with_input(&["import", "-"], &lines);
@@ -246,7 +247,7 @@ fn invalid_arguments_and_unsupported_servers_give_clear_errors() {
     }
 }
 
-/// Release 0.1.2 makes and answers these calls as actions of `Downgrade`.
+/// Release 0.1.2 sends and serves these calls as extra actions of the `Downgrade` RPC.
 #[test]
 fn limits_and_migrations_work_with_the_client_and_the_server_of_the_last_release() {
     let old_release = Server::of_release(Release::V0_1_2);

@@ -1,4 +1,9 @@
-//! Restored, forced and emptied members next to the cluster that they come from.
+//! Tests what happens when a restored, forced (`--force-new-cluster`) or wiped member meets the
+//! cluster that it came from.
+//!
+//! Each bootstrap, restore and forced start begins a new *timeline*, and members on different
+//! timelines exchange no data. A member whose timeline is superseded is *fenced*: it stops, and
+//! refuses to start until an operator runs `etcdutl unfence`.
 
 use std::fs;
 use std::process::Command;
@@ -26,13 +31,13 @@ pub(crate) fn wait_for_timeline(cluster: &mut Cluster) {
     }
 }
 
-/// A restore writes a record without a timeline.
+/// Waits until the member's timeline file names a timeline. A restore writes the file without one.
 fn wait_for_timeline_file(member: &Member) {
     let read = || fs::read_to_string(member.data_dir.join(TIMELINE_FILE));
     until("the timeline is recorded", || read().is_ok_and(|it| !it.contains(r#""timeline":"""#)));
 }
 
-/// Three members with the key `shared`.
+/// Starts three members, and writes the key `shared`.
 fn start(flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::start_with(3, flags);
     wait_for_timeline(&mut cluster);
@@ -47,7 +52,7 @@ pub(crate) fn force_new_cluster(member: &mut Member) {
     member.start();
 }
 
-/// The last message of a member that is fenced.
+/// Waits until a member is fenced and exits with an error. Returns the log line about the fencing.
 fn wait_until_fenced(member: &mut Member) -> String {
     let line = member.wait_for_log(&[FENCED]);
     assert!(!member.wait_for_exit().success());
@@ -63,7 +68,7 @@ fn a_forced_start_fences_the_old_majority_which_reports_its_lost_writes() {
     cluster.start_members(&[1, 2]);
     (0..3).for_each(|_| put(&cluster.members[2], "original"));
     cluster.check_same_data();
-    // One member learns of the force while it runs, and the other at its start.
+    // One member detects the forced start while it runs, and the other at startup.
     cluster.members[2].kill();
     cluster.members[0].start();
     assert!(
@@ -171,7 +176,8 @@ fn a_member_that_has_missed_a_harmless_restore_is_not_fenced_even_if_it_returns_
     cluster.members.iter_mut().for_each(Member::kill);
     cluster.members[4].start();
     cluster.members[3].spawn();
-    // Two of these lines take longer than the six election timeouts after which a restore fences.
+    // Logging this line twice takes longer than the six election timeouts after which a restored
+    // cluster fences an old member.
     until("it waits", || {
         let lines = cluster.members[3].process().lines();
         assert!(!lines.iter().any(|line| line.contains(FENCED)), "{lines:?}");
@@ -219,7 +225,7 @@ fn a_snapshot_without_a_timeline_does_not_merge_with_an_old_member() {
     restore_next_to_old_member(start(&[]), &etcd.own_etcdctl(), CONFLICT);
 }
 
-/// Restores two members. The third one returns with its old data, logs a line, and is restored too.
+/// Restores two members. The third one returns with its old data, logs `line`, and is restored too.
 fn restore_next_to_old_member(mut cluster: Cluster, etcdctl: &Etcdctl, line: &str) {
     let (file, listing) = (cluster.path().join("snapshot"), cluster.initial_cluster());
     etcdctl.run(&["snapshot", "save", &file.to_string_lossy()]);
@@ -245,7 +251,8 @@ fn restore_next_to_old_member(mut cluster: Cluster, etcdctl: &Etcdctl, line: &st
     cluster.check_same_data();
 }
 
-/// Kills a cluster, and restores its first members from one snapshot, each with a server's tool.
+/// Starts and kills a cluster, and restores its first members from one snapshot. Each of them is
+/// restored by the `etcdutl` that belongs to its entry in `servers`.
 fn restore_with(servers: &[&Server]) -> Cluster {
     let mut cluster = start(&[]);
     let (file, listing) = (cluster.path().join("snapshot"), cluster.initial_cluster());
@@ -259,7 +266,8 @@ fn restore_with(servers: &[&Server]) -> Cluster {
     cluster
 }
 
-/// The member then bootstraps with the same IDs as the restored ones.
+/// Wipes a member and removes its cluster token, so that it bootstraps with the same IDs as the
+/// restored members.
 fn wipe_and_use_default_token(member: &mut Member) {
     member.wipe();
     member.remove_flags("--initial-cluster-token");
@@ -391,7 +399,7 @@ fn an_interrupted_forced_start_must_be_retried() {
     let mut cluster = start(&[]);
     cluster.members.iter_mut().for_each(Member::kill);
     let member = &mut cluster.members[0];
-    // This makes the last step of the force fail.
+    // A directory in place of the temporary file makes the last step of the forced start fail.
     let obstacle = member.data_dir.join(TIMELINE_FILE).with_added_extension("tmp");
     fs::create_dir(&obstacle).unwrap();
     member.add_flag(FORCE.into());

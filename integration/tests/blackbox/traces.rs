@@ -1,4 +1,4 @@
-//! Distributed tracing, with a collector that receives OpenTelemetry's protocol.
+//! Tests distributed tracing against an in-process OpenTelemetry (OTLP) collector.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixListener;
@@ -25,7 +25,8 @@ use tonic::{Request, Response, Status};
 use crate::gateway::connect;
 use crate::paths::{request, send};
 
-/// Passes each span on, with the attributes of its service in addition to its own.
+/// A collector that sends each span to a channel, with the service's resource attributes added to
+/// the span's own.
 struct Collector(Sender<Span>);
 
 #[tonic::async_trait]
@@ -56,7 +57,8 @@ fn traced_member(collector: &str, rate: u32) -> Cluster {
     Cluster::start_with(1, &flags)
 }
 
-/// All spans that a member sends for some work, until it has stopped.
+/// Runs `work` against a member with this sampling rate, stops the member, and returns all spans
+/// that it has exported.
 fn collect_spans(rate: u32, work: impl FnOnce(&Runtime, &str)) -> Vec<Span> {
     let runtime = Runtime::new().expect("a Tokio runtime can be created");
     let (address, (sender, spans)) = (free_address(), channel());
@@ -70,7 +72,7 @@ fn collect_spans(rate: u32, work: impl FnOnce(&Runtime, &str)) -> Vec<Span> {
     spans.try_iter().collect()
 }
 
-/// The span with this name and these attributes, which are written as `name=value`.
+/// Returns the span with this name and these attributes, which are written as `name=value`.
 fn find_span<'a>(spans: &'a [Span], name: &str, attributes: &str) -> &'a Span {
     let text = |pair: &KeyValue| match pair.value.as_ref().and_then(|any| any.value.as_ref()) {
         Some(Value::StringValue(value)) => format!("{}={value}", pair.key),

@@ -1,4 +1,4 @@
-//! Upgrades the members of a cluster one after the other, and takes that back, while clients write.
+//! Tests rolling upgrades from each earlier release, and rollbacks, while clients write.
 
 use integration::{Cluster, Load, Release, Server, WAIT_MAX, eventually};
 
@@ -30,7 +30,7 @@ fn a_cluster_of_release_0_1_3_is_upgraded_under_load() {
 
 #[test]
 fn a_cluster_of_release_0_1_4_is_upgraded_under_load() {
-    // A member can go back until the upgrade is finished.
+    // A member can be rolled back until `etcdctl upgrade finish`.
     let (old, current) = (Server::of_release(Release::V0_1_4), Server::under_test());
     let mut cluster = Cluster::start_server(&old, 3, &["--snapshot-count=200"]);
     let load = Load::start("load", cluster.endpoints(), 4);
@@ -41,7 +41,8 @@ fn a_cluster_of_release_0_1_4_is_upgraded_under_load() {
     cluster.check_only_writes(&load.finish());
 }
 
-/// Restarts all members with each of these servers in turn. Each member leads before its restart.
+/// Does one rolling restart for each of `servers`. Each member is made the leader before its
+/// restart.
 fn rolling_restart<const N: usize>(servers: [&Server; N], cluster: &mut Cluster, load: &Load) {
     for server in servers {
         for position in 0..3 {
@@ -75,7 +76,7 @@ fn upgrade(release: Release) {
         if position == 0 {
             let refusal = etcdctl.try_run(&["upgrade", "finish"]).expect_err("two members are old");
             assert!(refusal.contains("runs an older release"), "{refusal}");
-            // Whichever member is asked first, the upgraded one answers.
+            // The upgraded member serves this call, regardless of which endpoint is tried first.
             let all = cluster.own_etcdctl();
             (0..4).for_each(|_| assert!(all.run(&["upgrade", "status"]).contains("upgrade it")));
         }
@@ -100,14 +101,14 @@ fn upgrade(release: Release) {
     cluster.check_only_writes(&ledger);
     cluster.terminate(0);
     cluster.members[0].replace_binary(&old);
-    // The old program would skip commands that it does not know, so it must not start.
+    // The old release would skip commands that it does not know, so it must not start.
     cluster.members[0].fail_to_start(&[]);
     cluster.members[0].replace_binary(current);
     cluster.members[0].start();
     cluster.check_same_data();
 }
 
-/// Release 0.1.2 has another hash at a revision that deletes all keys and puts one again.
+/// Release 0.1.2 computes a different hash at a revision that deletes all keys and recreates one.
 #[test]
 fn the_corrected_hash_raises_no_alarm_and_continues_backups() {
     let old = Server::of_release(Release::V0_1_2);

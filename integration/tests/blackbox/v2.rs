@@ -1,4 +1,5 @@
-//! The v2 API: its flag, its watches, its replication, and its limits under the v3 API's users.
+//! Tests the v2 API: enabling it, watches, replication, backups, and access control while v3
+//! authentication is enabled.
 
 mod compare;
 mod mixed;
@@ -21,7 +22,7 @@ use ureq::{Agent, Body};
 
 const FLAGS: [&str; 2] = ["--enable-v2", "--bcrypt-cost=4"];
 
-/// What a member logs when it has installed a snapshot of the leader.
+/// What a member logs when it has installed a snapshot from the leader.
 const SNAPSHOT_APPLIED: &str = "\"applied snapshot\"";
 
 /// The number of events that the store keeps for watches.
@@ -37,7 +38,7 @@ struct V2Client {
 struct V2Response {
     status: u16,
     headers: BTreeMap<String, String>,
-    /// A body that is not JSON is a string.
+    /// The parsed body, or a JSON string if the body is not JSON.
     body: Value,
 }
 
@@ -81,7 +82,7 @@ impl V2Client {
         response.body
     }
 
-    /// Repeats a request until it succeeds, because an election can fail it.
+    /// Retries a request until it succeeds, because it can fail during an election.
     fn send_until_ok(&self, line: &str) -> Value {
         eventually(WAIT_MAX, line, || match self.send(line) {
             V2Response { status: 200 | 201, body, .. } => Ok(body),
@@ -89,7 +90,7 @@ impl V2Client {
         })
     }
 
-    /// All nodes that are not hidden.
+    /// Returns all nodes that are not hidden.
     fn tree(&self) -> Value {
         self.send_until_ok("GET /keys/?recursive=true&quorum=true")
     }
@@ -244,7 +245,7 @@ fn backups_have_the_newest_data_and_are_not_continued_after_its_loss() {
     restored.start_all();
     assert_eq!(V2Client::new(&restored.members[0]).tree(), v2.tree());
 
-    // The emptied member keeps its ids and its revision, and rejected writes raise its raft index.
+    // The wiped member gets the same IDs and revision, and rejected writes raise its Raft index.
     let member = &mut cluster.members[0];
     member.kill();
     fs::remove_dir_all(&member.data_dir).expect("it exists");
@@ -286,7 +287,8 @@ fn the_v2_api_does_not_bypass_v3_authentication() {
     v2.expect("root:v3 PUT /keys/a value=secret", 200);
     assert_eq!(V2Response::read(watch).body, "", "an earlier watch ends");
 
-    // A root user of the v3 API can leave keys to the users of the v2 API, but not members.
+    // The v3 root user can hand access control for keys over to v2 authentication. Membership
+    // changes still need the v3 root user.
     v2.expect(&format!("root:v3 {add_root}"), 201);
     v2.expect("root:v3 PUT /auth/enable", 200);
     for caller in ["", "root:v2 "] {

@@ -1,4 +1,4 @@
-//! Watch streams that send many requests at once.
+//! Tests watch streams on which a client sends many requests at once.
 
 use futures_util::{StreamExt, stream};
 use harness::soon;
@@ -11,7 +11,7 @@ use proto::etcdserverpb::{
 use tokio::runtime::Runtime;
 use tonic::transport::Endpoint;
 
-/// More than the queue of the state machine accepts from all streams together.
+/// More requests than the state machine's queue accepts from all streams together.
 const REQUESTS: usize = 20_000;
 
 /// Creates a watcher, sends the request many times, and creates another watcher. Returns the number

@@ -1,4 +1,4 @@
-//! The JSON gateway over websockets.
+//! Tests the JSON gateway over WebSockets.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -11,10 +11,10 @@ use tokio_tungstenite::tungstenite::{Message, WebSocket};
 use crate::debug::metric;
 use crate::gateway::{call, connect, log_in};
 
-/// Creates a watcher of the key `a`.
+/// A request that watches the key `a`.
 pub(crate) const WATCH: &str = r#"{"create_request":{"key":"YQ=="}}"#;
 
-/// A handshake with additional headers. The key is the example of RFC 6455.
+/// Builds a handshake request with additional headers. The key is the example from RFC 6455.
 pub(crate) fn handshake(path: &str, headers: &str) -> String {
     format!(
         "GET /v3/{path} HTTP/1.1\r\nHost: a\r\nConnection: keep-alive, Upgrade\r\n\
@@ -23,7 +23,7 @@ pub(crate) fn handshake(path: &str, headers: &str) -> String {
     )
 }
 
-/// Sends a request, and reads only the head of the answer.
+/// Sends a request, and reads only the status line and headers of the response.
 fn head(url: &str, request: &str) -> (String, TcpStream) {
     let (mut stream, mut head, mut byte) = (connect(url), String::new(), [0]);
     stream.write_all(request.as_bytes()).expect("it is sent");
@@ -70,7 +70,7 @@ impl Socket {
     }
 }
 
-/// Runs a test with a member of etcd 3.7, and with one of the server under test.
+/// Runs a test against etcd 3.7, and then against the server under test.
 pub(crate) fn with_etcd_and_etcdd(flags: &[&str], test: impl Fn(&Cluster, &str)) {
     for server in [&Server::at(Tools::installed().etcd_3_7()), Server::under_test()] {
         println!("testing {}", server.path.display());
@@ -86,7 +86,7 @@ fn watches_and_keep_alives_work_as_in_etcd() {
         assert_eq!(watch.round_trip(WATCH)["result"]["created"], true);
         cluster.client().put("a", &"\0".repeat(1_200_000)).expect("it is written");
         assert!(watch.receive()["result"]["events"][0]["kv"]["value"] == "A".repeat(1_600_000));
-        // A message can be binary, and can have a part of an object or several objects.
+        // A message can be binary, and can contain a fragment of a JSON object or several objects.
         watch.send(r#"{"cancel_request":"#.as_bytes());
         assert_eq!(watch.round_trip(format!("{{}}}}{WATCH}"))["result"]["canceled"], true);
         assert_eq!(watch.receive()["result"]["watch_id"], "1");
@@ -155,7 +155,7 @@ fn a_websocket_closes_with_its_call_and_vice_versa() {
         assert_eq!(socket.round_trip(text).pointer(pointer), Some(&expected));
         assert_eq!(socket.close_code(), 1000);
     }
-    // The head of a frame that claims to have 16 MiB.
+    // A frame header that announces a 16 MiB payload.
     let mut long = open("watch");
     long.0.get_mut().write_all(b"\x81\xff\0\0\0\0\x01\0\0\0mask").expect("it is sent");
     assert_eq!(long.close_code(), 1009);

@@ -1,5 +1,8 @@
-//! Clusters that look after themselves. These tests take minutes, because certificates expire in
-//! them. Run them with `cargo xtask integration autopilot`.
+//! Tests the autopilot in containers. The autopilot manages a cluster without an operator: it joins
+//! and replaces members, renews certificates, and takes backups.
+//!
+//! These tests take minutes, because they wait for certificates to expire. Run them with `cargo
+//! xtask integration autopilot`.
 
 use std::fs;
 
@@ -12,19 +15,19 @@ use tls::{Connector, Pair, Settings};
 use crate::docker::etcdctl;
 use crate::machines::Machines;
 
-/// The flags of the members. Machines that join get them from the cluster.
+/// The members' flags. Machines that join receive them from the cluster.
 const FLAGS: &str = "-- --certificate-life=2m --autopilot-replace-after=20s \
     --backup-target=/shared/backups --backup-interval=2s \
     --backup-encrypt-to=age1wh7xd795rm55snrqr09xmmt27g8ez6h7elmq82uwmmrkepangesqrrdp9m";
 
-/// The key of these backups, and another one. Both were made for this test.
+/// The key that decrypts these backups, and one that does not. Both were generated for this test.
 const KEY: &str = "AGE-SECRET-KEY-1KL7J3EUJLTHCQYYDGHUDQLJKYKFTQ204GAACHAZXQK2WKLY8MVLSW5TJ4A";
 const WRONG_KEY: &str =
     "AGE-SECRET-KEY-1FS2MUUCJ0QLG99CXMA0D3APH2CGU4TNTQYV5LMQ6JU8HDQS9YS2Q9PVEJR";
 
 const TOKEN: &str = "--token-file=/shared/token";
 
-/// The voters at first, and after the loss of the first machine.
+/// The voters at the start, and after the loss of the first machine.
 const INITIAL_VOTERS: [&str; 3] = ["m1", "m2", "m3"];
 const FINAL_VOTERS: [&str; 3] = ["m2", "m3", "m4"];
 
@@ -119,7 +122,7 @@ fn two_wiped_members_and_a_spare_do_not_bootstrap_without_the_third() {
         machines.run(name, &command);
     };
     INITIAL_VOTERS.iter().for_each(|name| start(machines, name));
-    // The member that acknowledges a write has stored it.
+    // Write through m3, because the member that acknowledges a write has stored it.
     let load = Load::start("load", machines.urls("http", &["m3"]), 1);
     load.wait_for_more(WRITES);
     etcdctl(machines.urls("http", &INITIAL_VOTERS)).check_same_data_so_far();
@@ -164,9 +167,9 @@ fn check_invalid_credentials(machines: &mut Machines) {
             eventually(WAIT_MAX, reason, || is_refused(&ctl, reason));
         }
     }
-    // Otherwise `doctor` would report it.
+    // Otherwise `doctor` would report this expired certificate.
     machines.etcdctl("m1", "cert revoke brief");
-    // The brief token has expired before the brief certificate.
+    // The one-second token was created before the one-second certificate, so it has expired too.
     let (secret, rest) = valid.split_once('.').expect("a token begins with its secret");
     let (proof, _) = valid.split_once('@').expect("a token ends with addresses");
     for (token, reason) in [
@@ -180,7 +183,8 @@ fn check_invalid_credentials(machines: &mut Machines) {
     machines.kill("other");
 }
 
-/// All machines lose their data. Then `m2` also loses its certificates and the authorities.
+/// Wipes the data of all machines, and also the certificates and CAs of `m2`. Then restores the
+/// cluster from its backups.
 fn lose_all_disks_and_restore(machines: &mut Machines) {
     for name in FINAL_VOTERS {
         machines.kill(name);
@@ -208,12 +212,12 @@ fn lose_all_disks_and_restore(machines: &mut Machines) {
     eventually(WAIT_MAX, "a lasting revocation", || is_refused(&former, "revoked"));
 }
 
-/// The command `init` or `join`.
+/// Returns the command line for `etcdd init` or `etcdd join`.
 fn setup_command(verb: &str, name: &str, rest: &str) -> String {
     format!("etcdd {verb} --address={name} --dir=/disk/machine --data-dir=/disk/data {rest}")
 }
 
-/// Starts machines. Their command is the same at each start.
+/// Starts machines with `etcdd join`. The same command is used for a first start and a restart.
 fn join(machines: &mut Machines, names: &[&str]) {
     names.iter().for_each(|name| machines.run(name, &setup_command("join", name, TOKEN)));
 }
@@ -222,7 +226,7 @@ fn write_shared_file(machines: &Machines, file: &str, text: &str) {
     fs::write(machines.path("shared").join(file), text).expect("the folder is writable");
 }
 
-/// Waits until each of these members answers a linearizable read, and lists exactly these members.
+/// Waits until each of these members serves a linearizable read, and lists exactly these members.
 fn wait_for_members(machines: &Machines, voters: &[&str], replicas: &[&str]) {
     for name in voters.iter().chain(replicas) {
         let ctl = as_user(machines, &[name], "app");
@@ -257,7 +261,7 @@ fn is_refused(ctl: &Etcdctl, reason: &str) -> Result<(), String> {
     }
 }
 
-/// etcd's own `etcdctl`, with the files of `cert issue`.
+/// Returns etcd's `etcdctl`, with the certificate that `cert issue` has written for this user.
 fn as_user(machines: &Machines, names: &[&str], user: &str) -> Etcdctl {
     let [certificate, key] = ["crt", "key"].map(|kind| format!("shared/client-{user}.{kind}"));
     with_files(machines, names, [&certificate, &key])
@@ -269,12 +273,12 @@ fn with_files(machines: &Machines, names: &[&str], [certificate, key]: [&str; 2]
     Etcdctl { flags: flags.into(), ..etcdctl(machines.urls("https", names)) }
 }
 
-/// The same with etcdd's `etcdctl`, whose errors are tested.
+/// Switches to etcdd's `etcdctl`, whose error messages are under test.
 fn with_own_etcdctl(ctl: Etcdctl) -> Etcdctl {
     Etcdctl { path: Server::under_test().sibling("etcdctl"), ..ctl }
 }
 
-/// Connects as the user `app`.
+/// Returns a dialer that connects as the user `app`.
 fn dialer(machines: &Machines) -> Dialer {
     let [trusted, certificate, key] = ["ca.crt", "client-app.crt", "client-app.key"]
         .map(|file| machines.path("shared").join(file));

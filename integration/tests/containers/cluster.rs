@@ -1,5 +1,5 @@
-//! A cluster of containers. There is one network for the members and another one for clients, so a
-//! member that is disconnected from the others can still be reached by clients.
+//! Runs a cluster in Docker containers. Peers and clients use separate networks, so clients can
+//! still reach a member that is partitioned from its peers.
 
 use std::net::TcpListener;
 use std::thread;
@@ -21,7 +21,7 @@ pub(crate) struct Cluster {
 /// A member in a container.
 pub(crate) struct Member {
     pub(crate) name: String,
-    /// The URL for clients on this machine.
+    /// The client URL, as published on the host.
     pub(crate) url: String,
     _container: Container,
 }
@@ -34,13 +34,13 @@ pub(crate) enum Transport {
 }
 
 impl Transport {
-    /// The URL of a member for the other members. It contains the member's name in their network.
+    /// Returns a member's peer URL, which contains its alias in the peer network.
     fn peer_url(self, name: &str) -> String {
         let scheme = self.scheme();
         format!("{scheme}://{name}.peer:2380")
     }
 
-    /// The entry of a member in `--initial-cluster`.
+    /// Returns a member's entry in `--initial-cluster`.
     fn initial_cluster(self, name: &str) -> String {
         format!("{name}={}", self.peer_url(name))
     }
@@ -103,14 +103,14 @@ impl Cluster {
         self.connect_to_peers(self.members.len() - 1);
     }
 
-    /// Connects a member to the network of the members.
+    /// Connects a member to the peer network.
     pub(crate) fn connect_to_peers(&self, position: usize) {
         let name = &self.members[position].name;
         let alias = format!("--alias={name}.peer");
         docker(&["network", "connect", &alias, &self.peers.0, name]);
     }
 
-    /// Disconnects a member from the network of the members.
+    /// Disconnects a member from the peer network.
     pub(crate) fn partition(&self, position: usize) {
         docker(&["network", "disconnect", &self.peers.0, &self.members[position].name]);
     }
@@ -132,13 +132,12 @@ impl Cluster {
         drop(removed);
         let name = format!("{}-{}", self.prefix, id);
         let peer_urls = format!("--peer-urls={}", self.transport.peer_url(&name));
-        // Shortly after a change of its members, a cluster rejects the next one as unhealthy.
+        // Shortly after a membership change, a cluster rejects the next one as unhealthy.
         eventually(WAIT_MAX, "member add", || {
             let add = ["member", "add", &name, &peer_urls];
             match self.transport {
                 Transport::Grpc => etcdctl.try_run(&add),
-                // etcd's own `etcdctl` rejects URLs with the scheme `quic`; that of the image
-                // accepts them.
+                // etcd's `etcdctl` rejects `quic://` URLs, so use the one in the etcdd image.
                 Transport::Quic => {
                     attempt(&[&["exec", &self.members[0].name, "etcdctl"], &add[..]].concat())
                 }
@@ -151,14 +150,14 @@ impl Cluster {
         let Member { name, url, .. } = &self.members[self.members.len() - 1];
         let mut client = Client::new(vec![url.clone()]);
         eventually(WAIT_MAX, "a member that has joined", || {
-            // The member exits if it starts before it is connected to the other members. An
-            // orchestrator would also start it again.
+            // The member exits if it starts before it is connected to the peer network. Restart it,
+            // as an orchestrator would.
             attempt(&["start", name])?;
             client.status().map_err(|failure| failure.to_string())
         });
     }
 
-    /// Waits until each member answers a linearizable read, which needs a majority.
+    /// Waits until each member serves a linearizable read, which needs a quorum.
     pub(crate) fn wait_until_all_serve(&self) {
         for member in &self.members {
             let alone = self.etcdctl().to(std::slice::from_ref(&member.url));
@@ -170,7 +169,7 @@ impl Cluster {
         self.members.iter().map(|member| member.url.clone()).collect()
     }
 
-    /// etcd's own `etcdctl`, with all members as endpoints.
+    /// Returns etcd's `etcdctl`, with all members as endpoints.
     pub(crate) fn etcdctl(&self) -> Etcdctl {
         etcdctl(self.endpoints())
     }
@@ -188,7 +187,7 @@ impl Drop for Cluster {
     }
 }
 
-/// A free port of this machine.
+/// Returns a free port on the host.
 pub(crate) fn free_port() -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").expect("there are free ports");
     listener.local_addr().expect("a bound socket has an address").port()

@@ -1,4 +1,4 @@
-//! Starts the compose files of `packaging` with `docker-compose`, as an operator does.
+//! Starts the compose files in `packaging/` with `docker-compose`, as an operator would.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,12 +17,12 @@ const ENDPOINTS: [&str; 3] =
 struct ComposeProject {
     name: String,
     files: Vec<PathBuf>,
-    /// The variables that the files use.
+    /// The environment variables that the files use.
     environment: Vec<(&'static str, PathBuf)>,
 }
 
 impl ComposeProject {
-    /// The project of a file of `packaging`, which must name the image under test.
+    /// Creates the project for a file in `packaging/`, which must name the image under test.
     fn from_file(file_name: &str) -> Self {
         let (name, tag) = image();
         let file =
@@ -37,7 +37,7 @@ impl ComposeProject {
         Self { name, files: vec![file], environment: Vec::new() }
     }
 
-    /// Runs a command. Returns its output.
+    /// Runs a `docker-compose` command, and returns its output.
     fn run(&self, arguments: &[&str]) -> Result<String, String> {
         let mut command = Command::new("docker-compose");
         for file in &self.files {
@@ -111,7 +111,7 @@ fn a_compose_file_scales_a_journal_cluster_down_to_zero_members() {
     let directory = TempDir::new().expect("a temporary folder");
     let password = directory.path().join("password");
     fs::write(&password, "only-for-this-test\n").expect("the folder is writable");
-    // Not every architecture has its loader in `/lib64`.
+    // Not every architecture has its dynamic loader in `/lib64`.
     let loader = if Path::new("/lib64").exists() { "/lib64" } else { "/lib" };
     let mut project = ComposeProject::from_file("compose-journal.yaml");
     let postgres_override =

@@ -21,7 +21,7 @@ pub(crate) fn docker(arguments: &[&str]) -> String {
     attempt(arguments).unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// The last lines that a container has printed to standard output and standard error.
+/// Returns the last lines that a container has printed to standard output and standard error.
 pub(crate) fn log(container: &str) -> String {
     match Command::new("docker").args(["logs", "--tail=15", container]).output() {
         Ok(output) => {
@@ -31,7 +31,7 @@ pub(crate) fn log(container: &str) -> String {
     }
 }
 
-/// The image under test, by name and tag.
+/// Returns the name and tag of the image under test.
 pub(crate) fn image() -> (String, String) {
     let image = std::env::var("ETCDD_IMAGE").unwrap_or_else(|_| {
         panic!("ETCDD_IMAGE is not set: run cargo xtask integration, which builds the image")
@@ -41,7 +41,7 @@ pub(crate) fn image() -> (String, String) {
     (name.to_owned(), tag.to_owned())
 }
 
-/// Loads a root file system of `packaging/setup` as an image. Returns the name of the image.
+/// Imports a root file system that `packaging/setup` has built, and returns the image's name.
 pub(crate) fn import(root: &str) -> String {
     let (file, name) = (installed(&format!("{root}/root.tar")), format!("localhost/etcdd-{root}"));
     let path = "--change=ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -49,7 +49,7 @@ pub(crate) fn import(root: &str) -> String {
     name
 }
 
-/// etcd's own `etcdctl` on this machine.
+/// Returns etcd's `etcdctl`, which runs on the host.
 pub(crate) fn etcdctl(endpoints: Vec<String>) -> Etcdctl {
     Etcdctl { path: Tools::installed().etcdctl("3.5.1"), endpoints, flags: Vec::new() }
 }
@@ -59,9 +59,9 @@ pub(crate) fn etcdctl(endpoints: Vec<String>) -> Etcdctl {
 pub(crate) struct Container(pub(crate) String);
 
 impl Container {
-    /// Starts it. The arguments are options of `docker run`, an image and a command.
+    /// Starts a container. The arguments are `docker run` options, an image and a command.
     pub(crate) fn run(name: String, arguments: &[&str]) -> Self {
-        // A container that cannot start exists, too.
+        // Create the guard first, because a container that fails to start must be removed too.
         let container = Self(name);
         docker(&[&["run", "--detach", "--pull=never", "--name", &container.0], arguments].concat());
         container
@@ -76,7 +76,7 @@ impl Drop for Container {
     }
 }
 
-/// A network, which is removed when this value is dropped. Its containers must be removed before.
+/// A network, which is removed when this value is dropped. Its containers must be removed first.
 #[derive(Debug)]
 pub(crate) struct Network(pub(crate) String);
 

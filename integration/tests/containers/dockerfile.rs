@@ -1,4 +1,4 @@
-//! Builds the `Dockerfile` without a network, on images of `debootstrap` with this machine's Rust.
+//! Builds the `Dockerfile` offline, on `debootstrap` base images with the host's Rust toolchain.
 
 use std::env;
 use std::process::Command;

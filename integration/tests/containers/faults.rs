@@ -1,5 +1,5 @@
-//! Faults of containers. Each member in turn is disconnected, paused, killed, restarted and
-//! replaced, while clients on the host write.
+//! Injects faults into a cluster in containers. Each member is partitioned, paused, killed,
+//! restarted and replaced, one at a time, while clients on the host write.
 
 use integration::{Client, Consistency, Load};
 
@@ -8,7 +8,7 @@ use crate::cluster::{Cluster, Transport};
 /// The number of writes that must be acknowledged during each fault and after it.
 const WRITES: u64 = 100;
 
-/// The parts of the members: a name for the output, and the flags that choose them.
+/// The members' pluggable components: a name for the output, and the flags that select them.
 struct Components(&'static str, &'static [&'static str]);
 
 const DEFAULT: Components = Components("usual", &[]);
@@ -78,8 +78,8 @@ fn nothing_is_lost_with_raftrs_over_quic() {
     test_faults(&RAFTRS, Transport::Quic);
 }
 
-/// Runs all faults against a cluster with these parts, and then checks that no acknowledged write
-/// is lost.
+/// Runs all faults against a cluster with these components, and then checks that no acknowledged
+/// write is lost.
 fn test_faults(Components(name, flags): &Components, transport: Transport) {
     let topic = match transport {
         Transport::Grpc => (*name).to_owned(),
@@ -126,8 +126,8 @@ fn test_faults(Components(name, flags): &Components, transport: Transport) {
     println!("{topic}: all members have the {} acknowledged writes and equal data", ledger.len());
 }
 
-/// Causes a fault of a member, and waits until the others have acknowledged writes. Then ends the
-/// fault, and waits until the member has recovered.
+/// Injects a fault into a member, and waits until the others have acknowledged writes. Then heals
+/// the fault, and waits until the member has recovered.
 fn test_fault(
     cluster: &Cluster,
     load: &Load,

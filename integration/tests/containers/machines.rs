@@ -1,5 +1,6 @@
-//! Machines as containers. Each has a name in their network, its own folder `/disk`, and the
-//! common folder `/shared`. Both outlive the container.
+//! Simulates the machines of an autopilot cluster with containers. Each has a host name in a common
+//! network, its own `/disk` directory, and the common `/shared` directory. Both directories outlive
+//! the container.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -14,7 +15,7 @@ use crate::docker::{Container, Network, attempt, docker, image, log};
 
 pub(crate) struct Machines {
     containers: BTreeMap<String, Container>,
-    /// The port on this machine that leads to each machine's port for clients.
+    /// The host port that is mapped to each machine's client port.
     ports: BTreeMap<String, u16>,
     network: Network,
     directory: TempDir,
@@ -29,7 +30,7 @@ impl Machines {
         Self { containers: BTreeMap::new(), ports: BTreeMap::new(), network, directory }
     }
 
-    /// The path of a file on this machine, such as `m1/data` or `shared/token`.
+    /// Returns the host path of a file such as `m1/data` or `shared/token`.
     pub(crate) fn path(&self, file: &str) -> PathBuf {
         self.directory.path().join(file)
     }
@@ -44,7 +45,7 @@ impl Machines {
             format!("--network={}", self.network.0),
             format!("--network-alias={name}"),
             format!("--hostname={name}"),
-            // No other server is asked for the name of a machine that is down.
+            // This keeps lookups of a stopped machine's name from going to an external DNS server.
             "--dns=127.0.0.1".to_owned(),
             format!("--publish=127.0.0.1:{port}:2379"),
             format!("--user={}:{}", owner.uid(), owner.gid()),
@@ -58,7 +59,7 @@ impl Machines {
         self.containers.insert(name.to_owned(), container);
     }
 
-    /// Checks that a command fails for this reason, and leaves the empty disk of its machine empty.
+    /// Checks that a command fails for this reason, and writes nothing to the machine's empty disk.
     pub(crate) fn check_refused(&mut self, name: &str, command: &str, reason: &str) {
         self.run(name, command);
         self.wait_for_log(name, &["Error: ", reason]);
@@ -67,7 +68,7 @@ impl Machines {
         fs::remove_dir(self.path(name)).expect("the disk is empty");
     }
 
-    /// Ends a machine with SIGKILL.
+    /// Kills a machine with SIGKILL.
     pub(crate) fn kill(&mut self, name: &str) {
         self.containers.remove(name).expect("the machine runs");
     }
@@ -90,7 +91,7 @@ impl Machines {
         eventually(WAIT_MAX, arguments, || attempt(&Vec::from_iter(line.split(' '))))
     }
 
-    /// Waits until one of the last lines of a machine has all these texts.
+    /// Waits until one of a machine's recent log lines contains all these texts.
     pub(crate) fn wait_for_log(&self, name: &str, texts: &[&str]) {
         eventually(WAIT_MAX, &format!("{texts:?} from {name}"), || {
             let log = log(&self.container(name));
@@ -99,7 +100,7 @@ impl Machines {
         });
     }
 
-    /// The URLs for clients on this machine.
+    /// Returns the client URLs of these machines, as published on the host.
     pub(crate) fn urls(&self, scheme: &str, names: &[&str]) -> Vec<String> {
         names.iter().map(|name| format!("{scheme}://127.0.0.1:{}", self.ports[*name])).collect()
     }

@@ -2,8 +2,8 @@
 //! replaced while clients on the host write. Other tests start the compose files of `packaging`,
 //! install its packages, and build the `Dockerfile`.
 //!
-//! These tests need a Docker engine with the image of etcdd, and fail without it. Run them with
-//! `cargo xtask integration`, which provides both.
+//! These tests need a Docker engine with the etcdd image, and fail without it. Run them with `cargo
+//! xtask integration`, which provides both.
 
 mod autopilot;
 mod cluster;

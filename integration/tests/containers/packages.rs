@@ -1,7 +1,8 @@
-//! Installs, upgrades and removes the packages in a Debian that has its own etcd.
+//! Installs, upgrades and removes the deb and rpm packages in a Debian container that also has
+//! Debian's etcd installed.
 //!
-//! systemd does not run in the container. A script records the calls of `systemctl`, and the test
-//! starts the member as its unit says.
+//! systemd does not run in the container. A script records the `systemctl` calls, and the test
+//! starts the member with the settings from its unit file.
 
 use std::env;
 
@@ -9,7 +10,7 @@ use integration::{WAIT_MAX, eventually};
 
 use crate::docker::{Container, attempt, docker, import};
 
-/// Lets the scripts of packages find a running systemd.
+/// Makes the packages' maintainer scripts believe that systemd is running.
 const IMITATE_SYSTEMD: &str = r#"mkdir -p /run/systemd/system && touch /calls &&
     printf '#!/bin/sh\necho "$*" >> /calls\n' > /usr/bin/systemctl && chmod +x /usr/bin/systemctl"#;
 
@@ -20,7 +21,8 @@ const START_UNIT: &str = r#"unit=/usr/lib/systemd/system/etcdd.service
     user=$(setting User); echo $$ > /pid
     exec setpriv --reuid=$user --regid=$user --clear-groups "$(setting ExecStart)" 2>> /log"#;
 
-/// The container has no default route. The service's user cannot enter `/closed` at first.
+/// Runs `etcdd init` as root. It first fails because the container has no default route, and then
+/// because the service's user cannot enter `/closed`.
 const INIT_AS_ROOT: &str = r#"umask 077; mkdir /closed
     init() { etcdd init --start=false --data-dir=/disk/new/data "$@" 2>&1 | tee /dev/stderr; }
     init | grep 'set --address'
@@ -39,7 +41,7 @@ fn the_deb_is_installed_upgraded_and_removed_alongside_etcd() {
     check("deb", "dpkg --install /packages/etcdd_*-REVISION_*.deb", "dpkg --purge etcdd");
 }
 
-/// The database of `rpm` does not know Debian's packages, so it cannot check dependencies.
+/// The `rpm` database does not know Debian's packages, so it cannot check dependencies.
 #[test]
 fn the_rpm_is_installed_upgraded_and_removed_alongside_etcd() {
     let install = "rpm --force-debian --upgrade --nodeps /packages/etcdd-*-REVISION.*.rpm";

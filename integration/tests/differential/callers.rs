@@ -1,14 +1,14 @@
-//! Who sends the requests of a script, and how the server recognizes the sender.
+//! The identities under which a script sends requests, and the credentials that they present.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use tonic::Request;
 
-/// The header with a token, as etcd's own clients send it.
+/// The token header that etcd's own clients use.
 const TOKEN: &str = "token";
 
-/// The header with a token, as HTTP clients send it.
+/// The token header that HTTP clients use.
 const AUTHORIZATION: &str = "authorization";
 
 /// The sender of requests.
@@ -20,7 +20,7 @@ pub(crate) enum Caller {
     /// A user, with the newest token that the server has issued. If there is none, the request has
     /// no token.
     User(String),
-    /// As [`Caller::User`], with the token in the header that HTTP clients use.
+    /// Like [`Caller::User`], but with the token in the header that HTTP clients use.
     Bearer(String),
     /// A client with this token.
     Token(String),
@@ -30,7 +30,8 @@ pub(crate) enum Caller {
 }
 
 impl Caller {
-    /// The caller that a line of a script names; `None` if the line is another kind of step.
+    /// Parses a script line that selects a caller. Returns `None` if the line is another kind of
+    /// step.
     pub(crate) fn parse(head: &str, rest: &str) -> Option<Self> {
         let rest = rest.to_owned();
         match head {
@@ -65,7 +66,7 @@ pub(crate) struct Callers {
     tokens: BTreeMap<String, String>,
 }
 
-/// The header by which a server recognizes a caller; `None` if the caller has no token.
+/// The name and value of a caller's token header, or `None` if the caller has no token.
 #[derive(Clone)]
 pub(crate) struct AuthHeader(Option<(&'static str, String)>);
 
@@ -75,7 +76,7 @@ impl Callers {
         self.tokens.insert(user, token);
     }
 
-    /// The header for the next request.
+    /// Returns the token header for the next request.
     pub(crate) fn auth_header(&self) -> AuthHeader {
         let token_of = |user: &String| self.tokens.get(user).cloned();
         AuthHeader(match &self.current {
@@ -90,7 +91,7 @@ impl Callers {
 }
 
 impl AuthHeader {
-    /// A request with this header.
+    /// Wraps a message in a request that carries this header.
     pub(crate) fn attach<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         if let Some((name, value)) = &self.0 {

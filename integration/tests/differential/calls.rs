@@ -1,4 +1,4 @@
-//! Calls that run while the script continues, such as one that waits for a lock.
+//! RPCs that run in the background while the script continues, such as one that waits for a lock.
 
 use std::time::Duration;
 
@@ -15,16 +15,16 @@ use crate::script::Step;
 use crate::session::{call_raw, rpc_error};
 use crate::step_result::{RpcError, ServerUrls, StepResult};
 
-/// A response; `None` at the end of the call.
+/// A response, or `None` at the end of the call.
 type Response = Result<Option<Bytes>, Status>;
 
-/// A call that was started.
+/// An RPC in flight.
 pub(crate) struct StartedCall {
     /// The same call as a step that waits for all responses.
     step: Step,
     task: JoinHandle<()>,
     responses: UnboundedReceiver<Response>,
-    /// A response that has been received and not returned.
+    /// A response that has been received, but not yet returned to the script.
     received: Option<Response>,
 }
 
@@ -48,7 +48,7 @@ impl StartedCall {
         Self { step, task, responses, received: None }
     }
 
-    /// Waits for a response. Returns whether there is one.
+    /// Waits for a response, and returns whether one has arrived in time.
     pub(crate) async fn wait_for_response(&mut self, within: Duration) -> bool {
         if self.received.is_none() {
             let response = timeout(within, self.responses.recv()).await;
@@ -57,7 +57,7 @@ impl StartedCall {
         self.received.is_some()
     }
 
-    /// Waits for the next response. Returns an empty answer at the end of the call.
+    /// Waits for the next response. Returns an empty result at the end of the call.
     pub(crate) async fn next(&mut self, within: Duration, addresses: &ServerUrls) -> StepResult {
         self.wait_for_response(within).await;
         match self.received.take() {

@@ -1,10 +1,12 @@
-//! Generated requests of careless clients run on a cluster of etcd and etcdd, through each member.
-//! They have reversed and empty ranges, names that are not UTF-8, and extreme numbers, sizes and
-//! depths. They come from restricted users, under raised limits. Afterwards no member may have
-//! ended or left service, and all must have the same state.
+//! Sends generated edge-case requests to each member of a mixed cluster of etcd and etcdd.
+//!
+//! The requests have reversed and empty ranges, names that are not UTF-8, and extreme numbers,
+//! sizes and nesting depths. They come from users with restricted permissions, and the servers'
+//! request limits are raised. Afterwards, all members must still be serving, and must have the same
+//! state.
 //!
 //! `ETCDD_DIFFERENTIAL_SEEDS` and `ETCDD_DIFFERENTIAL_STEPS` select longer runs, and `ETCDD_MIXED`
-//! the releases.
+//! selects the etcd releases.
 
 use bytes::Bytes;
 use fastrand::Rng;
@@ -76,7 +78,7 @@ fn run(release: &str, seed: u64, steps: usize) {
         let (method, message) =
             if step < 25 { generator.grant() } else { generator.request(is_by_root) };
         let client = &mut clients[if is_by_root { 0 } else { generator.random.usize(1..5) }];
-        // A client turns to the next member after each refusal.
+        // After an error, the client switches to the next member by itself.
         if client.send(method.path(), &message).is_ok() && method == Method::KvTxn {
             (written, generator.revision) = (written + 1, generator.revision + 1);
             client.switch_member();
@@ -91,7 +93,7 @@ fn run(release: &str, seed: u64, steps: usize) {
 
 struct RequestGenerator {
     random: Rng,
-    /// About the newest revision.
+    /// An estimate of the current revision.
     revision: i64,
 }
 
@@ -125,7 +127,8 @@ impl RequestGenerator {
                 (Method::LeaseLeaseRevoke, LeaseRevokeRequest { id: self.number() }.encode_to_vec())
             }
             7 => {
-                // etcd loses a key if it compacts at a revision that deletes and puts it.
+                // etcd loses a key if it compacts at a revision that both deletes and puts that
+                // key, so use only invalid revisions.
                 let revision = [-1, i64::MAX, i64::MIN][self.random.usize(..3)];
                 (Method::KvCompact, CompactionRequest { revision, physical: false }.encode_to_vec())
             }
@@ -150,7 +153,8 @@ impl RequestGenerator {
             1 => Bytes::new(),
             _ => vec![key[0].saturating_add(self.random.u8(1..3))].into(),
         };
-        // etcd's order of two permissions with one key depends on its build, so all are equal.
+        // How etcd orders two permissions with the same key depends on its build, so all
+        // permissions have the same type.
         let perm = Some(Permission { perm_type: 2, key, range_end });
         (
             Method::AuthRoleGrantPermission,
@@ -158,7 +162,8 @@ impl RequestGenerator {
         )
     }
 
-    /// Up to 3.6, members of etcd differ if an outermost range fails. So ranges are nested.
+    /// Generates a transaction. Up to 3.6, etcd members diverge if a top-level range operation
+    /// fails, so ranges are always nested.
     fn txn(&mut self) -> TxnRequest {
         let mut txn = TxnRequest::default();
         if self.random.u8(..4) == 0 {
@@ -193,7 +198,7 @@ impl RequestGenerator {
         DeleteRangeRequest { key, range_end, prev_kv: self.random.bool() }
     }
 
-    /// About half of them are reversed.
+    /// Generates a key range. About half of the ranges are reversed.
     fn range(&mut self) -> (Bytes, Bytes) {
         let key = self.key();
         let range_end = match self.random.u8(..12) {

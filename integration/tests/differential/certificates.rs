@@ -1,4 +1,4 @@
-//! Clients that the server recognizes by their certificates.
+//! Sets up TLS for scripts whose callers authenticate with client certificates.
 
 use std::fs;
 use std::path::PathBuf;
@@ -10,20 +10,20 @@ use tonic::transport::Channel;
 
 use crate::session::endpoint;
 
-/// The flag that makes a server recognize clients by their certificates.
+/// The flag that makes a server authenticate clients by their certificates.
 pub(crate) const CLIENT_CERTIFICATES: &str = "--client-cert-auth";
 
-/// An authority, and a listener that accepts the certificates that it has signed.
+/// A test CA, and a TLS listener that accepts the certificates that it has signed.
 pub(crate) struct Certificates {
     ca: Authority,
-    /// The folder with all files.
+    /// The directory with the certificate and key files.
     dir: PathBuf,
     /// The URL of the listener.
     url: String,
 }
 
 impl Certificates {
-    /// Adds a listener with TLS to the first member of a cluster, which has not been started.
+    /// Adds a TLS listener to the first member of a cluster that has not been started yet.
     pub(crate) fn prepare(cluster: &mut Cluster) -> Self {
         let address = free_address();
         let (host, _) = address.rsplit_once(':').expect("the address has a port");

@@ -1,4 +1,4 @@
-//! Runs a script on two servers and finds the first step that they answer differently.
+//! Runs a script on etcdd and on etcd, and finds the first step whose results differ.
 
 use std::fmt;
 use std::thread;
@@ -12,8 +12,8 @@ use crate::script::{Script, Step};
 use crate::session::Session;
 use crate::step_result::StepResult;
 
-/// The id of a lease with the shortest TTL. It can expire before it is revoked, so that
-/// refusal is not compared.
+/// The ID of a lease with the shortest TTL. It can expire before the script revokes it, so a "lease
+/// not found" error for it is not a difference.
 pub(crate) const SHORT_LEASE: i64 = 7_000_000;
 
 /// The server with which etcdd is compared.
@@ -25,22 +25,22 @@ pub(crate) enum Reference {
     Etcd35,
 }
 
-/// A step that two servers answer differently.
+/// A step for which two servers have different results.
 #[derive(Debug)]
 pub(crate) struct Difference {
-    /// The position of the step. It is the number of steps if the messages after the last step
+    /// The index of the step. It equals the number of steps if the messages after the last step
     /// differ.
     pub(crate) at: usize,
-    /// The step; `None` after the last step.
+    /// The step, or `None` after the last step.
     pub(crate) step: Option<Step>,
-    /// The answer of etcdd.
+    /// The result from etcdd.
     pub(crate) ours: StepResult,
-    /// The answer of the reference.
+    /// The result from the reference.
     pub(crate) theirs: StepResult,
 }
 
 impl Reference {
-    /// The installed server of this release.
+    /// Returns the installed server of this release.
     pub(crate) fn server(self) -> Server {
         let tools = Tools::installed();
         match self {
@@ -49,7 +49,7 @@ impl Reference {
         }
     }
 
-    /// The known differences between etcdd and this release.
+    /// Returns the known differences between etcdd and this release.
     pub(crate) fn known_differences(self) -> &'static [KnownDifference] {
         match self {
             Self::Etcd37 => &known::ETCDD_AND_3_7,
@@ -74,11 +74,11 @@ impl Reference {
         self.compare_results(script, &ours, &theirs)
     }
 
-    /// Runs a script on the reference after etcdd has answered it.
+    /// Runs a script on the reference, given etcdd's results for the same script.
     ///
-    /// Steps that the reference is known not to support are skipped. For watches of 3.5.1, this
-    /// waits until as many events have arrived as etcdd has sent. Its progress notifications are no
-    /// proof that all events have arrived, because they may overtake events.
+    /// Steps that the reference is known not to support are skipped. On a watch stream of 3.5.1,
+    /// this waits until as many events have arrived as etcdd has sent. The progress notifications
+    /// of 3.5.1 do not prove that all events have arrived, because they may overtake events.
     pub(crate) fn run_after(self, script: &Script, ours: &[StepResult]) -> Vec<StepResult> {
         let mut session = Session::start(&self.server(), &script.flags);
         let mut results = Vec::with_capacity(ours.len());
@@ -91,7 +91,8 @@ impl Reference {
         results
     }
 
-    /// Compares the answers to a script. Returns the first difference that is not a known one.
+    /// Compares two servers' results for a script. Returns the first difference that is not a known
+    /// one.
     pub(crate) fn compare_results(
         self,
         script: &Script,
@@ -101,7 +102,7 @@ impl Reference {
         self.compare_results_via(Route::from_env(), script, ours, theirs)
     }
 
-    /// The same, if etcdd has answered by this route.
+    /// Like `compare_results`, for requests that reached etcdd via `route`.
     pub(crate) fn compare_results_via(
         self,
         route: Route,
@@ -110,7 +111,8 @@ impl Reference {
         theirs: &[StepResult],
     ) -> Result<(), Box<Difference>> {
         assert_eq!(ours.len(), theirs.len(), "each step has an answer");
-        // The answer after the last step has the rest of all streams, which an ended one lacks.
+        // The extra result after the last step holds the remaining messages of all watch streams. A
+        // stream that the proxy has closed lacks them, so that result is not compared then.
         let has_ended = ours.iter().any(known::is_closed_by_proxy);
         let compared = if has_ended { script.steps.len() } else { ours.len() };
         for (at, (ours, theirs)) in ours.iter().zip(theirs).enumerate().take(compared) {

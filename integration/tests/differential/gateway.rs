@@ -12,13 +12,17 @@ use crate::compare::Reference;
 
 const REQUESTS: &str = include_str!("gateway.txt");
 
-/// Texts that are sent to every path except [`EXCLUDED_PATHS`]. Most of them are malformed.
+/// Request bodies that are sent to every path except [`EXCLUDED_PATHS`]. Most are malformed.
 const ODD_BODIES: [&str; 12] =
     ["", " ", "{", "}", "[]", "null", "1", "\"x\"", "nonsense", "{\"x\":1}x", "{\"x\"}", "{x:1}"];
 
-/// After an empty or malformed request, etcd's streams wait for the next one or end without an
-/// error. An empty request for a lock waits for ever if it is repeated. The snapshots of two
-/// servers differ. A lease without a TTL could expire before the leases are listed.
+/// Paths that do not get the odd bodies:
+///
+/// - After an empty or malformed request, etcd's streams wait for the next one or end without an
+///   error.
+/// - A second empty lock request blocks forever.
+/// - The snapshots of two servers differ.
+/// - A lease without a TTL could expire before the leases are listed.
 const EXCLUDED_PATHS: [&str; 7] = [
     "/v3/election/campaign",
     "/v3/election/observe",
@@ -29,10 +33,10 @@ const EXCLUDED_PATHS: [&str; 7] = [
     "/v3/watch",
 ];
 
-/// The levels of a nested transaction. JSON libraries often refuse a text that is as deep.
+/// The depth of a nested transaction. JSON libraries often reject a document this deep.
 const NESTING: usize = 45;
 
-/// Numbers from this one on are ids that the server has chosen.
+/// Numbers of at least this value are IDs that the server has generated.
 const GENERATED_ID_MIN: u64 = 1 << 40;
 
 /// Fields with values that always differ.
@@ -54,7 +58,7 @@ const VOLATILE: [&str; 10] = [
 struct Request<'a> {
     path: &'a str,
     text: &'a str,
-    /// How many lines of the answer are read.
+    /// The maximum number of response lines to read.
     lines_max: usize,
 }
 
@@ -97,8 +101,8 @@ fn json_gateway_responses_match_etcd() {
     println!("{} requests to the JSON gateway, the same answers", requests.len());
 }
 
-/// The answers of a new member: for each request the code, the content type and the lines, in which
-/// values that always differ are replaced.
+/// Sends the requests to a new member. Returns the status code, content type and normalized lines
+/// of each response.
 fn collect_responses(server: &Server, requests: &[Request<'_>]) -> Vec<String> {
     let cluster = Cluster::start_server(server, 1, &[]);
     let url = &cluster.members[0].client_url;
@@ -123,10 +127,10 @@ fn collect_responses(server: &Server, requests: &[Request<'_>]) -> Vec<String> {
     requests.iter().map(send).collect()
 }
 
-/// A line without white space, and without values that always differ.
+/// Removes white space, and the values that always differ, from a response line.
 fn normalize(line: &str) -> String {
     let Ok(mut value) = serde_json::from_str(line) else {
-        // The answer to a nested transaction is too deep for the library.
+        // The response to the nested transaction is too deep for `serde_json`.
         let levels = line.matches("response_txn").count();
         return if levels > 0 { format!("{levels} transactions") } else { line.to_owned() };
     };
@@ -140,7 +144,7 @@ fn normalize_value(value: &mut Value) {
         Value::Object(fields) => {
             fields.remove("raft_term");
             fields.remove("raftTerm");
-            // The parsers have different messages.
+            // The two JSON parsers have different error messages.
             let is_parse_error = |message: &Value| {
                 message.as_str().is_some_and(|text| !text.starts_with("etcdserver: "))
             };

@@ -42,44 +42,44 @@ const KINDS: [StepKind; 14] = [
 /// The number of steps between an alarm and its deactivation.
 const ALARMED_STEPS: usize = 6;
 
-/// The servers on which a script runs.
+/// The servers on which a script must be able to run.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum TargetServers {
-    /// All servers, also etcd 3.5.1. The script contains no step after which the data of 3.5.1
+    /// All servers, including etcd 3.5.1. The script contains no step after which the data of 3.5.1
     /// would differ from that of 3.7.
     All,
     /// Only etcd 3.7 and etcdd.
     Newest,
 }
 
-/// Generates the steps of a script one by one. It learns the existing revisions and watchers from
-/// the answers to earlier steps.
+/// Generates the steps of a script one by one. It tracks the existing revisions and watchers in the
+/// results of earlier steps.
 pub(crate) struct Generator {
     rng: Rng,
     targets: TargetServers,
-    /// Steps that are generated and not yet returned.
+    /// Steps that have been generated, but not yet returned.
     planned: VecDeque<Step>,
-    /// How many steps are still to be generated. One of them may plan several others.
+    /// The number of steps still to generate. Each may plan several others.
     steps_left: usize,
-    /// The server is killed when `left` has this value.
+    /// The server is killed when `steps_left` has this value.
     restart_at: usize,
-    /// The newest revision.
+    /// The current revision.
     revision: i64,
-    /// The newest compaction that succeeded.
+    /// The revision of the last successful compaction.
     compact_revision: i64,
-    /// How many leases were granted. Each lease has a different TTL.
+    /// The number of lease grants so far, which gives each lease a different TTL.
     grants: i64,
-    /// The ids of the watchers of each stream.
+    /// The watch IDs of each stream.
     watchers: BTreeMap<u8, Vec<i64>>,
-    /// How many steps follow before the active alarm is deactivated.
+    /// The number of steps until the active alarm is deactivated.
     alarm_steps_left: Option<usize>,
     /// The users, if authentication is enabled.
     accounts: Option<Accounts>,
 }
 
 impl Generator {
-    /// A generator for a script of at least this many steps. The server is killed once in the
-    /// middle.
+    /// Creates a generator for a script of at least this many steps. The server is killed once,
+    /// halfway through.
     pub(crate) fn new(seed: u64, steps: usize, targets: TargetServers) -> Self {
         Self {
             rng: Rng::with_seed(seed),
@@ -96,14 +96,14 @@ impl Generator {
         }
     }
 
-    /// A generator for a script with users, whose permissions change all the time.
+    /// Creates a generator for a script with users, whose permissions keep changing.
     pub(crate) fn with_accounts(seed: u64, steps: usize, targets: TargetServers) -> Self {
         let mut generator = Self::new(seed, steps, targets);
         generator.create_accounts();
         generator
     }
 
-    /// The next step; `None` when the script is complete.
+    /// Returns the next step, or `None` when the script is complete.
     pub(crate) fn next_step(&mut self) -> Option<Step> {
         while self.planned.is_empty() {
             if self.steps_left == 0 {
@@ -119,7 +119,7 @@ impl Generator {
         self.planned.pop_front()
     }
 
-    /// Processes the answer to a step.
+    /// Updates the generator's model of the server from the result of a step.
     pub(crate) fn observe(&mut self, step: &Step, result: &StepResult) {
         self.revision = self.revision.max(result.revision());
         if step.calls("KV.Compact") && result.error.is_none() {
@@ -152,7 +152,7 @@ impl Generator {
         self.planned.push_back(Step::call(method, request));
     }
 
-    /// Plans a restart. Watch streams end with the server, so their events are compared before.
+    /// Plans a restart. Watch streams close with the server, so their events are compared first.
     fn restart(&mut self) {
         self.settle_all();
         self.watchers.clear();
@@ -218,14 +218,14 @@ impl Generator {
         });
     }
 
-    /// A revision that can be read. Recent ones are more frequent.
+    /// Picks a revision that can be read. Recent ones are more frequent.
     fn readable_revision(&mut self) -> i64 {
         let first = self.compact_revision.max(1).min(self.revision);
         let from = if self.rng.bool() { first } else { first.max(self.revision - 10) };
         self.rng.i64(from..=self.revision)
     }
 
-    /// A revision that may also be compacted, in the future, or invalid.
+    /// Picks a revision that may also be compacted, in the future, or invalid.
     fn some_revision(&mut self) -> i64 {
         match self.rng.u8(0..20) {
             0 => self.revision + self.rng.i64(1..3),

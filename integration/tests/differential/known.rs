@@ -1,4 +1,6 @@
-//! The table of known differences between the servers, each with its reason.
+//! The known differences between etcdd and etcd, between etcd releases, and between etcdd's
+//! deployment modes. Each has its reason, and a workaround that keeps it from failing the
+//! comparison.
 
 use prost::Message;
 use prost_reflect::{DynamicMessage, ReflectMessage, Value};
@@ -10,9 +12,9 @@ use crate::step_result::StepResult;
 
 /// A known difference between two servers.
 pub(crate) struct KnownDifference {
-    /// What differs.
+    /// A description of the difference.
     pub(crate) what: &'static str,
-    /// Why the servers differ.
+    /// The reason why the servers differ.
     pub(crate) reason: &'static str,
     /// How the comparison ignores the difference.
     workaround: Workaround,
@@ -23,11 +25,11 @@ enum Workaround {
     /// The generator creates no such request, because the data of the servers would differ
     /// afterwards.
     Avoid,
-    /// This function makes the answers of etcdd and the reference equal if they only differ in this
-    /// point.
+    /// This function makes the results of etcdd and the reference equal if this is their only
+    /// difference.
     Normalize(fn(&Step, &mut StepResult, &mut StepResult)),
     /// The reference skips the steps for which this function returns true. Its second argument is
-    /// the answer of etcdd. Only steps that change no data may be skipped.
+    /// etcdd's result. Only steps that change no data may be skipped.
     Skip(fn(&Step, &StepResult) -> bool),
 }
 
@@ -183,7 +185,7 @@ pub(crate) const PROXY_AND_MEMBER: [KnownDifference; 5] = [
     },
 ];
 
-/// The differences between a cluster with a journal and a cluster with a quorum.
+/// The differences between a cluster whose log is a journal in PostgreSQL, and a Raft cluster.
 pub(crate) const JOURNAL_AND_RAFT: [KnownDifference; 2] = [
     KnownDifference {
         what: "`MemberAdd` and `MemberPromote`, if the caller may change members",
@@ -210,7 +212,7 @@ pub(crate) const JOURNAL_AND_RAFT: [KnownDifference; 2] = [
     },
 ];
 
-/// The further differences of a cluster with a journal, once its member was restarted.
+/// Additional differences of a journal cluster after its member has restarted.
 pub(crate) const RESTARTED_JOURNAL_AND_RAFT: [KnownDifference; 2] = [
     KnownDifference {
         what: "a killed member in the list of members, without peer URLs",
@@ -240,7 +242,7 @@ pub(crate) const RESTARTED_JOURNAL_AND_RAFT: [KnownDifference; 2] = [
     },
 ];
 
-/// Removes these members from the lists in an answer.
+/// Removes the matching members from the member lists in a result.
 fn remove_members(result: &mut StepResult, is_removed: impl Fn(&Value) -> bool) {
     for message in &mut result.messages {
         if let Some(Value::List(members)) = message.get_field_by_name_mut("members") {
@@ -351,8 +353,8 @@ pub(crate) const ETCD_3_7_AND_3_5: [KnownDifference; 14] = [
     },
 ];
 
-/// From this number of bytes on, a history is long. The responses of shorter histories must be
-/// split alike.
+/// A watch history of more than this many bytes counts as long. Both servers must split shorter
+/// histories into the same responses.
 const HISTORY_LEN_MIN: usize = 1 << 20;
 
 /// The errors for callers without permission.
@@ -375,12 +377,12 @@ const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 const OLD_REVISION: &str = "etcdserver: revision of auth store is old";
 
 impl KnownDifference {
-    /// Whether the reference skips this step.
+    /// Returns whether the reference skips this step.
     pub(crate) fn skips(&self, step: &Step, ours: &StepResult) -> bool {
         matches!(self.workaround, Workaround::Skip(skip) if skip(step, ours))
     }
 
-    /// Removes this difference from two answers.
+    /// Removes this difference from two results.
     pub(crate) fn normalize(&self, step: &Step, ours: &mut StepResult, theirs: &mut StepResult) {
         if let Workaround::Normalize(normalize) = self.workaround {
             normalize(step, ours, theirs);
@@ -413,7 +415,7 @@ fn merge_events(result: &mut StepResult) {
         .collect();
 }
 
-/// Whether a response continues with another revision than the previous one.
+/// Returns whether `next` starts with a different revision than `last` ends with.
 fn follows(last: &WatchResponse, next: &WatchResponse) -> bool {
     let revision = |event: &Event| event.kv.as_ref().map(|kv| kv.mod_revision);
     match (last.events.last(), next.events.first()) {
@@ -426,12 +428,12 @@ fn has_error(result: &StepResult, text: &str) -> bool {
     result.error.as_ref().is_some_and(|error| error.message == text)
 }
 
-/// Whether the proxy has ended this watch stream, because the cluster denies its caller.
+/// Returns whether the proxy has closed this watch stream, because the cluster denies its caller.
 pub(crate) fn is_closed_by_proxy(result: &StepResult) -> bool {
     DENIED.iter().any(|text| has_error(result, &format!("a call to the cluster failed: {text}")))
 }
 
-/// Clears fields of all messages of a type, at any depth of the answer.
+/// Clears these fields in all messages of a type, at any nesting depth.
 fn clear(result: &mut StepResult, kind: &str, fields: &[&str]) {
     result.messages.iter_mut().for_each(|message| clear_in(message, kind, fields));
 }

@@ -10,16 +10,16 @@ use proto::etcdserverpb::{
 
 use crate::script::{Script, Step};
 
-/// More revisions than one response to a watcher contains.
+/// More revisions than fit into one watch response.
 const REVISIONS: usize = 1_105;
 
-/// A few values of this length exceed the maximum size of a fragment of a watch response.
+/// A few values of this length exceed the maximum size of a watch response fragment.
 const VALUE_LEN: usize = 900_000;
 
-/// Lengths of values that exceed the limit for requests and the limit for gRPC messages.
+/// Value lengths that exceed the request size limit and the gRPC message size limit.
 const TOO_LONG: [usize; 2] = [1_600_000, 2_200_000];
 
-/// The script.
+/// Builds the script.
 pub(crate) fn script() -> Script {
     let mut steps = Vec::new();
     for number in 0..REVISIONS {
@@ -34,8 +34,8 @@ pub(crate) fn script() -> Script {
     for number in 0..5 {
         steps.push(put(&format!("large/{number}"), VALUE_LEN));
     }
-    // Each watcher has its own stream. Answers to progress requests pile up behind a large
-    // response, and etcd can send them after it has created the next watcher.
+    // Each watcher has its own stream. Progress responses pile up behind a large response, and etcd
+    // can send them after it has created the next watcher.
     for (stream, fragment) in [(2, true), (9, false)] {
         steps.extend([watch(stream, "large/", first, fragment), Step::Settle { stream }]);
     }
@@ -55,8 +55,8 @@ pub(crate) fn script() -> Script {
     Script { steps, ..Script::default() }
 }
 
-/// Keys around the limits of engines that differ only in their last byte. The first put has the
-/// revision `first`.
+/// Returns steps with keys whose lengths are around the storage engines' limits, and that differ
+/// only in their last byte. The first put gets the revision `first`.
 fn long_keys(first: i64) -> Vec<Step> {
     const LEASE: i64 = 7;
     let key = |len: usize, last: char| format!("long/{}{last}", "\0".repeat(len - 6));
@@ -91,7 +91,7 @@ fn put(key: &str, value_len: usize) -> Step {
     Step::call("KV.Put", &PutRequest { key, value, ..PutRequest::default() })
 }
 
-/// A transaction with two puts. Its size is close to the limit for requests.
+/// Returns a transaction with two puts, whose size is close to the request size limit.
 fn two_large_puts() -> Step {
     let put = |key: &'static str| {
         let (key, value) = (key.into(), vec![b'v'; VALUE_LEN * 3 / 4].into());
@@ -120,7 +120,7 @@ fn watch(stream: u8, prefix: &'static str, start_revision: i64, fragment: bool) 
     Step::watch(stream, &WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) })
 }
 
-/// The interval of all keys with a prefix that ends with `/`. The character after `/` is `0`.
+/// Returns the key range for a prefix that ends with `/`. The character after `/` is `0`.
 fn prefix_range(prefix: &'static str) -> (Bytes, Bytes) {
     let end = format!("{}0", prefix.trim_end_matches('/'));
     (prefix.into(), end.into())

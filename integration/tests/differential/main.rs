@@ -1,27 +1,31 @@
-//! Runs the same scripts on etcd and on etcdd, and compares the answers. They must be equal, except
-//! for values that always differ: ids, addresses, terms, sizes and times.
+//! Differential tests: runs the same scripts of requests on etcd and on etcdd, and compares the
+//! responses. They must be equal, except for values that always differ: IDs, addresses, terms,
+//! sizes and times.
 //!
 //! ```text
-//!   seed ──► Generator ──► Script ──► Session ──► etcd 3.7.5 ──► answers ─┐
-//!            kept scripts ──┘   ├───► Session ──► etcdd ───────► answers ─┼─► equal, or known,
-//!                               └───► Session ──► etcd 3.5.1 ──► answers ─┘   or reported
+//!   seed ──► Generator ──► Script ──► Session ──► etcd 3.7.5 ──► results ─┐
+//!           saved scripts ──┘   ├───► Session ──► etcdd ───────► results ─┼─► equal, or known,
+//!                               └───► Session ──► etcd 3.5.1 ──► results ─┘   or reported
 //! ```
 //!
-//! A script is generated while etcd 3.7 answers it, so it can refer to existing revisions. Each
-//! server starts with no data, has one member, and is killed once in the middle of a generated
-//! script. Where 3.5.1 and 3.7 differ, etcdd must behave like 3.7. `known.rs` lists these
+//! A script is generated while it runs on etcd 3.7, so it can refer to existing revisions. Each
+//! server is a single member that starts with no data, and is killed once in the middle of a
+//! generated script. Where 3.5.1 and 3.7 differ, etcdd must behave like 3.7. `known.rs` lists these
 //! differences with their reasons.
 //!
 //! `permissions.rs` has scripts that send every request as every kind of caller. `gateway.rs` sends
-//! requests to the JSON gateways. `mixed.rs` runs generated scripts on clusters of both programs.
-//! `wire.rs` compares headers, trailers and compression.
+//! requests to the JSON gateways. `mixed.rs` runs generated scripts on clusters with both etcd and
+//! etcdd members. `wire.rs` compares headers, trailers and compression.
 //!
-//! `ETCDD_DIFFERENTIAL_SEEDS=<first>..<end>` selects other seeds, and `ETCDD_DIFFERENTIAL_STEPS`
-//! sets the length of the scripts. If there is a difference, the test shortens the script and
-//! writes it to a file. Once the difference is fixed, add this file to `scripts/`.
-//! `ETCDD_DIFFERENTIAL_SCRIPTS=<folder>` runs the scripts of another folder.
-//! `ETCDD_DIFFERENTIAL_PROXY=1` sends the requests of all scripts to etcdd through its gRPC proxy.
-//! `ETCDD_DIFFERENTIAL_JOURNAL=1` runs all scripts on a member with a journal in PostgreSQL.
+//! If there is a difference, the test shrinks the script and writes it to a file. Once the
+//! difference is fixed, add this file to `scripts/`. Environment variables change what runs:
+//!
+//! - `ETCDD_DIFFERENTIAL_SEEDS=<first>..<end>` selects other seeds.
+//! - `ETCDD_DIFFERENTIAL_STEPS` sets the length of the scripts.
+//! - `ETCDD_DIFFERENTIAL_SCRIPTS=<directory>` runs the scripts in another directory.
+//! - `ETCDD_DIFFERENTIAL_PROXY=1` sends all requests to etcdd through its gRPC proxy.
+//! - `ETCDD_DIFFERENTIAL_JOURNAL=1` runs all scripts on a member whose log is in PostgreSQL (a
+//!   journal).
 
 mod callers;
 mod calls;
@@ -69,11 +73,11 @@ const STEPS: usize = 1_000;
 const SEEDS_WITH_ACCOUNTS: Range<u64> = 0..3;
 const STEPS_WITH_ACCOUNTS: usize = 600;
 
-/// The kept scripts that always run through the proxy too.
+/// The saved scripts that always run through the proxy too.
 const SCRIPTS_FOR_PROXY: [&str; 4] =
     ["elections", "lease_keeps_keys", "locks_are_held_in_order", "permissions_of_roles"];
 
-/// The kept scripts that always run on a journal too.
+/// The saved scripts that always run on a journal too.
 const SCRIPTS_FOR_JOURNAL: [&str; 6] = [
     "alarm_needs_no_name",
     "elections",
@@ -83,15 +87,16 @@ const SCRIPTS_FOR_JOURNAL: [&str; 6] = [
     "permissions_of_roles",
 ];
 
-/// The steps of the generated script that always takes each of these routes.
+/// The length of the generated script that always runs through the proxy and on a journal.
 const STEPS_FOR_ROUTE: usize = 300;
 
 /// A script with this line does not run on etcd 3.5.1, because of a known difference.
 const NEWEST_ONLY: &str = "# 3.7 only";
 
 /// A script with this line needs some steps to happen before a token or a lease expires. A stalled
-/// server spoils it, so it is repeated after a difference. But the steps between its `next` and its
-/// last step must see the expiry, which no stall can prevent.
+/// server can break that, so the script is retried after a difference. A difference between its
+/// `next` step and its last step is not retried: those steps must see the expiry, which no stall
+/// can prevent.
 const EXPIRING: &str = "# depends on expiry";
 
 /// The number of scripts that run at the same time. A server gets one request at a time, and mostly
@@ -109,7 +114,7 @@ fn generated_scripts_match_etcd() {
     }
 }
 
-/// Users, roles and permissions that change all the time, and requests of these users.
+/// Users, roles and permissions keep changing, while these users send requests.
 #[test]
 fn generated_scripts_with_accounts_match_etcd() {
     let steps = steps_or(STEPS_WITH_ACCOUNTS);
@@ -144,7 +149,8 @@ fn large_requests_and_responses_match_etcd() {
     }
 }
 
-/// The scripts in `scripts/`. Some have found a difference before, and some are written by hand.
+/// Runs the scripts in `scripts/`. Some are regression tests for a difference, and some are written
+/// by hand.
 #[test]
 fn saved_scripts_match_etcd() {
     let dir =
@@ -167,7 +173,7 @@ fn scripts_match_etcd_on_a_journal() {
     check_route(Route::Journal, &SCRIPTS_FOR_JOURNAL);
 }
 
-/// Runs these kept scripts and a generated one by a route.
+/// Runs these saved scripts and a generated one via `route`.
 fn check_route(route: Route, saved: &[&str]) {
     let reference = Reference::Etcd37;
     let check = |name: &str, script: &Script, theirs: &[StepResult]| {
@@ -192,7 +198,7 @@ fn saved_scripts_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/differential/scripts")
 }
 
-/// Processes the items, a few at the same time. After an error, some of the others may be left out.
+/// Processes the items on a few threads. After an error, some of the others may be skipped.
 fn for_each_parallel<T: Send>(
     items: impl IntoIterator<Item = T, IntoIter: Send>,
     process: impl Fn(T) -> Result<(), String> + Sync,
@@ -215,7 +221,7 @@ fn for_each_parallel<T: Send>(
     assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
 
-/// The seeds that a variable selects, or these.
+/// Returns the seeds from `ETCDD_DIFFERENTIAL_SEEDS`, or `default`.
 fn seeds_or(default: Range<u64>) -> Range<u64> {
     env::var("ETCDD_DIFFERENTIAL_SEEDS").map_or(default, |text| {
         let (first, end) = text.split_once("..").expect("seeds are <first>..<end>");
@@ -223,7 +229,7 @@ fn seeds_or(default: Range<u64>) -> Range<u64> {
     })
 }
 
-/// The number of steps that a variable sets, or this one.
+/// Returns the number of steps from `ETCDD_DIFFERENTIAL_STEPS`, or `default`.
 fn steps_or(default: usize) -> usize {
     env::var("ETCDD_DIFFERENTIAL_STEPS")
         .map_or(default, |text| usize::try_from(number(&text)).expect("a script fits into memory"))
@@ -297,7 +303,7 @@ fn check_script_file(path: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Generates a script for a server with these flags. Returns it with the answers of etcd 3.7.
+/// Generates a script for a server with these flags. Returns it with the results from etcd 3.7.
 fn generate_script(mut generator: Generator, flags: Vec<String>) -> (Script, Vec<StepResult>) {
     let mut session = Session::start(&Reference::Etcd37.server(), &flags);
     let mut script = Script { flags, steps: Vec::new() };
@@ -312,7 +318,7 @@ fn generate_script(mut generator: Generator, flags: Vec<String>) -> (Script, Vec
     (script, results)
 }
 
-/// Shortens a script that has shown a difference, and writes it to a file. Returns a report.
+/// Shrinks a script that has shown a difference, and writes it to a file. Returns a report.
 fn report(
     name: &str,
     reference: Reference,

@@ -1,9 +1,10 @@
-//! Generated scripts run on a cluster of etcd and etcdd, through each member in turn. Afterwards
-//! all members must have the same revision, hash, leases, alarms and revision of users and roles.
-//! One script runs in the same way on three members of a journal.
+//! Runs generated scripts on a mixed cluster of etcd and etcdd, rotating the member that receives
+//! the requests. Afterwards, all members must have the same revision, hash, leases, alarms and auth
+//! revision. One script runs in the same way on three members that share a journal (a log in
+//! PostgreSQL).
 //!
 //! `ETCDD_MIXED=all` selects more seeds and every version of etcd. That needs `integration/setup
-//! migration`. A version in place of `all`, such as `3.4`, selects these seeds for it alone.
+//! migration`. A version in place of `all`, such as `3.4`, runs these seeds for only that version.
 
 use std::env;
 
@@ -24,10 +25,10 @@ use crate::session::Session;
 
 const MEMBERS: usize = 3;
 
-/// The number of steps that are sent through one member before the next one has its turn.
+/// The number of steps that are sent to one member before switching to the next.
 const STEPS_PER_MEMBER: usize = 40;
 
-/// The releases, the end of the seeds and the number of steps: by default, and of a full run.
+/// The etcd releases, the number of seeds and the number of steps, for a default and a full run.
 const DEFAULT_RUN: (&[&str], u64, usize) = (&["3.6"], 1, 400);
 const FULL_RUN: (&[&str], u64, usize) = (&["3.7", "3.6", "3.5", "3.4.23"], 6, 1_000);
 
@@ -38,7 +39,7 @@ enum ScriptKind {
     WithAccounts,
 }
 
-/// What all members must agree on.
+/// The state on which all members must agree.
 #[derive(Debug, Eq, PartialEq)]
 struct MemberState {
     revision: i64,
@@ -70,7 +71,7 @@ fn a_generated_script_leaves_equal_states_on_a_journal() {
     }
 }
 
-/// The releases of etcd that `ETCDD_MIXED` selects.
+/// Returns the etcd releases that `ETCDD_MIXED` selects.
 pub(crate) fn releases() -> Vec<&'static str> {
     let Some(chosen) = chosen() else { return DEFAULT_RUN.0.to_vec() };
     let prefix = if chosen == "all" { "" } else { &chosen };
@@ -88,7 +89,7 @@ fn run_all(kind: ScriptKind) {
     let (_, seeds, steps) = if chosen().is_some() { FULL_RUN } else { DEFAULT_RUN };
     for release in releases() {
         let etcd = Server::at(Tools::installed().etcd(release));
-        // A cluster with etcd 3.4 cannot have authentication while it is open.
+        // A mixed cluster with etcd 3.4 does not support authentication.
         if kind == ScriptKind::Plain || etcd.version >= (3, 5, 0) {
             for seed in crate::seeds_or(0..seeds) {
                 run(start(&etcd, kind, seed), &etcd, kind, seed, crate::steps_or(steps));
@@ -97,7 +98,7 @@ fn run_all(kind: ScriptKind) {
     }
 }
 
-/// Runs a script on a cluster whose oldest program is `etcd`.
+/// Runs a script on a cluster. `etcd` is the oldest server release among its members.
 fn run(cluster: Cluster, etcd: &Server, kind: ScriptKind, seed: u64, steps: usize) {
     let name = format!("etcd {}, {kind:?}, seed {seed}", etcd.minor_version());
     println!("{name}");
@@ -123,7 +124,8 @@ fn run(cluster: Cluster, etcd: &Server, kind: ScriptKind, seed: u64, steps: usiz
         }
     }
     assert!(revision > 1, "{name}: no write has succeeded");
-    // A compaction can be unfinished, and a short lease can expire between two reads.
+    // Retry, because a compaction can be in progress, and a short lease can expire between two
+    // reads.
     eventually(WAIT_MAX, &format!("{name}: equal states"), || {
         let states = (0..MEMBERS).map(|position| state(&mut session, position, kind));
         let states = states.collect::<Result<Vec<MemberState>, String>>()?;
@@ -133,7 +135,7 @@ fn run(cluster: Cluster, etcd: &Server, kind: ScriptKind, seed: u64, steps: usiz
 }
 
 /// Starts a cluster whose first member runs etcd, and whose second one runs etcdd. The seed chooses
-/// the third member's program, the tokens, and the first leader.
+/// the third member's binary, the token type, and the first leader.
 fn start(etcd: &Server, kind: ScriptKind, seed: u64) -> Cluster {
     let has_web_tokens = kind == ScriptKind::WithAccounts && seed % 3 == 2;
     let tokens =
@@ -147,13 +149,13 @@ fn start(etcd: &Server, kind: ScriptKind, seed: u64) -> Cluster {
     cluster
 }
 
-/// The step as it is sent through a member that runs `through`; `None` if it is left out. This
-/// removes the cases in which members of etcd differ from each other, or crash.
+/// Adapts a step for a member that runs the server `through`, or returns `None` to skip it. This
+/// removes the cases in which etcd members diverge from each other, or crash.
 fn adapt(step: Step, etcd: &Server, through: &Server, kind: ScriptKind) -> Option<Step> {
     let has_accounts = kind == ScriptKind::WithAccounts;
     // Watchers change no state.
     let is_watch = matches!(step, Step::Watch { .. } | Step::Settle { .. });
-    // The comparison at the end needs root.
+    // The final comparison must be able to authenticate as root.
     let locks_out = step.calls("Auth.UserChangePassword")
         && step.request::<AuthUserChangePasswordRequest>().name == "root";
     // During an alarm, 3.5 checks no permissions, and 3.4 applies nested puts.
@@ -165,7 +167,7 @@ fn adapt(step: Step, etcd: &Server, through: &Server, kind: ScriptKind) -> Optio
     if through.version >= (3, 7, 0) || !step.calls("KV.Txn") {
         return Some(step);
     }
-    // Up to 3.6, only the member that answers a transaction checks its outermost ranges.
+    // Up to 3.6, only the member that receives a transaction checks its top-level range operations.
     let cannot_fail = |operation: &RequestOp| match &operation.request {
         Some(Request::RequestRange(range)) => range.revision == 0 && !has_accounts,
         _ => true,
@@ -176,7 +178,8 @@ fn adapt(step: Step, etcd: &Server, through: &Server, kind: ScriptKind) -> Optio
     Some(Step::call("KV.Txn", &txn))
 }
 
-/// Whether a sort order or a sort target has no name, and is therefore printed as a number.
+/// Returns whether a sort order or sort target is an unknown enum value, which is printed as a
+/// number.
 fn has_invalid_sort(step: &Step) -> bool {
     let text = step.to_string();
     ["sort_order:", "sort_target:"].iter().any(|field| {
@@ -197,7 +200,8 @@ fn state(session: &mut Session, position: usize, kind: ScriptKind) -> Result<Mem
     if alarms.contains(&AlarmType::Corrupt.into()) {
         return Err(format!("member {position} reports {raised:?}"));
     }
-    // After a compaction at revision 0, a request without a revision gets the hash of that time.
+    // After a compaction at revision 0, a request without a revision returns the hash from the time
+    // of that compaction, so pass the revision explicitly.
     let newest = HashKvRequest { revision: read.header.map_or(0, |header| header.revision) };
     let hash: HashKvResponse = call(session, "Maintenance.HashKV", &newest)?;
     let listed: LeaseLeasesResponse =

@@ -1,8 +1,8 @@
-//! Scripts that send every request as every kind of caller.
+//! Builds scripts that check permissions by sending every request as every kind of caller.
 //!
-//! The first part of a script calls every method. Its requests are in the file `requests`. The
-//! second part sends every operation on keys, alone and in each position of a transaction, for keys
-//! and ranges inside, at the edge and outside of the caller's permissions (`keys.rs`).
+//! A script first calls every method, with the requests in the file `permissions/requests`. It then
+//! sends every KV operation, alone and in each position of a transaction, for keys and ranges
+//! inside, at the edge and outside of the caller's permissions (`keys.rs`).
 
 mod keys;
 
@@ -15,21 +15,22 @@ use crate::script::{Script, Step};
 /// The requests for all methods.
 const REQUESTS: &str = include_str!("permissions/requests");
 
-/// The number of the first caller. The leases of [`DATA`] have smaller ones.
+/// Each caller has a number that replaces `<n>` in its requests. The numbers start here, above the
+/// lease IDs of [`DATA`].
 const FIRST_CALLER_NUMBER: usize = 10;
 
-/// How a server recognizes callers.
+/// How a server authenticates callers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum AuthMethod {
-    /// By tokens that the server remembers.
+    /// With tokens that the server stores.
     SimpleTokens,
-    /// By signed tokens. They are outdated as soon as a user, a role or a permission changes.
+    /// With signed tokens. They are outdated as soon as a user, a role or a permission changes.
     JsonWebTokens,
-    /// By certificates.
+    /// With client certificates.
     Certificates,
 }
 
-/// Creates users and roles, and enables authentication. Requests change the role `spare`. They
+/// Creates users and roles, and enables authentication. Later requests modify the role `spare`, and
 /// delete the user and the role `leaver`.
 const ACCOUNTS: &str = r#"
     Auth.UserAdd name:"root",password:"root"
@@ -47,7 +48,7 @@ const ACCOUNTS: &str = r#"
     Auth.AuthEnable
 "#;
 
-/// Gets new tokens. The one of `former` is outdated, because the password changes afterwards.
+/// Gets new tokens. The token of `former` is outdated, because its password changes afterwards.
 const SIGN_IN: &str = r#"
     Auth.Authenticate name:"former",password:"former"
     Auth.Authenticate name:"root",password:"root"
@@ -72,8 +73,8 @@ const DATA: &str = r#"
     KV.Put key:"other/revoked",lease:4
 "#;
 
-/// Callers that are recognized by tokens. Root comes last, because its requests change what the
-/// requests of the others refer to.
+/// Callers that authenticate with tokens. Root comes last, because its requests modify the data
+/// that the other callers' requests refer to.
 const TOKEN_CALLERS: [&str; 8] = [
     "as",
     "token wrong",
@@ -85,8 +86,8 @@ const TOKEN_CALLERS: [&str; 8] = [
     "bearer root",
 ];
 
-/// Callers that are recognized by certificates. The server knows no user `stranger`. `as guest`
-/// sends a token over the connection of `owner`.
+/// Callers that authenticate with certificates. The server has no user `stranger`. `as guest` sends
+/// a token over the connection of `owner`.
 const CERTIFICATE_CALLERS: [&str; 6] = [
     "certificate",
     "certificate stranger",
@@ -96,21 +97,21 @@ const CERTIFICATE_CALLERS: [&str; 6] = [
     "certificate root",
 ];
 
-/// Callers that send every operation on keys. Root may do everything, but the shape of a request
-/// can still be invalid.
+/// Callers that send every KV operation. Root may do everything, but a request can still be
+/// malformed.
 const KV_TOKEN_CALLERS: [&str; 6] =
     ["as", "token wrong", "as former", "as guest", "as patchwork", "as root"];
 
-/// The same with certificates.
+/// Callers that send every KV operation, and authenticate with certificates.
 const KV_CERTIFICATE_CALLERS: [&str; 3] =
     ["certificate stranger", "certificate guest", "certificate patchwork"];
 
 impl AuthMethod {
-    /// The flags of such a server.
+    /// Returns the server flags that enable this method.
     pub(crate) fn flags(self) -> Vec<String> {
         match self {
             Self::SimpleTokens => Vec::new(),
-            // This signature method accepts any file as its key.
+            // HS256 accepts any file as its key.
             Self::JsonWebTokens => {
                 vec!["--auth-token=jwt,sign-method=HS256,priv-key=Cargo.toml".to_owned()]
             }
@@ -133,7 +134,7 @@ impl AuthMethod {
     }
 }
 
-/// The script for a server that recognizes callers in this way.
+/// Builds the script for a server with this authentication method.
 pub(crate) fn script(auth_method: AuthMethod) -> Script {
     let mut script = Script { flags: auth_method.flags(), steps: Vec::new() };
     let mut add = |text: &str| script.steps.extend(parse(text));
@@ -150,7 +151,7 @@ pub(crate) fn script(auth_method: AuthMethod) -> Script {
             add(&requests.replace("<url>", &unused_url));
         }
         if name.starts_with("Auth.") {
-            // Some of these requests disable authentication or outdate all tokens.
+            // Some of these requests disable authentication or invalidate all tokens.
             add("as root\nAuth.AuthEnable");
             add(SIGN_IN);
         }
@@ -159,21 +160,21 @@ pub(crate) fn script(auth_method: AuthMethod) -> Script {
     script
 }
 
-/// The name of a method as in scripts, made from its HTTP path.
+/// Returns a method's name in scripts, such as `KV.Put`, from its HTTP path.
 fn name_of(method: Method) -> String {
     let (service, name) = method.path().rsplit_once('/').expect("a path names a method");
     let (_, service) = service.rsplit_once('.').expect("a service is in a package");
     format!("{service}.{name}")
 }
 
-/// The lines of [`REQUESTS`] that call this method.
+/// Returns the lines of [`REQUESTS`] that call this method.
 fn requests(name: &str) -> String {
     let mut chosen = String::new();
     let mut is_chosen = false;
     for line in REQUESTS.lines().filter(|line| !line.starts_with('#')) {
         let head = line.split([' ', '@']).next().unwrap_or_default();
         match head {
-            // Belongs to the call before it.
+            // A `next` step belongs to the preceding call.
             "next" => {}
             "Watch" => is_chosen = name == "Watch.Watch",
             head => is_chosen = name == head,

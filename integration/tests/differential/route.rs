@@ -1,4 +1,5 @@
-//! The way by which requests reach etcdd.
+//! How a script's requests reach etcdd: directly, through its gRPC proxy, or at a member that keeps
+//! its log in PostgreSQL (a journal).
 
 use std::env;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,26 +12,27 @@ use parking_lot::Mutex;
 use crate::known::{self, KnownDifference};
 use crate::script::Step;
 
-/// The proxy shows the members in their list, and accepts messages as long as a member does.
+/// With these flags, the proxy returns the real member list, and accepts messages as large as a
+/// member does.
 const PROXY_FLAGS: [&str; 2] = ["--advertise-client-url=", "--max-send-bytes=2097152"];
 
-/// A journal's leader steps down if its database stalls for an election timeout. With this one, the
-/// minimum TTL is still one second, as for the other servers.
+/// A journal's leader steps down if its database stalls for an election timeout. With this timeout,
+/// the minimum lease TTL is still one second, as for the other servers.
 const JOURNAL_ELECTION_TIMEOUT: &str = "--election-timeout=600";
 
-/// The way of the requests of a script.
+/// The route that a script's requests take.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Route {
-    /// To the member.
+    /// Directly to the member.
     Direct,
     /// To a member whose journal is in PostgreSQL.
     Journal,
-    /// Through the gRPC proxy of etcdd.
+    /// Through etcdd's gRPC proxy.
     Proxy,
 }
 
 impl Route {
-    /// The route to etcdd that the environment chooses.
+    /// Returns the route to etcdd that the environment variables select.
     pub(crate) fn from_env() -> Self {
         let is_set = |name: &str| env::var_os(name).is_some_and(|value| value == "1");
         match (is_set("ETCDD_DIFFERENTIAL_JOURNAL"), is_set("ETCDD_DIFFERENTIAL_PROXY")) {
@@ -41,12 +43,12 @@ impl Route {
         }
     }
 
-    /// The route to this server. A reference is always asked directly.
+    /// Returns the route to this server. Requests to etcd are always sent directly.
     pub(crate) fn for_server(server: &Server) -> Self {
         if server.is_etcdd() { Self::from_env() } else { Self::Direct }
     }
 
-    /// The differences that this route adds after these steps.
+    /// Returns the known differences that this route adds, once the `earlier` steps have run.
     pub(crate) fn known_differences(
         self,
         earlier: &[Step],
@@ -66,7 +68,8 @@ pub(crate) fn start_proxy(url: &str) -> Relay {
     Relay::proxy(Server::under_test(), &[url.to_owned()], &PROXY_FLAGS)
 }
 
-/// The database of all journals, with a synchronous standby. It runs while a caller keeps it.
+/// Returns the PostgreSQL server that all journals share, with a synchronous standby. It runs as
+/// long as a caller holds a reference.
 pub(crate) fn database() -> Arc<Postgres> {
     static RUNNING: Mutex<Weak<Postgres>> = Mutex::new(Weak::new());
     let mut running = RUNNING.lock();

@@ -1,20 +1,20 @@
 //! Scripts: sequences of requests to a server, and their text format.
 //!
-//! Each line is a step. Lines that begin with `#` are comments. Requests are in the text format of
-//! protobuf:
+//! Each line is a step. Lines that start with `#` are comments. Requests are in protobuf's text
+//! format:
 //!
 //! ```text
 //! KV.Put key:"a",value:"1"        sends a request and reads all its responses
 //! Watch@1 create_request{key:"a"} sends a request on watch stream 1 and waits for its response
 //! settle@1                        waits for all events that the watchers of the stream must get
-//! Lock.Lock@1 name:"a",lease:1    starts call 1, and waits until it has answered or written a key
+//! Lock.Lock@1 name:"a",lease:1    starts call 1, and waits until it responds or writes a key
 //! next@1                          waits for the next response to call 1, or for its end
 //! cancel@1                        cancels call 1
 //! restart                         kills the server and starts it again; streams and calls end
 //! ```
 //!
-//! These steps choose who sends the requests that follow. A watch stream keeps the caller that has
-//! opened it.
+//! The following steps select the caller of later requests. A watch stream keeps the caller that
+//! has opened it.
 //!
 //! ```text
 //! as alice                        the user alice, with the newest token that the server has issued
@@ -72,7 +72,7 @@ pub(crate) enum Step {
         /// The stream.
         stream: u8,
     },
-    /// Starts a call, and waits until it has answered or written a key.
+    /// Starts a call in the background, and waits until it responds or writes a key.
     Start {
         /// The number by which later steps refer to the call.
         call: u8,
@@ -93,36 +93,36 @@ pub(crate) enum Step {
 /// A sequence of steps.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Script {
-    /// Additional flags of the server.
+    /// Additional server flags.
     pub(crate) flags: Vec<String>,
     /// The steps.
     pub(crate) steps: Vec<Step>,
 }
 
 impl Step {
-    /// A call of a method such as `KV.Put`.
+    /// Creates a step that calls a method such as `KV.Put`.
     pub(crate) fn call(method: &str, request: &impl Message) -> Self {
         let method = method_named(method).expect("the method exists");
         let request = decode_dynamic(method.input(), &request.encode_to_vec());
         Self::Call { method, request }
     }
 
-    /// A request on a watch stream.
+    /// Creates a step that sends a request on a watch stream.
     pub(crate) fn watch(stream: u8, request: &impl Message) -> Self {
         let request = decode_dynamic(watch_method().input(), &request.encode_to_vec());
         Self::Watch { stream, request }
     }
 
-    /// Whether this step calls this method.
+    /// Returns whether this step calls this method.
     pub(crate) fn calls(&self, name: &str) -> bool {
         matches!(self, Self::Call { method, .. } if short_name(method) == name)
     }
 
-    /// The request as one of the generated types.
+    /// Returns the request as one of the generated protobuf types.
     ///
     /// # Panics
     ///
-    /// If the request has another type, or if the step has no request.
+    /// Panics if the request has another type, or if the step has no request.
     pub(crate) fn request<T: Message + Default>(&self) -> T {
         match self {
             Self::Call { request, .. }
@@ -195,7 +195,7 @@ impl Script {
     ///
     /// # Errors
     ///
-    /// If a line is invalid. The error contains its number.
+    /// Returns an error with the line number if a line is invalid.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let mut script = Self::default();
         for (number, line) in text.lines().enumerate() {
@@ -226,17 +226,17 @@ impl fmt::Display for Script {
     }
 }
 
-/// Decodes a message. Unknown fields are kept.
+/// Decodes a message, and preserves its unknown fields.
 pub(crate) fn decode_dynamic(kind: MessageDescriptor, bytes: &[u8]) -> DynamicMessage {
     DynamicMessage::decode(kind, bytes).expect("the bytes are a message of this type")
 }
 
-/// The method of watch streams.
+/// Returns the descriptor of `Watch.Watch`.
 pub(crate) fn watch_method() -> MethodDescriptor {
     method_named("Watch.Watch").expect("the method exists")
 }
 
-/// The name of a method as in scripts, such as `KV.Put`.
+/// Returns a method's name in scripts, such as `KV.Put`.
 fn short_name(method: &MethodDescriptor) -> String {
     format!("{}.{}", method.parent_service().name(), method.name())
 }

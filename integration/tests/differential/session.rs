@@ -27,7 +27,7 @@ use crate::script::{Script, Step};
 use crate::step_result::{RpcError, ServerUrls, StepResult};
 use crate::streams::WatchStream;
 
-/// A server times out a request after 7 s. On a busy machine, the answer may take longer.
+/// A server times out a request after 7 s. On a busy machine, the response may take longer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The flow-control window of a watch stream. It is large enough for all events, because the server
@@ -37,23 +37,23 @@ const WINDOW_BYTES: u32 = 64 << 20;
 /// The interval between two checks for a written key.
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Short timeouts, so that the single member soon becomes the leader. The minimum TTL of leases
-/// depends on them too, so all servers have the same flags. Passwords are hashed with the lowest
-/// cost, because scripts have many of them.
+/// Short timeouts, so that the single member soon becomes the leader. The minimum lease TTL depends
+/// on them too, so all servers have the same flags. Passwords are hashed with the lowest cost,
+/// because scripts have many of them.
 const FLAGS: [&str; 3] = ["--heartbeat-interval=20", "--election-timeout=200", "--bcrypt-cost=4"];
 
 /// The first release of etcd that always recovers correctly from SIGKILL.
 const FIRST_SAFE_TO_KILL: (u32, u32, u32) = (3, 5, 3);
 
-/// How often a script runs at most, if the leader of a journal steps down each time.
+/// The maximum number of runs of a script, if the leader of a journal steps down each time.
 const ATTEMPTS_MAX: usize = 3;
 
 /// A running server, a connection to it, and the watch streams on it.
 pub(crate) struct Session {
     cluster: Cluster,
-    /// The database of the journal, if the cluster has one.
+    /// The PostgreSQL server that holds the log, if the cluster uses a journal.
     database: Option<Arc<Postgres>>,
-    /// Whether a process that was killed since has lost its leadership.
+    /// Whether the member lost its leadership before a `restart` step killed it.
     had_election: bool,
     /// The member to which requests are sent.
     position: usize,
@@ -67,7 +67,7 @@ pub(crate) struct Session {
     streams: BTreeMap<u8, WatchStream>,
     calls: BTreeMap<u8, StartedCall>,
     addresses: ServerUrls,
-    /// The newest revision in any answer so far.
+    /// The highest revision in any response so far.
     revision: i64,
 }
 
@@ -102,7 +102,7 @@ impl Session {
         let addresses =
             ServerUrls { client_url: member.client_url.clone(), peer_url: member.peer_url.clone() };
         await_cluster_version(&cluster);
-        // A proxy cannot pass the certificates of its clients on.
+        // A proxy cannot forward its clients' certificates.
         let proxy = (route == Route::Proxy && certificates.is_none())
             .then(|| start_proxy(&addresses.client_url));
         let url = proxy.as_ref().map_or(&addresses.client_url, |proxy| &proxy.url);
@@ -133,19 +133,19 @@ impl Session {
         self.position = position;
     }
 
-    /// The program of the member to which requests are sent.
+    /// Returns the server binary of the member to which requests are sent.
     pub(crate) fn server(&self) -> &Server {
         self.cluster.members[self.position].server()
     }
 
-    /// Runs a whole script on a new server. Returns one answer per step. An additional answer at
-    /// the end contains the messages of watch streams that no step has received.
+    /// Runs a whole script on a new server, and returns one result per step. An additional result
+    /// at the end contains the watch responses that no step has received.
     pub(crate) fn run(server: &Server, script: &Script) -> Vec<StepResult> {
         Self::run_via(Route::for_server(server), server, script)
     }
 
-    /// The same, by this route. The script runs again if a stalled database has caused an election,
-    /// because requests may fail during that.
+    /// Like `run`, but via `route`. The script is retried if a stalled database has caused an
+    /// election, because requests may fail during it.
     pub(crate) fn run_via(route: Route, server: &Server, script: &Script) -> Vec<StepResult> {
         let mut results = Vec::new();
         for _ in 0..ATTEMPTS_MAX {
@@ -160,8 +160,8 @@ impl Session {
         results
     }
 
-    /// Runs a step. `other` is the answer of another server: if it is given, this waits until a
-    /// watch stream has sent as many events. If not, this waits for a progress notification.
+    /// Runs a step. If `other` has another server's result for it, a `settle` step waits until as
+    /// many events have arrived. Otherwise, it waits for a progress notification.
     pub(crate) fn run_step(&mut self, step: &Step, other: Option<&StepResult>) -> StepResult {
         let result = match step {
             Step::As(caller) => {
@@ -204,7 +204,7 @@ impl Session {
         result
     }
 
-    /// The messages of watch streams that no step has received.
+    /// Returns the watch responses that no step has received.
     pub(crate) fn finish(mut self) -> StepResult {
         let mut rest = StepResult::default();
         for stream in self.streams.values_mut() {
@@ -240,7 +240,7 @@ impl Session {
         self.callers.current = caller.clone();
     }
 
-    /// Starts a call. If it may wait for a lock, this waits until it has answered or written a key,
+    /// Starts a call. If it may wait for a lock, this waits until it responds or writes its key,
     /// because the order of these keys matters.
     fn start_call(&mut self, number: u8, method: &MethodDescriptor, request: &DynamicMessage) {
         let grpc = grpc(self.channel.clone());
@@ -263,15 +263,15 @@ impl Session {
         while was_started && !self.has_new_revision() && Instant::now() < deadline {}
     }
 
-    /// Whether the server has a newer revision than any answer so far. If the caller is not a user,
-    /// this is unknown.
+    /// Returns whether the server has a higher revision than any response so far. This cannot be
+    /// determined if the caller is not a user.
     fn has_new_revision(&mut self) -> bool {
         let known = self.revision;
         self.run_step(&Step::call("Maintenance.Status", &StatusRequest::default()), None);
         self.revision > known
     }
 
-    /// Whether the only member of a journal has stepped down.
+    /// Returns whether the only member of a journal cluster has stepped down.
     fn has_stepped_down(&mut self) -> bool {
         self.had_election || self.database.is_some() && self.cluster.had_unplanned_election()
     }
@@ -281,7 +281,7 @@ impl Session {
         self.streams.clear();
         self.calls.clear();
         let member = &mut self.cluster.members[self.position];
-        // See the table of known differences.
+        // Older releases may apply entries twice after SIGKILL. See `known.rs`.
         if member.server().version >= FIRST_SAFE_TO_KILL {
             member.kill();
         } else {
@@ -289,15 +289,15 @@ impl Session {
         }
         member.start();
         let direct = &self.addresses.client_url;
-        // The first write on a connection that the killed member has left could fail.
+        // Restart the proxy too, because its first write on the dead connection could fail.
         self.proxy = self.proxy.take().map(|_| start_proxy(direct));
         let url = self.proxy.as_ref().map_or(direct, |proxy| &proxy.url);
         self.channel = connect(&self.runtime, url);
     }
 }
 
-/// Waits until the cluster has a version. A server is ready before, but rejects some requests
-/// without it.
+/// Waits until the cluster version is set. A server is ready earlier, but rejects some requests
+/// until then.
 fn await_cluster_version(cluster: &Cluster) {
     let client = cluster.members[0].client();
     eventually(WAIT_MAX, "the cluster's version", || match client.http_get("version") {
@@ -306,18 +306,18 @@ fn await_cluster_version(cluster: &Cluster) {
     });
 }
 
-/// The comparable form of a gRPC status.
+/// Converts a gRPC status to its comparable form.
 pub(crate) fn rpc_error(status: &Status) -> RpcError {
     RpcError { code: status.code() as i32, message: status.message().to_owned() }
 }
 
-/// The HTTP path of a method.
+/// Returns the HTTP path of a method.
 pub(crate) fn path(method: &MethodDescriptor) -> PathAndQuery {
     let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
     path.parse().expect("names are made of letters and dots")
 }
 
-/// A connection to this URL that has not been opened.
+/// Returns an endpoint for this URL, with large flow-control windows.
 pub(crate) fn endpoint(url: &str) -> Endpoint {
     let endpoint = Endpoint::from_shared(url.to_owned()).expect("the URL of a member is valid");
     endpoint.initial_stream_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES)
@@ -336,7 +336,7 @@ fn grpc(channel: Channel) -> Grpc<Channel> {
 ///
 /// # Errors
 ///
-/// If the call ends with an error.
+/// Returns the gRPC status if the call fails.
 pub(crate) async fn call_raw(
     mut grpc: Grpc<Channel>,
     method: &MethodDescriptor,

@@ -1,4 +1,4 @@
-//! Shortens a script that shows a difference, while the difference remains.
+//! Shrinks a script that shows a difference to a minimal one that still shows it.
 
 use std::fs;
 use std::path::PathBuf;
@@ -9,10 +9,10 @@ use prost_reflect::{DynamicMessage, Value};
 use crate::compare::{Difference, Reference};
 use crate::script::{Script, Step};
 
-/// The time limit for shortening a script. Each attempt starts two servers.
+/// The time limit for shrinking a script. Each attempt starts two servers.
 const TIME_MAX: Duration = Duration::from_secs(240);
 
-/// The shortest script so far that shows a difference.
+/// Holds the shortest script so far that shows a difference.
 pub(crate) struct Shrinker {
     reference: Reference,
     script: Script,
@@ -21,7 +21,8 @@ pub(crate) struct Shrinker {
 }
 
 impl Shrinker {
-    /// Shortens a script that has shown this difference. Returns the result and its difference.
+    /// Shrinks a script that has shown this difference. Returns the shorter script and its
+    /// difference.
     pub(crate) fn run(
         reference: Reference,
         script: &Script,
@@ -37,7 +38,7 @@ impl Shrinker {
         (shrink.script, shrink.difference)
     }
 
-    /// Removes the steps after the one that is answered differently.
+    /// Removes the steps after the one whose results differ.
     fn cut_after_difference(&mut self) {
         let mut shorter = self.script.clone();
         shorter.steps.truncate(self.difference.at + 1);
@@ -58,7 +59,8 @@ impl Shrinker {
         }
     }
 
-    /// Removes consecutive steps: first half of the script at a time, and single steps in the end.
+    /// Removes runs of consecutive steps: first half of the script at a time, and finally single
+    /// steps.
     fn drop_steps(&mut self) {
         let mut run = self.script.steps.len().div_ceil(2);
         loop {
@@ -96,8 +98,8 @@ impl Shrinker {
         }
     }
 
-    /// Replaces the script by this one if it also shows a difference. The difference must be in the
-    /// same kind of step, because otherwise it probably has another cause.
+    /// Replaces the current script with `script` if it also shows a difference. The difference must
+    /// be in the same kind of step, because otherwise it probably has another cause.
     fn try_replace(&mut self, mut script: Script) -> bool {
         if Instant::now() >= self.deadline {
             return false;
@@ -130,14 +132,14 @@ pub(crate) fn save(name: &str, script: &Script, difference: &Difference) -> Path
     path
 }
 
-/// The kind of a step, such as `KV.Put`.
+/// Returns the kind of a step, such as `KV.Put`.
 fn kind(step: &Step) -> String {
     let text = step.to_string();
     text.split([' ', '@']).next().unwrap_or_default().to_owned()
 }
 
-/// The step without one of the fields and list elements of its request. `candidate` is the number
-/// of the removed one. Returns `None` if there is no such field or element.
+/// Returns the step without one field or list element of its request. `candidate` is the index of
+/// that field or element. Returns `None` if the index is out of range.
 fn without_field(step: &Step, candidate: usize) -> Option<Step> {
     let mut step = step.clone();
     match &mut step {
@@ -149,7 +151,8 @@ fn without_field(step: &Step, candidate: usize) -> Option<Step> {
     }
 }
 
-/// Removes the field or element with the number `candidate`, and counts down the number on the way.
+/// Removes the field or element with the index `candidate`, which is decremented for each one that
+/// is passed over. Returns whether one was removed.
 fn remove_field(message: &mut DynamicMessage, candidate: &mut usize) -> bool {
     let fields: Vec<_> = message.fields().map(|(field, _)| field).collect();
     for field in fields {

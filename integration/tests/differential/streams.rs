@@ -1,5 +1,5 @@
-//! Watch streams. Assigns responses to requests, and finds out when all expected events have
-//! arrived.
+//! Drives a script's watch streams: matches responses to requests, and detects when all expected
+//! events have arrived.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,25 +24,24 @@ use crate::script::{decode_dynamic, watch_method};
 use crate::session::{RawCodec, path, rpc_error};
 use crate::step_result::{RpcError, ServerUrls, StepResult};
 
-/// The interval between two progress requests. A server does not answer them while a watcher is
-/// behind.
+/// The interval between two progress requests. A server ignores them while a watcher is behind.
 const RETRY_INTERVAL: Duration = Duration::from_millis(15);
 
-/// If no response arrives for this time, none is expected any more. etcd processes watchers that
-/// are behind every 100 ms.
+/// If no response arrives for this long, no more are expected. etcd syncs its unsynced watchers
+/// every 100 ms.
 const SILENCE: Duration = Duration::from_millis(250);
 
-/// The ids of additional watchers that [`WatchStream::wait_for_catch_up`] creates.
+/// The IDs of the additional watchers that [`WatchStream::wait_for_catch_up`] creates.
 const MARKERS: [i64; 2] = [1 << 50, (1 << 50) + 1];
 
-/// The watcher id of a progress notification for the whole stream.
+/// The watch ID of a progress notification for the whole stream.
 const WHOLE_STREAM: i64 = -1;
 
 /// A watch stream. It stays open until the server restarts.
 pub(crate) struct WatchStream {
     requests: UnboundedSender<Bytes>,
     responses: UnboundedReceiver<Result<Bytes, Status>>,
-    /// The start revisions of the watchers, by id.
+    /// The start revisions of the watchers, by watch ID.
     watchers: BTreeMap<i64, i64>,
     /// Whether a watcher may still be behind.
     may_be_behind: bool,
@@ -52,7 +51,7 @@ pub(crate) struct WatchStream {
     received: Vec<Bytes>,
     /// The number of events in these responses, as [`count_events`] counts them.
     received_events: usize,
-    /// The revision of the newest progress notification that is not the answer to a step.
+    /// The revision of the latest progress notification that is not the result of a step.
     progress: Option<i64>,
     /// The error that ended the stream.
     end: Option<RpcError>,
@@ -135,10 +134,10 @@ impl WatchStream {
 
     /// Waits for all events up to a revision, and returns them.
     ///
-    /// If the answer of another server is given, this waits until as many events have arrived. If
-    /// not, it waits for the answer to a progress request. Watchers that the server has canceled
-    /// are also canceled by a request, because the server sends no progress notifications while
-    /// they exist.
+    /// If `other` has another server's result, this waits until as many events have arrived.
+    /// Otherwise, it waits for the response to a progress request. Watchers that the server has
+    /// canceled are also canceled by a request, because the server sends no progress notifications
+    /// while they exist.
     pub(crate) async fn settle(&mut self, revision: i64, other: Option<&StepResult>) -> StepResult {
         if !self.can_report_progress(revision) {
             return StepResult::default();
@@ -192,9 +191,9 @@ impl WatchStream {
 
     /// Waits until all watchers have caught up, without progress requests.
     ///
-    /// A server processes all watchers that are behind together, in rounds. This creates another
-    /// watcher that is behind and waits until it has caught up, and then repeats this once. The
-    /// second one catches up in a round that has included all earlier watchers.
+    /// A server syncs all unsynced watchers together, in rounds. So this creates a marker watcher
+    /// that is behind and waits until it has caught up, and then does the same again. The second
+    /// marker catches up in a round that has included all earlier watchers.
     async fn wait_for_catch_up(&mut self, revision: i64) {
         for watch_id in MARKERS {
             let create = WatchCreateRequest {
@@ -208,12 +207,12 @@ impl WatchStream {
             let caught_up = |response: &WatchResponse| {
                 response.watch_id == watch_id && !response.events.is_empty()
             };
-            // The revision may contain no events any more. Then this waits until the timeout.
+            // The revision may no longer have any events. Then this waits until the timeout.
             self.wait_for(caught_up, SILENCE).await;
             self.send(Some(RequestUnion::CancelRequest(WatchCancelRequest { watch_id })));
             self.wait_for(|response| is_cancellation_of(response, watch_id), WAIT_MAX).await;
         }
-        // Removes the responses to the additional watchers.
+        // Remove the responses to the marker watchers.
         let mut len = 0;
         self.received.retain(|body| {
             let response =
@@ -225,18 +224,18 @@ impl WatchStream {
         self.received_events = len;
     }
 
-    /// Whether the stream has watchers, and none of them starts after this revision.
+    /// Returns whether the stream has watchers, and none of them starts after this revision.
     fn can_report_progress(&self, revision: i64) -> bool {
         self.watchers.values().max().is_some_and(|&start| start <= revision)
     }
 
     fn send(&self, request_union: Option<RequestUnion>) {
         let request = WatchRequest { request_union };
-        // This fails if the stream has ended. The next answer contains the reason.
+        // This fails if the stream has ended. The next result contains the reason.
         drop(self.requests.send(request.encode_to_vec().into()));
     }
 
-    /// The next response, or `None` if none arrives before the deadline.
+    /// Returns the next response, or `None` if none arrives before the deadline.
     async fn next(&mut self, deadline: Instant) -> Option<(WatchResponse, Bytes)> {
         let received = timeout_at(deadline, self.responses.recv()).await.ok()?;
         match received {
@@ -256,7 +255,7 @@ impl WatchStream {
         }
     }
 
-    /// Waits for the first response for which `is_match` returns true. Earlier responses are kept.
+    /// Waits for the first response for which `is_match` returns true, and buffers earlier ones.
     async fn wait_for(
         &mut self,
         is_match: impl Fn(&WatchResponse) -> bool,
@@ -310,13 +309,13 @@ impl WatchStream {
     }
 }
 
-/// The number of events in an answer. It does not depend on how the events are grouped.
+/// Counts the events in a result, regardless of how they are grouped into responses.
 fn count_all_events(result: &StepResult) -> usize {
     let responses = result.messages.iter().map(|message| message.transcode_to());
     responses.map(|response| count_events(&response.expect("it is a watch response"))).sum()
 }
 
-/// The number of events in a response. The creation and the end of a watcher count as one event.
+/// Counts the events in a response. A watcher's creation or cancellation counts as one event.
 fn count_events(response: &WatchResponse) -> usize {
     response.events.len().max(1)
 }

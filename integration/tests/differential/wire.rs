@@ -1,4 +1,5 @@
-//! Compares responses below the decoded message: headers, trailers, their encoding and compression.
+//! Compares the responses of etcd and etcdd at the HTTP/2 level: headers, trailers, message
+//! encoding and compression.
 
 use std::io::{Read, Write};
 
@@ -21,7 +22,7 @@ type Headers = &'static [(&'static str, &'static str)];
 
 const GZIP: (&str, &str) = ("grpc-encoding", "gzip");
 
-/// Each call is sent with each of these.
+/// Each call is sent once with each of these header sets.
 const HEADER_VARIANTS: [Headers; 6] = [
     &[],
     &[GZIP],
@@ -31,7 +32,7 @@ const HEADER_VARIANTS: [Headers; 6] = [
     &[("content-type", "application/grpc+proto")],
 ];
 
-/// Calls of each kind that succeed and that fail, with their messages.
+/// Returns the paths and request messages of succeeding and failing calls of each kind.
 fn calls() -> Vec<(&'static str, Vec<u8>)> {
     let key = Bytes::from("key");
     let put =
@@ -149,7 +150,7 @@ fn headers_trailers_and_compression_are_equal() {
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-/// curl reports the reset of a stream whose body it is still sending as an error.
+/// curl reports an error if a stream is reset while it is still sending the request body.
 #[test]
 fn a_refused_http2_request_is_read_before_its_response() {
     let cluster = Cluster::start(1);

@@ -24,7 +24,7 @@ fn datascale_writes_all_keys_and_cleans_up() {
     let side = EtcdctlPair::start().ours;
     let mut command = side.command(&["check", "datascale", "--auto-compact", "--auto-defrag"]);
     let check = thread::spawn(move || command.output());
-    // The check can take any time, as long as it advances.
+    // The check may take any amount of time, as long as it makes progress.
     for revision in (1..=20).map(|step| format!("--rev={}", step * 500)) {
         until(&revision, || !side.run(&["get", "key", &revision], "").err.contains("future"));
     }

@@ -12,7 +12,8 @@ fn member_commands_match_etcd() {
     pair.assert_same(&["member", "list", "-w", "json", "--hex"]);
 }
 
-/// Checks the output about a learner against the output of 3.7, because 3.5 prints less.
+/// Adds, updates and removes a learner. The expected output is that of 3.7, because 3.5 prints
+/// less.
 fn check_learner_commands(side: &ComparisonSide) {
     let urls = "http://127.0.0.1:1,http://127.0.0.2:1";
     let (b1, m0) = ("b 1=http://127.0.0.1:1,b 1=http://127.0.0.2:1", "m0=PEER");
@@ -20,7 +21,7 @@ fn check_learner_commands(side: &ComparisonSide) {
     let added = side.run(&["member", "add", "b 1", "--learner", unsorted], "");
     let added = side.normalize(&String::from_utf8_lossy(&added.out));
     let id = added.split_whitespace().nth(1).expect("the output names the member").to_owned();
-    // Ids are padded with spaces.
+    // IDs are padded with spaces.
     let normal = |text: &str| {
         let text = side.normalize(text).replace(&format!("Member {id:>16}"), "Member ID");
         (0..16).fold(text.replace(&id, "ID"), |text, _| text.replace("  C", " C"))
@@ -141,7 +142,6 @@ fn alarm_defrag_and_move_leader_match_etcd() {
     }
 }
 
-/// Requests succeed if one of several endpoints is reachable.
 #[test]
 fn requests_fail_over_to_a_reachable_endpoint() {
     let pair = EtcdctlPair::start();

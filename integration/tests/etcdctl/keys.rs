@@ -116,7 +116,7 @@ fn compaction_matches_etcd() {
     pair.assert_same(&["get", "a", "--rev=5", "-w", "json"]);
 }
 
-/// Decodes the messages before comparing them, because their binary form contains ids that differ
+/// Decodes the messages before comparing them, because their binary form contains IDs that differ
 /// between the two members.
 #[test]
 fn protobuf_output_matches_etcd() {

@@ -1,4 +1,4 @@
-//! Tests of `lease`.
+//! Tests of the `lease` commands.
 
 use harness::{WAIT_MAX, eventually};
 

@@ -1,13 +1,14 @@
-//! Tests of `lock` and `elect`. A key ends with the id of a lease, which differs between the sides.
+//! Tests of `lock` and `elect`. Their keys end with a lease ID, which differs between the two
+//! servers.
 
 use harness::Process;
 
 use crate::pair::EtcdctlPair;
 
-/// The default lease of a lock is so short that it can expire on a slow machine.
+/// A lock's default lease is so short that it can expire on a slow machine.
 const TTL: &str = "--ttl=3600";
 
-/// The next lines of a running command, without the ids of leases.
+/// Returns the next lines of a running command, with lease IDs replaced by `ID`.
 fn lines(running: &Process, count: usize) -> Vec<String> {
     let line = |line: String| match line.split_once('/') {
         Some((name, id)) if i64::from_str_radix(id, 16).is_ok() => format!("{name}/ID"),

@@ -1,8 +1,8 @@
-//! Compares our `etcdctl` with etcd's `etcdctl` 3.5.1. Each has its own etcd 3.5.1 server.
+//! Compares our `etcdctl` with etcd's `etcdctl` 3.5.1. Each talks to its own etcd 3.5.1 server.
 //!
-//! Both programs run the same commands in the same order, so they must print the same. Ids and
-//! times always differ and are replaced by names first. Where the output of 3.7 differs from that
-//! of 3.5, the unit tests of the printers check it.
+//! Both binaries run the same commands in the same order, so they must print the same output. IDs
+//! and times always differ, so they are first replaced with placeholders. Where the output of 3.7
+//! differs from that of 3.5, the unit tests of the printers check it.
 
 mod checks;
 mod cluster;

@@ -1,4 +1,7 @@
-//! The commands of `migrate` against one member.
+//! Tests of the `migrate` commands against a single member.
+//!
+//! In their output, a cluster is "open" while etcd members may join it, and "closed" when it is
+//! etcdd-only.
 
 use std::process::Command;
 
@@ -23,7 +26,7 @@ fn an_etcd_cluster_passes_the_check_but_cannot_finish_a_migration() {
     assert!(checked.contains("ok: each member needs "), "{checked}");
     assert!(checked.contains("ok: no etcd serves the v2 API"), "{checked}");
     assert!(checked.ends_with("\nready to migrate\n"), "{checked}");
-    // etcd 3.5.1 refuses to hash the compacted revision by its number.
+    // etcd 3.5.1 refuses to hash the compacted revision if it is requested explicitly.
     member.stdout_of(&["compaction", "--physical", "2"]);
     let status = member.stdout_of(&["migrate", "status"]);
     assert!(status.contains(" etcd 3.5.1 "), "{status}");

@@ -5,7 +5,7 @@ use crate::pair::{ComparisonSide, EtcdctlPair};
 #[test]
 fn keys_and_changes_are_copied_in_the_same_revisions_as_by_etcd() {
     let pair = EtcdctlPair::start();
-    // These keys need two pages.
+    // The mirror needs two range requests to read this many keys.
     for group in 0..8 {
         let puts = String::from_iter((0..126).map(|key| format!("put a/{group}/{key} v\n")));
         pair.assert_same_with_input(&["txn"], &format!("\n{puts}\n\n"));

@@ -1,4 +1,4 @@
-//! Tests of `--snapshot` and `--data-dir`.
+//! Tests of `--snapshot` and `--data-dir`, with which `etcdctl` reads files instead of a cluster.
 
 use std::fs;
 use std::io::Read;
@@ -87,7 +87,8 @@ fn the_directory_of_a_stopped_member_is_read() {
 #[test]
 fn the_temporary_copy_is_removed_however_the_command_exits() {
     let SnapshotFixture { member, file, .. } = &SnapshotFixture::new();
-    // This value does not fit into a pipe, so a command that prints it waits for the reader.
+    // This value does not fit into a pipe buffer, so a command that prints it blocks until it is
+    // read.
     assert_eq!(run(member.command(&["put", "large"]), &"x".repeat(1_200_000)).code, Some(0));
     member.stdout_of(&["snapshot", "save", file]);
     let temporary = TempDir::new().expect("TMPDIR is writable");

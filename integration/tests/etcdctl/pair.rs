@@ -1,4 +1,4 @@
-//! Runs a command with our `etcdctl` and with etcd's, each on a member of its own, and compares the
+//! Runs a command with our `etcdctl` and with etcd's, each against its own member, and compares the
 //! results.
 
 use std::path::PathBuf;
@@ -10,7 +10,8 @@ use proto::etcdserverpb::MemberListResponse;
 
 use crate::process::{LONG_TIMEOUTS, Member, Outcome, our_etcdctl, run};
 
-/// The texts before and after a measurement: remaining seconds, durations and memory.
+/// The text before and after each measured value, such as a remaining TTL, a duration or a memory
+/// size. These values are removed before the comparison.
 const MEASUREMENT_DELIMITERS: [(&str, &str); 6] = [
     ("memory used : ", " MB."),
     ("remaining(", "s)"),
@@ -20,7 +21,7 @@ const MEASUREMENT_DELIMITERS: [(&str, &str); 6] = [
     ("\"took\":\"", "\""),
 ];
 
-/// Texts of one release, and the texts that the other release prints in their place.
+/// Output that differs between `etcdctl` 3.5 and 3.7. The first text is replaced with the second.
 const RELEASE_DIFFERENCES: [(&str, &str); 4] = [
     ("\"Revision\" : 0\n", ""),
     ("clientURLs", "clientURLS"),
@@ -28,15 +29,15 @@ const RELEASE_DIFFERENCES: [(&str, &str); 4] = [
     (",\"CancelReason\":\"\"", ""),
 ];
 
-/// The start of the usage text of 3.5, which it prints to standard output.
+/// The start of the usage text that `etcdctl` 3.5 prints to standard output.
 const USAGE_OF_3_5: &str = "NAME:\n";
 
-/// One of the two programs, and its member.
+/// One side of the comparison: an `etcdctl` binary and the member that it talks to.
 pub(crate) struct ComparisonSide {
     pub(crate) binary: PathBuf,
     pub(crate) member: Member,
-    /// Values that differ between the sides, and the names that replace them. The longest values
-    /// come first, because a shorter one may occur inside them.
+    /// Values that differ between the sides, and the placeholders that replace them. The longest
+    /// values come first, because a shorter one may occur inside them.
     placeholders: Vec<(String, &'static str)>,
     lease: String,
 }
@@ -61,8 +62,8 @@ impl ComparisonSide {
         side
     }
 
-    /// A call of the program. The names `LEASE`, `MEMBER` and `ENDPOINT` in the arguments are
-    /// replaced by the values of this side.
+    /// Builds an `etcdctl` command. The placeholders `LEASE`, `MEMBER` and `ENDPOINT` in the
+    /// arguments are replaced with this side's values.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.binary);
         command.arg("--endpoints").arg(&self.member.endpoint).args(LONG_TIMEOUTS);
@@ -86,7 +87,7 @@ impl ComparisonSide {
         Process::spawn_without_stderr(self.command(arguments))
     }
 
-    /// Replaces everything that differs between the sides in a printed text by names.
+    /// Replaces everything in the output that differs between the sides with placeholders.
     pub(crate) fn normalize(&self, text: &str) -> String {
         let mut text = text.to_owned();
         for (value, name) in &self.placeholders {
@@ -101,7 +102,7 @@ impl ComparisonSide {
         text
     }
 
-    /// Remembers the lease that was granted as `LEASE`.
+    /// Records the lease ID from the output of `lease grant` as the value of `LEASE`.
     fn record_lease(&mut self, granted: &str) {
         let id = granted.split_whitespace().nth(1).expect("the output names the lease");
         let number = i64::from_str_radix(id, 16).expect("the id is hexadecimal");
@@ -124,7 +125,7 @@ fn remove_between(text: &str, before: &str, after: &str) -> String {
     result
 }
 
-/// Our `etcdctl` and etcd's.
+/// Our `etcdctl` and etcd's, each with its own member.
 pub(crate) struct EtcdctlPair {
     pub(crate) ours: ComparisonSide,
     pub(crate) theirs: ComparisonSide,
@@ -138,14 +139,14 @@ impl EtcdctlPair {
         }
     }
 
-    /// Checks that both programs print the same output and the same errors, and exit with the same
+    /// Asserts that both binaries print the same output and the same errors, and exit with the same
     /// code. Returns the output.
     #[track_caller]
     pub(crate) fn assert_same(&self, arguments: &[&str]) -> String {
         self.assert_same_with_input(arguments, "")
     }
 
-    /// As [`Self::assert_same`], for several commands in their order.
+    /// Like [`Self::assert_same`], for several commands in order.
     #[track_caller]
     pub(crate) fn assert_same_for_each(&self, commands: &[&[&str]]) {
         for arguments in commands {
@@ -153,7 +154,7 @@ impl EtcdctlPair {
         }
     }
 
-    /// As [`Self::assert_same`], in all formats that are the same in both releases.
+    /// Like [`Self::assert_same`], in each output format that both releases print alike.
     #[track_caller]
     pub(crate) fn assert_same_in_all_formats(&self, arguments: &[&str]) {
         for format in ["simple", "json", "fields"] {
@@ -169,7 +170,8 @@ impl EtcdctlPair {
         ours.1
     }
 
-    /// The exit code, the output and the errors of our program and of etcd's.
+    /// Runs a command on both sides, ours first. Returns the exit code, the normalized output and
+    /// the error messages of each.
     pub(crate) fn outcomes(
         &self,
         arguments: &[&str],
@@ -201,7 +203,7 @@ impl EtcdctlPair {
         [&self.ours, &self.theirs].map(|side| side.spawn(arguments))
     }
 
-    /// Checks that the next lines of two running commands are the same, and returns them.
+    /// Asserts that the next lines of two running commands are the same, and returns them.
     #[track_caller]
     pub(crate) fn assert_same_lines(&self, running: &[Process; 2], count: usize) -> String {
         let [ours, theirs] = running;
@@ -213,8 +215,8 @@ impl EtcdctlPair {
     }
 }
 
-/// The error messages on standard error. Log lines and usage texts are left out, and so are
-/// repeated messages, because 3.5 prints some of them twice.
+/// Extracts the error messages from standard error. Log lines and usage texts are left out, and so
+/// are repeated messages, because 3.5 prints some of them twice.
 fn error_messages(err: &str) -> Vec<String> {
     let lines = err.lines().filter(|line| line.starts_with("Error: "));
     let mut messages: Vec<String> = lines.map(str::to_owned).collect();

@@ -6,7 +6,7 @@ use std::process::Command;
 use harness::{MemberSetup, Process, WAIT_MAX, installed};
 use integration::Server;
 
-/// Timeouts that only end a command that hangs. A later flag overrides them.
+/// Timeouts that only expire if a command hangs. A later flag overrides them.
 pub(crate) const LONG_TIMEOUTS: [&str; 3] =
     ["--command-timeout=1m", "--dial-timeout=1m", "--keepalive-timeout=1m"];
 
@@ -37,12 +37,13 @@ impl Member {
         Self { endpoint, running: (process, setup) }
     }
 
-    /// Runs our `etcdctl` with this member in `ETCDCTL_ENDPOINTS`, and no other variable.
+    /// Runs our `etcdctl` with this member in `ETCDCTL_ENDPOINTS`, and no other environment
+    /// variable.
     pub(crate) fn run_etcdctl(&self, arguments: &[&str]) -> Outcome {
         run(self.command(arguments), "")
     }
 
-    /// The command of [`Self::run_etcdctl`].
+    /// Builds the command that [`Self::run_etcdctl`] runs.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(our_etcdctl());
         command
@@ -53,7 +54,7 @@ impl Member {
         command
     }
 
-    /// The output of a command of our `etcdctl` that succeeds.
+    /// Runs our `etcdctl`, asserts that it succeeds, and returns its standard output.
     #[track_caller]
     pub(crate) fn stdout_of(&self, arguments: &[&str]) -> String {
         let outcome = self.run_etcdctl(arguments);
@@ -78,12 +79,12 @@ pub(crate) struct Outcome {
     pub(crate) err: String,
 }
 
-/// The path of our server.
+/// Returns the path of the server under test.
 pub(crate) fn etcdd() -> PathBuf {
     Server::under_test().path.clone()
 }
 
-/// The `etcdctl` under test.
+/// Returns the path of the `etcdctl` under test.
 pub(crate) fn our_etcdctl() -> PathBuf {
     Server::under_test().sibling("etcdctl")
 }

@@ -12,7 +12,7 @@ use crate::process::{LONG_TIMEOUTS, Member, Outcome, our_etcdctl, run};
 
 const GET_WITH_SHORT_TIMEOUT: [&str; 3] = ["get", "k", "--command-timeout=1s"];
 
-/// A member that requires client certificates, and a folder with valid and invalid ones.
+/// A member that requires client certificates, and a directory with valid and invalid ones.
 struct TlsFixture {
     files: TempDir,
     member: Member,
@@ -67,7 +67,7 @@ fn certificates_are_presented_and_verified() {
     let https = format!("https://{}", fixture.member.endpoint);
     let outcome = fixture.etcdctl(&https, &valid, &["put", "k", "v"]);
     assert_eq!(outcome.code, Some(0), "{outcome:?}");
-    // An endpoint without a scheme uses TLS if the other flags ask for it.
+    // An endpoint without a scheme uses TLS if TLS flags are set.
     let outcome = fixture.etcdctl(&fixture.member.endpoint, &valid, &["get", "k"]);
     assert_eq!(String::from_utf8_lossy(&outcome.out), "k\nv\n", "{outcome:?}");
 
@@ -98,7 +98,7 @@ fn a_failed_handshake_is_reported_with_its_reason() {
         (&[("cacert", "ca.pem")], refused),
         (&[("cacert", "ca.pem"), ("cert", "stranger.pem"), ("key", "stranger-key.pem")], refused),
     ] {
-        // A rejected client retries until its timeout, which can end before the first handshake.
+        // A rejected client retries until its timeout, which can expire before the first handshake.
         eventually(WAIT_MAX, why, || {
             let outcome = fixture.etcdctl(&https, files, &GET_WITH_SHORT_TIMEOUT);
             assert_eq!(outcome.code, Some(1), "{files:?}: {outcome:?}");
@@ -133,7 +133,7 @@ fn mirrors_and_checks_use_certificates() {
         Process::spawn_without_stderr(fixture.command(secured, &own, &["watch", "k", "--rev=1"]));
     assert_eq!(watch.next_lines(3), ["PUT", "k", "v"]);
 
-    // The check prints this line when it has read the page `/metrics`.
+    // The check prints this line after it has read the `/metrics` endpoint.
     let first =
         Process::spawn_without_stderr(fixture.command(secured, &own, &["check", "datascale"]))
             .next_lines(1);

@@ -1,4 +1,4 @@
-//! Tests of flags, variables, help and errors that all commands share.
+//! Tests of the flags, environment variables and usage errors that all commands share.
 
 use std::process::Command;
 
@@ -37,7 +37,7 @@ fn flags_are_parsed_as_in_etcd() {
     ]);
 }
 
-/// The log lines about variables: the level, the message and the variable of each.
+/// Returns the level, message and variable of each log line about an environment variable.
 fn environment_log_lines(err: &str) -> Vec<String> {
     let fields = ["level", "msg", "environment-variable"];
     let value = |line: &str, field: &str| {
@@ -64,7 +64,7 @@ fn environment_variables_set_flags_that_are_not_passed() {
         (&[("FOO", "1")], &["get", "k"], 0),
         (&[("COMMAND_TIMEOUT", "soon")], &["get", "k"], 0),
         (&[("WRITE_OUT", "bogus")], &["get", "k"], 4),
-        // A mistake in the command's own arguments is reported before the conflict.
+        // An error in the command's own arguments is reported before the conflict.
         (&[("HEX", "true")], &["--hex", "get"], 128),
     ] {
         let [ours, theirs] = [&pair.ours, &pair.theirs].map(|side| {

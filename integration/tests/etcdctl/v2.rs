@@ -12,13 +12,14 @@ use crate::process::{etcdd, our_etcdctl};
 const UPSTREAM_ETCDCTL: &str = "etcd-3.4.23/bin/etcdctl";
 const UPSTREAM_ETCD: &str = "etcd-3.4.23/bin/etcd";
 
-/// The servers with which our `etcdctl` must print what etcd's prints with etcd.
+/// Returns the servers against which our `etcdctl` must print what etcd's prints against etcd.
 fn servers() -> Vec<PathBuf> {
     vec![installed(UPSTREAM_ETCD), etcdd()]
 }
 
-/// One command a line. The word after ` < ` is standard input, and `''` is an empty argument.
-/// `MEMBER`, `PEER` and `ENDPOINT` stand for the values of the server. The first write has index 4.
+/// One command per line. The word after ` < ` is standard input, and `''` is an empty argument.
+/// `MEMBER`, `PEER` and `ENDPOINT` are placeholders for the server's values. The first write has
+/// index 4.
 const SCRIPT: &str = "\
 set /a one
 set /a two --ttl 1000
@@ -153,10 +154,10 @@ set /a b --ttl soon
 mkdir --ttl
 ";
 
-/// An `etcdctl` and a server of its own.
+/// One side of the comparison: an `etcdctl` binary and the server that it talks to.
 struct V2ComparisonSide {
     binary: PathBuf,
-    /// Values that differ between the sides, and the names that replace them.
+    /// Values that differ between the sides, and the placeholders that replace them.
     placeholders: Vec<(String, &'static str)>,
     server: Process,
     setup: MemberSetup,
@@ -169,7 +170,7 @@ impl V2ComparisonSide {
         let placeholders =
             vec![(setup.client_url.clone(), "ENDPOINT"), (setup.peer_url.clone(), "PEER")];
         let mut side = Self { binary, placeholders, server, setup };
-        // etcd stores the version of the cluster in the background, and that write has an index.
+        // etcd stores the cluster version in the background, and that write raises the v2 index.
         eventually(WAIT_MAX, "the server has finished its own writes", || {
             let (_, out, err) = side.run("-o extended ls");
             if out.contains("\nIndex: 3\n") { Ok(()) } else { Err(out + &err) }
@@ -192,7 +193,7 @@ impl V2ComparisonSide {
         etcdctl(&self.binary, &self.setup.client_url, &line)
     }
 
-    /// The exit code, the output and the errors of a line of the script.
+    /// Runs a line of the script. Returns the exit code, standard output and standard error.
     fn run(&self, line: &str) -> (Option<i32>, String, String) {
         let (line, input) = line.split_once(" < ").unwrap_or((line, ""));
         let (code, out, err) = outcome(self.command(line), input);
@@ -207,7 +208,7 @@ impl V2ComparisonSide {
         for (value, name) in &self.placeholders {
             text = text.replace(value, name);
         }
-        // A time and the remaining seconds are the last fields of a node.
+        // The expiration time and the TTL are the last fields of a node.
         while let Some((before, rest)) = text.split_once("\"expiration\":") {
             let (_, after) = rest.split_once('}').expect("the node ends");
             text = format!("{before}EXPIRES}}{after}");
@@ -253,7 +254,8 @@ fn a_closed_port_is_reported_as_in_etcd() {
     }
 }
 
-/// Runs our `etcdctl` with `ETCDCTL_API=2`, an endpoint without a scheme, and no flag of that API.
+/// Runs our `etcdctl` with `ETCDCTL_API=2`, as if that were left over in the environment. The
+/// endpoint has no scheme, and no v2 flag is passed.
 fn run_with_api_2(setup: &MemberSetup, line: &str) -> (Option<i32>, String, String) {
     let mut command = Command::new(our_etcdctl());
     command.env("ETCDCTL_API", "2").env("ETCDCTL_COMMAND_TIMEOUT", "1m");

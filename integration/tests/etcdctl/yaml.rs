@@ -1,8 +1,9 @@
-//! Tests of `get -w yaml` and of the objects in `diff --values`.
+//! Tests of `get -w yaml`, and of how `diff --values` displays Kubernetes objects.
 
 use crate::process::{Member, run};
 
-/// A field of protobuf that is shorter than 128 bytes. Its encoding is ASCII if its content is.
+/// Encodes a length-delimited protobuf field of less than 128 bytes. The encoding is ASCII if the
+/// content is.
 fn field(number: u8, content: &str) -> String {
     let length = u8::try_from(content.len()).expect("the content is short");
     format!("{}{}{content}", char::from(number * 8 + 2), char::from(length))

@@ -1,4 +1,5 @@
-//! The steps of `docs/guide/helm.md`, on one node with a real kubelet and containerd.
+//! Tests the Helm chart by following `docs/guide/helm.md`, on a single Kubernetes node with a real
+//! kubelet and containerd.
 
 mod gitops;
 
@@ -16,7 +17,7 @@ use crate::steps::TAG;
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/helm/etcdd");
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kubernetes/chart");
 
-/// Keeps Helm and `kubectl` away from the user's own settings.
+/// A command prefix that keeps Helm and `kubectl` from using the user's own configuration.
 const AS_ADMIN: &str = "env HOME=/run KUBECONFIG=/etc/kubernetes/super-admin.conf";
 
 const MEMBERS: &str = "--selector=app.kubernetes.io/component=member";
@@ -91,7 +92,8 @@ fn an_upgrade_keeps_the_quorum_and_repairs_broken_pods() {
     }
 }
 
-/// With this gate, Kubernetes counts the broken pod as unavailable, and does not replace it.
+/// With this feature gate, Kubernetes counts the broken pod as unavailable, and does not replace
+/// it.
 #[test]
 fn a_rollback_repairs_a_pod_with_the_max_unavailable_gate() {
     let mut cluster = ChartCluster::start_with("MaxUnavailableStatefulSet=true", "");
@@ -146,7 +148,7 @@ fn an_update_stops_at_the_first_pod_that_refuses_clients() {
     cluster.run(&format!("helm install etcd {CHART} {values} --wait"));
     let survivors = "kubectl get pods etcd-0 etcd-1 --output=jsonpath={..containerID}";
     let containers = cluster.run(survivors);
-    // This CA has signed only the certificates of the peers.
+    // This CA has signed only the peer certificates.
     let bundle = "tls.trustBundle.configMap=issuer,tls.trustBundle.key=own.crt";
     let line = upgrade(&format!("{bundle},hook.timeoutSeconds=60"));
     let helm = cluster.node.spawn(format!("{AS_ADMIN} {line}").split_whitespace());
@@ -156,14 +158,16 @@ fn an_update_stops_at_the_first_pod_that_refuses_clients() {
     cluster.run("helm rollback etcd 1");
     cluster.check(3);
 
-    // Both new pods refuse the hook, and must not keep each other from the fix.
+    // Both new pods reject the Helm hook's connection. Neither may block the other from being
+    // fixed.
     let line = upgrade(&format!("{bundle},replicas=5,hook.timeoutSeconds=60"));
     cluster.attempt(&line).expect_err("the update is paused");
     cluster.run(&upgrade("replicas=5,tls.trustBundle.configMap="));
     cluster.check(5);
 }
 
-/// This is the usual way to change the volume template.
+/// Orphaning the pods and recreating the StatefulSet is the usual way to change the volume
+/// template.
 #[test]
 fn an_upgrade_without_the_statefulset_restarts_no_pod() {
     let cluster = ChartCluster::start();
@@ -190,7 +194,7 @@ fn an_upgrade_without_the_statefulset_restarts_no_pod() {
     wait_for_output(helm).expect_err("a refusal");
     cluster.attempt("kubectl get statefulset etcd").expect_err("nothing has changed");
 
-    // A voter that is down is no obstacle.
+    // A voter that is down does not block the upgrade.
     cluster.run("kubectl delete pod etcd-0");
     cluster.run(&upgrade("storage.size=8Gi"));
     wait_for_three();
@@ -342,7 +346,7 @@ fn restore(cluster: &ChartCluster) {
     cluster.check(3);
 }
 
-/// A Kubernetes of one node.
+/// A single-node Kubernetes cluster on which the chart is installed.
 struct ChartCluster {
     /// The keys of the acknowledged writes.
     written: Vec<String>,
@@ -357,7 +361,8 @@ impl ChartCluster {
         Self::start_with("MaxUnavailableStatefulSet=false", "")
     }
 
-    /// `images` has the paths of further servers, each followed by the name of its image.
+    /// Starts Kubernetes. `images` lists the paths of additional server binaries, each followed by
+    /// the name of the image to build from it.
     fn start_with(feature_gates: &str, images: &str) -> Self {
         let directory = TempDir::with_prefix("etcdd-chart-").expect("a temporary folder");
         let network = Network::new();
@@ -398,7 +403,7 @@ impl ChartCluster {
         self.retry(&etcdctl("member list"))
     }
 
-    /// Writes through the Service until a command has ended.
+    /// Runs a command, and writes keys through the Service until it exits.
     fn write_during(&mut self, line: &str) {
         println!("{line}");
         let mut command = self.node.spawn(format!("{AS_ADMIN} {line}").split_whitespace());

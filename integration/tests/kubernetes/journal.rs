@@ -1,4 +1,5 @@
-//! An API server whose member has a journal in PostgreSQL, and no disk that matters.
+//! Tests a Kubernetes API server whose etcdd member keeps its log in PostgreSQL (a journal), and so
+//! can lose its local disk.
 
 use integration::postgres::Postgres;
 use rustix::process::Signal;
@@ -6,7 +7,7 @@ use rustix::process::Signal;
 use crate::kubelet::{API_SERVER, ETCD};
 use crate::steps::ControlPlane;
 
-/// A line of kubeadm's manifest for the member.
+/// The line in kubeadm's etcd manifest after which the journal flags are inserted.
 const FLAG: &str = "    - --client-cert-auth=true\n";
 
 #[test]
@@ -15,7 +16,7 @@ fn an_api_server_on_a_journal_survives_the_loss_of_its_members_disk() {
     let mut database = Postgres::start().with_standby();
     database.move_to_network_of(plane.node(0).pid());
     let journal = format!("journal={}", database.url());
-    // The objects that an API server writes at its start exceed this size.
+    // The objects that an API server writes at startup exceed this size, so a checkpoint is taken.
     let checkpoints = "journal-checkpoint-bytes=16384";
     let flags = ["consensus=journal", &journal, "journal-cluster=kubernetes", checkpoints];
     let lines = flags.map(|flag| format!("    - --{flag}\n")).concat();

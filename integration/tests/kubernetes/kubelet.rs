@@ -1,5 +1,5 @@
-//! The part of a kubelet that kubeadm needs: it runs static pods, checks their probes, and shows
-//! them in the API as mirror pods.
+//! A fake kubelet with just what kubeadm needs: it runs static pods, checks their probes, and
+//! publishes them in the API as mirror pods.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -14,22 +14,23 @@ use crate::node::{Node, STEP_TIMEOUT};
 pub(crate) const ETCD: &str = "etcd";
 pub(crate) const API_SERVER: &str = "kube-apiserver";
 
-/// Images of this repository contain the server under test. Other images of etcd contain etcd 3.6.
+/// Images from this repository stand for the server under test. All other etcd images stand for
+/// etcd 3.6.
 pub(crate) const REPOSITORY: &str = "localhost/etcdd";
 
-/// The annotation by which kubeadm notices that the kubelet has replaced a pod.
+/// The annotation by which kubeadm detects that the kubelet has replaced a pod.
 const HASH_ANNOTATION: &str = "kubernetes.io/config.hash";
 
 /// How many lines of each pod a failing test prints.
 const TAIL_LINES: usize = 15;
 
 pub(crate) struct Kubelet {
-    /// Declared before the node, so that the pods end first.
+    /// Declared before the node, so that the pods are dropped first.
     pods: BTreeMap<&'static str, Process>,
     pub(crate) node: Node,
 }
 
-/// The path of a component's manifest.
+/// Returns the path of a component's static pod manifest.
 pub(crate) fn manifest(component: &str) -> String {
     format!("/etc/kubernetes/manifests/{component}.yaml")
 }
@@ -70,7 +71,7 @@ impl Kubelet {
         self.node.write(&manifest(component), text.replace(old, new));
     }
 
-    /// Starts a program as a pod, without a manifest.
+    /// Starts a command as a pod, without a manifest.
     pub(crate) fn spawn<'a>(
         &mut self,
         component: &'static str,
@@ -100,7 +101,7 @@ impl Kubelet {
         self.pods.get_mut(component).expect("the pod was started")
     }
 
-    /// Sends a signal to a pod, and waits until it has ended.
+    /// Sends a signal to a pod, and waits until it has exited.
     pub(crate) fn stop(&mut self, component: &str, signal: Signal) {
         if !self.pod(component).has_exited() {
             self.pod(component).signal(signal);
@@ -109,8 +110,8 @@ impl Kubelet {
         self.pods.remove(component);
     }
 
-    /// Creates the node's object and the mirror pods, through the API server of `first`. Only the
-    /// pods of etcd and the API server have a process.
+    /// Creates the Node object and the mirror pods, through the API server of `first`. Only the
+    /// etcd and API server pods have a real process.
     pub(crate) fn register(&self, first: &Node) {
         let name = &self.node.name;
         let create = |object: Value| {
@@ -133,7 +134,7 @@ impl Kubelet {
         }
     }
 
-    /// Shows in the mirror pod that the current manifest runs.
+    /// Updates the mirror pod's hash annotation, to signal that the current manifest is running.
     pub(crate) fn update_mirror_pod(&self, component: &str) {
         let annotate = self.node.kubectl(&format!(
             "--namespace=kube-system annotate --overwrite pod {component}-{} {}",
@@ -149,7 +150,8 @@ impl Kubelet {
         format!("{HASH_ANNOTATION}={:x}", hasher.finish())
     }
 
-    /// A manifest with its hash. `kubectl` converts it to JSON without a server.
+    /// Returns a manifest as JSON, with its hash annotation. `kubectl` converts it without a
+    /// server.
     fn pod_object(&self, component: &str) -> Value {
         let (file, annotation) = (manifest(component), self.annotation(component));
         let convert = format!("annotate --local --output=json --filename={file} {annotation}");

@@ -1,10 +1,13 @@
-//! The steps of `docs/guide/kubeadm.md`, with the real `kubeadm` and `kube-apiserver` on three
-//! nodes, a migration from etcd node by node, an API server behind the gRPC proxy, and one on a
-//! journal.
+//! Tests etcdd under Kubernetes, with the real `kubeadm` and `kube-apiserver`.
+//!
+//! They cover the steps of `docs/guide/kubeadm.md` on three nodes, a node-by-node migration from
+//! etcd, and API servers that use the gRPC proxy or a member whose log is in PostgreSQL (a
+//! journal).
 //!
 //! Each node has its own network and mount namespaces, and reaches only the other nodes. The test
-//! takes the place of the kubelet: it runs the commands of kubeadm's manifests. It needs root, and
-//! the programs of `integration/setup kubernetes`. Only the Helm chart runs on a real kubelet.
+//! acts as the kubelet: it runs the commands in kubeadm's manifests. It needs root, and the
+//! binaries that `integration/setup kubernetes` installs. Only the Helm chart runs on a real
+//! kubelet.
 
 mod chart;
 mod journal;

@@ -1,11 +1,12 @@
-//! The image of a running control plane changes node by node, from etcd to etcdd and back.
+//! Migrates a running control plane from etcd to etcdd and back, by changing the image node by
+//! node.
 //!
-//! kubeadm connects each API server to the member of its node, and the controller manager to the
-//! API server of its node. The manager exits if it cannot renew its lease for 10 s. etcd alone
-//! takes 7 s to stop while watches are open, so its successor cannot promise the leadership of a
-//! manager on the same node. One test has kubeadm's manifests, and allows only that loss. The other
-//! lists all members for the manager's API server, as `docs/guide/migration.md` advises, and allows
-//! none.
+//! kubeadm connects each API server to the member on its node, and the controller manager to the
+//! API server on its node. The controller manager exits if it cannot renew its lease for 10 s. etcd
+//! itself takes 7 s to stop while watches are open, so no replacement can guarantee that a
+//! controller manager on the same node stays the leader. One test uses kubeadm's manifests, and
+//! allows only that loss. The other lists all members for that API server, as
+//! `docs/guide/migration.md` advises, and allows no loss.
 
 use integration::{Process, eventually};
 use rustix::process::Signal;
@@ -17,23 +18,23 @@ use crate::steps::{ControlPlane, ETCD_IMAGE, NODES, TAG, etcdctl, etcdutl};
 
 const CONTROLLER_MANAGER: &str = "kube-controller-manager";
 
-/// The config map that the clients change.
+/// The ConfigMap that the probers modify.
 const PROBED: &str = "probed";
 
 /// What a [`Prober`] prints after a request has failed.
 const FAILED: &str = "a request has failed";
 
-/// The members that the API server of the first node uses. The manager runs on that node.
+/// The `--etcd-servers` of the API server on the first node, where the controller manager runs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum EtcdServers {
     OwnMember,
     AllMembers,
 }
 
-/// A client that writes and reads through one API server, without a pause.
+/// A client that continuously writes and reads through one API server.
 struct Prober {
     process: Process,
-    /// The number of printed lines in which a failure is allowed.
+    /// The number of initial output lines in which failures are ignored.
     ignored_lines: usize,
 }
 
@@ -91,11 +92,11 @@ fn list_all_members(plane: &mut ControlPlane) {
     first.wait_until_ready(API_SERVER);
 }
 
-/// Starts a controller manager on the first node, with kubeadm's credentials and the default
-/// periods of its election. Returns its lease when it has replaced the former one.
+/// Starts a controller manager on the first node, with kubeadm's credentials and the default leader
+/// election timings. Returns its Lease once it has replaced the holder of `old`.
 fn elect_manager(plane: &mut ControlPlane, old: &Value) -> Value {
     let kubeconfig = "--kubeconfig=/etc/kubernetes/controller-manager.conf";
-    // Other controllers would evict the pods of nodes without a kubelet, or create config maps.
+    // Other controllers would evict the pods of nodes without a kubelet, or create ConfigMaps.
     let command =
         [CONTROLLER_MANAGER, kubeconfig, "--secure-port=0", "--controllers=serviceaccount"];
     plane.first().spawn(CONTROLLER_MANAGER, command);
@@ -125,8 +126,8 @@ fn change_image(
     kubelet.edit_manifest(ETCD, old, new);
     kubelet.stop(ETCD, Signal::TERM);
     if was_leader {
-        // All writes go through the leader. Raft drops them while it transfers its leadership,
-        // also in a cluster of etcd alone.
+        // All writes go through the leader. Raft drops them during a leadership transfer, even in a
+        // pure etcd cluster.
         probers.iter_mut().for_each(Prober::ignore_failures);
     }
     if new == ETCD_IMAGE {
@@ -140,12 +141,13 @@ fn change_image(
         eventually(STEP_TIMEOUT, "the status", || node.attempt(&etcdctl("migrate status")));
     assert!(status.contains("hashes: equal at revision"), "{status}");
     probers.iter().for_each(Prober::check);
-    // Each connection of this node's API server returns after a delay of its own.
+    // Each connection of this node's API server reconnects after its own backoff.
     let read = node.kubectl(&format!("get configmap {PROBED}"));
     eventually(STEP_TIMEOUT, "a read through the changed member", || node.attempt(&read));
 }
 
-/// Closes the cluster and opens it again, while clients use all API servers.
+/// Finishes the migration and reopens the cluster for etcd members, while clients use all API
+/// servers.
 fn finish_and_reopen(plane: &ControlPlane) {
     let probers: Vec<Prober> = (0..NODES).map(|at| Prober::start(plane.node(at))).collect();
     for (command, expected) in [
@@ -160,7 +162,7 @@ fn finish_and_reopen(plane: &ControlPlane) {
     probers.iter().for_each(Prober::check);
 }
 
-/// Whether the member of this node is the leader.
+/// Returns whether the member on this node is the Raft leader.
 fn is_leader(node: &Node) -> bool {
     let (id, leader) = eventually(STEP_TIMEOUT, "the member's status", || {
         let text = node.attempt(&etcdctl("--write-out=json endpoint status"))?;
@@ -171,7 +173,7 @@ fn is_leader(node: &Node) -> bool {
     id == leader
 }
 
-/// The lease by which the controller manager leads.
+/// Returns the spec of the controller manager's leader election Lease.
 fn lease(node: &Node) -> Result<Value, String> {
     let get = format!("--namespace=kube-system get lease {CONTROLLER_MANAGER} --output=json");
     let text = node.attempt(&node.kubectl(&get))?;
@@ -179,7 +181,8 @@ fn lease(node: &Node) -> Result<Value, String> {
     Ok(lease["spec"].take())
 }
 
-/// Waits until the manager has ended, or has renewed the lease that it got at its election.
+/// Waits until the controller manager has either exited, or renewed the Lease that it got at its
+/// election. Returns whether it has renewed the Lease.
 fn is_manager_still_leader(plane: &mut ControlPlane, elected: &Value) -> bool {
     let before = eventually(STEP_TIMEOUT, "the manager's lease", || lease(plane.node(0)));
     eventually(STEP_TIMEOUT, "a renewal of the manager's lease", || -> Result<bool, String> {
@@ -200,7 +203,7 @@ impl Prober {
         let annotation = format!("{}=$$-$round", node.name);
         let write = node.kubectl(&format!("annotate --overwrite configmap {PROBED} {annotation}"));
         let read = node.kubectl(&format!("get configmap {PROBED}"));
-        // With a single stream, the errors stay in order with the rounds.
+        // Redirecting standard error keeps the errors in order with the round numbers.
         let script = format!(
             "exec 2>&1; round=0; while true; do round=$((round + 1)); \
              {write} > /dev/null && {read} > /dev/null || echo {FAILED}; \
@@ -209,14 +212,16 @@ impl Prober {
         Self { process: node.spawn(["sh", "-ec", &script]), ignored_lines: 0 }
     }
 
-    /// Waits for a round of requests that begins after this call. No request may have failed.
+    /// Waits for a round of requests that starts after this call, and asserts that no request has
+    /// failed.
     fn check(&self) {
         self.wait_for_rounds(2);
         let lines = self.process.lines().split_off(self.ignored_lines);
         assert!(!lines.iter().any(|line| line == FAILED), "{}", lines.join("\n"));
     }
 
-    /// Waits for the current round. Prints the failures up to its end, and allows them.
+    /// Waits for the current round to finish. Prints the failures so far, and ignores them from now
+    /// on.
     fn ignore_failures(&mut self) {
         let last = self.wait_for_rounds(1);
         let lines = self.process.lines();
@@ -226,7 +231,7 @@ impl Prober {
         }
     }
 
-    /// Waits until this many further rounds have ended. Returns the line of the last one.
+    /// Waits until this many more rounds have finished. Returns the output line of the last one.
     fn wait_for_rounds(&self, rounds: usize) -> String {
         let done = self.process.lines().iter().filter(|line| line.starts_with("round ")).count();
         let line = self.process.wait_for_line(&format!("round {}.", done + rounds), STEP_TIMEOUT);

@@ -1,4 +1,4 @@
-//! Machines that consist of namespaces, on a network without a way out.
+//! Simulates machines with Linux namespaces, on an isolated network.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use integration::{Process, Tools};
 
-/// How long one step may take. An API server needs many seconds of processor time to start.
+/// How long one step may take. An API server needs many seconds of CPU time to start.
 pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(240);
 
-/// The folders that a node has for itself. They are empty at first, so the programs find neither
-/// the name servers nor the container runtime of this machine.
+/// The directories of which each node has a private copy. They start empty, so processes find
+/// neither the name servers nor the container runtime of the host.
 const PRIVATE_DIRECTORIES: [&str; 3] = ["var/lib", "run", "etc"];
 
-/// Namespaces that exist while a process in them waits for the end of its input.
+/// A set of namespaces, kept alive by a process that waits for EOF on its standard input.
 struct Namespaces(Process);
 
 /// A bridge in a network namespace that has no other device.
@@ -37,7 +37,8 @@ impl Namespaces {
         Self(process)
     }
 
-    /// A command that runs in these namespaces. Its arguments are the program and its arguments.
+    /// Returns an `nsenter` command for these namespaces. The caller appends the command line to
+    /// run.
     fn command(&self) -> Command {
         let mut path = Tools::installed().kubernetes().into_os_string();
         path.push(":/usr/sbin:/usr/bin:/sbin:/bin");
@@ -63,7 +64,7 @@ impl Network {
         Self(namespaces)
     }
 
-    /// Creates the node with this number, from 1 on. Its files are below `directory`.
+    /// Creates the node with this number, counting from 1. Its files are below `directory`.
     pub(crate) fn node(&self, number: usize, directory: &Path) -> Node {
         let (name, address) = (format!("cp{number}"), format!("10.77.0.{number}"));
         let (root, namespaces) = (directory.join(&name), Namespaces::new());
@@ -72,7 +73,7 @@ impl Network {
             "ip link add {name} type veth peer name eth0 netns {pid}; \
              ip link set {name} master hub up"
         ));
-        // kubeadm demands a default route.
+        // kubeadm requires a default route.
         namespaces.script(&format!(
             "hostname {name}; ip link set lo up; ip address add {address}/24 dev eth0; \
              ip link set eth0 up; ip route add default dev eth0"
@@ -87,12 +88,12 @@ impl Network {
 }
 
 impl Node {
-    /// The id of a process in this node's namespaces.
+    /// Returns the PID of a process in this node's namespaces.
     pub(crate) fn pid(&self) -> u32 {
         self.namespaces.0.pid()
     }
 
-    /// Where the test finds a file of this node.
+    /// Returns the host path of a file on this node.
     pub(crate) fn path(&self, path: &str) -> PathBuf {
         self.root.join(path.trim_start_matches('/'))
     }
@@ -108,23 +109,23 @@ impl Node {
             .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     }
 
-    /// Starts a program on this node.
+    /// Starts a process on this node.
     pub(crate) fn spawn<'a>(&self, words: impl IntoIterator<Item = &'a str>) -> Process {
         Process::spawn(self.namespaces.command().args(words), None)
     }
 
-    /// Runs a command whose words are separated by spaces. Returns all that it has printed.
+    /// Runs a command whose words are separated by spaces, and returns its output.
     pub(crate) fn attempt(&self, line: &str) -> Result<String, String> {
         wait_for_output(self.spawn(line.split_whitespace()))
     }
 
-    /// The same for a command that must succeed.
+    /// Like `attempt`, but panics if the command fails.
     #[track_caller]
     pub(crate) fn run(&self, line: &str) -> String {
         self.attempt(line).unwrap_or_else(|error| panic!("{}: {line}: {error}", self.name))
     }
 
-    /// The command line of an administrator's `kubectl` for this node's API server.
+    /// Returns an administrator's `kubectl` command line for this node's API server.
     pub(crate) fn kubectl(&self, arguments: &str) -> String {
         format!(
             "kubectl --kubeconfig=/etc/kubernetes/super-admin.conf --cache-dir=/run/kubectl \
@@ -134,7 +135,7 @@ impl Node {
     }
 }
 
-/// Waits until a process has ended. Returns all that it has printed.
+/// Waits until a process has exited, and returns its output.
 pub(crate) fn wait_for_output(mut process: Process) -> Result<String, String> {
     let status = process.wait(STEP_TIMEOUT)?;
     let printed = process.lines().join("\n");

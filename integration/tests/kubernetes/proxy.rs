@@ -1,9 +1,9 @@
-//! An API server whose only endpoint is `grpc-proxy start`.
+//! Tests a Kubernetes API server whose only etcd endpoint is etcdd's gRPC proxy.
 //!
 //! For a consistent list, the API server reads the cluster's revision, and sends progress requests
-//! until its watch cache has reached that revision. If an answer overtakes events, the list lacks
-//! objects. If no answer arrives within three seconds, the API server reads the list from the
-//! cluster, and only its metrics show that.
+//! until its watch cache has reached that revision. If a progress response overtakes events, the
+//! list lacks objects. If no response arrives within three seconds, the API server falls back to
+//! reading the list from the cluster, which only its metrics reveal.
 
 use integration::{Server, eventually};
 use serde_json::{Value, json};
@@ -20,14 +20,15 @@ const MEMBER_URL: &str = "https://127.0.0.1:2379";
 /// Creating this many objects takes long enough for several lists.
 const OBJECTS: usize = 300;
 
-/// The API server writes a few config maps of its own after its start. Each of their events can
-/// bring the cache up to date once, so one list would prove too little.
+/// The API server writes a few ConfigMaps of its own after startup. Each of their events can bring
+/// the cache up to date once, so a single list would prove too little.
 const IDLE_LISTS: usize = 5;
 
 #[test]
 fn an_api_server_behind_the_proxy_lists_consistently_from_its_watch_cache() {
     let mut plane = ControlPlane::prepare(1);
-    // kubeadm's periodic progress responses would hide requests that get no answer.
+    // The periodic progress notifications that kubeadm configures would hide progress requests that
+    // get no response.
     plane.edit_manifests(ETCD, "progress-notify-interval=5s", "progress-notify-interval=1h");
     let servers = format!("--etcd-servers=https://{PROXY_ADDRESS}");
     plane.edit_manifests(API_SERVER, &format!("--etcd-servers={MEMBER_URL}"), &servers);
@@ -35,7 +36,7 @@ fn an_api_server_behind_the_proxy_lists_consistently_from_its_watch_cache() {
     plane.write_and_watch(0, 0);
     list_during_writes(&plane);
     for _ in 0..IDLE_LISTS {
-        // A slow machine can exceed the three seconds, so the attempt is repeated.
+        // A slow machine can exceed the three seconds, so the attempt is retried.
         eventually(STEP_TIMEOUT, "a list from the watch cache", || list_without_events(&plane));
     }
 }
@@ -43,7 +44,7 @@ fn an_api_server_behind_the_proxy_lists_consistently_from_its_watch_cache() {
 /// Starts the member, the proxy and the API server. The proxy serves with the member's certificate.
 fn start(kubelet: &mut Kubelet) {
     // Each of kubeadm's certificates has a common name, and the proxy refuses to present such a
-    // certificate to a member. So the member also trusts an authority that signs one without.
+    // certificate to a member. So the member also trusts a second CA, which signs one without it.
     let (node, proxy_ca) = (&kubelet.node, Authority::new("proxy-ca"));
     let ca = format!("{PKI}/ca.crt");
     node.write(&ca, format!("{}{}", node.read(&ca), proxy_ca.certificate()));
@@ -63,7 +64,7 @@ fn start(kubelet: &mut Kubelet) {
     kubelet.wait_until_ready(API_SERVER);
 }
 
-/// Lists the config maps again and again while events for them are on their way.
+/// Repeatedly lists the ConfigMaps while events for them are in flight.
 fn list_during_writes(plane: &ControlPlane) {
     let node = plane.node(0);
     let object = |number: usize| {
@@ -82,7 +83,8 @@ fn list_during_writes(plane: &ControlPlane) {
     wait_for_output(writer).expect("kubectl creates the objects");
 }
 
-/// Lists the config maps while none of them changes. Fails unless the watch cache has answered.
+/// Lists the ConfigMaps while none of them changes. Fails unless the watch cache has served the
+/// list.
 fn list_without_events(plane: &ControlPlane) -> Result<(), &'static str> {
     let before = lists_from_cache(plane.node(0));
     check_list(plane);
@@ -90,9 +92,10 @@ fn list_without_events(plane: &ControlPlane) -> Result<(), &'static str> {
     is_cached.then_some(()).ok_or("the API server has not used its watch cache")
 }
 
-/// Checks that a list is up to date, and has as many config maps as the member at its revision.
+/// Checks that a list is up to date, and has as many ConfigMaps as the member at its revision.
 fn check_list(plane: &ControlPlane) {
-    // This write has no event for the cache. Only a later event or a progress response passes it.
+    // This write causes no event for the cache. Only a later event or a progress response can
+    // advance the cache past its revision.
     let written = plane.etcdctl_json("put /unwatched value")["header"]["revision"].as_u64();
     let written = written.expect("a header has a revision");
     let node = plane.node(0);
@@ -109,7 +112,7 @@ fn check_list(plane: &ControlPlane) {
     assert_eq!(stored["count"], listed, "the config maps at revision {revision}");
 }
 
-/// The number of consistent lists of config maps that the watch cache has answered.
+/// Returns the number of consistent ConfigMap lists that the watch cache has served.
 fn lists_from_cache(node: &Node) -> u64 {
     const SERIES: [&str; 4] = [
         "apiserver_watch_cache_consistent_read_total{",

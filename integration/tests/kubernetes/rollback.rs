@@ -1,5 +1,5 @@
-//! A deleted namespace is found in the audit log and brought back, while etcdd and the API server
-//! keep running. The commands are those of `docs/operations/rollback.md`.
+//! Finds a namespace deletion in the audit log and rolls it back, while etcdd and the API server
+//! keep running. The commands come from `docs/operations/rollback.md`.
 
 use std::collections::BTreeSet;
 
@@ -48,7 +48,8 @@ fn a_deleted_namespace_is_restored_from_the_history_and_from_an_encrypted_backup
         plane.first().stop(CONTROLLER_MANAGER, Signal::TERM);
 
         let node = plane.node(0);
-        // A custom resource type can have the name of the namespace.
+        // A custom resource type can have the same name as the namespace. Its keys must not be
+        // rolled back.
         let bystander = "/registry/example.com/shop/other";
         shell(node, &format!("etcdctl put {bystander} $RANDOM"));
         let kept = shell(node, &format!("etcdctl get {bystander}"));
@@ -112,7 +113,7 @@ fn every_list_plus_its_watch_is_complete_during_a_rollback_of_1000_objects() {
     }
 }
 
-/// The names in a consistent list, and its resource version.
+/// Returns the names in a consistent list, and its resource version.
 fn list_config_maps(node: &Node) -> (BTreeSet<String>, String) {
     let list = node.run(&node.kubectl(&format!("get --raw {CONFIG_MAPS_PATH}")));
     let list: Value = serde_json::from_str(&list).expect("it is JSON");
@@ -145,7 +146,8 @@ fn create_objects(node: &Node) -> String {
     })
 }
 
-/// The first put creates the namespace, and the second one marks it as terminating.
+/// Returns the last revision before the namespace was marked as terminating. In the audit log, the
+/// first put creates the namespace, and the second one marks it.
 fn revision_before_deletion(node: &Node) -> i64 {
     let listed = eventually(STEP_TIMEOUT, "the audit record of the deletion", || {
         let listed = shell(node, guide_snippet("select(.key == \"/registry/namespaces/shop\")"));
@@ -158,7 +160,8 @@ fn revision_before_deletion(node: &Node) -> i64 {
     marked.expect("a line starts with a revision") - 1
 }
 
-/// A foreground deletion ends only when the garbage collector has started and has seen all objects.
+/// Waits for the garbage collector. A foreground deletion completes only when it has started and
+/// has seen all objects.
 fn wait_for_garbage_collection(node: &Node) {
     node.run(&node.kubectl("create -n shop configmap probe"));
     node.run(&node.kubectl("delete -n shop configmap probe --cascade=foreground"));

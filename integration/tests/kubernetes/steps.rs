@@ -1,4 +1,5 @@
-//! What an administrator does with a control plane, and what must hold afterwards.
+//! A kubeadm control plane, the operations that an administrator performs on it, and the checks
+//! that must pass afterwards.
 
 use std::fs;
 
@@ -10,12 +11,12 @@ use tempfile::TempDir;
 use crate::kubelet::{API_SERVER, ETCD, Kubelet, REPOSITORY, manifest};
 use crate::node::{Network, Node, STEP_TIMEOUT, wait_for_output};
 
-/// The folder of kubeadm's certificates for etcd.
+/// The directory with kubeadm's certificates for etcd.
 pub(crate) const PKI: &str = "/etc/kubernetes/pki/etcd";
 
 pub(crate) const NODES: usize = 3;
 
-/// The tags of two releases of the image, and an image of etcd itself.
+/// The tags of two releases of the etcdd image, and the name of an upstream etcd image.
 pub(crate) const TAG: &str = "3.7.5-5";
 const NEXT_TAG: &str = "3.7.5-999";
 pub(crate) const ETCD_IMAGE: &str = "localhost/genuine/etcd:3.6.5-0";
@@ -23,7 +24,7 @@ pub(crate) const ETCD_IMAGE: &str = "localhost/genuine/etcd:3.6.5-0";
 const CONFIG: &str = "/etc/kubeadm.yaml";
 const API_VERSION: &str = "kubeadm.k8s.io/v1beta4";
 
-/// The files below `/etc/kubernetes` that an administrator copies to a further node.
+/// The files below `/etc/kubernetes` that an administrator copies to each additional node.
 const SHARED_FILES: [&str; 9] = [
     "pki/ca.crt",
     "pki/ca.key",
@@ -40,7 +41,7 @@ pub(crate) struct ControlPlane {
     pub(crate) kubelets: Vec<Kubelet>,
     /// The image with which new members start, if it is not the one that kubeadm has written.
     initial_image: Option<&'static str>,
-    /// The names of the config maps that the cluster must have.
+    /// The names of the ConfigMaps that the cluster must have.
     written: Vec<&'static str>,
     _network: Network,
     _directory: TempDir,
@@ -73,8 +74,8 @@ impl ControlPlane {
         plane
     }
 
-    /// Creates the nodes, and runs the phases of `kubeadm init` that need no kubelet. Members
-    /// start with this image, if one is given.
+    /// Creates the nodes, and runs the phases of `kubeadm init` that need no kubelet. Members start
+    /// with `initial_image`, if it is set.
     pub(crate) fn init(initial_image: Option<&'static str>) -> Self {
         let mut plane = Self::prepare(NODES);
         plane.initial_image = initial_image;
@@ -122,7 +123,8 @@ impl ControlPlane {
         assert_eq!(self.voters(), position + 1);
     }
 
-    /// A watch at the API server of `watcher` sees what a client writes through that of `writer`.
+    /// Checks that a watch on the API server of node `watcher` sees a write through that of node
+    /// `writer`.
     pub(crate) fn write_and_watch(&mut self, writer: usize, watcher: usize) {
         self.write(0, "first");
         let watch = self.node(watcher).kubectl("get configmaps --watch --output=name");
@@ -141,8 +143,8 @@ impl ControlPlane {
         self.check();
     }
 
-    /// Lets `kubeadm upgrade` replace the image on each node. It copies the running member's data
-    /// directory before.
+    /// Lets `kubeadm upgrade` replace the image on each node. kubeadm first copies the running
+    /// member's data directory.
     pub(crate) fn upgrade(&mut self) {
         const UPGRADE: &str =
             "kubeadm upgrade node phase control-plane --kubeconfig=/etc/kubernetes/admin.conf";
@@ -159,7 +161,7 @@ impl ControlPlane {
         }
         self.write(2, "upgraded");
         self.check();
-        // kubeadm does not return to a lower tag.
+        // kubeadm does not downgrade to a lower tag.
         self.upload_config(TAG);
         self.node(0).run(UPGRADE);
         assert!(self.node(0).read(&manifest(ETCD)).contains(NEXT_TAG));
@@ -167,14 +169,16 @@ impl ControlPlane {
         let node = self.node(0);
         let copy = node.run("find /etc/kubernetes/tmp -path */kubeadm-backup-etcd-*/etcd -prune");
         let copy = copy.lines().min().expect("kubeadm keeps its copy");
-        // A copy of a running member can be inconsistent, and is refused then.
+        // A copy of a running member's directory can be inconsistent, and `etcdutl` then refuses
+        // it.
         match node.attempt(&etcdutl(&format!("snapshot save --data-dir={copy} /run/copy.db"))) {
             Ok(_) => println!("{}", node.run(&etcdutl("snapshot status /run/copy.db"))),
             Err(refusal) => assert!(refusal.contains(copy), "{refusal}"),
         }
     }
 
-    /// Objects that are written after the backup disappear, and the revision does not decrease.
+    /// Restores a backup. Objects that were written after it must disappear, and the revision must
+    /// not decrease.
     pub(crate) fn restore_a_backup(&mut self) {
         let first = self.node(0);
         first.run(&etcdctl("backup save /var/lib/backups"));
@@ -206,7 +210,8 @@ impl ControlPlane {
         self.check();
     }
 
-    /// etcd refuses the directory of etcdd, and serves all data after a conversion.
+    /// Switches back to etcd, which must refuse etcdd's data directory, and serve all data after a
+    /// conversion.
     pub(crate) fn return_to_etcd(&mut self) {
         self.stop_all();
         self.edit_manifests(ETCD, &format!("{REPOSITORY}/etcd:{NEXT_TAG}"), ETCD_IMAGE);
@@ -253,7 +258,7 @@ impl ControlPlane {
         self.kubelets.iter().for_each(|kubelet| kubelet.edit_manifest(component, old, new));
     }
 
-    /// The answer of the first node's member to a command of `etcdctl`.
+    /// Runs `etcdctl` against the first node's member, and returns its JSON output.
     pub(crate) fn etcdctl_json(&self, arguments: &str) -> Value {
         let command = etcdctl(&format!("--write-out=json {arguments}"));
         let text = eventually(STEP_TIMEOUT, arguments, || self.node(0).attempt(&command));
@@ -272,8 +277,8 @@ impl ControlPlane {
         self.kubelets.iter().map(|kubelet| &kubelet.node)
     }
 
-    /// Writes the first node's configuration. It names the version of Kubernetes, because kubeadm
-    /// would otherwise ask a server for the newest one.
+    /// Writes the first node's configuration. It names the Kubernetes version, because kubeadm
+    /// would otherwise look up the newest one online.
     fn configure(&self, tag: &str) {
         let node = self.node(0);
         let init = json!({
@@ -298,7 +303,7 @@ impl ControlPlane {
         }
     }
 
-    /// Stores another tag in the cluster's configuration.
+    /// Stores another image tag in the cluster's kubeadm configuration.
     fn upload_config(&self, tag: &str) {
         self.configure(tag);
         self.node(0).run(&format!("kubeadm init phase upload-config kubeadm --config={CONFIG}"));
@@ -327,8 +332,8 @@ impl ControlPlane {
         }
     }
 
-    /// Creates a config map through a node's API server. An attempt can time out during an
-    /// election, and still take effect.
+    /// Creates a ConfigMap through a node's API server. An attempt can time out during an election,
+    /// and still take effect.
     pub(crate) fn write(&mut self, position: usize, name: &'static str) {
         let node = self.node(position);
         let create = node.kubectl(&format!("create configmap {name}"));
@@ -340,7 +345,7 @@ impl ControlPlane {
         println!("{} has written {name}", self.node(position).name);
     }
 
-    /// Checks that each API server lists exactly the config maps that were written.
+    /// Checks that each API server lists exactly the ConfigMaps that were written.
     pub(crate) fn check(&self) {
         let mut written = self.written.clone();
         written.sort_unstable();
@@ -366,12 +371,13 @@ impl ControlPlane {
     }
 }
 
-/// The socket does not exist, because no phase that the test runs needs a container runtime.
+/// Returns kubeadm's `nodeRegistration`. The CRI socket does not exist, because no phase that the
+/// test runs needs a container runtime.
 fn registration(node: &Node) -> Value {
     json!({ "name": node.name, "criSocket": "unix:///run/none" })
 }
 
-/// The command line of our `etcdctl` for a node's own member, with kubeadm's certificates.
+/// Returns the command line of our `etcdctl` for a node's own member, with kubeadm's certificates.
 pub(crate) fn etcdctl(arguments: &str) -> String {
     let binary = Server::under_test().sibling("etcdctl");
     format!(

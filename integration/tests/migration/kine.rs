@@ -1,4 +1,4 @@
-//! The way from kine that docs/guide/postgres.md describes.
+//! Tests the migration from kine that `docs/guide/postgres.md` describes.
 
 use std::process::Command;
 
@@ -16,7 +16,8 @@ fn keys_and_leases_migrate_from_kine_and_the_revision_does_not_decrease() {
     server.wait_for_line("Kine available at", WAIT_MAX).expect("kine starts");
     let interim = Cluster::start(1);
     let kine: Etcdctl = interim.own_etcdctl().to(&[format!("http://{address}")]);
-    // kine accepts only the transactions of Kubernetes. The lease has a TTL of 0x258 seconds.
+    // kine accepts only the kinds of transaction that Kubernetes sends. The lease has a TTL of
+    // 0x258 seconds.
     for put in ["/registry/a 1", "/registry/b 2 --lease=258", "other 3"] {
         let key = put.split(' ').next().unwrap_or_default();
         kine.run_with_input(&["txn"], &format!("mod(\"{key}\") = \"0\"\n\nput {put}\n\n\n"));

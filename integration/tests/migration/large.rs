@@ -1,35 +1,35 @@
-//! A member joins a large and busy cluster of the other program with a single snapshot.
+//! Tests that etcdd can join a large and busy etcd cluster with a single snapshot, and vice versa.
 
 use std::thread;
 use std::time::Duration;
 
 use integration::{Cluster, JoinMode, Server, Tools, WAIT_MAX, Workload, eventually};
 
-/// Together these are 2 GiB of values.
+/// The three constants multiply to 2 GiB of values.
 const FILLERS: usize = 32;
 const KEYS_PER_FILLER: usize = 4_096;
 const VALUE_LEN: usize = 16 << 10;
 
-/// These are sent without waiting for answers. A slow machine acknowledges fewer, so the test
-/// prints the rate.
+/// These puts are sent without waiting for responses. A slow machine acknowledges fewer, so the
+/// test prints the rate.
 const PUTS_PER_SECOND: u32 = 1_000;
 
-/// Each adds up to ten transactions a second.
+/// Each writer adds up to ten transactions per second.
 const WRITERS: usize = 3;
 
-/// The writes of one second. No machine sends and stores 2 GiB within that time.
+/// One second's worth of writes. No machine sends and stores 2 GiB within that time.
 const WRITES_DURING_JOIN_MIN: usize = 1_000;
 
 /// All members share one disk. A stall of that disk must not cause an election, because a new
-/// leader begins another snapshot.
+/// leader would start another snapshot.
 const FLAGS: [&str; 3] =
     ["--quota-backend-bytes=8589934592", "--heartbeat-interval=250", "--election-timeout=5000"];
 
 /// A snapshot of this size takes minutes on a slow disk.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
-/// More writes than a leader keeps in its log. A member that cannot follow needs another snapshot
-/// within them.
+/// More writes than a leader retains in its log. A member that cannot keep up would need another
+/// snapshot during them.
 const WRITES_AFTER_JOIN: usize = 20_000;
 
 #[test]
@@ -56,7 +56,7 @@ fn fill(cluster: &Cluster) {
         for filler in 0..FILLERS {
             let mut client = cluster.client();
             scope.spawn(move || {
-                // Random values cannot be compressed. Each key has another part of this text.
+                // Random values cannot be compressed. Each key gets a different slice of this text.
                 let mut random = fastrand::Rng::with_seed(filler as u64);
                 let text: String = (0..256 * VALUE_LEN).map(|_| random.alphanumeric()).collect();
                 for number in 0..KEYS_PER_FILLER {
@@ -69,7 +69,7 @@ fn fill(cluster: &Cluster) {
     });
 }
 
-/// Adds a learner that runs this program, and promotes it. Returns its position.
+/// Adds a learner that runs `server`, and promotes it. Returns its position.
 fn join(cluster: &mut Cluster, server: &Server, workload: &Workload) -> usize {
     let position = cluster.add(JoinMode::AsLearner);
     cluster.wait_until_listed(position);

@@ -1,7 +1,7 @@
-//! Clusters move from each version of etcd to etcdd and back, member by member and under load.
+//! Migrates clusters from each version of etcd to etcdd and back, member by member and under load.
 //!
-//! `cargo xtask test migration` runs these tests with optimized programs. The black-box
-//! tests include the row for 3.6.
+//! `cargo xtask test migration` runs these tests with optimized binaries. The black-box tests also
+//! run the scenario in `row.rs` for etcd 3.6.
 
 mod kine;
 mod large;

@@ -1,5 +1,9 @@
-//! Three members of one release of etcd move to etcdd one by one, and back. They use TLS and
-//! authentication, and serve a [`Workload`], whose promises are checked after each step.
+//! The live migration scenario for one etcd release: three members move to etcdd one by one, and
+//! back. They use TLS and authentication, and serve a [`Workload`], whose invariants are checked
+//! after each step.
+//!
+//! A cluster is "open" while etcd members may be in it, and "closed" after `etcdctl migrate
+//! finish`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,10 +21,10 @@ use tls::{Connector, Settings};
 
 const WRITERS: usize = 3;
 
-/// The user of the workload. The operator is root, by the common name of its certificate.
+/// The workload's user. The operator authenticates as root, by the common name in its certificate.
 const USER: User = User("kube");
 
-/// The steps of the operator, and the cluster on which they are taken.
+/// The cluster that is being migrated, and its workload.
 struct MigrationScenario {
     workload: Workload,
     cluster: Cluster,
@@ -44,7 +48,7 @@ pub(crate) fn run(release: &str) {
     scenario.workload.finish(&mut scenario.cluster);
 }
 
-/// Afterwards the members 0, 1 and 3 run etcdd.
+/// Migrates to etcdd. Afterwards, members 0, 1 and 3 run etcdd.
 fn move_to_etcdd(scenario: &mut MigrationScenario) {
     scenario.step("the operator checks the cluster", |scenario| {
         scenario.workload.write_burst(scenario.far_behind);
@@ -101,7 +105,7 @@ fn finish_and_reopen(scenario: &mut MigrationScenario) {
     });
 }
 
-/// Afterwards the members 0, 1 and 4 run etcd.
+/// Migrates back to etcd. Afterwards, members 0, 1 and 4 run etcd.
 fn move_to_etcd(scenario: &mut MigrationScenario) {
     scenario.step("etcd starts on the converted directory of a follower", |scenario| {
         scenario.cluster.make_leader(1);
@@ -134,7 +138,7 @@ impl MigrationScenario {
         let dialer = write_certificates(&certificates);
         let mut flags = member_tls_flags(certificates.path(), "member");
         flags.extend(["--bcrypt-cost=4", "--snapshot-count=100"].map(str::to_owned));
-        // Before 3.6, etcd keeps 5,000 entries, and has no stable flag for that number.
+        // Before 3.6, etcd retains 5,000 log entries, and has no stable flag to change that.
         let has_flag = etcd.version >= (3, 6, 0);
         flags.extend(has_flag.then(|| "--snapshot-catchup-entries=100".to_owned()));
         let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
@@ -149,16 +153,17 @@ impl MigrationScenario {
         Self { workload, cluster, etcd, far_behind, step, _certificates: certificates }
     }
 
-    /// Takes a step, and checks the promises.
+    /// Runs a step, and then checks the workload's invariants.
     fn step(&mut self, name: &'static str, action: impl FnOnce(&mut Self)) {
         self.step.begin(name);
         action(self);
         self.workload.check(&mut self.cluster);
     }
 
-    /// Lets a leader revoke an expired lease, and send a snapshot to a member that has data.
+    /// Makes `leader` revoke an expired lease, and send a snapshot to the member `behind`, which
+    /// already has data.
     fn catch_up(&mut self, leader: usize, behind: usize) {
-        // An election, or a leader that trims its log late, spoils an attempt.
+        // Retry, because an election, or a leader that trims its log late, invalidates an attempt.
         eventually(3 * WAIT_MAX, "a snapshot", || {
             self.cluster.make_leader(leader);
             self.workload.let_a_lease_expire(&mut self.cluster);
@@ -190,7 +195,7 @@ impl MigrationScenario {
         harness::until(what, || member.snapshots_applied() > 0);
         let through = [self.cluster.members[follower].client_url.clone()];
         let mut etcdctl = self.cluster.etcdctl("3.7").to(&through);
-        // A follower can pass a token to the leader, but not a certificate.
+        // A follower can forward a token to the leader, but not a certificate.
         etcdctl.flags.extend(supports_auth(&self.etcd).then(|| "--user=root:root".to_owned()));
         self.cluster.promote_with(&etcdctl, position);
     }
@@ -204,7 +209,7 @@ impl MigrationScenario {
         member.start();
     }
 
-    /// Repeats `etcdctl migrate` until it succeeds. It fails while a member connects to its peers.
+    /// Retries `etcdctl migrate` until it succeeds. It fails while a member connects to its peers.
     fn migrate(&mut self, arguments: &[&str]) -> String {
         let etcdctl = self.cluster.own_etcdctl().to(&self.cluster.running_endpoints());
         let arguments = [&["migrate"], arguments].concat();
@@ -221,7 +226,8 @@ impl MigrationScenario {
         self.check_status(&format!("cluster: open for etcd {}", self.etcd.minor_version()));
     }
 
-    /// Waits until `migrate status` prints this line, equal hashes and the program of each member.
+    /// Waits until `migrate status` prints this line, equal hashes, and the release that each
+    /// member runs.
     fn check_status(&mut self, line: &str) {
         let mut releases = BTreeMap::new();
         for position in self.cluster.running() {
@@ -261,12 +267,13 @@ impl Drop for CurrentStep {
     }
 }
 
-/// A cluster with etcd 3.4 cannot have authentication while it is open.
+/// Returns whether a mixed cluster with this etcd release supports authentication. With 3.4 it does
+/// not.
 fn supports_auth(etcd: &Server) -> bool {
     etcd.version >= (3, 5, 0)
 }
 
-/// Writes an authority, and certificates for `member` and `root`. Returns a dialer for root.
+/// Writes a CA, and certificates for `member` and `root`. Returns a dialer for root.
 fn write_certificates(directory: &TempDir) -> Dialer {
     let (ca, trusted) = (Authority::new("an authority"), directory.path().join("ca.pem"));
     fs::write(&trusted, ca.certificate()).expect("the file can be written");

@@ -1,4 +1,5 @@
-//! Unpacks the archive of `cargo xtask dist`, and runs a cluster of services from it.
+//! Unpacks the release archive that `cargo xtask dist` builds, and runs its systemd unit as a
+//! three-member cluster.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,7 @@ use tls::authority::{Authority, Subject};
 
 use crate::service::{NotifySocket, Service, Unit};
 
-/// The files of the archive, relative to its folder, without those in `docs`.
+/// The files in the archive, relative to its top directory, except those in `docs`.
 const CONTENTS: &[&str] = &[
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
@@ -44,7 +45,8 @@ const CONTENTS: &[&str] = &[
     "man/man1/etcdutl.1",
 ];
 
-/// Creates an archive of the programs under test, and unpacks it. Returns the unpacked folder.
+/// Builds an archive from the binaries under test, unpacks it and checks its contents. Returns the
+/// unpacked directory.
 fn build_and_unpack(into: &Path) -> PathBuf {
     assert!(Server::under_test().is_etcdd(), "only etcdd has this archive");
     let binaries = Server::under_test().path.with_file_name("");
@@ -103,7 +105,7 @@ fn path_to_string(path: &Path) -> String {
     path.to_str().expect("temporary paths are UTF-8").to_owned()
 }
 
-/// A folder with the certificates of an authority, of each member and of a client.
+/// A directory with the certificates of a CA, of each member and of a client.
 struct Certificates(PathBuf);
 
 impl Certificates {
@@ -112,7 +114,8 @@ impl Certificates {
         fs::write(directory.join("ca.pem"), ca.certificate()).expect("the file can be written");
         ca.certify(Subject::here("client")).write(directory, "client");
         for member in members {
-            // The address of the member's own connections, and the address on which it listens.
+            // The source address of the member's outgoing connections, and the address on which it
+            // listens.
             let hosts = ["127.0.0.1", &loopback_ip()];
             let subject = Subject { hosts: &hosts, ..Subject::here(member.name) };
             ca.certify(subject).write(directory, member.name);
@@ -162,7 +165,7 @@ fn services_from_the_archive_survive_a_rolling_restart_with_and_without_tls() {
     let checked =
         succeed(check.args(["-c", "SHA256SUMS"]).current_dir(directory.path().join("made")));
     assert!(checked.lines().count() == 2 && checked.contains("-debug.tar.gz: OK"), "{checked}");
-    // Guides for etcd install its programs like this, and their units call `etcd`.
+    // Guides for etcd install its binaries like this, and their units call `etcd`.
     succeed(
         Command::new("sh").args(["-c", "mkdir ../bin && mv etcd* ../bin"]).current_dir(&bin_dir),
     );
@@ -170,8 +173,8 @@ fn services_from_the_archive_survive_a_rolling_restart_with_and_without_tls() {
     assert!(version.contains("Git SHA: etcdd-"), "{version}");
 }
 
-/// The same with TLS, as in production: each member has a certificate, and clients without one are
-/// rejected.
+/// Runs the rolling restart with TLS, as in production: each member has a certificate, and clients
+/// without one are rejected.
 fn check_rolling_restart_with_tls(bin_dir: &Path) {
     let directory = TempDir::with_prefix("etcdd-packaging-").expect("a temporary folder");
     let members = ["a", "b", "c"].map(|name| MemberUrls::new(name, "https"));
@@ -219,8 +222,8 @@ fn check_rolling_restart(
         let service = start(nth, notify);
         service.wait_until_ready();
         services.push(service);
-        // A serializable read is answered from the member's own data, so it shows when the member
-        // has caught up.
+        // A serializable read is served from the member's own data, so it shows when the member has
+        // caught up.
         let returned = reader.to(&endpoints[nth..=nth]);
         let read = ["get", &key, "--print-value-only", "--consistency=s"];
         eventually(WAIT_MAX, "the write that the member missed", || match returned.run(&read) {

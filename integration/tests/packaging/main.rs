@@ -1,4 +1,4 @@
-//! Tests of the release archive: its contents, and its programs as systemd services.
+//! Tests of the release archive: its contents, and running its binaries as systemd services.
 
 mod archive;
 mod service;

@@ -1,5 +1,5 @@
-//! Runs a systemd unit without systemd: starts its command with its variables, and waits until the
-//! service reports that it is ready.
+//! Runs a systemd unit without systemd: starts its command with its environment, and waits until
+//! the service reports readiness through `sd_notify`.
 
 use std::fs;
 use std::os::linux::net::SocketAddrExt;
@@ -10,7 +10,7 @@ use std::process::{Command, ExitStatus};
 use integration::{Process, WAIT_MAX};
 use rustix::process::Signal;
 
-/// The command of a unit, and the variables of the unit and its configuration.
+/// A unit's command, and the environment variables from the unit and its configuration file.
 #[derive(Clone, Debug)]
 pub(crate) struct Unit {
     command: String,
@@ -33,7 +33,7 @@ pub(crate) struct Service {
 }
 
 impl Unit {
-    /// Reads a unit with `Type=notify`, and the sample of its configuration.
+    /// Reads a unit with `Type=notify`, and its sample configuration file.
     pub(crate) fn read(unit: &Path, configuration: &Path) -> Self {
         let text = fs::read_to_string(unit).expect("the unit can be read");
         let all = |key: &str| -> Vec<String> {
@@ -56,14 +56,14 @@ impl Unit {
         Self { command, environment: environment.collect() }
     }
 
-    /// Replaces the value of a variable that the unit sets.
+    /// Replaces the value of an environment variable that the unit sets.
     pub(crate) fn override_env(mut self, name: &str, value: &str) -> Self {
         let variable = self.environment.iter_mut().find(|(known, _)| known == name);
         value.clone_into(&mut variable.unwrap_or_else(|| panic!("the unit does not set {name}")).1);
         self
     }
 
-    /// Adds a variable that the unit does not set.
+    /// Adds an environment variable that the unit does not set.
     pub(crate) fn add_env(mut self, name: &str, value: &str) -> Self {
         assert!(
             self.environment.iter().all(|(known, _)| known != name),
@@ -73,7 +73,7 @@ impl Unit {
         self
     }
 
-    /// Starts the service without waiting until it is ready. Its program is taken from this folder
+    /// Starts the service without waiting until it is ready. Its binary is taken from `bin_dir`
     /// instead of `/usr/local/bin`.
     pub(crate) fn start(&self, bin_dir: &Path, log: &Path, notify: NotifySocket) -> Service {
         let mut words = self.command.split(' ');
@@ -87,14 +87,14 @@ impl Unit {
 }
 
 impl NotifySocket {
-    /// A socket with a path in the file system.
+    /// Binds a socket at a path in the file system.
     pub(crate) fn bind_path(path: PathBuf) -> Self {
         let socket = UnixDatagram::bind(&path).expect("the path is free");
         let name = path.to_str().expect("temporary paths are UTF-8").to_owned();
         Self::new(socket, name)
     }
 
-    /// A socket with an abstract name, as newer releases of systemd use it.
+    /// Binds a socket with an abstract name, as newer releases of systemd do.
     pub(crate) fn bind_abstract(name: &str) -> Self {
         let address = SocketAddr::from_abstract_name(name).expect("the name is short enough");
         let socket = UnixDatagram::bind_addr(&address).expect("the name is free");
@@ -113,7 +113,7 @@ impl Service {
         let mut message = [0; 256];
         let length = loop {
             match self.notify.socket.recv(&mut message) {
-                // A signal interrupts a call that has a timeout, even if it is ignored.
+                // A signal interrupts a `recv` that has a timeout, even if the signal is ignored.
                 Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
                 other => break other,
             }

@@ -7,7 +7,7 @@ use etcd_client::{
 
 use crate::{covered, endpoints, is_missing, refused};
 
-/// The last letters of all keys in a response.
+/// Returns the last letter of each key in a response.
 fn names(response: &GetResponse) -> String {
     let last = |kv: &etcd_client::KeyValue| *kv.key().last().expect("keys are not empty") as char;
     response.kvs().iter().map(last).collect()
@@ -43,8 +43,8 @@ async fn try_put_and_get(client: &mut Client, key: &str) {
     assert!(header.cluster_id() != 0 && header.member_id() != 0 && header.raft_term() > 0);
     let old = get(client, key, GetOptions::new().with_revision(first)).await;
     assert_eq!(old.kvs()[0].value(), b"one");
-    // The client has only one endpoint. So the member that answers this read has answered the write
-    // before, and has applied it.
+    // The client has only one endpoint, so the member that serves this serializable read also
+    // responded to the preceding write, and has applied it.
     let local = get(client, key, GetOptions::new().with_serializable()).await;
     assert_eq!(local.kvs()[0].value(), b"two");
     let keep_value = PutOptions::new().with_ignore_value();

@@ -24,7 +24,8 @@ pub async fn try_lease(client: &mut Client, prefix: &str) {
     assert_eq!(granted.ttl(), 3600);
     put(client, &format!("{prefix}a"), lease).await;
     put(client, &format!("{prefix}b"), lease).await;
-    // The leader answers this request. It may apply a put later than the member that answered it.
+    // The leader serves this request, and it may apply a put later than the member that
+    // acknowledged the put.
     eventually("the lease's keys", async || {
         let options = LeaseTimeToLiveOptions::new().with_keys();
         let left = client.clone().lease_time_to_live(lease, Some(options)).await.expect("ttl");
@@ -157,7 +158,7 @@ impl Keeper {
         Self { lease }
     }
 
-    /// Renews the lease with any member that answers.
+    /// Renews the lease on any member that responds.
     pub async fn keep(&mut self) {
         let lease = self.lease;
         eventually("a keep-alive", async || {

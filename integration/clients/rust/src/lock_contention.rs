@@ -1,21 +1,21 @@
-//! Takes turns with other programs, by the lock service.
+//! Competes with other client applications for a lock of etcd's lock service.
 
 use etcd_client::{Client, ConnectOptions, LockOptions};
 
 use crate::{connect_with, eventually};
 
-/// The time after which the lock of a program that has ended is free again, in seconds. A test is
-/// shorter.
+/// The lease TTL in seconds, after which the lock of an exited application is released. It is
+/// longer than a test.
 const TTL: i64 = 600;
 
-/// Acquires a lock several times as the user alice. While this function holds the lock, it writes
-/// two keys. The tests check by their revisions that no other program holds the lock at the same
-/// time.
+/// Acquires a lock `turns` times as the user alice, and writes two keys each time while holding it.
+/// The black-box tests use the revisions of these keys to check that no other application held the
+/// lock at the same time.
 pub async fn take_turns(lock: &str, worker: &str, turns: u32) {
     let lease = eventually("a lease", async || connect().await.lease_grant(TTL, None).await).await;
     let lease = lease.id();
     for turn in 0..turns {
-        // These requests fail while the leader changes. Each of them can be repeated.
+        // These requests fail during a leader change. Each of them is safe to retry.
         let key = eventually("the lock", async || {
             let options = LockOptions::new().with_lease(lease);
             connect().await.lock(lock, Some(options)).await

@@ -1,11 +1,12 @@
-//! Tests all features of the crate etcd-client for keys, transactions, watches and leases, against
-//! a running cluster.
+//! Tests the key, transaction, watch and lease features of the `etcd-client` crate against a
+//! running cluster.
 //!
-//! The black-box tests run this program. The variable `ENDPOINTS` contains the members. The program
-//! asks the tests for faults, as `integration/src/script.rs` describes. Each feature is tested
-//! before the leader is killed, while it is down, and after it is back.
+//! The black-box tests run this binary, and pass the client URLs in the environment variable
+//! `ENDPOINTS`. It requests faults from them with the protocol that `integration/src/script.rs`
+//! describes. Each feature is tested before the leader is killed, while it is down, and after its
+//! restart.
 //!
-//! `client-rust turns <lock> <worker> <turns>` takes turns with other programs instead.
+//! `client-rust turns <lock> <worker> <turns>` instead competes with other clients for a lock.
 
 mod kv;
 mod lease;
@@ -21,7 +22,7 @@ use std::time::Duration;
 use etcd_client::{Client, ConnectOptions, Error};
 use tokio::time::{Instant, sleep, timeout};
 
-/// Status codes of gRPC.
+/// gRPC status codes.
 const PERMISSION_DENIED: i32 = 7;
 const UNIMPLEMENTED: i32 = 12;
 
@@ -45,8 +46,8 @@ async fn try_features() {
     let mut keeper = lease::Keeper::start().await;
     follower.write_and_follow("start").await;
 
-    // The other tests compact the history. So the follower must have received all its events before
-    // a fault, because it has to start a new watch after it.
+    // The other tests compact the history. A fault forces `follower` to start a new watch, so it
+    // must have received all its events before each fault.
     try_all("before").await;
     follower.write_and_follow("before the fault").await;
     fault("kill-leader");
@@ -104,8 +105,8 @@ pub async fn connect() -> Client {
     connect_with(ConnectOptions::new()).await
 }
 
-/// Connects to a member that answers. The client gets only this endpoint, because the crate would
-/// also send requests to members that are down.
+/// Connects to a member that responds. The client gets only that endpoint, because `etcd-client`
+/// would otherwise also send requests to members that are down.
 pub async fn connect_with(options: ConnectOptions) -> Client {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -118,7 +119,7 @@ pub async fn connect_with(options: ConnectOptions) -> Client {
             let Ok(mut client) = Client::connect([endpoint], Some(options)).await else { continue };
             match timeout(PATIENCE, client.get("no such key", None)).await {
                 Ok(Ok(_)) => return client,
-                // This user may read other keys.
+                // The member has responded; this user is only allowed to read other keys.
                 Ok(Err(error)) if has_code(&error, PERMISSION_DENIED) => return client,
                 _ => {}
             }

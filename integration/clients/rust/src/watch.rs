@@ -71,7 +71,7 @@ pub async fn try_watch(client: &mut Client, prefix: &str) {
     try_compacted(client, &key, start).await;
 }
 
-/// Tests several watches with chosen ids on one stream.
+/// Tests several watches with client-assigned IDs on one stream.
 async fn try_one_stream(client: &mut Client, prefix: &str) {
     let (one, two) = (format!("{prefix}one"), format!("{prefix}two"));
     let mut stream = open(client, &one, WatchOptions::new().with_watch_id(7)).await;
@@ -102,7 +102,7 @@ async fn try_one_stream(client: &mut Client, prefix: &str) {
     // The events of a transaction arrive in one response.
     stream.watch(prefix, Some(WatchOptions::new().with_prefix())).await.expect("watch");
     while !next(&mut stream).await.created() {
-        // Further progress notifications may arrive before.
+        // Skip any progress notifications that arrive first.
     }
     let txn = Txn::new().and_then([
         TxnOp::put(format!("{prefix}x"), "x", None),
@@ -130,7 +130,7 @@ async fn try_compacted(client: &mut Client, key: &str, start: i64) {
     covered("a compacted start");
 }
 
-/// A watch that continues after a failure, which the crate does not do by itself.
+/// A watch that resumes after a failure, which `etcd-client` does not do by itself.
 pub struct Follower {
     stream: Option<WatchStream>,
     next_revision: i64,
@@ -147,7 +147,8 @@ impl Follower {
         Self { stream: None, next_revision, written: Vec::new(), seen: Vec::new() }
     }
 
-    /// Writes a value, and waits until the watch has received it. The write may be repeated.
+    /// Writes a value, and waits until the watch has received it. The write is retried, so it may
+    /// be applied more than once.
     pub async fn write_and_follow(&mut self, value: &str) {
         self.written.push(value.to_owned());
         eventually("a write", async || connect().await.put(Self::KEY, value, None).await).await;

@@ -33,7 +33,8 @@ fn a_start_syncs_whole_records_and_cuts_off_torn_ones() {
         fs::write(&file, &content).expect("written");
         let all = [b"one".to_vec(), b"two".to_vec(), b"three".to_vec()];
         assert_eq!(open(directory).1, all);
-        // The first start has returned the record "three" and has synced it. So its loss is damage.
+        // The first open returned the record "three" and synced it, so losing it now counts as
+        // corruption.
         content.truncate(content.len() - tail.len() - 1);
         fs::write(&file, &content).expect("written");
         let damaged = Journal::open(directory).map(|_| ());

@@ -1,4 +1,4 @@
-//! Three counters with etcdd's WAL, raft and gRPC transport.
+//! Runs the counter on three members, with etcdd's WAL, Raft and gRPC transport.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -23,7 +23,7 @@ use units::{ClusterId, NodeId};
 
 const CLUSTER: ClusterId = ClusterId(0xc0);
 
-/// What a member keeps across a restart.
+/// A member's ID, address and data directory, which survive a restart.
 struct Site {
     id: NodeId,
     address: String,
@@ -83,14 +83,15 @@ impl Member {
         Self { replica: replica.expect("the member starts"), sum, runtime }
     }
 
-    /// A linearizable read.
+    /// Reads the sum linearizably.
     fn read(&self) -> i64 {
         eventually(PATIENCE, "a read", || self.runtime.block_on(self.replica.linearize()));
         self.sum.load(Ordering::Acquire)
     }
 
-    /// Adds 1 to the sum `former`, and returns the new sum. An attempt that fails during an
-    /// election may take effect, too. `attempts` therefore counts all of them.
+    /// Adds 1, and returns the new sum. `former` is the last known sum. An attempt that fails
+    /// during an election may still take effect, so `attempts` counts all of them as an upper
+    /// bound.
     fn add_one(&self, former: i64, attempts: &mut i64) -> i64 {
         let mut answer = eventually(PATIENCE, "an addition", || {
             *attempts += 1;
@@ -123,7 +124,7 @@ fn three_counters_agree_after_a_lost_leader_a_snapshot_and_a_restart() {
     let start_all = || sites.iter().map(|site| Member::start(site, &sites)).collect::<Vec<_>>();
     let (mut members, mut sum, mut attempts) = (start_all(), 0, 0);
 
-    // Each member accepts commands, and all others can read them at once.
+    // Each member accepts commands, and all others can read the result immediately.
     for member in &members {
         sum = member.add_one(sum, &mut attempts);
         assert!(members.iter().all(|reader| (sum..=attempts).contains(&reader.read())));
@@ -142,8 +143,8 @@ fn three_counters_agree_after_a_lost_leader_a_snapshot_and_a_restart() {
     assert!((sum..=attempts).contains(&behind.read()));
     assert!(behind.replica.snapshots_installed() > 0);
 
-    // The counters store their sum only after several entries. So in at least one of these rounds,
-    // the last command comes from the log.
+    // The counters persist their sum only every few entries, so in at least one of these rounds the
+    // last command is replayed from the Raft log.
     members.push(behind);
     for _ in 0..2 {
         sum = members[2].add_one(sum, &mut attempts);

@@ -1,4 +1,4 @@
-//! The counter passes the suite for state machines, and runs on three members.
+//! Tests that the counter passes the state machine conformance suite, and runs on three members.
 
 mod cluster;
 
@@ -26,7 +26,7 @@ impl Subject for InMemory {
         Self::default()
     }
 
-    /// The first three commands add 5, overflow, and are malformed.
+    /// The first command adds 5, the second overflows, and the third is malformed.
     fn log() -> Vec<Entry> {
         let add = |number: i64| number.to_be_bytes().to_vec();
         suite::basic_log(

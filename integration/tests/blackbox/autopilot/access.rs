@@ -1,4 +1,5 @@
-//! Who may use each of etcdd's own RPCs, and each endpoint of the autopilot.
+//! Tests which callers are authorized for each etcdd-specific RPC, and for each of the autopilot's
+//! HTTP endpoints on the peer port.
 
 use std::collections::BTreeSet;
 
@@ -12,10 +13,13 @@ use tonic_prost::ProstCodec;
 use super::check_fails;
 use super::identities::{TlsClient, http_exchange};
 
-/// The callers that may make a call with authentication, and those that may without it:
+/// Each row has an RPC, the callers that may use it while authentication is enabled, and those that
+/// may use it while authentication is disabled. A letter stands for a caller:
 ///
-/// - with a certificate: `r`oot.pem, an `a`dministrator, a `u`ser, one with `n`o CN, a `p`eer
-/// - without: the password of an `A`dministrator or a `U`ser, or nothing (`0`)
+/// - With a client certificate: `r` is `root.pem`, `a` an administrator, `u` an ordinary user, `n`
+///   a certificate without a CN, and `p` a peer.
+/// - Without one: `A` has an administrator's password, `U` an ordinary user's password, and `0` no
+///   credentials.
 const RPCS: &str = "
     autopilot.v1.Autopilot/BackupFacts       raA    raun
     autopilot.v1.Autopilot/BackupFacts+keys  raA    ra
@@ -48,11 +52,12 @@ const RPCS: &str = "
     upgrade.v1.Upgrade/FormerHash            raA    raun
     upgrade.v1.Upgrade/Status                raunAU raun";
 
-/// The endpoints of the peer port that need a peer's certificate.
+/// The endpoints of the peer port that require a peer certificate.
 const PEER_ENDPOINTS: [&str; 4] =
     ["GET /autopilot", "PUT /autopilot/members", "PUT /autopilot/report", "GET /timeline"];
 
-/// The endpoints for guests, and what they tell one that has no valid secret.
+/// The endpoints for joining machines, which have no peer certificate. Each row has the request,
+/// its body, and a text in the response to a caller without a valid secret.
 const JOIN_ENDPOINTS: [(&str, &str, &str); 4] = [
     ("GET /authority", "", "BEGIN CERTIFICATE"),
     ("PUT /certificates", r#"{WHO, "keys": [[], [], []], "replaces": true}"#, "does not know"),
@@ -63,7 +68,8 @@ const JOIN_ENDPOINTS: [(&str, &str, &str); 4] = [
 const UNKNOWN_CREDENTIAL: &str =
     r#""credential": {"secret": "x", "name": "a", "peer_url": "https://a.invalid:1"}"#;
 
-/// The first field of `UsageRequest`, and the second of `BackupFactsRequest`. Others stay empty.
+/// A request that any RPC can decode. It has the first field of `UsageRequest` and the second of
+/// `BackupFactsRequest`, and both stay empty for other RPCs.
 #[derive(prost::Message)]
 struct AnyRequest {
     #[prost(bytes = "vec", tag = "1")]
@@ -137,7 +143,7 @@ fn callers(machine: &Machine) -> Vec<Caller> {
     callers.map(|(letter, identity, token)| Caller { letter, identity, token }).into()
 }
 
-/// Whether a call passes the checks of its caller.
+/// Whether the member authorizes this caller for an RPC. The call may still fail for other reasons.
 async fn is_authorized(machine: &Machine, caller: &Caller, name: &str) -> bool {
     let key = if name.ends_with("/Usage") { "other".into() } else { Vec::new() };
     let mut request = Request::new(AnyRequest { key, wants_ca_keys: name.ends_with("+keys") });

@@ -1,7 +1,9 @@
-//! Grants and takes away access in random order, and compares who gets in with a simple model.
+//! A model-based test of access control. It grants and revokes access in random order, and after
+//! each step compares the access that the cluster allows with a simple model.
 //!
-//! The machines a and b always run. The voter c stops, returns, and is replaced. Every certificate,
-//! copy of c's disk and leaked backup key is kept, and is tried again after each step.
+//! The machines a and b always run. The voter c is stopped, restarted and replaced. The test keeps
+//! every certificate, every copy of c's disk and every leaked backup key, and tries them all again
+//! after each step.
 
 mod model;
 
@@ -29,7 +31,7 @@ const STEPS: usize = 60;
 
 type Operation = fn(&mut World);
 
-/// A step, and how often it is chosen.
+/// The operations, each with its name and its relative frequency.
 const OPERATIONS: [(&str, Operation, usize); 12] = [
     ("issue", World::issue, 4),
     ("sign with openssl", World::sign_with_openssl, 3),
@@ -45,18 +47,18 @@ const OPERATIONS: [(&str, Operation, usize); 12] = [
     ("restore", World::restore, 1),
 ];
 
-/// The cluster, and the files that the model's numbers stand for.
+/// The cluster under test, its model, and the files to which the model's indexes refer.
 struct World {
     random: Rng,
     model: AccessModel,
     machines: [Machine; 3],
-    /// Each directory has the files of one certificate.
+    /// Each certificate, with the directory that holds its files.
     certificates: Vec<(PathBuf, TlsClient)>,
     disks: Vec<StolenDisk>,
-    /// All but the last one have leaked.
+    /// The backup encryption keys. All but the last one have leaked.
     keys: Vec<BackupKey>,
     dir: TempDir,
-    /// The target of the scheduled backups. Each restore has a new one.
+    /// The target of the scheduled backups. Each restore switches to a new one.
     backup_target: String,
 }
 
@@ -146,7 +148,7 @@ impl World {
         self.add_certificate(user, directory);
     }
 
-    /// As an operator does who also uses the CA with other tools.
+    /// Signs a certificate outside etcdd, like an operator who also uses the CA with other tools.
     fn sign_with_openssl(&mut self) {
         if self.model.phase != RotationPhase::Idle {
             return;
@@ -210,7 +212,8 @@ impl World {
             assert!(error.contains("unlisted ones are revoked"), "{error}");
         }
         self.model.revoke(CertificateOwner::User(user));
-        // A certificate has its time only to the second.
+        // Certificate timestamps have a resolution of one second, so wait until later certificates
+        // are distinguishable from the revoked ones.
         let second = Timestamp::now().as_second();
         until("the next second", || Timestamp::now().as_second() > second);
     }
@@ -272,7 +275,7 @@ impl World {
         if is_lost {
             self.join_replacement();
         }
-        // A timer still has the first key.
+        // Simulate an external backup timer that still encrypts to the first key.
         let timer = self.dir.path().join(format!("timer-{}", self.model.backups.len()));
         run_for_stderr(
             &etcdctl,
@@ -310,7 +313,8 @@ impl World {
         self.join(&[1, 2]);
     }
 
-    /// Gives the address of the removed machine c to a new one, and saves the removal.
+    /// Joins a new machine at the address of the removed machine c, and saves a backup that
+    /// includes the removal.
     fn join_replacement(&mut self) {
         fs::remove_dir_all(self.machines[2].file("")).expect("it was set up");
         self.model.remove_machine();
@@ -363,7 +367,7 @@ impl World {
     }
 }
 
-/// The prefixes that a client can read at a member; `None` if it cannot connect.
+/// Returns the prefixes that a client can read on a member, or `None` if it cannot connect.
 fn readable_prefixes(identity: &TlsClient, machine: &Machine) -> Option<BTreeSet<&'static str>> {
     identity.request(machine, "GET /version", "").ok()?;
     let can_read = |prefix: &&str| {

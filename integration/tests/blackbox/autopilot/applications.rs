@@ -1,4 +1,5 @@
-//! How applications connect to a cluster from `etcdd init`, and how their certificates end.
+//! Tests how applications connect to a cluster from `etcdd init`, and how their certificates are
+//! renewed and revoked.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -130,7 +131,8 @@ fn cert_issue_renews_in_place_until_the_user_is_deleted() {
     );
 }
 
-/// The registry also lacks a certificate that expired days ago.
+/// The certificate is signed outside etcdd, so the registry (the autopilot's replicated state) has
+/// no record of it. The same is true of a certificate that expired days ago.
 #[test]
 fn revoking_an_unregistered_certificate_closes_its_watch() {
     let mut a = Machine::new("a");
@@ -228,7 +230,8 @@ fn a_certificate_from_a_second_ca_is_revoked_by_its_serial_number_or_its_user() 
     });
     for (identity, name) in [(&one, one.serial()), (&other, "user".to_owned())] {
         assert!(identity.can_put(&a));
-        // Only the user has a listed certificate.
+        // The command fails for the serial number, which the registry does not list, but still
+        // revokes it. It succeeds for the user, who has a listed certificate.
         assert_eq!(a.etcdctl().try_run(&["cert", "revoke", &name]).is_ok(), name == "user");
         until("the revocation", || !identity.can_put(&a));
     }

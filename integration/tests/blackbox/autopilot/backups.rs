@@ -1,4 +1,5 @@
-//! Backups that the cluster saves, and encrypted ones.
+//! Tests scheduled backups, which the cluster saves to its `--backup-target`, and encrypted
+//! backups.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
@@ -136,7 +137,7 @@ fn a_full_or_hung_target_blocks_neither_clients_nor_shutdown() {
     put_and_wait_for_backup(&etcdctl, "saved", target);
     assert_eq!(disk.path().join("backup-0000000001.json").metadata().unwrap().uid(), 379);
 
-    // Opening a pipe without a writer blocks, as a file of a lost server does.
+    // Opening a FIFO without a writer blocks, like opening a file on an unreachable file server.
     succeed(Command::new("mkfifo").arg(disk.path().join("backup-0000099999.json")));
     member.wait_for_log(&["still waiting for --backup-target"]);
     etcdctl.run(&["put", "hangs", "1"]);
@@ -162,7 +163,7 @@ fn encrypted_backups_expire_across_compactions_without_the_private_key() {
         etcdctl.run(&["put", "hidden-too", "hidden-value"]);
         assert!(etcdctl.run(&save).contains(" changes, encrypted"));
     }
-    // A manifest lists the bytes of a key as numbers.
+    // A manifest would store a key as a list of byte values, so search for that form too.
     assert!(
         !contains_on_disk(target.as_ref(), "hidden")
             && !contains_on_disk(target.as_ref(), "104,105,100")
@@ -176,7 +177,7 @@ fn encrypted_backups_expire_across_compactions_without_the_private_key() {
         etcdctl.run(&["backup", "verify", &target, "--identity-file", &right]).contains("2 keys")
     );
 
-    // Only the timeline shows this restore.
+    // Only the timeline (the ID of the cluster's history) reveals that this restore has happened.
     let member = &mut cluster.members[0];
     member.kill();
     member.wipe();

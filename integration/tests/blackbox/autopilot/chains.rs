@@ -1,4 +1,5 @@
-//! Backup chains with damaged files, wrong clocks, full targets and other histories.
+//! Tests backup chains (a full backup and the incremental backups after it) with damaged files,
+//! wrong clocks, full targets, and clusters whose history has diverged from the backups.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,7 +18,7 @@ use crate::inspect::recorded_time;
 use crate::stale_logs::copy;
 use crate::timelines::{force_new_cluster, wait_for_timeline};
 
-/// One member that saves encrypted backups every second.
+/// Starts one member that saves an encrypted backup every second, and waits for a backup.
 fn start_with_backups(target: &str, flags: &[&str]) -> (Cluster, Etcdctl) {
     let own = ["--backup-target", target, "--backup-interval=1s", "--backup-encrypt-to", RECIPIENT];
     let cluster = Cluster::start_with(1, &[&own, flags].concat());
@@ -33,13 +34,15 @@ fn files(target: &Path, extension: &str) -> Vec<PathBuf> {
     paths
 }
 
-/// Makes 20 writes, and compacts only the start of the history, which makes hashes incomparable.
+/// Makes 20 writes, and compacts only the start of the history. The cluster's hashes can then not
+/// be compared with those of earlier backups.
 fn write_and_compact(etcdctl: &Etcdctl) {
     (0..20).for_each(|_| drop(etcdctl.run(&["put", "filler", ""])));
     etcdctl.run(&["compaction", "--physical", "2"]);
 }
 
-/// Makes two writes and saves them. Then the member's disk returns to the time before.
+/// Makes two writes and calls `save`. Then rolls the member's data directory back to before those
+/// writes.
 fn roll_back_disk(member: &mut Member, etcdctl: &Etcdctl, save: impl FnOnce()) {
     let old = member.data_dir.with_extension("old");
     member.kill();
@@ -194,7 +197,8 @@ fn a_restore_by_time_avoids_a_member_with_a_wrong_clock_or_warns() {
         let [target, file] = ["backups", "file"]
             .map(|it| cluster.path().join(format!("{it}-{member}")).display().to_string());
         let endpoint = format!("--endpoints={}", cluster.members[member].client_url);
-        // A member that saves by itself has no other clock than those of its peers.
+        // Give `etcdctl` the same clock as the member, as in a backup that the member saves itself.
+        // Only the peers' clocks can then reveal a wrong time.
         let mut save = Command::new(&etcdctl.path);
         save.env("LD_PRELOAD", cluster.path().join("machine.so"));
         save.env("FAULT_CLOCK_AHEAD_S", ahead_s).args(["backup", "save", &target, &endpoint]);
@@ -362,7 +366,8 @@ fn doctor_reports_a_target_that_is_local_to_each_machine() {
     report.check_mentions("backup-missing", "fails to read the newest one");
 }
 
-/// That release extends an encrypted chain with the changes of a rolled-back member.
+/// Release 0.1.3 extends an encrypted chain with the changes of a member whose disk was rolled
+/// back.
 #[test]
 fn a_restore_refuses_a_chain_that_release_0_1_3_has_spliced() {
     let mut cluster =

@@ -1,4 +1,5 @@
-//! Forced clusters, restores and drills with the autopilot.
+//! Tests disaster recovery with the autopilot: `--force-new-cluster`, restores from backups, and
+//! drills (trial restores alongside a production cluster).
 
 use std::fs;
 use std::process::Command;
@@ -16,7 +17,7 @@ use crate::remedies::check_has_key;
 use crate::stale_logs::copy;
 use crate::timelines::{FENCED, FORCE, force_new_cluster};
 
-/// Three voters from `etcdd init`.
+/// Starts a cluster of three voters with `etcdd init` and `etcdd join`.
 fn three_machines(flags: &[&str]) -> [Machine; 3] {
     let mut machines = ["a", "b", "c"].map(Machine::new);
     let token = machines[0].init(&[&["--", "--strict-reconfig-check=false"], flags].concat());
@@ -26,7 +27,7 @@ fn three_machines(flags: &[&str]) -> [Machine; 3] {
     machines
 }
 
-/// A member that restores if it has no data. It is not started.
+/// Prepares, but does not start, a member that restores from a backup if it has no data.
 fn prepare_restoring_member(flags: &[&str]) -> Cluster {
     let flags = [&["--autopilot", "--autopilot-restore"], flags].concat();
     let mut cluster = Cluster::prepare(Server::under_test(), 1, &flags);

@@ -1,4 +1,5 @@
-//! The files of a machine, and the sources of its configuration.
+//! Tests the files in the directory that `etcdd init` and `etcdd join` set up, and where the
+//! commands read their configuration from.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -19,7 +20,7 @@ fn a_member_regenerates_the_files_that_it_derives() {
         fs::remove_file(b.file(name)).unwrap();
         until(name, || fs::read(b.file(name)).is_ok_and(|it| it == intact));
     }
-    // A directory of release 0.1.4 has no `ca.json`, so a voter must send the CA.
+    // A directory from release 0.1.4 has no `ca.json`, so a voter must send the CA.
     for (machine, names) in [(&mut b, ["ca.crt", "ca.json"]), (&mut a, ["ca.crt", "peer-ca.crt"])] {
         machine.stop();
         names.iter().for_each(|name| fs::write(machine.file(name), "").unwrap());
@@ -69,7 +70,7 @@ fn move_accepts_unknown_environment_variables_that_a_member_ignores() {
     a.stop().spawn(&["move"]).wait_for(READY_LINE);
 }
 
-/// The mount namespace has its own `/etc/etcdd`, and no systemd.
+/// The test runs in a mount namespace that has its own `/etc/etcdd`, and no systemd.
 #[test]
 fn each_command_reads_the_system_wide_config_file() {
     let script = r#"

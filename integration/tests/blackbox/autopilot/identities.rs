@@ -1,4 +1,5 @@
-//! Clients of a cluster from `etcdd init` that do not retry, and certificates made with OpenSSL.
+//! Test support for clusters from `etcdd init`: a TLS client that never retries, and certificates
+//! that are generated with OpenSSL.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -11,12 +12,13 @@ use tls::rustls::{ClientConnection, StreamOwned};
 use tls::{Connector, Pair, Settings};
 use tonic::transport::{Channel, Endpoint};
 
-/// The TLS files of a client.
+/// A client with its TLS settings: its certificate, its key and the CA that it trusts.
 #[derive(Clone)]
 pub(crate) struct TlsClient(pub(crate) Settings);
 
 impl TlsClient {
-    /// Runs `cert issue` with these flags, into the issuer's temporary directory.
+    /// Creates a client by running `etcdctl cert issue` with these flags. The files go into the
+    /// issuer's temporary directory.
     pub(crate) fn issue(issuer: &Machine, user: &str, flags: &[&str]) -> Self {
         let files = cert_issue(issuer, user, flags);
         let [ca, certificate, key] =
@@ -28,13 +30,14 @@ impl TlsClient {
         })
     }
 
-    /// A client that accepts any server. The file has its certificate and its key.
+    /// Creates a client that trusts any server. `file` holds its certificate and key; with `None`,
+    /// it has no certificate.
     pub(crate) fn from_pem(file: Option<PathBuf>) -> Self {
         let own = file.map(|key| Pair { certificate: key.clone(), key });
         Self(Settings { own, trusts_any_server: true, ..Settings::default() })
     }
 
-    /// The CA, the certificate and the key.
+    /// Returns the paths of the CA certificate, the client certificate and the key.
     pub(crate) fn files(&self) -> [String; 3] {
         let (ca, own) = self.0.trusted.as_ref().zip(self.0.own.as_ref()).expect("it was issued");
         [ca, &own.certificate, &own.key].map(|path| path.display().to_string())
@@ -74,7 +77,7 @@ impl TlsClient {
         self.request(machine, "POST /v3/kv/put", PUT).is_ok_and(|it| it.starts_with("200"))
     }
 
-    /// This must be called on a runtime.
+    /// Returns a gRPC channel that connects on first use. Must be called within a Tokio runtime.
     pub(crate) fn channel(&self, url: &str) -> Channel {
         Endpoint::from_shared(url.to_owned())
             .expect("a URL")
@@ -82,7 +85,7 @@ impl TlsClient {
     }
 }
 
-/// A request for the key `app/`.
+/// The JSON body of a put of the key `app/`.
 pub(crate) const PUT: &str = r#"{"key":"YXBwLw=="}"#;
 
 pub(crate) fn cert_issue(issuer: &Machine, user: &str, flags: &[&str]) -> Value {
@@ -90,7 +93,8 @@ pub(crate) fn cert_issue(issuer: &Machine, user: &str, flags: &[&str]) -> Value 
     issuer.etcdctl().json(&[&["cert", "issue", user, &directory], flags].concat())
 }
 
-/// Headers can follow the first line of `head`. The response begins with its status code.
+/// Sends one HTTP/1.1 request. `head` is a line such as `GET /health`, optionally followed by
+/// header lines. Returns the response, starting at its status code.
 pub(crate) fn http_exchange(
     mut stream: impl Read + Write,
     head: &str,
@@ -105,7 +109,8 @@ pub(crate) fn http_exchange(
     response.strip_prefix("HTTP/1.1 ").map(str::to_owned).ok_or(format!("{outcome:?}"))
 }
 
-/// Writes a certificate and its key into one file. `issuer` has the files of a CA.
+/// Generates a certificate with the CN `name`, and writes it and its key to `file`. `issuer` is the
+/// certificate and key of the signing CA; with `None`, the certificate is self-signed.
 pub(crate) fn make_certificate(
     file: PathBuf,
     name: &str,

@@ -1,4 +1,5 @@
-//! What the holder of a machine's disk or of a backup key gets after a CA rotation.
+//! Tests that a CA rotation locks out an attacker who has a copy of a machine's disk, or a backup
+//! encryption key.
 
 use std::fs;
 use std::io::read_to_string;
@@ -19,10 +20,10 @@ use super::{
     three_machines, wait_for_line, wait_for_roles,
 };
 
-/// The request for certificates that a copy of a machine's directory can make.
+/// A copy of a machine's directory, reduced to the certificate request that can be built from it.
 pub(super) struct StolenDisk(String);
 
-/// A key of age.
+/// An `age` key pair for encrypting backups.
 pub(super) struct BackupKey(age::x25519::Identity);
 
 impl StolenDisk {
@@ -40,12 +41,13 @@ impl StolenDisk {
         let proofs = [json!({ "certificate": peer, "signature": signature })];
         let own = tls::ParsedCertificate::from_file(&copy).expect("it is valid")[0].public_key();
         let byte = |at: usize| u8::from_str_radix(&own[at..at + 2], 16).expect("it is hexadecimal");
-        // The key ends with its point, which has 65 bytes.
+        // The encoded public key ends with the elliptic curve point, which has 65 bytes.
         let keys = vec![Vec::from_iter((own.len() - 130..own.len()).step_by(2).map(byte)); 3];
         Self(json!({ "credential": credential, "proofs": proofs, "keys": keys }).to_string())
     }
 
-    /// The thief trusts any server, as it can by copying the public CA.
+    /// Whether `voter` issues certificates for this disk. The client trusts any server, as an
+    /// attacker could by copying the public CA certificate.
     pub(super) fn can_get_certificates(&self, voter: &Machine) -> bool {
         let stream = TlsClient::from_pem(None).connect(&voter.host, voter.port + 1, "etcdd-join");
         let response =
@@ -68,7 +70,8 @@ impl BackupKey {
         self.0.to_string().expose_secret().to_owned()
     }
 
-    /// Whether it opens a backup in this target that has the newest client CA key of this voter.
+    /// Whether this key decrypts a backup in `target` that contains the voter's newest client CA
+    /// key.
     pub(super) fn reveals_ca_key_of(&self, voter: &Machine, target: &Path) -> bool {
         let keys = fs::read_to_string(voter.file("ca.key")).expect("it is a voter");
         let wanted = keys.lines().nth(2).expect("a key has several lines");
@@ -213,7 +216,8 @@ fn removing_a_machine_during_a_rotation_requires_another_rotation() {
 fn a_running_member_left_behind_by_a_forced_rotation_is_reported_as_unhealthy() {
     let ([a, _b, c], _) = three_machines(&[]);
     let etcdctl = a.etcdctl();
-    // No file can replace a directory, so the member cannot follow.
+    // A file cannot replace a directory, so the member cannot store the new CAs and misses the
+    // rotation.
     fs::create_dir(c.file("ca.json.part")).unwrap();
     for step in ["start", "reissue", "finish"] {
         etcdctl.run(&["ca", step, "--force"]);
@@ -306,7 +310,8 @@ fn a_restore_of_an_earlier_point_needs_the_newest_key() {
     etcdctl.run(&["ca", "start", "--new-backup-key", &new.recipient()]);
     ["reissue", "finish"].iter().for_each(|step| _ = etcdctl.run(&["ca", step]));
     put_and_wait_for_backup(&etcdctl, "after", target);
-    // A forgotten timer saves the newest backup, which lacks the CAs.
+    // A forgotten external timer saves the newest backup with the leaked key, so that backup omits
+    // the CAs.
     etcdctl.run(&["config", "set", "backup-interval=1h"]);
     etcdctl.run(&["put", "last", "1"]);
     run_for_stderr(&etcdctl, &format!("backup save {target} --encrypt-to={}", old.recipient()));

@@ -1,4 +1,4 @@
-//! `etcdd init` and `etcdd join`, tokens, and certificates.
+//! Tests `etcdd init` and `etcdd join`, with their join tokens and machine certificates.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -15,12 +15,14 @@ use super::{
 };
 use crate::timelines::FENCED;
 
-/// Issues a certificate. Returns etcd's own `etcdctl` with it, for the member on `at`.
+/// Issues a client certificate. Returns an upstream `etcdctl` that uses it and connects to the
+/// member on `at`.
 fn issue(issuer: &Machine, user: &str, at: &Machine) -> Etcdctl {
     Etcdctl { path: Tools::installed().etcdctl("3.7"), ..issuer.issue(user, at) }
 }
 
-/// Requests a page of the peer port, with this file as the certificate and this protocol.
+/// Sends a GET request to the peer port, and returns the HTTP status. `own` names the file with the
+/// client certificate, and `protocol` is the ALPN protocol.
 fn peer_http_status(
     machine: &Machine,
     path: &str,

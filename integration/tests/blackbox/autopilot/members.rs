@@ -1,4 +1,5 @@
-//! Founding, replacing and draining members, and the choice of the leader.
+//! Tests how the autopilot bootstraps a cluster, replaces and drains members, and chooses the
+//! leader.
 
 use std::fs;
 
@@ -21,7 +22,7 @@ fn a_lost_disk_is_repaired_and_a_lost_machine_is_replaced() {
     cluster.members[0].kill();
     cluster.members[0].add_flag("--force-new-cluster".into());
     cluster.members[0].fail_to_start(&["the cluster still works"]);
-    // The refusal has used up the flag.
+    // The rejected start has consumed `--force-new-cluster`, so this start ignores the flag.
     cluster.members[0].start();
     cluster.members[0].kill();
     cluster.members[0].remove_flags("--force-new-cluster");

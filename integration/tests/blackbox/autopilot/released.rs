@@ -1,4 +1,5 @@
-//! The files of `etcdd init` in release 0.1.3 keep working. `format-3-init` has throwaway keys:
+//! Tests that the files written by `etcdd init` in release 0.1.3 keep working. The fixture
+//! `format-3-init` has throwaway keys, and these directories:
 //!
 //! - `machine`: the only voter, after `kill -9`. Its own certificates have expired.
 //! - `backups`: its full and incremental backups, encrypted to [`super::RECIPIENT`].
@@ -20,10 +21,10 @@ use crate::fixtures::{check_hash, unpack};
 const DIRECTORY: &str = "/tmp/etcdd-fixture";
 const CLIENT_URL: &str = "https://127.13.0.1:12379";
 
-/// Concurrent test runs take turns at the fixture's address by binding this port.
+/// Concurrent test runs bind this port as a lock, because they all need the fixture's address.
 const LOCK_ADDRESS: &str = "127.13.0.1:12378";
 
-/// These are one test, because a restore is refused while the original member runs.
+/// Both checks are in one test, because a restore is rejected while the original member is running.
 #[test]
 fn an_init_directory_opens_and_its_encrypted_backup_is_restored() {
     let _lock = eventually(WAIT_MAX, "the address", || TcpListener::bind(LOCK_ADDRESS));
@@ -51,7 +52,8 @@ fn restart(root: &Path, backups: &str) {
     admin.run(&["upgrade", "finish"]);
     put_and_wait_for_backup(&admin, "later", backups);
     let listed = admin.run(&["backup", "list", backups]);
-    // The registry records the moved target. Any other full backup would mean a broken chain.
+    // Recording the moved target in the registry (the autopilot's replicated state) causes a full
+    // backup. Any other full backup would mean a broken chain.
     let mut added = listed.lines().skip(recorded);
     assert!(
         added.all(|it| it.ends_with("changes, encrypted") || it.contains("registry")),

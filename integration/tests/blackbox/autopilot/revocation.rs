@@ -1,4 +1,5 @@
-//! What the commands say that take access away, and what `cert issue` grants.
+//! Tests certificate revocation, the output of the commands that revoke access, and the roles that
+//! `cert issue` grants.
 
 use std::fs;
 use std::process::Command;
@@ -68,7 +69,8 @@ fn a_machine_replaces_its_own_revoked_certificates() {
     check_fails(&a.etcdctl(), "cert revoke root", "root.pem stays valid");
 }
 
-/// Its peers also open connections to it, and one direction is enough for Raft.
+/// The peers must reject the old certificate in their outgoing connections too, because one
+/// direction is enough for Raft.
 #[test]
 fn a_reinstalled_machine_cannot_rejoin_with_its_old_files() {
     let ([mut a, b, mut c], token) = three_machines(&[]);

@@ -1,4 +1,5 @@
-//! CA rotation.
+//! Tests CA rotation, which has three steps: `ca start` makes members trust new CAs, `ca reissue`
+//! moves their certificates to those CAs, and `ca finish` removes the old CAs.
 
 use std::fs;
 use std::io::Write;
@@ -19,14 +20,15 @@ use super::{
     run_interactive, three_machines, wait_for_line, wait_for_roles,
 };
 
-/// What the holder of a machine's present CA key can sign.
+/// Signs a certificate for the root user, as an attacker with the machine's current CA key could.
 fn forge_root_certificate(machine: &Machine, ca: &str) -> TlsClient {
     let [certificate, key] = ["crt", "key"].map(|it| machine.file(&format!("{ca}.{it}")));
     let file = machine.dir.path().join(format!("forged-{ca}"));
     TlsClient::from_pem(Some(make_certificate(file, "root", Some([&certificate, &key]), &[])))
 }
 
-/// Writes through each member while `steps` runs, on one connection and on new ones.
+/// Writes through each member while `steps` runs, on both a persistent connection and new ones.
+/// Panics if a write fails.
 fn check_writes_succeed_during(machines: &[&Machine], user: &TlsClient, steps: impl FnOnce()) {
     let (runtime, (stop, stopped)) =
         (Runtime::new().expect("threads start"), watch::channel(false));
@@ -294,7 +296,8 @@ fn a_reissue_is_undone_without_a_failed_request() {
     cert_issue(&a, "user", &["--prefix=app/"]);
     etcdctl.run(&["ca", "start"]);
     let user = TlsClient::issue(&a, "user", &["--renew"]);
-    // A Go client reads a renewed certificate, but keeps the CA from its start.
+    // Simulate a Go client, which reloads a renewed certificate, but keeps the CA that it loaded at
+    // startup.
     let mut stale = user.clone();
     fs::write(stale.0.trusted.insert(b.dir.path().join("old.crt")), &old_ca).unwrap();
     check_writes_succeed_during(&[&a, &b, &c], &user, || {
@@ -321,7 +324,8 @@ fn a_rotation_renews_all_certificates_of_a_full_registry() {
     let mut a = Machine::new("a");
     a.init(&["--voters=1"]);
     let etcdctl = a.etcdctl();
-    // Long names take the room of about 2,500 further certificates.
+    // These long names take as much space in the registry (the autopilot's replicated state) as
+    // about 2,500 certificates.
     let names = ["x", "y"].map(|it| format!("--members=a,{}", it.repeat(92_000)));
     etcdctl.run(&["autopilot", "set", &names[0], &names[1]]);
     let directory = format!("--dir={}", a.dir.path().display());

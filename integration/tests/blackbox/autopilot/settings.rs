@@ -1,4 +1,5 @@
-//! `etcdctl config`, and the flags that machines inherit.
+//! Tests `etcdctl config`, which changes cluster-wide settings at runtime, and the flags that
+//! joining and restored machines inherit.
 
 use std::fs;
 

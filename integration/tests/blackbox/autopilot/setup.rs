@@ -1,4 +1,5 @@
-//! The names and addresses of machines, and the checks of `init` and `join`.
+//! Tests machine names, address changes with `etcdd move`, and the checks that `etcdd init` and
+//! `etcdd join` run.
 
 use std::fs;
 use std::process::Command;
@@ -114,7 +115,7 @@ fn all_machines_get_new_addresses() {
     assert_eq!(c.etcdctl().run(&["get", "key"]), "key\nprecious\n");
 }
 
-/// The rules of the network namespace only stop the member, which runs as another user.
+/// The routing rules in the network namespace block only the member, which runs as another user.
 #[test]
 fn a_move_to_a_port_that_a_firewall_blocks_changes_nothing() {
     let script = r#"

@@ -1,4 +1,6 @@
-//! Who saves into a target, and the commands that the log and `doctor` print when that goes wrong.
+//! Tests conflicts between clusters that save to the same backup target, and the recovery commands
+//! that the log and `etcdctl doctor` suggest. In a conflict, a *hold* keeps retention from deleting
+//! the other writer's backups.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -14,7 +16,7 @@ use crate::doctor::{Report, commands_in, run_in_shell};
 use crate::stale_logs::copy;
 use crate::timelines::force_new_cluster;
 
-/// A directory whose name needs quotes, and the flags of the members that save to it.
+/// A backup directory whose name needs shell quoting, and whether its backups are encrypted.
 struct BackupTarget {
     directory: TempDir,
     path: String,
@@ -38,7 +40,7 @@ impl BackupTarget {
         Cluster::prepare(Server::under_test(), members, &flags)
     }
 
-    /// Starts a cluster, and waits for a backup with an identity.
+    /// Starts a cluster, and waits for a backup that records the identity of its writer.
     fn start(&self, members: usize) -> (Cluster, Etcdctl) {
         let mut cluster = self.prepare(members);
         cluster.start_all();
@@ -48,7 +50,7 @@ impl BackupTarget {
         (cluster, etcdctl)
     }
 
-    /// The numbers of the backups in whose JSON a field has this value.
+    /// Returns the numbers of the backups whose `field` has this value in `backup list -wjson`.
     fn numbers_where(&self, etcdctl: &Etcdctl, field: &str, value: &serde_json::Value) -> Vec<u64> {
         // Retention can delete a manifest between the listing and the read.
         let list = ["backup", "list", &self.path, "-wjson"];
@@ -64,7 +66,8 @@ impl BackupTarget {
         self.numbers_where(etcdctl, "held", &true.into())
     }
 
-    /// The keys in the newest backup, or in the one that these flags select.
+    /// Restores the newest backup, or the one that `flags` selects. Returns its keys, separated by
+    /// spaces.
     fn restore_keys(&self, etcdctl: &Etcdctl, flags: &[&str]) -> Result<String, String> {
         let [key, _] = identity_files(self.directory.path());
         let scratch = TempDir::new().expect("there is room");
@@ -76,7 +79,8 @@ impl BackupTarget {
         Ok(Vec::from_iter(keys.split_whitespace()).join(" "))
     }
 
-    /// Checks that the cluster's keys are saved, that nothing is held, and that backups expire.
+    /// Checks that `doctor` reports no backup problem, that old backups expire, and that the newest
+    /// backup has exactly these keys.
     fn check_healthy(&self, etcdctl: &Etcdctl, keys: &str) {
         let findings = ["!backup-refused", "!backup-second-writer", "!backup-retention"];
         Report::wait_for(etcdctl, &["--backup", &self.path], &findings);
@@ -89,7 +93,7 @@ impl BackupTarget {
     }
 }
 
-/// Runs the command in a member's log line, as an operator on its machine would.
+/// Runs the command that a member's log line suggests, as an operator on that machine would.
 fn run_logged_command(member: &mut Member, etcdctl: &Etcdctl, text: &str) {
     let line = member.wait_for_log(&[text]);
     let command = commands_in(&line).next().expect("the line has a command");
@@ -247,7 +251,7 @@ fn a_disk_that_is_rolled_back_twice_prunes_only_its_own_backups() {
     assert_eq!(target.held_numbers(&etcdctl), held);
     assert_eq!(eventually(WAIT_MAX, "a restore", || target.restore_keys(&etcdctl, &[])), "first");
 
-    // A held manifest that cannot be read stops neither backups nor restores.
+    // An unreadable manifest of a held backup blocks neither backups nor restores.
     let last_held = own.with_file_name(format!("backup-{:010}.json", held[held.len() - 1]));
     fs::remove_file(&last_held).unwrap();
     fs::create_dir(&last_held).unwrap();
@@ -362,7 +366,8 @@ fn a_repair_starts_a_new_chain_and_marks_the_members_backups_as_suspect() {
     let verified = etcdctl.output(&["backup", "verify", &target.path, "--number=1"], "");
     assert!(String::from_utf8_lossy(&verified.stderr).contains("later found corrupt"));
 
-    // The mark needs neither a hold, nor the newest backup's timeline.
+    // The backup stays marked as suspect without a hold, and after another cluster has saved the
+    // newest backup.
     let other = Cluster::start(1);
     other.own_etcdctl().with_long_timeout().run(&[&save[..], &["--new-cluster"]].concat());
     assert_eq!(target.numbers_where(&etcdctl, "suspect", &true.into()), [1]);

@@ -1,4 +1,4 @@
-//! `snapshot save`, and backups with damaged files, full disks and interruptions.
+//! Tests `etcdctl snapshot save`, and backups with damaged files, full disks and interruptions.
 
 use std::io::{self, Read};
 use std::net::{TcpListener, TcpStream};
@@ -30,7 +30,7 @@ fn snapshot_save_has_the_same_output_and_file_as_upstream_etcdctl() {
                     line.get_mut(varying).map(Value::take);
                 }
             }
-            // etcd's program logs from two threads.
+            // Upstream `etcdctl` logs from two threads, so the order of its lines varies.
             log.sort_by_key(|line| line["msg"].to_string());
             let file = fs::metadata(fixture.path("file")).expect("the file exists");
             (output.stdout, log, file.len(), file.permissions().mode())
@@ -38,7 +38,8 @@ fn snapshot_save_has_the_same_output_and_file_as_upstream_etcdctl() {
     assert_eq!(ours, genuine);
 }
 
-/// Runs `etcdctl` with a limit for the size of files. Writes then fail as on a full disk.
+/// Runs `etcdctl` with a file size limit, so that writes fail as on a full disk, and checks the
+/// error.
 fn run_without_space(fixture: &BackupFixture, arguments: &str) {
     let mut shell = fixture.isolated_command("/bin/sh".into());
     shell.arg("-c").arg(format!("trap '' XFSZ; ulimit -f 20; exec \"$0\" {arguments}"));
@@ -138,7 +139,8 @@ fn wait_for_download(fixture: &BackupFixture) {
     });
 }
 
-/// Returns a URL that leads to `url`. Its responses stall after so many bytes, until `release`.
+/// Starts a TCP proxy to `url`, and returns its URL. Each connection's responses stall after
+/// `bytes` bytes, until `release` has been called.
 fn stall_responses(url: &str, bytes: u64, release: &Arc<Once>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = listener.local_addr().expect("it is bound");

@@ -1,9 +1,10 @@
-//! Whether a cluster continues its backups: after a loss of data, a compaction and an upgrade.
+//! Tests how `etcdctl backup` decides whether a cluster continues the history in its backups (after
+//! data loss, a compaction or an upgrade), and restores to a point in time.
 
 use super::*;
 
 impl BackupFixture {
-    /// Starts the only member again, with the same flags and an empty directory.
+    /// Restarts the only member with the same flags and an empty data directory.
     fn lose_data(&mut self) {
         let member = &mut self.cluster.members[0];
         member.kill();
@@ -158,8 +159,8 @@ fn a_compaction_at_a_backups_revision_is_not_mistaken_for_a_new_history() {
     }
 }
 
-/// The archive has a full and two incremental backups of a member with authentication. Release
-/// 93cde8e has written them.
+/// The archive has one full and two incremental backups of a member with authentication, written by
+/// release 0.1.1 (commit 93cde8e).
 #[test]
 fn backups_of_an_earlier_release_are_restored_and_continued() {
     let mut fixture = BackupFixture::start();
@@ -178,7 +179,7 @@ fn backups_of_an_earlier_release_are_restored_and_continued() {
     let lease = fixture.run("lease timetolive --keys 462ca2b14efcdf11");
     assert!(lease.contains("TTL(100000s)") && lease.contains("[leased]"), "{lease}");
 
-    // These requests advance the raft index to that of the saved cluster.
+    // The extra deletes advance the Raft index to that of the saved cluster.
     fixture.run(&format!("put d 1{}", "; del absent".repeat(32)));
     let saved = fixture.backup("save --full-every=1000000h").remove(0);
     assert_eq!((&saved["number"], &saved["kind"]), (&4.into(), &"changes".into()));
@@ -194,8 +195,9 @@ fn verify_finds_the_server_under_its_name_in_the_image() {
         let link = fixture.path(&format!("bin/{name}"));
         std::os::unix::fs::symlink(Server::under_test().sibling(binary), link).expect("linked");
     }
-    // A program that is started through a link would search beside the link's target. `cp` writes
-    // the copy, because a file that this process has open for writing cannot be executed.
+    // A binary that is started through a symlink would search the directory of the link's target,
+    // so copy it. `cp` writes the copy, because a file that this process has open for writing
+    // cannot be executed.
     succeed(Command::new("cp").arg(&fixture.ctl.path).arg(fixture.path("bin")));
     fixture.ctl.path = fixture.path("bin/etcdctl").into();
     fixture.verify("");

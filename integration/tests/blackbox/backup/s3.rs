@@ -1,4 +1,5 @@
-//! Backups in buckets. `s3.py` is the server, and SeaweedFS is one on demand.
+//! Tests backups in object stores. Most tests use the mock server `s3.py`, which injects faults on
+//! request, and one uses SeaweedFS.
 
 use std::time::{Duration, SystemTime};
 
@@ -11,7 +12,7 @@ use super::*;
 /// Contains characters that URLs and XML must escape.
 const LOCATION: &str = "bucket/a b+&ü/c";
 
-/// Starts a server, and makes it the target of the site.
+/// Starts the mock server, and makes one of its buckets the backup target.
 fn start_mock_store(fixture: &mut BackupFixture) -> Process {
     let (ca, trusted) = (Authority::new("s3"), fixture.path("ca.pem"));
     fs::write(&trusted, ca.certificate()).expect("written");
@@ -32,7 +33,8 @@ fn start_mock_store(fixture: &mut BackupFixture) -> Process {
     server
 }
 
-/// Gives every service a URL on this machine, so that no default is used, and selects a bucket.
+/// Points every cloud service at a URL on this machine, so that no default endpoint is used, and
+/// selects a bucket.
 fn set_service_urls(fixture: &mut BackupFixture, plain: &str, secure: &str) {
     let host = plain.trim_start_matches("http://");
     fixture.env.extend([
@@ -59,7 +61,7 @@ fn env_value(fixture: &BackupFixture, name: &str) -> String {
     fixture.env.iter().rfind(|(other, _)| *other == name).expect("it is set").1.clone()
 }
 
-/// Makes the snapshot larger than one piece of an upload.
+/// Makes the snapshot larger than one part of a multipart upload.
 fn make_snapshot_multipart(fixture: &BackupFixture) {
     for _ in 0..9 {
         fixture.ctl.run_with_input(&["put", "large"], &"x".repeat(1 << 20));
@@ -77,7 +79,8 @@ fn save_and_prune(fixture: &BackupFixture) {
     assert_eq!(fixture.numbers(), [3]);
 }
 
-/// Starts a `save`, and returns it when it is about to write its manifest.
+/// Starts `backup save`, and returns its process once the mock server has stalled the upload of the
+/// manifest.
 fn start_stalled_save(fixture: &BackupFixture, server: &mut Process) -> Process {
     instruct(server, "hold PUT .*json");
     let save = Process::spawn(&mut fixture.command("save"), None);
@@ -93,6 +96,7 @@ fn age_objects(fixture: &BackupFixture, minutes: u64) {
     }
 }
 
+/// Sends an instruction to the mock server, and waits until the server has accepted it.
 fn instruct(server: &mut Process, line: &str) {
     server.write_line(line);
     server.wait_for_line(&format!("accepted {line}"), WAIT_MAX).expect("the server runs");
@@ -108,7 +112,8 @@ fn a_machine_restores_with_the_credentials_in_its_configuration() {
     fs::remove_dir_all(machine.stop().file("data")).expect("removed");
     let (stored, mut exported): (Vec<_>, Vec<_>) =
         fixture.env.iter().cloned().partition(|(name, _)| name.starts_with("AWS_"));
-    // Without the stored variables, a request for a default address must end at this server too.
+    // If the variables in `etcdd.conf` were not applied, requests would go to a default address.
+    // The proxy setting makes those end at the mock server too.
     exported.push(("HTTP_PROXY", env_value(&fixture, "HTTPS_PROXY")));
     let mut text = fs::read_to_string(machine.file("etcdd.conf")).expect("read");
     text.extend(stored.iter().map(|(name, value)| format!("{name}={value}\n")));
@@ -135,7 +140,7 @@ fn large_backups_are_saved_verified_and_pruned_with_object_lock() {
     instruct(&mut server, "lose PUT .*json");
     save_and_prune(&fixture);
     assert_eq!(fixture.file_names(LOCATION).len(), 2);
-    // A copy of the objects is a valid directory of backups.
+    // A copy of the objects is a valid backup directory.
     fixture.target = fixture.path(LOCATION);
     assert_eq!(fixture.numbers(), [3]);
 }
@@ -190,7 +195,8 @@ fn a_store_that_rejects_conditional_writes_gets_backups_and_no_orphans() {
     fixture.save("first");
     assert_eq!(fixture.file_names(LOCATION).len(), 2);
 
-    // A key that may not delete leaves its claim to retention.
+    // With credentials that may not delete, the claim (an object that marks a save in progress)
+    // stays until retention removes it.
     instruct(&mut server, "AccessDenied DELETE");
     fixture.save("changes");
     assert_eq!(fixture.file_names(LOCATION).len(), 5);
@@ -301,7 +307,7 @@ fn credentials_are_obtained_from_iam_roles() {
     fixture.env.retain(|(name, _)| !keys.contains(name));
     assert_eq!(fixture.numbers(), [1]);
 
-    // Only the last command reaches the instance's metadata service.
+    // Only the last command should use the instance metadata service, so only it gets this error.
     instruct(&mut server, "AccessDenied /latest/api/token");
     let token = fixture.path("token");
     fs::write(&token, "identity").expect("written");
@@ -324,7 +330,7 @@ fn credentials_are_obtained_from_iam_roles() {
 fn requests_go_through_the_proxy_to_a_virtual_host() {
     let mut fixture = BackupFixture::start();
     let server = start_mock_store(&mut fixture);
-    // The host 127.0.0.1 begins with the name of this bucket.
+    // The bucket is named `127`, so that its virtual host name is 127.0.0.1.
     fs::create_dir(fixture.path("127")).expect("created");
     fixture.target = "s3://127/prefix".into();
     fixture.backup("save --s3-virtual-host");
@@ -364,7 +370,7 @@ fn backups_work_with_seaweedfs() {
         .expect("written");
     let [mut command, mut shell] = [(); 2].map(|()| {
         let mut command = fixture.isolated_command(weed.clone().into());
-        // The program writes its logs there.
+        // SeaweedFS writes its logs to the temporary directory.
         command.env("TMPDIR", fixture.path(""));
         command
     });
@@ -421,7 +427,7 @@ fn wrong_settings_are_reported() {
         fixture.check_fails("save", expected);
         fixture.env.pop();
     }
-    // A proxy of an unknown kind matters only to requests that would use it.
+    // An unsupported proxy scheme is an error only for requests that would use the proxy.
     fixture.env.push(("HTTPS_PROXY", "socks5://127.0.0.1:1".into()));
     fixture.check_fails("save", "NoSuchBucket");
     fixture.env.push(("NO_PROXY", String::new()));

@@ -1,4 +1,5 @@
-//! Runs `script.txt` with one `etcdctl` and one server. The top of that file explains its syntax.
+//! Runs `script.txt` with one `etcdctl` and one server. The top of `script.txt` explains its
+//! syntax.
 
 use std::collections::BTreeMap;
 use std::process::{Command, Output};
@@ -7,7 +8,7 @@ use integration::{Cluster, Etcdctl, Process, Server, Tools, WAIT_MAX, eventually
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-/// The values after these texts are not compared.
+/// The labels of values that differ between runs, and are therefore not compared.
 const VOLATILE: [&str; 14] = [
     // Times.
     "took = ",
@@ -15,15 +16,15 @@ const VOLATILE: [&str; 14] = [
     "\"took\":\"",
     "remaining(",
     "\"ttl\":",
-    // The leases of sessions.
+    // Lock and election keys, which end with a session's lease ID.
     "mutex/",
     "election/",
-    // Sizes of files and of processes.
+    // File sizes and memory usage.
     "\"dbSize\":",
     "\"dbSizeInUse\":",
     "\"totalSize\":",
     "memory used : ",
-    // Each server has its own internal entries.
+    // Raft indexes, because each server adds its own internal entries.
     "\"raftIndex\":",
     "\"raftAppliedIndex\":",
     // The patch release.
@@ -40,7 +41,7 @@ pub(super) struct ScriptStep {
 }
 
 impl ScriptStep {
-    /// Returns `None` for comments, and for lines that are restricted to other tags.
+    /// Parses a line. Returns `None` for comments, and for lines that are restricted to other tags.
     pub(super) fn parse(mut line: &'static str, tags: &[&str]) -> Option<Self> {
         if let Some((only, rest)) = line.strip_prefix('[').and_then(|line| line.split_once("] ")) {
             line = only.split(' ').any(|tag| tags.contains(&tag)).then_some(rest)?;
@@ -67,7 +68,7 @@ pub(super) struct ScriptSession<'a> {
 }
 
 impl<'a> ScriptSession<'a> {
-    /// Returns the result of each step.
+    /// Runs all steps against `server`, and returns the normalized result of each.
     pub(super) fn run(
         cluster: &'a mut Cluster,
         server: &Server,
@@ -133,7 +134,8 @@ impl<'a> ScriptSession<'a> {
         String::new()
     }
 
-    /// Runs a command. The result is an error if it is not the one that the step expects.
+    /// Runs a command. Returns its exit status and output, as an error if the step expects
+    /// something else.
     fn try_command(&mut self, step: &ScriptStep, arguments: &[&str]) -> Result<String, String> {
         let Output { status, stdout, stderr } = match arguments {
             ["etcdutl", arguments @ ..] => {
@@ -173,13 +175,13 @@ impl<'a> ScriptSession<'a> {
         self.variables.iter().fold(text.to_owned(), |text, (name, it)| text.replace(name, it))
     }
 
-    /// A result without the parts that differ between two runs.
+    /// Removes the values that differ between two runs from a result.
     fn normalize(&self, step: &ScriptStep, result: &str) -> String {
         let mut text = result.to_owned();
         for (name, value) in &self.variables {
             text = text.replace(value, name);
         }
-        // Some commands pad ids with spaces.
+        // Some commands pad IDs with spaces.
         while text.contains("  $ID") {
             text = text.replace("  $ID", " $ID");
         }
@@ -200,7 +202,7 @@ impl<'a> ScriptSession<'a> {
     }
 }
 
-/// Whether a line is from the log of the program, or is a progress bar.
+/// Whether a line is a log message of `etcdctl`, or a progress bar.
 fn is_noise(line: &str) -> bool {
     line.starts_with("{\"level\":")
         || line.contains("\tinfo\t")

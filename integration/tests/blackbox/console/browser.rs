@@ -1,6 +1,6 @@
-//! The console's pages in headless Chromium. The tests are in `crates/api/console/pages/browser`,
-//! and this file starts a cluster for each of their suites. The variable `ETCDD_KEYS` sets the
-//! number of keys that the first two browse.
+//! Tests the web console in headless Chromium. The tests themselves are in
+//! `crates/api/console/pages/browser`, and this file starts a cluster for each of their suites. The
+//! environment variable `ETCDD_KEYS` sets the number of keys that the first two suites browse.
 
 use std::env;
 use std::path::PathBuf;
@@ -48,7 +48,7 @@ fn etcdctl_serves_the_pages_for_a_snapshot() {
     run_suite("snapshot", || start_with_backups(&FLAGS));
 }
 
-/// The program that `ETCDD_CHROMIUM` names, or else `chromium` in the search path.
+/// Returns the binary that `ETCDD_CHROMIUM` names, or else `chromium` from `PATH`.
 fn chromium() -> Option<PathBuf> {
     env::var_os("ETCDD_CHROMIUM").map(PathBuf::from).or_else(|| {
         let dirs = env::var_os("PATH")?;
@@ -65,7 +65,7 @@ fn start_with_backups(flags: &[&str]) -> Cluster {
     cluster
 }
 
-/// Runs a suite that asks for no fault.
+/// Runs a browser suite that requests no faults.
 fn run_suite(name: &str, start: impl Fn() -> Cluster) {
     retry_if_flaky(|| {
         let cluster = start();

@@ -1,4 +1,5 @@
-//! A DNS server with SRV records. It runs until the test process ends.
+//! A mock DNS server that serves SRV records for the discovery tests. It runs until the test
+//! process exits.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, UdpSocket};
@@ -9,13 +10,14 @@ use integration::free_address;
 use simple_dns::rdata::{RData, SRV};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, RCODE, ResourceRecord};
 
-/// Sends single records over UDP, and several only over TCP.
+/// A DNS server that truncates UDP responses to one record, so that a client must retry over TCP to
+/// get several.
 pub(super) struct NameServer {
     address: String,
 }
 
 impl NameServer {
-    /// Serves one record for each name and URL.
+    /// Starts a server with one SRV record for each pair of DNS name and URL.
     pub(super) fn start(records: &[(&str, &str)]) -> Self {
         let address = free_address();
         let udp = UdpSocket::bind(&address).expect("the address is free");
@@ -27,14 +29,14 @@ impl NameServer {
         Self { address }
     }
 
-    /// Makes a program ask only this server.
+    /// Configures `command` to send its DNS queries only to this server.
     pub(super) fn for_command(&self, mut command: Command) -> Command {
         command.env("ETCDD_DNS_SERVER", &self.address);
         command
     }
 }
 
-/// The host and the port of a URL.
+/// Returns the host and port of a URL.
 pub(super) fn address(url: &str) -> (&str, u16) {
     let address = url.rsplit('/').next().and_then(|address| address.split_once(':'));
     let (host, port) = address.expect("the URL has a port");
@@ -51,7 +53,7 @@ fn serve_udp(socket: &UdpSocket, records: &[ResourceRecord<'_>]) -> io::Result<(
     let mut query = [0; 512];
     loop {
         let (length, from) = socket.recv_from(&mut query)?;
-        // The client must skip this answer, because it has another id.
+        // First send a response with the wrong query ID, which the client must ignore.
         let mut stray = build_response(&query[..length], &[], 1);
         stray[0] ^= 1;
         socket.send_to(&stray, from)?;

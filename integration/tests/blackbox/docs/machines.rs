@@ -1,4 +1,5 @@
-//! Runs commands in the shells of `machines.sh`.
+//! Runs commands from the documentation on three simulated machines, which `machines.sh` sets up in
+//! Linux namespaces.
 
 use std::fs;
 use std::io::Write;
@@ -21,7 +22,7 @@ const RETRIED: [&str; 7] = [
     "etcdctl put message",
 ];
 
-/// Three machines. Dropping this kills all their processes.
+/// Three simulated machines, `m1` to `m3`. Dropping the value kills all their processes.
 pub(super) struct Machines {
     init: Child,
     directory: TempDir,
@@ -46,7 +47,7 @@ impl Machines {
         Self { init, directory, scripts: 0, ids: RealIds::new() }
     }
 
-    /// Runs all commands of a page.
+    /// Runs all commands on a documentation page.
     pub(super) fn follow_page(&mut self, page: &str) {
         steps(page).iter().for_each(|step| self.follow(step));
     }
@@ -112,7 +113,7 @@ impl Machines {
 
 impl Drop for Machines {
     fn drop(&mut self) {
-        // Waiting closes the input. The script then exits, and takes its PID namespace with it.
+        // `wait` closes stdin. The script then exits, which kills everything in its PID namespace.
         self.init.wait().expect("unshare is a child of this process");
     }
 }

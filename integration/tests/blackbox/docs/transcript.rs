@@ -1,21 +1,22 @@
-//! Reads the `console` blocks of a page, and compares their output with real output.
+//! Parses the `console` blocks of a documentation page, and compares the documented output with
+//! real output.
 
 use std::collections::BTreeMap;
 use std::fs;
 
-/// A command from a page.
+/// A command from a documentation page, with its expected output.
 #[derive(Clone, Debug)]
 pub(super) struct Step {
-    /// The nearest heading above it.
+    /// The nearest heading above the command.
     pub(super) heading: String,
-    /// The text before the `$`: a machine, `all`, or nothing.
+    /// The text before the `$`: a machine name, `all`, or nothing.
     pub(super) prompt: String,
     pub(super) command: String,
     /// The documented output. If it is empty, only the exit code counts.
     pub(super) output: Vec<String>,
 }
 
-/// The commands of a page in `docs`.
+/// Returns the commands on a page in the `docs` directory.
 pub(super) fn steps(page: &str) -> Vec<Step> {
     let text =
         fs::read_to_string(format!("{}/../docs/{page}", env!("CARGO_MANIFEST_DIR"))).expect(page);
@@ -48,10 +49,11 @@ pub(super) fn steps(page: &str) -> Vec<Step> {
     steps
 }
 
-/// The real ID for each ID in the docs.
+/// Maps each example ID in the docs to the ID in the running cluster.
 pub(super) type RealIds = BTreeMap<String, String>;
 
-/// Matches each documented line with a real one, in any order. A line `...` allows further lines.
+/// Matches each documented line with a real one, in any order, and returns `None` on a mismatch. A
+/// line that is only `...` allows extra lines.
 pub(super) fn compare(documented: &[String], real: &str) -> Option<RealIds> {
     // Bash reports a killed background job during any later command.
     let is_output = |line: &&str| !line.is_empty() && !line.contains(" Killed ");
@@ -69,7 +71,7 @@ pub(super) fn compare(documented: &[String], real: &str) -> Option<RealIds> {
     (allows_more || unmatched.is_empty()).then_some(ids)
 }
 
-/// IDs and durations may differ, and `...` stands for the rest of the line.
+/// Compares two lines. IDs and durations may differ, and `...` matches the rest of the line.
 fn compare_line(documented: &str, real: &str) -> Option<RealIds> {
     let is_id = |word: &str| word.len() >= 12 && word.chars().all(|c| c.is_ascii_hexdigit());
     let is_duration =

@@ -1,4 +1,5 @@
-//! The advice of findings is followed word for word.
+//! Runs the commands that `etcdctl doctor` suggests, exactly as printed, and checks that they fix
+//! the findings.
 
 use std::fs;
 
@@ -209,7 +210,8 @@ fn a_wrong_peer_url_is_corrected() {
     let (id, wrong) = (format!("{id:x}"), format!("--peer-urls=http://{}", free_address()));
     eventually(WAIT_MAX, "an update", || etcdctl.try_run(&["member", "update", &id, &wrong]));
     cluster.members[..2].iter().for_each(|member| put(member, "updated"));
-    // A killed member can forget that the update is committed, and connect to the former URL.
+    // Stop the members gracefully. A killed member can forget that the update is committed, and
+    // connect to the old URL.
     for position in 0..2 {
         assert!(cluster.terminate(position).success());
     }

@@ -1,4 +1,4 @@
-//! Findings about the keyspace, its size, and its clients.
+//! Tests the `etcdctl doctor` findings about the keyspace, its size, and its clients.
 
 use integration::{Client, Cluster, Load, Server, Tools, WAIT_MAX, eventually};
 
@@ -8,7 +8,7 @@ use crate::repair::{HASH_CHECK_FLAG, restore_from_snapshots};
 
 pub(super) const QUOTA: &str = "--quota-backend-bytes=4000000";
 
-/// Forty such values fill the quota.
+/// Forty values of this size fill the quota.
 const VALUE_BYTES: usize = 100_000;
 
 const LOW_THRESHOLDS: &str = "--threshold=history-revisions=10,prefix-size=500kB,client-rate=5";
@@ -22,7 +22,7 @@ fn growth_history_large_prefixes_busy_clients_and_a_full_quota_are_reported() {
     let idle = ["!quota-filling", "!history-uncompacted", "!large-prefix"];
     Report::wait_for(&etcdctl, &[LOW_THRESHOLDS], &idle);
 
-    // The quota is nearly empty, so only the growth can cause its finding.
+    // Little of the quota is used, so only the growth rate can cause `quota-filling`.
     let load = Load::start("load", cluster.endpoints(), 1);
     load.wait_for_more(20);
     let busy = ["quota-filling", "history-uncompacted", "dominant-client"];
@@ -44,7 +44,7 @@ fn growth_history_large_prefixes_busy_clients_and_a_full_quota_are_reported() {
     eventually(WAIT_MAX, "a put below the quota", || client.put("again", "written"));
 }
 
-/// etcd 3.4 lacks several calls and fields that later releases have.
+/// etcd 3.4 lacks several RPCs and fields that later releases have.
 #[test]
 fn history_large_prefixes_and_a_full_quota_are_reported_for_etcd_3_4() {
     let cluster = Cluster::start_server(
@@ -89,7 +89,8 @@ fn a_diverged_member_is_reported_and_repaired() {
     let mut cluster = restore_from_snapshots([1, 0, 0], &[]);
     cluster.start_all();
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[1..]);
-    // So far, the history of the others is the beginning of the first member's.
+    // So far, the other members' history is a prefix of the first member's. This put makes them
+    // diverge.
     eventually(WAIT_MAX, "a put", || etcdctl.try_run(&["put", "other", "value"]));
     Report::wait_for(&etcdctl, &[], &["hashes-differ m0", "!hashes-differ m1", "!alarm-corrupt"]);
     Report::wait_for(&etcdctl, &["--threshold=hash-size=1B"], &["!hashes-differ"]);
@@ -112,7 +113,7 @@ fn different_hashes_are_repaired_without_an_alarm() {
     assert_eq!(etcdctl.run(&["get", "key"]), "key\n0\n");
 }
 
-/// Fills a quarter of the quota with keys below `large/`.
+/// Fills a quarter of the quota with keys under `large/`.
 pub(super) fn put_large(client: &mut Client) {
     let value = "x".repeat(VALUE_BYTES);
     for number in 0..10 {

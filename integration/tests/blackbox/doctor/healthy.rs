@@ -1,4 +1,5 @@
-//! A cluster that is set up for production, and its certificates and backups.
+//! Tests that `etcdctl doctor` reports nothing for a cluster that is set up for production, until
+//! its certificates or backups get old.
 
 use integration::{Cluster, Etcdctl, Server, Tools, WAIT_MAX, eventually};
 use serde_json::Value;
@@ -6,14 +7,14 @@ use serde_json::Value;
 use super::{INTERVAL, Report};
 use crate::secured::{Certificates, prepare_with_server};
 
-/// Other tests use the same disk and processors, so the timers allow slow syncs and round trips.
+/// Other tests share the disk and CPUs, so the timeouts allow for slow fsyncs and round trips.
 const FLAGS: [&str; 3] =
     ["--auto-compaction-retention=1h", "--heartbeat-interval=500", "--election-timeout=2500"];
 
 /// Other tests can also stall the disk, and fill most of it.
 const SHARED_DISK: &str = "--threshold=sync-time=4s,disk-free=1MB";
 
-/// The certificates of tests are valid for one day.
+/// Test certificates are valid for only one day.
 const SHORT_LIFE: &str = "--threshold=certificate-life=1h";
 
 #[test]
@@ -35,7 +36,7 @@ fn a_healthy_cluster_has_no_finding_until_its_backup_or_certificates_are_old() {
     assert!(String::from_utf8_lossy(&output.stdout).contains("certificate-expiry"), "{output:?}");
     check_healthy_and_unchanged(&etcdctl, &["--ignore=certificate-expiry"]);
 
-    // A check that the user may not make is listed, and is no finding.
+    // A check that the user lacks permission for is listed as unchecked, and is not a finding.
     etcdctl.run(&["user", "revoke-role", "client", "root"]);
     eventually(WAIT_MAX, "omitted checks", || {
         let report = without_findings(&etcdctl, &[SHORT_LIFE, &backup])?;
@@ -51,8 +52,9 @@ fn a_healthy_etcd_cluster_has_no_finding() {
     Report::wait_for(&etcdctl, &[], &["certificate-expiry"]);
 }
 
-/// Starts three members with TLS and authentication. The `etcdctl` has one of them as its endpoint,
-/// and a user with the role `root`. It uses a certificate, because a login would be a raft entry.
+/// Starts three members with TLS and authentication. The returned `etcdctl` has one member as its
+/// endpoint, and a user with the `root` role. It authenticates with a certificate, because a
+/// password login would append a Raft entry.
 fn start(server: &Server, certificates: &Certificates) -> (Cluster, Etcdctl) {
     let mut cluster = prepare_with_server(server, certificates, 3, &FLAGS);
     cluster.start_all();
@@ -68,8 +70,8 @@ fn start(server: &Server, certificates: &Certificates) -> (Cluster, Etcdctl) {
     (cluster, etcdctl)
 }
 
-/// Waits for a run without findings that changes neither the revision nor the raft log. A new
-/// cluster writes some entries by itself, so the first run may not be one.
+/// Waits for a run of `doctor` that has no findings, and changes neither the revision nor the Raft
+/// log. This may take several runs, because a new cluster writes some entries by itself.
 #[track_caller]
 fn check_healthy_and_unchanged(etcdctl: &Etcdctl, flags: &[&str]) -> Report {
     eventually(WAIT_MAX, "a run without findings and changes", || {
@@ -85,7 +87,7 @@ fn without_findings(etcdctl: &Etcdctl, flags: &[&str]) -> Result<Report, String>
     if report.findings().is_empty() { Ok(report) } else { Err(format!("{:#}", report.0)) }
 }
 
-/// The revision and the raft index of the endpoint.
+/// Returns the endpoint's revision and Raft index.
 fn revision_and_index(etcdctl: &Etcdctl) -> [u64; 2] {
     let status = &etcdctl.json(&["endpoint", "status"])[0]["Status"];
     let number = |value: &Value| value.as_u64().unwrap_or_else(|| panic!("{status}"));

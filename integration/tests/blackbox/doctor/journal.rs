@@ -1,4 +1,5 @@
-//! Findings about a journal's database, and their advice.
+//! Tests the `etcdctl doctor` findings about the journal (the log in PostgreSQL), and the commands
+//! that they suggest.
 
 use std::thread;
 
@@ -9,7 +10,8 @@ use integration::{Cluster, WAIT_MAX, eventually};
 use super::{Report, run_in_shell, shell};
 use crate::migration::put;
 
-/// A command of a finding, for a machine with PostgreSQL's programs.
+/// Returns the command that a finding suggests, with the database URL filled in and PostgreSQL's
+/// binaries in `PATH`.
 fn command(report: &Report, finding: &str, database: &Postgres) -> String {
     let line = report.command(finding, "JOURNAL_URL", &[("JOURNAL_URL", &database.url())]);
     format!("PATH={}/postgresql/bin:$PATH {line}", tools_dir().display())

@@ -1,4 +1,4 @@
-//! Findings about members, their machines and their programs.
+//! Tests the `etcdctl doctor` findings about members: their roles, hosts, settings and versions.
 
 use std::fs;
 use std::process::Command;
@@ -7,12 +7,12 @@ use integration::{Cluster, JoinMode, Load, Server, Tools, WAIT_MAX, eventually, 
 
 use super::{INTERVAL, Report};
 
-/// The time after which a member that does not answer counts as down.
+/// A member that does not respond within this timeout counts as down.
 const SHORT_TIMEOUT: &str = "--command-timeout=1s";
 
 #[test]
 fn learners_an_even_voter_count_and_down_members_are_reported() {
-    // Without this flag, members can be added only after some seconds.
+    // Without this flag, members can be added only after a few seconds.
     let mut cluster = Cluster::start_with(3, &["--strict-reconfig-check=false"]);
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
     let young = ["--threshold=learner-age=100ms"];
@@ -38,7 +38,7 @@ fn learners_an_even_voter_count_and_down_members_are_reported() {
     let two_lost = ["member-down m2", "member-down m3", "quorum-lost"];
     let report = Report::wait_for(&etcdctl, &[SHORT_TIMEOUT], &two_lost);
     assert_eq!(report.findings()[0]["severity"], "critical", "{:#}", report.0);
-    // The advised command must work without a quorum.
+    // The suggested command must work without a quorum.
     let command = report.finding("quorum-lost")["command"].as_str().expect("it is a text");
     let words: Vec<&str> = command.split(' ').skip(1).chain([SHORT_TIMEOUT]).collect();
     eventually(WAIT_MAX, command, || {
@@ -79,7 +79,7 @@ fn clock_skew_a_slow_disk_a_slow_network_and_differing_settings_are_reported() {
     let stall = cluster.path().join("stall");
     let stall_by = format!("FAULT_STALL_BY={}", stall.display());
     set_faults(&mut cluster, 2, &["FAULT_SYNC_MS=250", "FAULT_SEND_MS=30", &stall_by]);
-    // The slow member must not lead, because a leader is never behind.
+    // The slow member must not become the leader, because a leader never lags.
     cluster.members[2].add_flag("--election-timeout=50000".to_owned());
     cluster.members[2].add_flag("--initial-election-tick-advance=false".to_owned());
     cluster.start_all();
@@ -90,7 +90,7 @@ fn clock_skew_a_slow_disk_a_slow_network_and_differing_settings_are_reported() {
     let load = Load::start("load", cluster.endpoints()[..2].to_vec(), 1);
     let flags = ["--threshold=lag-entries=1,round-trip-time=20ms"];
     Report::wait_for(&etcdctl, &flags, &["slow-syncs m2"]);
-    // A member that is only slow can catch up between the two samples.
+    // Stall the member. If it were only slow, it could catch up between the two samples.
     fs::write(&stall, "").expect("the file can be written");
     let report = Report::wait_for(&etcdctl, &flags, &["member-behind m2"]);
     assert!(report.follow("member-behind", "status").contains(&cluster.endpoints()[2]));
@@ -125,7 +125,8 @@ fn differing_etcd_settings_and_an_unfinished_migration_are_reported() {
     Report::wait_for(&etcdctl, &[], &["!migration-unfinished"]);
 }
 
-/// Gives the following starts of a member these faults of `machine.c`.
+/// Injects `faults` into a member from its next start on, by preloading the library built from
+/// `machine.c`.
 pub(crate) fn set_faults(cluster: &mut Cluster, position: usize, faults: &[&str]) {
     let library = cluster.path().join("machine.so");
     if !library.exists() {

@@ -1,4 +1,5 @@
-//! Clusters that look after themselves.
+//! Tests `etcdctl doctor` on clusters with an autopilot, which manages membership, certificates and
+//! scheduled backups.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -14,7 +15,7 @@ use super::Report;
 const IGNORE: &str =
     "--ignore=slow-syncs,slow-round-trips,leader-changes,disk-filling,quota-filling";
 
-/// A cluster of `etcdd init` and `etcdd join`.
+/// A cluster created with `etcdd init` and `etcdd join`.
 pub(crate) struct Machines {
     processes: Vec<Process>,
     endpoints: Vec<String>,
@@ -22,7 +23,7 @@ pub(crate) struct Machines {
 }
 
 impl Machines {
-    /// Starts one machine after the other. The flags are those of all members.
+    /// Starts `count` machines, one after the other, and passes `flags` to all of them.
     pub(crate) fn start(count: usize, flags: &[&str]) -> Self {
         let (server, temp_dir) = (Server::under_test(), TempDir::new().expect("a folder is made"));
         let mut this = Self { processes: Vec::new(), endpoints: Vec::new(), temp_dir };
@@ -52,7 +53,8 @@ impl Machines {
         self.temp_dir.path().join(format!("m{position}"))
     }
 
-    /// `etcdctl` with these files of the first machine.
+    /// Returns an `etcdctl` that uses the given certificate and key files from the first machine's
+    /// directory.
     fn etcdctl(&self, certificate: &str, key: &str) -> Etcdctl {
         let files = [("cacert", "ca.crt"), ("cert", certificate), ("key", key)];
         let flag = |(flag, file)| format!("--{flag}={}", self.directory(0).join(file).display());
@@ -71,7 +73,7 @@ fn the_advice_for_an_init_cluster_does_not_conflict_with_its_autopilot() {
         if is_clean { Ok(report) } else { Err(report.0.to_string()) }
     });
 
-    // The certificate of a user is not renewed.
+    // The autopilot does not renew user certificates.
     let directory = format!("--dir={}", machines.directory(0).display());
     ctl.run(&["cert", "issue", "app", "--role=root", "--life=1h", &directory]);
     let app = machines.etcdctl("client-app.crt", "client-app.key");
@@ -110,7 +112,7 @@ fn scheduled_backups_are_checked_without_a_flag() {
     let report = Report::wait_for(&ctl, &[&flag], &["!backup-missing", "!backup-old"]);
     assert!(report.0["facts"].to_string().contains("the newest scheduled backup is"), "{report:?}");
 
-    // A backup that has just begun could make the directory again.
+    // Retry, because a backup that has just started can recreate the directory.
     eventually(WAIT_MAX, "a file in place of the target", || {
         fs::remove_dir_all(&target).and_then(|()| fs::write(&target, ""))
     });

@@ -1,4 +1,5 @@
-//! Clusters with a journal, and clusters with replicas.
+//! Tests `etcdctl doctor` on clusters with read replicas, and on clusters that use a journal (a log
+//! in PostgreSQL) instead of Raft.
 
 use harness::postgres::Postgres;
 use integration::{Cluster, Server};
@@ -6,7 +7,7 @@ use integration::{Cluster, Server};
 use super::Report;
 use crate::replicas::add_replica;
 
-/// The findings that concern only raft.
+/// Patterns that exclude the findings that apply only to Raft.
 const NO_RAFT_FINDINGS: [&str; 4] =
     ["!quorum-lost", "!no-fault-tolerance", "!even-voters", "!slow-syncs"];
 

@@ -1,4 +1,4 @@
-//! File systems that answer unusually, and copies of a running member.
+//! Tests file systems with unusual behavior, and copies of a running member's data directory.
 
 use std::fs;
 use std::process::Command;
@@ -11,13 +11,14 @@ use integration::{WAIT_MAX, eventually, succeed};
 use super::host::{Host, Keys, remove};
 use super::{Binaries, flag};
 
-/// Writes more than the size from which removed files are emptied in steps, and restarts.
+/// Writes a large value and restarts, twice. The value exceeds the size above which deleted files
+/// are truncated in steps.
 fn write_and_restart(host: &mut Host) {
     let (ours, mut keys) = (Binaries::ours(), Keys::new());
     for _ in 0..2 {
         host.start_and_check(&ours, &keys);
         host.put(&mut keys, &"v".repeat(300_000));
-        // A stop writes the engine's files.
+        // A graceful stop flushes the engine to its files.
         assert!(host.member().terminate().success(), "{}", host.member().log_tail(3));
     }
     host.start_and_check(&ours, &keys);
@@ -28,7 +29,8 @@ fn a_file_system_that_reports_a_link_count_of_zero_loses_no_data() {
     let mut host = Host::new(&[]);
     host.set_fault("FAULT_NO_LINK_COUNT=1");
     host.start_and_check(&Binaries::ours(), &Keys::new());
-    // A file is emptied from its end, so its length shows that long before data is lost.
+    // A deleted file is truncated from its end, so its length reveals a wrong truncation long
+    // before data is lost.
     let segment = host.root.join("member/wal/0000000000000000-0000000000000000.wal");
     assert_eq!(fs::metadata(segment).expect("the log exists").len(), 8_000_000);
     host.member().kill();
@@ -60,8 +62,8 @@ fn directories_that_cannot_be_synced_are_tolerated() {
     }
 }
 
-/// `kubeadm upgrade` makes such a copy. With `ETCDD_COPIES`, the member has 150 MB, and fewer than
-/// one copy in 200 may fail.
+/// `kubeadm upgrade` makes such a copy. If `ETCDD_COPIES` sets the number of copies, the member
+/// holds 150 MB, and fewer than one copy in 200 may fail.
 #[test]
 fn a_copy_of_a_live_data_directory_has_a_consistent_state_or_fails_to_start() {
     let requested =
@@ -78,7 +80,7 @@ fn a_copy_of_a_live_data_directory_has_a_consistent_state_or_fails_to_start() {
     (0..values).for_each(|_| put());
     let (stop, stopped) = channel::<()>();
     let writer = thread::spawn(move || {
-        // Ten values in a second are 1 MB.
+        // Ten values per second make 1 MB/s.
         while stopped.recv_timeout(Duration::from_millis(100)) == Err(RecvTimeoutError::Timeout) {
             put();
         }
@@ -99,7 +101,8 @@ fn a_copy_of_a_live_data_directory_has_a_consistent_state_or_fails_to_start() {
     assert!(requested.is_none() || failed * 200 < copies);
 }
 
-/// Starts the copy, and compares it with the original. Returns `false` if it is refused.
+/// Starts a member on the copy, and compares its hash with the original's at the same revision.
+/// Returns `false` if the member refuses to start.
 fn serves_an_earlier_state(copy: &mut Host, original: &Host) -> bool {
     if let Err(log) = copy.try_start(&Binaries::ours()) {
         assert!(log.contains(copy.root.to_str().expect("it is UTF-8")), "{log}");

@@ -1,4 +1,4 @@
-//! The commands of `etcdutl`, beside those of etcd 3.7.
+//! Compares our `etcdutl` commands with those of etcd 3.7.
 
 use std::fs;
 
@@ -36,7 +36,7 @@ fn etcdutl_output_matches_upstream() {
         lines.extend(others.map(str::to_owned));
         lines.extend(["3", "3.4"].map(|to| format!("migrate --data-dir=x --target-version={to}")));
         for line in lines {
-            // etcd's `hashkv` changes the file.
+            // Use a fresh copy, because etcd's `hashkv` modifies the file.
             fs::copy(&saved, &file).expect("there is room");
             let words: Vec<&str> = line.split(' ').collect();
             assert_eq!(ours.attempt(&words), theirs.attempt(&words), "{line}");

@@ -1,4 +1,5 @@
-//! Writes random histories, and reads everything that must survive a move, by the JSON gateway.
+//! A JSON gateway client that writes random histories, and reads all state that must survive a move
+//! between etcd and etcdd.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -7,10 +8,10 @@ use integration::{Etcdctl, Member, Tools, WAIT_MAX, eventually};
 use serde_json::{Value, json};
 use ureq::Agent;
 
-/// The flag with which `etcdctl` logs in after [`Session::enable_auth`].
+/// The flag that logs `etcdctl` in after [`Session::enable_auth`].
 pub(super) const AS_ROOT: &str = "--user=root:secret";
 
-/// The requests of one history.
+/// The number of requests in one history.
 const STEPS: usize = 80;
 
 /// A client of one member.
@@ -21,14 +22,15 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// A client of a cluster without users.
+    /// Creates a client that does not log in.
     pub(super) fn new(member: &Member) -> Self {
         let config = Agent::config_builder().http_status_as_error(false).proxy(None);
         let agent = config.timeout_global(Some(WAIT_MAX)).build().new_agent();
         Self { agent, url: member.client_url.clone(), token: None }
     }
 
-    /// A client of `root`. Logging in succeeds only if authentication is enabled.
+    /// Creates a client that is logged in as `root`. The login succeeds only if authentication is
+    /// enabled.
     pub(super) fn as_root(member: &Member) -> Self {
         let session = Self::new(member);
         let response =
@@ -81,11 +83,12 @@ impl Session {
         self.call("kv/put", &json!({"key": "bGFzdA=="}));
     }
 
-    /// The hash, the keys at two revisions, the leases with their keys, and users and roles.
+    /// Returns the KV hash, the keys at the newest and the compacted revision, the leases with
+    /// their keys, and the users and roles.
     pub(super) fn content(&self) -> Value {
         let all = |revision: i64| json!({"key": "AA==", "range_end": "AA==", "revision": revision});
         let newest = self.call("kv/range", &all(0));
-        // The gateways of etcd 3.4 and 3.5 have no path for this hash.
+        // The gateways of etcd 3.4 and 3.5 have no endpoint for `HashKV`.
         let (path, endpoints) = (Tools::installed().etcdctl("3.7"), vec![self.url.clone()]);
         let etcdctl = Etcdctl { path, endpoints, flags: vec![AS_ROOT.to_owned()] };
         let hashed = &etcdctl.json(&["endpoint", "hashkv"])[0]["HashKV"];
@@ -106,7 +109,7 @@ impl Session {
         })
     }
 
-    /// The ids of the cluster and of this member, and the ids, URLs and kinds of all members.
+    /// Returns the cluster ID, this member's ID, and the member list.
     pub(super) fn membership(&self) -> Value {
         let list = self.call("cluster/member/list", &json!({}));
         json!([list["header"]["cluster_id"], list["header"]["member_id"], sorted(&list["members"])])

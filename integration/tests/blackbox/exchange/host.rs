@@ -1,5 +1,5 @@
-//! The machine of a single member: the commands that an operator runs there, and faults of its
-//! file system.
+//! Simulates the host of a single member: the commands that an operator runs there, and file system
+//! faults.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,7 +10,7 @@ use integration::{Cluster, Consistency, Member, WAIT_MAX, eventually, succeed};
 
 use super::{Binaries, flag};
 
-/// The keys below `k/`, with their values.
+/// The keys under `k/`, with their values.
 pub(super) type Keys = BTreeMap<String, String>;
 
 pub(super) struct Host {
@@ -29,12 +29,12 @@ impl Host {
         &mut self.cluster.members[0]
     }
 
-    /// A path beside the data directory.
+    /// Returns a path next to the data directory.
     pub(super) fn path(&self, name: &str) -> PathBuf {
         self.cluster.path().join(name)
     }
 
-    /// Starts a server. Returns its keys, or the end of its log if it ends instead.
+    /// Starts a server. Returns its keys, or its log if it exits instead.
     pub(super) fn try_start(&mut self, binaries: &Binaries) -> Result<Keys, String> {
         let member = self.member();
         member.replace_binary(&binaries.server);
@@ -48,13 +48,13 @@ impl Host {
         Ok(read.1.into_iter().map(|record| (record.key, record.value)).collect())
     }
 
-    /// Starts a server that must have exactly these keys.
+    /// Starts a server, and checks that it has exactly the `expected` keys.
     #[track_caller]
     pub(super) fn start_and_check(&mut self, binaries: &Binaries, expected: &Keys) {
         assert_eq!(&self.try_start(binaries).unwrap_or_else(|log| panic!("{log}")), expected);
     }
 
-    /// Starts a server that must end with this text in its log.
+    /// Starts a server, and checks that it exits with `text` in its log.
     #[track_caller]
     pub(super) fn check_start_fails(&mut self, binaries: &Binaries, text: &str) {
         let log = self.try_start(binaries).expect_err("the start is refused");
@@ -68,7 +68,7 @@ impl Host {
         keys.insert(key, value.to_owned());
     }
 
-    /// The command that runs a program with a fault of `faults.c`.
+    /// Returns the command prefix that injects a fault from `faults.c` into a process.
     pub(super) fn fault_prefix(&self, setting: &str) -> [String; 3] {
         let library = self.path("faults.so");
         if !library.exists() {
@@ -80,13 +80,14 @@ impl Host {
         ["env".to_owned(), format!("LD_PRELOAD={}", library.display()), setting.to_owned()]
     }
 
-    /// Gives the following starts a fault of `faults.c`.
+    /// Injects a fault from `faults.c` into the member, from its next start on.
     pub(super) fn set_fault(&mut self, setting: &str) {
         let prefix = self.fault_prefix(setting);
         self.member().set_launcher(&prefix.each_ref().map(String::as_str));
     }
 
-    /// Starts etcdd, and kills it at a rename. Returns whether that was before it served.
+    /// Starts etcdd, and kills it at the `rename`th file rename. Returns `true` if that happened
+    /// before it was ready to serve.
     pub(super) fn crash_at(&mut self, rename: usize) -> bool {
         let ours = Binaries::ours();
         self.set_fault(&format!("FAULT_CRASH_AT={rename}"));
@@ -126,7 +127,8 @@ impl Host {
         ])
     }
 
-    /// Whether `member/snap/db` is the text that keeps etcd out.
+    /// Returns whether `member/snap/db` is the placeholder text that keeps etcd from starting in
+    /// this directory.
     pub(super) fn has_placeholder(&self) -> bool {
         has_placeholder(&self.root)
     }
@@ -138,7 +140,7 @@ pub(crate) fn has_placeholder(root: &Path) -> bool {
         && fs::read_to_string(db).is_ok_and(|text| text.contains("etcdutl snapshot save"))
 }
 
-/// `rm -rf`
+/// Runs `rm -rf` on `path`.
 pub(super) fn remove(path: &Path) {
     succeed(Command::new("rm").arg("-rf").arg(path));
 }

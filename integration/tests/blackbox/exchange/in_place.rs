@@ -1,4 +1,6 @@
-//! After a move from etcd, the data directory is the only copy of the member's state.
+//! Tests the in-place conversion of an etcd data directory, after which that directory is the only
+//! copy of the member's state. The conversion leaves a placeholder text in `member/snap/db`, so
+//! that etcd cannot start on outdated data.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +12,7 @@ use tempfile::TempDir;
 use super::host::{Host, Keys, copy, remove};
 use super::{Binaries, digests, flag};
 
-/// A host on which etcd has written a key and has stopped.
+/// Returns a host on which etcd has written a key and then stopped.
 fn after_etcd(release: &str, flags: &[&str]) -> (Host, Keys) {
     let (mut host, mut keys) = (Host::new(flags), Keys::new());
     host.start_and_check(&Binaries::of(release), &keys);
@@ -19,7 +21,7 @@ fn after_etcd(release: &str, flags: &[&str]) -> (Host, Keys) {
     (host, keys)
 }
 
-/// Lets etcdd serve the keys, write another one, and die.
+/// Starts etcdd, checks that it has `keys`, writes another key, and kills it.
 fn continue_with_etcdd(host: &mut Host, keys: &mut Keys) {
     host.start_and_check(&Binaries::ours(), keys);
     host.put(keys, "by etcdd");
@@ -42,7 +44,7 @@ fn a_second_restore_yields_the_snapshot_data_again() {
 fn etcd_cannot_start_on_a_directory_that_etcdd_converted_or_created() {
     for (mut host, mut keys) in [after_etcd("3.4.23", &[]), (Host::new(&[]), Keys::new())] {
         continue_with_etcdd(&mut host, &mut keys);
-        // Init containers take a member without this file for a lost one.
+        // Init containers treat a member without this file as lost.
         assert!(host.has_placeholder());
         let before = digests(&host.root);
         for release in ["3.4.23", "3.5.1", "3.6", "3.7"] {
@@ -70,7 +72,7 @@ fn the_placeholder_names_the_command_that_saves_the_current_data() {
         assert!(error.contains("etcdutl snapshot save --data-dir"), "{error}");
     }
     assert!(host.save(&db).expect_err("it is the member's").1.contains("inside the source"));
-    // The member was killed, so only its log has the last key.
+    // The member was killed, so the last key is only in its Raft log.
     let before = digests(&host.root);
     host.save(&file).expect("it is saved");
     assert!(digests(&host.root) == before && !host.path("saved.db.work").exists());
@@ -100,7 +102,7 @@ fn a_failed_restore_of_the_placeholder_bootstraps_no_cluster() {
     host.check_start_fails(&ours, "etcdutl snapshot save --data-dir");
 }
 
-/// `kubeadm` undoes a failed upgrade in this way.
+/// `kubeadm` rolls back a failed upgrade this way.
 #[test]
 fn an_etcd_backup_copied_over_a_converted_directory_works_again() {
     let (mut host, mut keys) = after_etcd("3.7", &[]);
@@ -154,7 +156,7 @@ fn a_conversion_continues_after_a_crash_at_any_rename() {
 
 #[test]
 fn a_conversion_with_the_log_on_another_disk_continues_after_a_crash() {
-    // `TMPDIR` can be in memory, too.
+    // The WAL must be on a different file system, and `TMPDIR` may itself be in `/dev/shm`.
     let is_in_memory = std::env::temp_dir().starts_with("/dev/shm");
     let disk = TempDir::new_in(if is_in_memory { "/var/tmp" } else { "/dev/shm" });
     let disk = disk.expect("the machine has this folder");
@@ -166,8 +168,8 @@ fn a_conversion_with_the_log_on_another_disk_continues_after_a_crash() {
     assert_eq!(fs::read_dir(root.join("member/etcd-former/wal")).expect("it exists").count(), 1);
 }
 
-/// Kills the first start of etcdd at each of its renames in turn. The next start must serve the
-/// keys. Before each turn, the directories get their present content back.
+/// Kills etcdd during its first start, once at each file rename, and checks that the next start
+/// serves `keys`. Before each attempt, `directories` are reset to their original content.
 pub(super) fn crash_at_every_rename(host: &mut Host, keys: &Keys, directories: &[&Path]) {
     let backup_name = |nth: usize| format!("kept-{nth}");
     for (nth, directory) in directories.iter().enumerate() {
@@ -203,7 +205,7 @@ fn v2_keys_survive_the_conversion() {
             .args([endpoints.as_str(), "--total-timeout=1m"]);
         succeed(etcdctl.args(command.split(' ')));
     }
-    // The commit index becomes durable with the next entry.
+    // Write once more, because the commit index becomes durable only with the next entry.
     eventually(WAIT_MAX, "a put", || host.member().client().put("other", ""));
     let all = "v2/keys/?recursive=true&sorted=true";
     let expected = host.member().client().http_get(all).expect("etcd answers");

@@ -1,12 +1,14 @@
-//! An operator does random steps to a data directory. After each, the member serves exactly the
-//! expected keys, or refuses with a remedy. `ETCDD_HISTORIES` sets the number of seeds.
+//! Applies random operator actions to a data directory. After each action, the member must serve
+//! exactly the expected keys, or fail with an error that suggests a fix. `ETCDD_HISTORIES` sets the
+//! number of seeds.
 
 use fastrand::Rng;
 
 use super::host::{Host, Keys, copy, remove};
 use super::{Binaries, digests, flag, seeds};
 
-/// The steps of one seed. Each kind has its turn in every [`KINDS`] steps.
+/// The number of actions per seed. They run in rounds, each of which is a random permutation of
+/// [`KINDS`].
 const STEPS: usize = 40;
 
 const KINDS: [fn(&mut Operator); 10] = [
@@ -22,15 +24,15 @@ const KINDS: [fn(&mut Operator); 10] = [
     Operator::clean_up,
 ];
 
-/// What the operator believes about a directory.
+/// The state that the operator expects a data directory to have.
 #[derive(Clone, Debug, Default)]
 struct ExpectedState {
     keys: Keys,
-    /// Whether a server has served on it, or a restore has written it.
+    /// Whether a server has run in the directory, or a restore has written it.
     has_member: bool,
-    /// Whether etcdd has served on it or restored it.
+    /// Whether etcdd, rather than etcd, has run in the directory or restored it.
     is_ours: bool,
-    /// Whether etcdd was killed while it started, and no server has served since.
+    /// Whether etcdd was killed during startup, and no server has run since.
     is_interrupted: bool,
 }
 
@@ -70,7 +72,8 @@ fn random_operator_actions_never_yield_unexpected_data() {
 }
 
 impl Operator {
-    /// Checks what etcdd would serve, without changing the directory.
+    /// Checks which keys etcdd would serve. It starts on a copy, so that the directory stays
+    /// unchanged.
     fn check_copy(&mut self) {
         let probe = self.host.path("probe");
         remove(&probe);

@@ -1,4 +1,5 @@
-//! Damaged files, full disks and interruptions lose nothing and leave nothing that a server opens.
+//! Tests restores and conversions with damaged files, full disks and interruptions. They must lose
+//! no data, and leave no partial result that a server would open.
 
 use std::fs;
 use std::path::Path;

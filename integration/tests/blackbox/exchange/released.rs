@@ -1,18 +1,21 @@
-//! The data of released versions opens whole. Release 0.1.1 wrote these archives:
+//! Tests that data written by earlier releases opens without loss. The data is in archives in
+//! `integration/fixtures`. Release 0.1.1 wrote these:
 //!
 //! - `format-2-cluster`: three members with users, a lease, a long key and a compaction. Their peer
-//!   URLs are sockets in the current directory. `m2` lacks the last put; the others were killed.
-//! - `format-2-moved`: the directory `m0` of etcd 3.6, and its conversion `m0.etcdd` with later
-//!   writes.
+//!   URLs are Unix sockets in the current directory. `m2` lacks the last put; the others were
+//!   killed.
+//! - `format-2-moved`: the etcd 3.6 data directory `m0`, and its converted copy in the separate
+//!   directory `m0.etcdd`, which has later writes.
 //!
 //! Release 0.1.2 wrote these, and was then killed:
 //!
-//! - `format-3-member`: one member with a quota, a user's limits, and keys of the v2 API.
-//! - `format-3-open`: an open cluster. `m0` ran etcd 3.6, and `m1` was converted beside it.
-//! - `format-3-journal`: a dump of PostgreSQL, with a checkpoint and later entries.
+//! - `format-3-member`: one member with a prefix quota, per-user limits, and v2 keys.
+//! - `format-3-open`: a mixed cluster. `m0` ran etcd 3.6, and `m1` was converted to etcdd.
+//! - `format-3-journal`: a PostgreSQL dump of a journal, with a checkpoint and later entries.
 //!
-//! Release 0.1.4 wrote `format-3-timelines`, at level 12. `m0` was forced and then killed, with
-//! writes in its redo file and the flag still set. It has fenced `m1`.
+//! Release 0.1.4 wrote `format-3-timelines`, at command level 12. `m0` was started with
+//! `--force-new-cluster` and then killed, with writes in its redo file and the flag still set. It
+//! has fenced `m1`.
 
 use std::fs::{self, File};
 use std::time::SystemTime;
@@ -26,7 +29,7 @@ use super::in_place::crash_at_every_rename;
 use super::{Binaries, flag};
 use crate::fixtures::{check_hash, unpack};
 
-/// The members of an archive, which have not been started.
+/// Unpacks an archive, and returns its cluster without starting it.
 fn unpack_cluster(name: &str, members: usize, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::prepare(&Binaries::ours().server, members, flags);
     let directory = cluster.path().to_owned();
@@ -65,7 +68,7 @@ fn quotas_rate_limits_and_v2_keys_are_preserved() {
 #[test]
 fn the_redo_file_force_token_and_fence_of_release_0_1_4_are_preserved() {
     let mut cluster = unpack_cluster("format-3-timelines", 2, &[]);
-    // Without the log, the writes up to revision 59 are only in the redo file.
+    // Without the Raft log, the writes up to revision 59 are only in the redo file.
     let (directory, forced) = (cluster.path().to_owned(), &mut cluster.members[0]);
     let (no_log, file) = (flag("wal-dir", &directory.join("none")), directory.join("salvaged.db"));
     let data_dir = flag("data-dir", &forced.data_dir);
@@ -180,7 +183,7 @@ fn a_separate_directory_does_not_replace_a_later_restore() {
         host.check_start_fails(&ours, "run touch");
         fs::rename(host.root.join("member"), host.path("old")).expect("it can be renamed");
         host.check_start_fails(&ours, "without --wal-dir");
-        // etcd's log has the ids of the member, but not its later entries.
+        // etcd's WAL has the right member and cluster IDs, but lacks the later entries.
         let (separate, outdated) = (host.path(location), flag("wal-dir", &host.path("old/wal")));
         host.member().data_dir = separate;
         host.member().add_flag(outdated);

@@ -1,5 +1,5 @@
-//! Short requests that make a member read or change much. The memory of the members stays below a
-//! cap that does not depend on how much that is.
+//! Tests small requests that make a member read or change a lot of data. Each member's memory must
+//! stay below a bound that does not depend on the amount of data.
 
 use futures_util::{StreamExt, stream};
 use integration::{Cluster, Member, WAIT_MAX, eventually};
@@ -21,13 +21,13 @@ use super::{MIB, check_peak, reset_peak};
 use crate::chaos::env_number;
 use crate::frames::{RawHttp2Client, length_prefixed};
 
-/// The number of keys if `ETCDD_KEYS` is not set. Their deletion takes two batches.
+/// The number of keys if `ETCDD_KEYS` is not set. Deleting them takes two batches.
 const KEYS: usize = 13_000;
 
-/// The engine's cache, which reads of old data fill.
+/// The size of the engine's cache, which reads of old data fill.
 const CACHE_BYTES: usize = 64 * MIB;
 
-/// The unsent changes of a connection, and the copies from which they are made.
+/// A connection's unsent watch events, and the copies that they are built from.
 const UNSENT_BYTES_MAX: usize = 2 * 32 * MIB;
 
 const FLAGS: [&str; 2] = ["--unsafe-no-fsync", "--max-txn-ops=1000"];
@@ -54,7 +54,7 @@ impl Connection {
         response.map(tonic::Response::into_inner)
     }
 
-    /// Puts so many values of 1 MiB.
+    /// Writes `count` values of 1 MiB each.
     fn put_large_values(&self, count: usize) {
         for number in 0..count {
             let large = PutRequest { value: vec![7; MIB].into(), ..put(number) };
@@ -74,7 +74,7 @@ impl Connection {
     }
 
     fn next(&self, responses: &mut Streaming<WatchResponse>) -> WatchResponse {
-        // The largest form of these tests takes minutes in a debug build.
+        // With a large `ETCDD_KEYS`, a response can take minutes in a debug build.
         let next = async { tokio::time::timeout(10 * WAIT_MAX, responses.message()).await };
         let next = self.runtime.block_on(next).expect("a response arrives");
         next.expect("the stream lasts").expect("the stream lasts")
@@ -118,7 +118,8 @@ fn ranges_in_a_transaction_are_read_only_by_the_member_that_responds() {
 
 #[test]
 fn many_keys_are_deleted_and_revoked_in_bounded_memory() {
-    /// The changes of a piece with their batch, eight memtables, and the cached heads.
+    /// Besides the engine's cache: one chunk of changes with its write batch, eight memtables, and
+    /// the cache of each key's newest version.
     const DELETION_BYTES_MAX: usize = CACHE_BYTES + (32 + 8 * 16 + 32) * MIB;
     const TXN_KEYS: usize = 1_000;
     let keys = env_number("ETCDD_KEYS").unwrap_or(KEYS);
@@ -168,7 +169,8 @@ fn many_keys_are_deleted_and_revoked_in_bounded_memory() {
     }
 }
 
-/// The values of 1 MiB that one revision changes, and the streams that ask for it without reading.
+/// The number of 1 MiB values that one revision changes, and the number of streams that watch that
+/// revision without reading.
 const UNREAD_VALUES: usize = 40;
 const UNREAD_STREAMS: u32 = 12;
 
@@ -197,7 +199,8 @@ fn unread_watch_events_with_previous_values_use_bounded_memory() {
         );
     }
     unread.ping();
-    // A client that reads gets one message. Meanwhile the member has the time to serve the others.
+    // A client that does read gets the revision in one message. This also gives the member time to
+    // serve the unread streams.
     for _ in 0..2 {
         let response = connection.next(&mut connection.watch(create.clone()));
         let values = response.events.iter().filter_map(|event| event.prev_kv.as_ref());
@@ -228,7 +231,7 @@ fn unread_watch_events_of_ignore_value_puts_use_bounded_memory() {
     for number in 0..UNREAD_STREAMS {
         unread.send(first + 2 * number, &length_prefixed(&create));
         unread.ping();
-        // This waits for a read of the revision, so that the streams do not all share one.
+        // Wait for a read of the revision, so that the streams do not all share a single read.
         let one = WatchCreateRequest { key: put(0).key, start_revision, ..Default::default() };
         assert_eq!(connection.next(&mut connection.watch(one)).events.len(), 1);
     }

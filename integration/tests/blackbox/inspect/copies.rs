@@ -1,4 +1,4 @@
-//! `export`, `import` and `diff`.
+//! Tests `etcdctl export`, `import` and `diff`.
 
 use std::fs;
 
@@ -50,7 +50,7 @@ fn keys_move_to_etcd_and_a_repeated_import_writes_nothing() {
 #[test]
 fn old_revisions_are_compared_and_exported() {
     let (_cluster, ctl) = etcdd();
-    // The pod gets a revision of its own.
+    // The import writes the pod in a separate revision.
     fill(&ctl, [("a", POD), ("b", "1"), ("c", "1"), ("same", "1")]);
     ctl.run(&["del", "a"]);
     ctl.run(&["put", "same", "1"]);

@@ -1,4 +1,4 @@
-//! `history`, and the flags that select a revision by its time.
+//! Tests `etcdctl history`, and the flags that select a revision by time.
 
 use std::fs;
 
@@ -69,7 +69,7 @@ fn a_time_selects_a_revision_in_each_command_and_survives_a_restart() {
     check_fails(&ctl, &["get", "k", "--time=1d"], "before the first recorded time");
     check_fails(&ctl, &["get", "k", "--time=2999-01-01"], "is in the future");
     check_fails(&ctl, &["get", "k", "--time=1s", "--rev=2"], "not both");
-    // A starved member skips samples, so a single write may have no time.
+    // Retry, because a CPU-starved member skips samples, so a single write may get no timestamp.
     eventually(WAIT_MAX, "a change with a time", || {
         run(&ctl, "put timed 1");
         rows(&ctl, &["history", "timed"])

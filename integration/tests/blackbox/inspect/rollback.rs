@@ -1,4 +1,4 @@
-//! `rollback`: its guards, its sources, and its plan files.
+//! Tests `etcdctl rollback`: its safety checks, its sources of old values, and its plan files.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -13,7 +13,7 @@ fn contents(ctl: &Etcdctl) -> String {
     ctl.run(&["get", "", "--prefix"]).trim().replace('\n', " ")
 }
 
-/// Runs the command that a rollback has printed, as a shell reads it.
+/// Runs the undo command that a rollback has printed, through a shell.
 fn undo(ctl: &Etcdctl, stderr: &str) {
     let command =
         stderr.lines().find_map(|line| line.strip_prefix("To undo: etcdctl")).expect(stderr);
@@ -202,7 +202,7 @@ fn a_history_that_a_restore_has_discarded_is_used_only_on_request() {
     }
 }
 
-/// etcd has no timeline that would tell.
+/// etcd has no timelines, so only the keys can show that the cluster's history is a different one.
 #[test]
 fn the_keys_reveal_a_plan_or_a_snapshot_of_another_history() {
     let (mut cluster, ctl) = etcd(&[]);
@@ -273,7 +273,7 @@ fn a_quota_blocks_an_import_of_kubernetes_objects_only_if_the_result_does_not_fi
     check_fails(&ctl, &["import", &file], "stopped at line 1");
 }
 
-/// The number of keys that each revision has written last, oldest revision first.
+/// Counts the current keys per `mod_revision`, oldest revision first.
 fn keys_per_revision(ctl: &Etcdctl) -> Vec<usize> {
     let mut counts = std::collections::BTreeMap::<i64, usize>::new();
     for record in ctl.json(&["get", "", "--prefix"])["kvs"].as_array().expect("there are keys") {
@@ -394,10 +394,11 @@ fn compacted_keys_come_from_a_snapshot_or_from_encrypted_backups() {
     assert_eq!(succeed(Command::new(&ctl.path).args(offline.split(' '))), "k\nsecond\n");
 }
 
-/// A range for each page would count all remaining keys each time.
+/// With one `Range` call per page, the server would count all remaining keys for every page.
 #[test]
 fn old_keys_are_streamed_across_pages() {
-    // Each view is opened with one range. On etcdd, a count decides against using the history.
+    // Each of the two revisions takes one `Range` call. On etcdd, a third call counts the keys,
+    // which rules out reading the change history instead.
     for ((cluster, ctl), expected) in [(etcdd(), " 3"), (etcd(&[]), " 2")] {
         fill(&ctl, (0..2_000).map(|at| (format!("/{at:04}"), "v".repeat(10_000))));
         let revision = ctl.json(&["del", "/", "--prefix"])["header"]["revision"].take();

@@ -1,7 +1,8 @@
 //! Compares random rollbacks under concurrent writes with a model.
 //!
 //! Another client writes after the plan is made, both before and while it is applied. In either
-//! order, that client's last write to a key must survive. So the model needs no interleaving.
+//! order, that client's last write to a key must survive, so the model does not depend on the
+//! interleaving.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,7 @@ use proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
 
 use super::{etcd, etcdd, rows};
 
-/// The value of each key, and whether it has a lease.
+/// Maps each key to its value, and to whether it has a lease.
 type State = BTreeMap<String, (String, bool)>;
 
 struct Writer {
@@ -49,7 +50,8 @@ impl Writer {
         sent.expect("the write succeeds");
     }
 
-    /// Few values make a key return to an earlier one.
+    /// Makes random writes, and returns the resulting state. There are only a few distinct values,
+    /// so that keys often return to an earlier value.
     fn churn(&mut self) -> State {
         for _ in 0..40 {
             let (key, value) = (self.random_key(), ["", "x", "y"].get(self.rng.usize(..5)));
@@ -58,7 +60,8 @@ impl Writer {
         self.state.clone()
     }
 
-    /// Deleting a missing key is no change, so only keys that the plan has seen are deleted.
+    /// Makes random writes that race with the rollback, and adds their keys to `touched`. Only keys
+    /// that existed at planning time are deleted, because deleting a missing key changes nothing.
     fn interfere(&mut self, planned: &State, touched: &mut BTreeSet<String>) {
         for _ in 0..self.rng.usize(..8) {
             let key = self.random_key();

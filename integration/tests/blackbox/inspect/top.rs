@@ -1,4 +1,4 @@
-//! `top`, and the permissions for the service `Inspect`.
+//! Tests `etcdctl top`, and the permission checks of the `Inspect` service.
 
 use integration::{Process, Server, WAIT_MAX, eventually};
 use proto::inspectpb::UsageRequest;
@@ -8,7 +8,7 @@ use tonic::transport::Channel;
 
 use super::{check_fails, fill, rows, start};
 
-/// The sum of a column over all reports so far.
+/// Sums a column of the rows called `name` over all reports so far.
 fn sum(top: &Process, name: &str, column: &str) -> u64 {
     let rows = top.lines().into_iter().map(|line| line.parse::<Value>().expect(&line));
     let rows = rows.filter(|row| row["name"] == name);
@@ -28,7 +28,7 @@ fn traffic_and_existing_watchers_are_summed_over_all_members() {
     let arguments = ["top", "--cluster", "--by-host", "--interval=100ms", "-w=json"];
     let mut top = members[0].spawn(&arguments);
     top.wait_for_line_with(&["/w/", r#""watchers":2"#], WAIT_MAX).unwrap();
-    // Each member means another machine by this address.
+    // A loopback address is a different machine for each member, so `top` adds the member's name.
     let hosts = [0, 1].map(|at| format!("127.0.0.1 on {}", cluster.members[at].name));
     for host in &hosts {
         top.wait_for_line_with(&[host, r#""watchers":1"#], WAIT_MAX).unwrap();
@@ -83,7 +83,8 @@ fn permissions_are_checked() {
     for command in ["du", "export", "top"] {
         check_fails(&ctl, &[command, ann], "permission denied");
     }
-    // `du` fails at its first range, so only a direct call reaches the check in `Usage`.
+    // `du` already fails at its first range request, so only a direct call reaches the check in
+    // `Usage`.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let refusal = runtime.block_on(async {
         let channel = Channel::from_shared(ctl.endpoints[0].clone()).unwrap().connect_lazy();

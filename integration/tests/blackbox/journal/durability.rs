@@ -1,5 +1,5 @@
-//! Members, their disks and the primary are lost under load. No acknowledged write is lost or
-//! applied twice, and all members have the same hash.
+//! Tests a journal cluster that loses members, their disks, or the PostgreSQL primary under load.
+//! No acknowledged write may be lost or applied twice, and all members must end with the same hash.
 
 use harness::until;
 use integration::postgres::{PgBouncer, Postgres, Replication, url_for};
@@ -12,7 +12,7 @@ const WRITERS: usize = 4;
 /// The number of acknowledged writes between two faults.
 const WRITES: u64 = 50;
 
-/// One large value exceeds it.
+/// A checkpoint threshold so low that one large value exceeds it.
 const EARLY_CHECKPOINTS: &str = "--journal-checkpoint-bytes=4096";
 
 #[test]
@@ -32,7 +32,7 @@ fn acknowledged_writes_survive_leader_failures() {
 fn acknowledged_writes_survive_a_failover_to_a_synchronous_standby() {
     let mut primary = Postgres::start();
     let standby = primary.standby(Replication::Synchronous);
-    // Members must pass over the standby while it is one.
+    // The standby is listed first, so members must skip it until it is promoted.
     let url = url_for(&[standby.address(), primary.address()]);
     let mut cluster = Cluster::start_journaled(&url, 3, &SHORT_TIMEOUTS);
     let load = start_load(&cluster);
@@ -40,7 +40,7 @@ fn acknowledged_writes_survive_a_failover_to_a_synchronous_standby() {
     standby.promote();
     load.wait_for_more(WRITES);
     assert_eq!(cluster.running().len(), 3, "a member has stopped after the failover");
-    // The other members keep their copies from before the failover.
+    // Wipe only one member. The others keep their data from before the failover.
     cluster.members[0].kill();
     cluster.members[0].wipe();
     cluster.start_all();
@@ -62,7 +62,8 @@ fn entries_and_checkpoints_pass_through_pgbouncer() {
 
 /// Replaces all members under load, before and after the first checkpoint.
 fn lose_all_disks_twice(mut cluster: Cluster, database: &Postgres) {
-    // A checkpoint is due when the entries exceed half of the state. Those of the load do not.
+    // A checkpoint is due when the entries exceed half the size of the state. Make the state large
+    // enough that the load's entries alone do not.
     let (mut client, large) = (cluster.members[0].client(), "v".repeat(1 << 20));
     for _ in 0..4 {
         client.put("large", &large).expect("a put succeeds");
@@ -89,7 +90,8 @@ fn replace_all(cluster: &mut Cluster) {
     cluster.start_all();
 }
 
-/// The same when the first entry is deleted, so that the members need the checkpoint.
+/// Like [`replace_all`], but first waits until the journal's first entry is trimmed, so that the
+/// members need the checkpoint.
 fn replace_all_after_a_trim(cluster: &mut Cluster, database: &Postgres) {
     let has_stored = |member: &Member| metric(member, "etcdd_journal_checkpoints_total") > 0.0;
     until("a checkpoint", || cluster.members.iter().any(has_stored));
@@ -100,7 +102,7 @@ fn replace_all_after_a_trim(cluster: &mut Cluster, database: &Postgres) {
     }
 }
 
-/// Checks that writes go on, and then that each member has exactly the writes of the load.
+/// Checks that writes continue, and then that each member has exactly the load's writes.
 fn check(cluster: &mut Cluster, load: Load) {
     load.wait_for_more(WRITES);
     cluster.check_only_writes(&load.finish());

@@ -1,4 +1,4 @@
-//! Members stop if the database has lost entries that it had acknowledged.
+//! Tests that members stop if the journal's database has lost entries that it had acknowledged.
 
 use std::process::Command;
 
@@ -7,11 +7,11 @@ use integration::{Cluster, Server, succeed};
 
 use super::{SHORT_TIMEOUTS, has_key, put, restore_command};
 
-/// What has happened, and a part of the remedy.
+/// Two fragments of the error message: the cause and the suggested fix.
 const LOSS_MESSAGE: [&str; 2] =
     ["the journal's database has lost acknowledged entries", "etcdutl snapshot save --data-dir"];
 
-/// More entries than the failover loses, with those for members that come and go.
+/// More entries than the failover loses, including the entries for members that join and leave.
 const NEW_ENTRIES: usize = 30;
 
 #[test]
@@ -38,7 +38,8 @@ fn a_failover_to_a_lagging_standby_stops_the_members_and_their_data_can_be_saved
     }
     cluster.members[down].fail_to_start(&LOSS_MESSAGE);
 
-    // A member without data cannot notice the loss. It makes the journal longer than it was.
+    // A member without data cannot detect the loss. Its writes make the journal longer than it was
+    // before the loss.
     cluster.members[new].start();
     assert!(
         has_key(&cluster.members[new], "replicated") && !has_key(&cluster.members[new], "lost")
@@ -72,7 +73,7 @@ fn a_restored_database_stops_a_member_that_was_killed_before() {
     database.sql(&dump);
     member.fail_to_start(&LOSS_MESSAGE);
 
-    // This accepts the loss.
+    // Wiping the data directory accepts the loss.
     member.wipe();
     member.start();
     assert!(has_key(member, "dumped") && !has_key(member, "lost"));

@@ -1,4 +1,5 @@
-//! Members come and go without `member add`, and the list of members follows.
+//! Tests that the members of a journal cluster join and leave without `member add`, and that the
+//! member list follows.
 
 use integration::postgres::Postgres;
 use integration::{Cluster, WAIT_MAX, eventually, free_address};
@@ -17,7 +18,8 @@ fn members_join_and_leave_and_data_survives_with_no_members() {
     let url = format!("--peer-urls=http://{}", free_address());
     etcdctl_at(&cluster, 1).wait_for_rejection(&["member", "add", "other", &url], "not capable");
 
-    // A member that stops has left the list when it exits, unless it had no leader then.
+    // A member that stops gracefully unregisters before it exits. Retry, because it cannot do so
+    // without a leader.
     eventually(WAIT_MAX, "a member that unregisters", || {
         if !cluster.members[0].is_running() {
             cluster.members[0].start();
@@ -26,7 +28,7 @@ fn members_join_and_leave_and_data_survives_with_no_members() {
         check_list(&cluster, 1, "m1 m2")
     });
     cluster.members[1].kill();
-    // One of three members is enough.
+    // There is no quorum to lose, so one of three members is enough.
     put(&cluster.members[2], "with-one");
     wait_for_list(&cluster, 2, "m2");
 
@@ -80,7 +82,8 @@ fn wait_for_list(cluster: &Cluster, position: usize, expected: &str) {
     eventually(WAIT_MAX, expected, || check_list(cluster, position, expected));
 }
 
-/// Checks that a member lists exactly these names, which are sorted.
+/// Checks that a member lists exactly the `expected` names, which are sorted and separated by
+/// spaces.
 fn check_list(cluster: &Cluster, position: usize, expected: &str) -> Result<(), String> {
     let listed = etcdctl_at(cluster, position).try_run(&["member", "list"])?;
     let mut names: Vec<&str> = listed.lines().filter_map(|line| line.split(", ").nth(2)).collect();

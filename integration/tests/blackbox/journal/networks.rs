@@ -1,4 +1,5 @@
-//! Slow and broken connections, and the variables with which `psql` finds a database.
+//! Tests a journal cluster with slow and broken connections, and with the environment variables and
+//! files that `psql` uses to find a database.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -17,7 +18,8 @@ fn followers_serve_if_the_leader_becomes_unreachable_at_its_peer_url() {
     member.add_flag(format!("--listen-peer-urls=http://{inner}"));
     let outer = member.peer_url.trim_start_matches("http://").to_owned();
     let relay = Relay::gateway_at(&outer, Server::under_test(), &[inner], &[]);
-    // The gateway avoids an endpoint for a minute after a refused connection.
+    // Start this member first, because the gateway avoids an endpoint for a minute after a refused
+    // connection.
     cluster.start_members(&[0]);
     cluster.start_members(&[1, 2]);
     cluster.make_leader(0);
@@ -44,7 +46,7 @@ fn followers_serve_if_the_leader_reaches_only_the_database() {
 #[test]
 fn a_slow_database_makes_writes_slow_and_is_named_in_a_warning() {
     let database = Postgres::start();
-    // The tables exist already, so that the start needs fewer answers.
+    // Create the tables first, so that the slow start needs fewer round trips.
     drop(Cluster::start_journaled(&database.url(), 1, &["--journal-cluster=other"]));
     let url = format!("{}?sslmode=disable", database.url());
     let mut cluster = Cluster::prepare_journaled(&url, 1, &[]);

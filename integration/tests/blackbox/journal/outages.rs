@@ -1,4 +1,5 @@
-//! A database that cannot be reached, is read-only or is full. Writes resume by themselves.
+//! Tests a journal cluster whose database is unreachable, read-only or full. Writes must resume
+//! automatically afterwards.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -15,15 +16,15 @@ use super::{SHORT_TIMEOUTS, has_key, metric, put};
 use crate::gateway::connect;
 use crate::paths::request;
 
-/// A function for triggers that fails with the error of a full disk.
+/// Creates a trigger function that fails with PostgreSQL's disk-full error.
 const NO_SPACE: &str = "create function check_space() returns trigger language plpgsql
     as $$ begin raise 'No space left on device' using errcode = '53100'; end $$";
 
-/// Lets only batches with commands fail. The batch that begins a term has nine bytes.
+/// Makes only batches with commands fail. The batch that starts a term has nine bytes.
 const FILL_NEARLY: &str = "create trigger space after insert on etcdd_batches
     for each row when (length(new.data) > 9) execute function check_space()";
 
-/// Lets each write fail.
+/// Makes every write fail.
 const FILL: &str = r"
     select format('create trigger space before insert or update on %I
         execute function check_space()', tablename)
@@ -32,10 +33,11 @@ const FILL: &str = r"
 const FREE: &str = "create or replace function check_space() returns trigger language plpgsql
     as $$ begin return null; end $$";
 
-/// A request that needs the database fails after any time, so a short one is enough.
+/// A request that needs the database fails with any timeout, so a short one is enough.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// A watcher of all revisions, at the JSON gateway. `etcdctl watch` would require a leader.
+/// A watch from the first revision, through the JSON gateway. `etcdctl watch` would require a
+/// leader.
 struct Watcher(BufReader<TcpStream>);
 
 #[test]
@@ -135,7 +137,8 @@ impl Watcher {
     }
 }
 
-/// Waits until a member has no leader, and checks that it serves only from its own copy.
+/// Waits until a member has no leader, and checks that it serves serializable reads and watches,
+/// but no linearizable reads.
 fn check_without_leader(member: &Member) {
     until("no leader", || member.client().status().is_ok_and(|status| status.leader == 0));
     let read = member.client().get("before", Consistency::Serializable);
@@ -145,7 +148,8 @@ fn check_without_leader(member: &Member) {
     client.get("before", Consistency::Linearizable).expect_err("a linearizable read");
 }
 
-/// Waits until the metrics of a member show this kind of fault, and its status has these words.
+/// Waits until a member's metrics show a fault of this `kind`, and its status has an error that
+/// contains `text`.
 #[track_caller]
 fn wait_for_fault(member: &Member, kind: &str, text: &str) {
     let series = format!("etcdd_journal_fault{{kind=\"{kind}\"}}");

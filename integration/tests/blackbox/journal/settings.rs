@@ -1,4 +1,5 @@
-//! Names, passwords, TLS, and the flags and directories with which a member does not start.
+//! Tests the journal's settings: cluster names, passwords, TLS, and the flags and data directories
+//! that a member rejects at startup.
 
 use std::fs;
 
@@ -8,7 +9,7 @@ use integration::{Cluster, Member, Server, Tools, WAIT_MAX, eventually, free_add
 
 use super::{SHORT_TIMEOUTS, has_key, metric, put};
 
-/// The pages that can show settings or faults.
+/// The HTTP endpoints that can reveal settings or errors.
 const HTTP_ENDPOINTS: [&str; 4] = ["metrics", "health", "debug/vars", "debug/pprof/cmdline"];
 
 #[test]
@@ -59,7 +60,7 @@ fn a_password_from_the_url_a_file_or_the_environment_works_and_never_leaks() {
     cluster.members[3].add_flag(format!("--journal={wrong}"));
     cluster.members[3].fail_to_start(&["refuses this member", "password authentication failed"]);
 
-    // Faults add the database's address and its words to logs and statuses.
+    // A fault adds the database's address and error text to logs and status responses.
     database.kill();
     for member in &cluster.members[..3] {
         until("a fault", || metric(member, "etcdd_journal_healthy") < 1.0);

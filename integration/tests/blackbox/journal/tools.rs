@@ -1,4 +1,5 @@
-//! Snapshots into a journal and out of it, backups, `doctor`, the console and the metrics.
+//! Tests the operator's tools on a journal cluster: snapshot restore and save, backups, `doctor`,
+//! the web console and metrics.
 
 use integration::postgres::{PASSWORD, Postgres};
 use integration::{Cluster, Etcdctl, Server, Tools, WAIT_MAX, eventually, retry_if_flaky, succeed};
@@ -53,7 +54,7 @@ fn a_backup_is_restored_as_another_cluster_in_the_same_database() {
         let target = cluster.path().join("backups").display().to_string();
         run_all(&ctl, "put a 1; put b 1");
         assert_eq!(ctl.json(&["backup", "save", &target])["kind"], "first");
-        // The member gets another ID, and the cluster keeps its own.
+        // After a restart, the member has a new ID, but the cluster ID stays the same.
         cluster.members[0].restart();
         run_all(&ctl, "put a 2; del b");
         assert_eq!(ctl.json(&["backup", "save", &target])["kind"], "changes");
@@ -87,7 +88,7 @@ fn doctor_the_console_and_the_metrics_show_a_healthy_journal() {
             Err(cluster_report.to_string())
         }
     });
-    // A follower calls the journal only if it misses messages of the leader.
+    // A follower queries the journal only if it misses messages from the leader.
     eventually(WAIT_MAX, "writes without calls of the follower", || {
         let leader = cluster.leader();
         let (follower, leader) = (&cluster.members[1 - leader], &cluster.members[leader]);
@@ -116,7 +117,7 @@ fn run_all(ctl: &Etcdctl, commands: &str) {
     }
 }
 
-/// The revision, the compacted revision and the hash of the first endpoint.
+/// Returns the first endpoint's revision, compacted revision and KV hash.
 fn state(ctl: &Etcdctl) -> [Value; 3] {
     let response = &ctl.json(&["endpoint", "hashkv"])[0]["HashKV"];
     assert!(response["hash"].is_u64(), "{response}");
@@ -124,10 +125,10 @@ fn state(ctl: &Etcdctl) -> [Value; 3] {
         .map(Value::clone)
 }
 
-/// What the console's page of the cluster shows.
+/// Fetches the data that the web console displays on its cluster page.
 fn cluster_report(url: &str) -> Result<Value, String> {
     let host = url.trim_start_matches("http://");
-    // With HTTP/1.0, the body of the answer has no chunks.
+    // With HTTP/1.0, the response body is not chunked.
     let request = format!(
         "POST /console/api/survey HTTP/1.0\r\nHost: {host}\r\nOrigin: {url}\r\nX-Console: 1\r\n\
          Content-Length: 2\r\n\r\n{{}}"

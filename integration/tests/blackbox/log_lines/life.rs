@@ -1,4 +1,5 @@
-//! The life of a cluster, and the lines that each step causes.
+//! Takes a cluster through its lifecycle, from bootstrap to member removal, and collects the log
+//! lines that each step causes.
 
 use std::path::Path;
 
@@ -11,7 +12,7 @@ use super::LogLine;
 
 const QUOTA_BYTES: usize = 500_000;
 
-/// The positions of the founder and of the member that joins it.
+/// The indexes of the bootstrap member and of the member that joins it.
 const BOTH: [usize; 2] = [0, 1];
 
 pub(super) struct LifecycleRun {
@@ -19,7 +20,7 @@ pub(super) struct LifecycleRun {
     pub(super) awaited: Vec<LogLine>,
     cluster: Cluster,
     is_etcdd: bool,
-    /// Ids and addresses, and the names that replace them.
+    /// IDs and addresses, each with the name that replaces it in log lines.
     names: Vec<(String, String)>,
     /// For each member, how many lines it had logged before the current step.
     seen: [usize; 2],
@@ -46,7 +47,7 @@ impl LifecycleRun {
         run
     }
 
-    /// All lines of all members.
+    /// Returns all log lines of both members.
     pub(super) fn all_lines(&self) -> Vec<LogLine> {
         BOTH.iter().flat_map(|member| self.lines(*member)).collect()
     }
@@ -95,7 +96,8 @@ impl LifecycleRun {
         self.expect_logged(&[0], &["finished defragmenting directory", "finished defragment"]);
     }
 
-    /// The restored log begins after a snapshot, so the next member needs one.
+    /// Restores the cluster from a snapshot file. The restored Raft log starts after a snapshot, so
+    /// the next member to join needs a snapshot.
     fn restore(&mut self, etcdutl: &Path) {
         let file = self.cluster.path().join("snapshot");
         self.start_step().run(&["snapshot", "save", &file.to_string_lossy()]);
@@ -198,7 +200,7 @@ impl LifecycleRun {
         self.expect_alarm("alarm disarmed");
     }
 
-    /// etcd 3.7 has no lines about alarms, so these are not compared.
+    /// Waits for etcdd's log line about an alarm. etcd 3.7 logs none, so the line is not compared.
     fn expect_alarm(&self, message: &str) {
         for member in BOTH.into_iter().filter(|_| self.is_etcdd) {
             let line = self.wait(member, message);
@@ -265,7 +267,8 @@ impl LifecycleRun {
         eventually(WAIT_MAX, "move-leader", || etcdctl.try_run(&["move-leader", &id]));
     }
 
-    /// Begins a step: earlier lines do not count any more. Returns an `etcdctl` for the founder.
+    /// Starts a step, so that waits ignore all earlier lines. Returns an `etcdctl` for the
+    /// bootstrap member.
     fn start_step(&mut self) -> Etcdctl {
         for member in 0..self.cluster.members.len() {
             self.seen[member] = self.lines(member).len();
@@ -296,7 +299,7 @@ impl LifecycleRun {
         }
     }
 
-    /// Waits for a line of this step. A `*` at the end of the message stands for any text.
+    /// Waits for a line logged during this step. A `*` at the end of `message` matches any text.
     fn wait(&self, member: usize, message: &str) -> LogLine {
         let is_match = |line: &LogLine| {
             let text = line["msg"].as_str().expect("a message is text");
@@ -309,7 +312,7 @@ impl LifecycleRun {
         })
     }
 
-    /// The lines of a member. A line that is only partly written is left out.
+    /// Returns a member's log lines. A partially written line is skipped.
     fn lines(&self, member: usize) -> Vec<LogLine> {
         let log = self.replace_with_names(self.cluster.members[member].log_tail(usize::MAX));
         log.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
@@ -320,7 +323,7 @@ impl LifecycleRun {
     }
 }
 
-/// Reads a line of `etcdutl`: time, level, caller, message and fields, separated by tabs.
+/// Parses a log line of `etcdutl`: time, level, caller, message and fields, separated by tabs.
 fn parse_console_line(text: &str) -> Option<LogLine> {
     let [_, level, _, message, fields] = text.split('\t').collect::<Vec<_>>()[..] else {
         return None;

@@ -1,5 +1,6 @@
-//! Patroni and kube-apiserver behind HAProxy, while a cluster from `etcdd init` goes through the
-//! changes of several years.
+//! Runs Patroni and kube-apiserver behind HAProxy, while a cluster from `etcdd init` goes through
+//! years' worth of maintenance: a CA rotation, a new quota, an address change and a machine
+//! replacement.
 
 use std::fs;
 use std::path::Path;
@@ -59,7 +60,8 @@ fn patroni_and_kubernetes_survive_ca_rotation_reconfiguration_and_machine_change
         let old_serial = patroni.serial();
         etcdctl.run(&["ca", "start"]);
         cert_issue(&a, "patroni", &["--renew"]);
-        // Patroni reads its files for each connection, but an API server reads its CA only once.
+        // Patroni rereads its certificate files for each connection, but kube-apiserver reads its
+        // CA only once, so a second one is started.
         etcdctl.run(&["cert", "revoke", &old_serial]);
         cert_issue(&a, "kubernetes", &["--renew", "--kubeadm"]);
         api_server = start(ports[1]);
@@ -87,7 +89,8 @@ fn patroni_and_kubernetes_survive_ca_rotation_reconfiguration_and_machine_change
     assert!(leader_key() == elected && !api_server.has_exited());
 }
 
-/// The database must accept each write at once. Clients of Kubernetes retry.
+/// Writes to PostgreSQL and Kubernetes. PostgreSQL must accept the write on the first attempt,
+/// while Kubernetes clients retry.
 fn write(database: &PatroniNode, ports: [u16; 2], number: usize) {
     database.run_sql("insert into entries values ('one')").expect("Patroni keeps its primary");
     let body = json!({ "metadata": { "name": format!("n-{number}") } }).to_string();

@@ -1,4 +1,4 @@
-//! The scenarios in which a member loses its power.
+//! The power cut scenarios in which a member loses power.
 
 use std::path::Path;
 use std::{fs, thread};
@@ -10,7 +10,7 @@ use powercut::Disk;
 use super::site::{RecordedCluster, ScenarioResult};
 use crate::large_stores::put_megabytes;
 
-/// The engine is flushed and the log is trimmed after a few entries.
+/// Flags that make a member flush its engine and trim its Raft log after a few entries.
 const SHORT_LOG: [&str; 2] = ["--snapshot-count=5", "--snapshot-catchup-entries=2"];
 
 const FIRST_SEGMENT: &str = "wal/0000000000000000-0000000000000000.wal";
@@ -41,7 +41,7 @@ pub(super) fn flush_merge_and_trim(disk: &Disk) -> ScenarioResult {
     site.write(3);
     assert!(has_data(&segment));
     site.start_recording();
-    // A segment has 8 MB.
+    // Write more than one WAL segment, which has 8 MB.
     let revision = (0..9).map(|_| put_megabyte()).max().expect("there are puts");
     site.write(12);
     until("the first segment is trimmed", || !has_data(&segment));
@@ -69,7 +69,7 @@ pub(super) fn install_snapshot(disk: &Disk) -> ScenarioResult {
         site.write(1);
         site.member().snapshots_applied() > 0
     });
-    // Of the two members that start again, only the first one has these keys.
+    // Of the two members that restart after a cut, only the first has these keys.
     site.cluster.members[2].kill();
     site.write(2);
     site.check_after_cuts(5, |site, cut| site.check_recovery(&[0, 2], cut))
@@ -80,11 +80,11 @@ pub(super) fn keep_log_for_follower(disk: &Disk) -> ScenarioResult {
         RecordedCluster::new(disk, 3, &["--snapshot-count=500", "--election-timeout=3000"]);
     site.cluster.start_all();
     site.cluster.make_leader(0);
-    // The log is kept up to the size of the store, and a segment has 8 MB.
+    // The leader retains log for a follower up to the size of the store. A WAL segment has 8 MB.
     put_megabytes(site.member(), 0..6);
     site.cluster.terminate(2);
     put_megabytes(site.member(), 0..3);
-    // By default, 5,000 entries are kept.
+    // Write more than the 5,000 entries that are retained by default.
     put_small_keys(site.member(), 7_000);
     site.write(3);
     let segment = site.member().data_dir.join("member").join(FIRST_SEGMENT);
@@ -124,7 +124,7 @@ pub(super) fn repair(disk: &Disk) -> ScenarioResult {
         site.member().wait_for_log(&["repaired local member"]);
         site.write(1);
     }
-    // A member without data ends if no peer answers.
+    // Start the peers first, because a member without data exits if no peer responds.
     site.check_after_cuts(3, |site, cut| {
         site.start(&[1, 2]).and_then(|()| site.check_recovery(&[0, 1, 2], cut))
     })
@@ -147,7 +147,7 @@ fn has_data(file: &impl AsRef<Path>) -> bool {
     fs::metadata(file).is_ok_and(|metadata| metadata.len() > 0)
 }
 
-/// Concurrent puts share their syncs.
+/// Writes `count` small values from concurrent clients, so that the puts share fsyncs.
 fn put_small_keys(member: &Member, count: usize) {
     const CLIENTS: usize = 20;
     thread::scope(|scope| {

@@ -1,20 +1,22 @@
-//! A cluster on a disk that records, and the writes that it has acknowledged.
+//! The fixture for power cut scenarios: a cluster on a disk that records an image at every fsync,
+//! and the writes that the cluster has acknowledged.
 
 use std::process::Command;
 
 use integration::{Cluster, Consistency, Member, Server, WAIT_MAX, eventually};
 use powercut::{Cut, Disk, LOSE_ALL, cuts};
 
-/// The number of power cuts that a scenario has passed, or its first failure.
+/// The number of power cuts that a scenario has survived, or its first failure.
 pub(super) type ScenarioResult = Result<usize, String>;
 pub(super) type CheckResult = Result<(), String>;
 
-/// All members are on the same disk. A power cut thus returns all of them to the same moment, and
-/// none remembers a later acknowledgement of another one.
+/// A cluster whose members all share one simulated disk. A power cut therefore returns them all to
+/// the same moment, and no member remembers a later acknowledgement from another.
 pub(super) struct RecordedCluster<'a> {
     pub(super) cluster: Cluster,
     pub(super) disk: &'a Disk,
-    /// Each key is its own value. The number is that of the disk's syncs after its put.
+    /// Each acknowledged key, with the disk's fsync count after its put. A key's value is the key
+    /// itself.
     acknowledged: Vec<(String, u64)>,
 }
 
@@ -36,12 +38,12 @@ impl<'a> RecordedCluster<'a> {
         Self { cluster, disk, acknowledged: Vec::new() }
     }
 
-    /// The first member. The power is cut at its syncs.
+    /// Returns the first member. Power cuts are simulated at its fsyncs.
     pub(super) fn member(&mut self) -> &mut Member {
         &mut self.cluster.members[0]
     }
 
-    /// Writes new keys through the first member that runs.
+    /// Writes `count` new keys through the first running member.
     pub(super) fn write(&mut self, count: usize) {
         let position = self.cluster.running()[0];
         let mut client = self.cluster.members[position].client();
@@ -52,14 +54,14 @@ impl<'a> RecordedCluster<'a> {
         }
     }
 
-    /// Begins the recording. Everything before it is durable.
+    /// Starts recording disk images. Everything written before is durable.
     pub(super) fn start_recording(&self) {
         self.disk.write_back();
         self.disk.record();
     }
 
-    /// Ends the recording, and runs a check after each power cut. The short form of the tests has
-    /// at most `short_max` of them.
+    /// Stops recording, and runs `check` after each simulated power cut. The short form of the
+    /// tests simulates at most `short_max` cuts.
     pub(super) fn check_after_cuts(
         &mut self,
         short_max: usize,
@@ -79,8 +81,8 @@ impl<'a> RecordedCluster<'a> {
         Ok(count)
     }
 
-    /// Checks that these members start, and that the first member has the acknowledged keys. It
-    /// must then keep a further key through a second power cut.
+    /// Checks that the members at `positions` start, and that the first member has the acknowledged
+    /// keys. One more key must then survive a second power cut.
     pub(super) fn check_recovery(&mut self, positions: &[usize], cut: &Cut<'_>) -> CheckResult {
         self.start(positions)?;
         self.check_keys(cut)?;
@@ -116,7 +118,7 @@ impl<'a> RecordedCluster<'a> {
         })
     }
 
-    /// Checks that the first member has the keys that were acknowledged before a power cut.
+    /// Checks that the first member has the keys that were acknowledged before `cut`.
     pub(super) fn check_keys(&mut self, cut: &Cut<'_>) -> CheckResult {
         let mut client = self.member().client();
         let (_, found) =
@@ -134,7 +136,7 @@ impl<'a> RecordedCluster<'a> {
     }
 }
 
-/// Runs a command. The error is what it has printed.
+/// Runs a command. If it fails, returns its standard error.
 pub(super) fn try_run(command: &mut Command) -> CheckResult {
     let output = harness::output(command, "", WAIT_MAX);
     let failure = || format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr));

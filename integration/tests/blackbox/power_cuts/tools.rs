@@ -1,4 +1,4 @@
-//! The scenarios in which `etcdutl` or `etcdctl` loses its power.
+//! The power cut scenarios in which `etcdutl` or `etcdctl` loses power.
 
 use std::fs;
 use std::path::Path;
@@ -47,7 +47,7 @@ pub(super) fn restore(disk: &Disk) -> ScenarioResult {
     check_directory_creation(site, command)
 }
 
-/// Saves a full backup, two with changes, and a full one that replaces them.
+/// Saves a full backup, two incremental ones, and a full one that replaces them all.
 pub(super) fn back_up(disk: &Disk) -> ScenarioResult {
     // This member is on another disk, and keeps running.
     let source = Cluster::start(1);
@@ -73,7 +73,8 @@ pub(super) fn back_up(disk: &Disk) -> ScenarioResult {
     })
 }
 
-/// Saves a running member with `etcdctl`, and then its directory to the same file with `etcdutl`.
+/// Saves a snapshot of a running member with `etcdctl`, and then overwrites that file with a
+/// snapshot of the data directory from `etcdutl`.
 pub(super) fn save_snapshots(disk: &Disk) -> ScenarioResult {
     let (mut site, file) = (with_keys(disk), disk.path().join("saved.db"));
     let mut save = etcdutl("snapshot save --data-dir", &site.member().data_dir);
@@ -107,7 +108,8 @@ fn convert(disk: &Disk, format: &str, server: &Server) -> ScenarioResult {
     check_directory_creation(site, command)
 }
 
-/// Cuts the power under a command that creates the member's data directory.
+/// Simulates power cuts during a command that creates the member's data directory. If a cut leaves
+/// the directory unfinished, running the command again must complete it.
 fn check_directory_creation(mut site: RecordedCluster<'_>, mut command: Command) -> ScenarioResult {
     site.start_recording();
     succeed(&mut command);
@@ -123,7 +125,8 @@ fn check_directory_creation(mut site: RecordedCluster<'_>, mut command: Command)
     })
 }
 
-/// Whether the directory has data that the server accepts. The server must then have all keys.
+/// Returns whether the directory has data that the server accepts. If so, the server must have all
+/// keys.
 fn is_finished(site: &mut RecordedCluster<'_>, cut: &Cut<'_>) -> Result<bool, String> {
     let member = site.member().data_dir.join("member");
     let has_data = ["lsm", "snap", "wal"].iter().any(|name| member.join(name).exists());
@@ -135,7 +138,8 @@ fn is_finished(site: &mut RecordedCluster<'_>, cut: &Cut<'_>) -> Result<bool, St
     Ok(is_finished)
 }
 
-/// Checks that each listed backup can be restored, and that one has at least this number.
+/// Checks that each listed backup can be restored, and that the newest has at least the number
+/// `newest_min`.
 fn check_backups(etcdctl: &Etcdctl, target: &Path, newest_min: u64) -> CheckResult {
     let (directory, mut newest) = (TempDir::new().expect("there is room"), 0);
     for line in etcdctl.try_run(&["backup", "list", path_str(target), "-wjson"])?.lines() {

@@ -1,14 +1,15 @@
-//! Repeats the sessions of the last release in `commands.txt` and `init-commands.txt`.
+//! Replays the shell sessions that were recorded with the last release, in `commands.txt` and
+//! `init-commands.txt`.
 //!
-//! A line that begins with a sign is a command, and the lines below are its exit code and its
-//! output. Standard error is for people, and is not compared.
+//! A line that starts with a marker is a command, and the lines below it are its exit code and
+//! output. Standard error is meant for humans, and is not compared.
 //!
-//! | sign | what must be equal |
+//! | marker | what must match |
 //! |---|---|
 //! | `$` | the output |
-//! | `~` | the output, except for spaces and for the words that contain digits |
-//! | `+` | the same for the lines without indentation, and the output may have further ones |
-//! | `{` | the paths and the types in the JSON of the output, which may have further ones |
+//! | `~` | the output, ignoring spaces and words that contain digits |
+//! | `+` | like `~`, but only unindented lines, and new lines are allowed |
+//! | `{` | the paths and types in the JSON output, and new paths are allowed |
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -20,7 +21,7 @@ use serde_json::Value;
 use super::{is_recording, read_baseline, write_baseline};
 use crate::autopilot::wait_for_roles;
 
-/// The beginning of each line below a command.
+/// The indentation of a command's exit code and output.
 const INDENT: &str = "    ";
 
 #[test]
@@ -50,7 +51,7 @@ fn released_commands_of_an_init_cluster_keep_their_output_and_exit_codes() {
     replay("init-commands", |line| run(line, machine.dir.path(), ("ETCDD_DIR", &directory)));
 }
 
-/// Compares the result of each line of a record with the recorded one.
+/// Runs each line of the baseline `name`, and compares its result with the recorded one.
 fn replay(name: &str, mut run: impl FnMut(&str) -> Vec<String>) {
     let baseline = read_baseline(name);
     let mut steps: Vec<(&str, Vec<&str>)> = Vec::new();
@@ -78,7 +79,7 @@ fn replay(name: &str, mut run: impl FnMut(&str) -> Vec<String>) {
     }
 }
 
-/// Runs a line of the record. Returns the lines that belong below it.
+/// Runs one line of a baseline. Returns the exit code and output in their recorded form.
 fn run(line: &str, directory: &Path, (variable, value): (&str, &str)) -> Vec<String> {
     let Some((marker @ ("$" | "~" | "+" | "{"), command)) = line.split_once(' ') else {
         assert!(line.is_empty() || line.starts_with('#'), "{line} is no command");
@@ -89,7 +90,7 @@ fn run(line: &str, directory: &Path, (variable, value): (&str, &str)) -> Vec<Str
     let mut command = Command::new(Server::under_test().sibling(binary));
     command.args(words).current_dir(directory).env(variable, value);
     let output = harness::output(command.env("ETCDCTL_COMMAND_TIMEOUT", "1m"), "", 2 * WAIT_MAX);
-    // The test shows this only if it fails.
+    // The test harness prints this only if the test fails.
     println!("{line}\n{}", String::from_utf8_lossy(&output.stderr));
     let text = String::from_utf8_lossy(&output.stdout);
     let mut lines = vec![output.status.to_string()];
@@ -103,7 +104,8 @@ fn run(line: &str, directory: &Path, (variable, value): (&str, &str)) -> Vec<Str
             lines.extend(paths);
         }
         "+" => {
-            // Indented lines are advice. The forecasts of `doctor` depend on the machine.
+            // Skip indented lines, which are advice, and `doctor`'s forecasts, which depend on the
+            // machine.
             let is_stable = |line: &&str| {
                 !line.starts_with(' ') && !line.contains(" database ") && !line.contains(" disk")
             };
@@ -114,8 +116,9 @@ fn run(line: &str, directory: &Path, (variable, value): (&str, &str)) -> Vec<Str
     lines
 }
 
-/// Replaces the words that contain digits, such as sizes, times, IDs and addresses. A long ID of
-/// only letters counts, too. The widths of a table depend on these words, so they are left out.
+/// Replaces each word that contains digits, such as a size, time, ID or address, with `#`. A long
+/// hexadecimal ID counts even if it has only letters. Padding and table borders are removed,
+/// because their widths depend on these words.
 fn without_numbers(line: &str) -> String {
     let is_number = |word: &str| {
         word.contains(|letter: char| letter.is_ascii_digit())

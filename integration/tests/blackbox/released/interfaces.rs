@@ -1,4 +1,4 @@
-//! The flags, the routes and the metrics of the last release.
+//! Checks that the flags, routes and metrics of the last release still exist.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -51,8 +51,8 @@ fn released_flags_keep_their_names_types_and_defaults() {
     });
 }
 
-/// A line of the record has the kind of address, the request, and the status and the content type
-/// of the answer.
+/// Each line of the baseline has the kind of URL, the request, and the response's status and
+/// content type.
 #[test]
 fn released_http_paths_keep_their_status_and_content_type() {
     let metrics_url = format!("http://{}", free_address());
@@ -86,7 +86,7 @@ fn released_grpc_methods_are_served() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime starts");
     let endpoint = Endpoint::from_shared(cluster.members[0].client_url.clone()).expect("a URL");
     let mut grpc = Grpc::new(runtime.block_on(endpoint.connect()).expect("the member listens"));
-    // A call without a message changes nothing.
+    // A call without a request message has no side effects.
     let mut is_served = |path: &'static str| {
         let response = runtime.block_on(async {
             grpc.ready().await.expect("the connection is open");
@@ -139,9 +139,9 @@ fn start_proxy(member: &Member) -> (Process, String) {
     (proxy, format!("http://{address}"))
 }
 
-/// The type of each family, and the name and the labels of each series.
+/// Returns the type of each metric family, and the name and label names of each series.
 fn metrics(kind: &str, url: &str) -> BTreeSet<String> {
-    // At `/metrics`, a proxy passes on the page of a member.
+    // At `/metrics`, a proxy forwards a member's metrics instead of its own.
     let page = send(url, "GET", if kind == "proxy" { "/proxy/metrics" } else { "/metrics" }, "");
     let (_, page) = page.split_once("\r\n\r\n").expect("a body follows the head");
     let described = page.lines().filter_map(|line| match line.strip_prefix("# TYPE ") {
@@ -149,7 +149,7 @@ fn metrics(kind: &str, url: &str) -> BTreeSet<String> {
         None if line.starts_with('#') => None,
         None => {
             let (series, _) = line.rsplit_once(' ').filter(|(series, _)| series.ends_with('}'))?;
-            // The values of labels are the pieces between quotes.
+            // Drop the label values, which are between quotes.
             Some(series.split('"').step_by(2).collect::<String>().replace('=', ""))
         }
     });

@@ -1,4 +1,5 @@
-//! Members that start with an empty data directory, or with an old copy of their own.
+//! Tests members that start with an empty data directory, or with an outdated copy of their own
+//! directory.
 
 use std::fs;
 use std::process::Command;
@@ -7,11 +8,11 @@ use integration::{Cluster, Consistency, Member, Server, WAIT_MAX, eventually, su
 
 use super::{REPAIRED, value};
 
-/// Only the leader that has received an acknowledgement can show that it was forgotten, so a busy
-/// machine must not cause an election.
+/// Only the leader that received an acknowledgement can detect that the member has lost the entry,
+/// so a busy machine must not cause an election.
 const LONG_ELECTION_TIMEOUT: &str = "--election-timeout=5000";
 
-/// Writes through a member, so that it has acknowledged the entry or a later one.
+/// Writes through a member, so that the member has acknowledged this entry or a later one.
 fn write(member: &Member, value: &str) {
     eventually(WAIT_MAX, "a put", || member.client().put("key", value));
     eventually(WAIT_MAX, "a read", || member.client().get("key", Consistency::Linearizable));
@@ -39,7 +40,7 @@ fn a_wiped_member_exits_or_is_repaired() {
     check_start_fails(member, "has already been bootstrapped");
     assert!(!member.data_dir.join("member/wal").exists());
 
-    // Without this member the others have no quorum, and it must not help to form one.
+    // The remaining member has no quorum without the wiped one, which must not help to form one.
     cluster.members[2].terminate();
     cluster.members[0].add_flag("--auto-repair".to_owned());
     cluster.members[0].spawn();
@@ -49,7 +50,7 @@ fn a_wiped_member_exits_or_is_repaired() {
     check_repaired(&mut cluster.members[0], "1");
     assert_eq!(cluster.member_id(0), id);
 
-    // It votes again.
+    // The repaired member votes again: with another member down, this write needs it.
     cluster.members[1].terminate();
     write(&cluster.members[0], "2");
 }
@@ -79,7 +80,8 @@ fn start_from_an_old_copy(consensus: &str) {
     };
     revert_to_old_copy(member, "1");
     check_start_fails(member, "the member failed");
-    // The second start has the note of the first, and needs no leader.
+    // The first start has recorded the problem on disk, so the second one fails without contacting
+    // a leader.
     check_start_fails(member, "discovery failed");
     member.add_flag("--auto-repair".to_owned());
     check_repaired(member, "1");

@@ -1,4 +1,7 @@
-//! Three members named a, b and c, and the commands of an operator.
+//! A cluster of three members named a, b and c, on which the disaster recovery runbooks run.
+//!
+//! A runbook step is a verb followed by member names, such as `stop bc` or `restore abc`. The same
+//! steps work on etcd and on etcdd, so that the results can be compared.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,13 +13,13 @@ use integration::{Cluster, Etcdctl, Member, Server, Tools, WAIT_MAX, eventually,
 
 use crate::timelines::{CONFLICT, FORCE, wait_for_timeline};
 
-/// Without this, each change of the members would wait five seconds for a healthy cluster.
+/// Without this flag, each membership change would wait five seconds for a healthy cluster.
 const FLAGS: &[&str] = &["--strict-reconfig-check=false"];
 
-/// A running member does not serve if a read fails for longer than an election takes.
+/// A running member counts as not serving if a read fails for this long, which exceeds an election.
 const READ_TIMEOUT: &str = "--command-timeout=3s";
 
-/// What was checked, and the keys of each serving member.
+/// The step after which the check ran, and the name and keys of each serving member.
 pub(super) type CheckResult = (String, Vec<(char, String)>);
 
 /// A cluster of etcd or of etcdd.
@@ -45,7 +48,7 @@ impl RunbookCluster {
         Self { cluster, etcdutl, dead: BTreeSet::new(), checks: 0, snapshots: 0 }
     }
 
-    /// Runs a verb for each of the members that follow it.
+    /// Runs a step such as `stop bc`: applies the verb to each named member.
     pub(super) fn run(&mut self, command: &str) {
         let (verb, names) = command.split_once(' ').expect("a command names members");
         for at in names.bytes().map(|name| usize::from(name - b'a')) {
@@ -78,7 +81,8 @@ impl RunbookCluster {
         self.dead.clone().into_iter().for_each(|at| self.member(at).kill());
     }
 
-    /// Waits until exactly these members serve. Writes a key at each, and returns their keys.
+    /// Waits until exactly the members named in `serving` serve reads. Then writes a key through
+    /// each of them, and returns the keys that each one has. `after` labels the result.
     pub(super) fn check(&mut self, after: &str, serving: &str) -> CheckResult {
         let server = self.member(0).server().path.display().to_string();
         let positions = Vec::from_iter(serving.bytes().map(|name| usize::from(name - b'a')));
@@ -118,8 +122,9 @@ impl RunbookCluster {
         member.spawn();
     }
 
-    /// Forces a member whose log is shorter than the running leader believes. etcd panics if a
-    /// heartbeat arrives before it has removed that leader, so its peers pause until then.
+    /// Starts a member with `--force-new-cluster` while its log is shorter than the running leader
+    /// believes. etcd panics if a heartbeat arrives before it has removed that leader, so its peers
+    /// are paused until it is ready.
     fn force_stale(&mut self, at: usize) {
         let is_etcd = self.member(at).server().path != Server::under_test().path;
         let paused = if is_etcd { self.cluster.running() } else { Vec::new() };
@@ -135,7 +140,7 @@ impl RunbookCluster {
         }
     }
 
-    /// Member a asks for each change of the members.
+    /// Looks up a member's ID through member a, which also receives all membership changes.
     fn id_of(&self, at: usize) -> Option<String> {
         let list =
             eventually(WAIT_MAX, "the members", || self.etcdctl(0).try_run(&["member", "list"]));
@@ -175,7 +180,7 @@ impl RunbookCluster {
         self.start(at, &[&listing, "--initial-cluster-token=integration"]);
     }
 
-    /// Writes more than a segment of etcdd's log holds.
+    /// Writes more data than fits into one of etcdd's WAL segments.
     fn fill(&mut self, at: usize) {
         let (mut client, value) = (self.member(at).client(), "x".repeat(500_000));
         (0..24).for_each(|_| _ = eventually(WAIT_MAX, "a put", || client.put("filler", &value)));
@@ -196,20 +201,21 @@ impl RunbookCluster {
 
     fn restore_alone(&mut self, at: usize) {
         self.restore(at, &self.cluster.members[at].initial_cluster_entry());
-        // On a busy machine, the next step could stop the others before they have seen this one.
+        // On a busy machine, the next step could stop the other members before they have detected
+        // this one's new timeline.
         if self.member(at).server().is_etcdd() && self.cluster.running().len() > 1 {
             self.member(at).wait_for_log(&[CONFLICT]);
         }
     }
 
-    /// Runs a verb that copies the member's directory to or from a second one.
+    /// Runs a verb that copies the member's data directory to or from its backup copy.
     fn copy(&mut self, at: usize, verb: &str) {
         let data = self.member(at).data_dir.clone();
         let (second, is_running) = (data.with_extension("copy"), self.member(at).is_running());
         let copy = |tool: &str, from: &Path, to: &Path| {
             fs::create_dir_all(to).expect("the directory is created");
             let status = Command::new(tool).arg("-a").arg(from.join(".")).arg(to).status();
-            // A running member may remove a file meanwhile.
+            // A running member may delete a file during the copy.
             assert!(status.expect("the program is installed").success() || is_running);
         };
         match verb {
@@ -234,7 +240,7 @@ impl RunbookCluster {
     fn discard_data(&mut self, at: usize) {
         self.dead.remove(&at);
         self.member(at).kill();
-        // A member that has refused to bootstrap has no directory.
+        // A member that has refused to bootstrap has no data directory.
         if self.member(at).data_dir.exists() {
             self.member(at).wipe();
         }

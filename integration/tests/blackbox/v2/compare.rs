@@ -1,5 +1,5 @@
-//! Sends the same requests to etcdd and to etcd 3.4.23, and compares statuses, headers and bodies.
-//! `ETCDD_V2_SCRIPTS` sets the number of generated scripts.
+//! Sends the same v2 requests to etcdd and to etcd 3.4.23, and compares statuses, headers and
+//! bodies. `ETCDD_V2_SCRIPTS` sets the number of generated scripts.
 
 use std::collections::BTreeSet;
 
@@ -9,24 +9,25 @@ use serde_json::Value;
 
 use super::{FLAGS, V2Client, V2Response};
 
-/// The requests of a generated script.
+/// The number of requests in a generated script.
 const REQUESTS_PER_SCRIPT: usize = 150;
 
-/// The names in generated keys. None begins with another, because etcd would confuse their watches.
+/// The path segments of generated keys. None is a prefix of another, because etcd would confuse
+/// their watches.
 const NAMES: [&str; 3] = ["a", "b", "_c"];
 
 /// Headers whose values must be equal.
 const EQUAL_HEADERS: [&str; 4] =
     ["allow", "content-type", "x-content-type-options", "x-etcd-index"];
 
-/// Headers that both servers must send or omit.
+/// Headers whose values may differ, but which both servers must either send or omit.
 const VARYING_HEADERS: [&str; 3] = ["x-etcd-cluster-id", "x-raft-index", "x-raft-term"];
 
 /// Fields whose values depend on the clock or on the addresses.
 const VARYING_FIELDS: [&str; 8] =
     ["clientURLs", "expiration", "id", "leader", "peerURLs", "startTime", "ttl", "uptime"];
 
-/// One of these is added to some generated requests.
+/// Malformed form fields, one of which is added to some generated requests.
 const MALFORMED: [&str; 14] = [
     "dir=",
     "noValueOnSuccess=no",
@@ -139,7 +140,7 @@ DELETE /auth/users/ann
 DELETE /auth/users/ann
 PUT /keys/one value=all"#;
 
-/// etcdd and etcd, each with a client.
+/// An etcdd server and an etcd server, each with a client.
 struct ServerPair([(Cluster, V2Client); 2]);
 
 impl ServerPair {
@@ -148,7 +149,8 @@ impl ServerPair {
         Self([Server::under_test(), &etcd].map(|server| {
             let cluster = Cluster::start_server(server, 1, &FLAGS);
             let v2 = V2Client::new(&cluster.members[0]);
-            // etcd stores the version of the cluster in the background, and that has an index.
+            // etcd stores the cluster version in the background, and that write raises the v2
+            // index.
             eventually(WAIT_MAX, "the server's own writes", || {
                 let response = v2.send("GET /keys");
                 if index_of(&response) == 3 { Ok(()) } else { Err(format!("{response:?}")) }
@@ -157,7 +159,7 @@ impl ServerPair {
         }))
     }
 
-    /// Returns the common answer.
+    /// Sends a request to both servers, asserts that the responses are equal, and returns one.
     #[track_caller]
     fn compare(&self, line: &str) -> V2Response {
         println!("{line}");
@@ -194,7 +196,8 @@ fn responses_to_generated_scripts_match_etcd() {
             let line = request(&mut random, index);
             let response = pair.compare(&line);
             index = index.max(index_of(&response));
-            // The history has this change, so the watch does not wait. It may find an earlier one.
+            // This change is in the event history, so the watch does not block. It may return an
+            // earlier change.
             let is_change = response.body["action"] != "get" && !line.contains("refresh");
             if let Some(key) = response.body["node"]["key"].as_str().filter(|_| is_change) {
                 let from = index.saturating_sub(random.u64(..10)).max(4);
@@ -211,7 +214,7 @@ fn responses_to_generated_scripts_match_etcd() {
     }
 }
 
-/// A request for one of few keys, so that most conditions are met at times.
+/// Generates a request for one of a few keys, so that most preconditions are sometimes met.
 fn request(random: &mut Rng, index: u64) -> String {
     let method = pick(random, &["GET", "GET", "HEAD", "PUT", "PUT", "PUT", "POST", "DELETE"]);
     let names: Vec<&str> = (0..random.usize(1..=3)).map(|_| pick(random, &NAMES)).collect();

@@ -1,4 +1,5 @@
-//! Keys that clients write through etcd's v2 API while etcdd is a member of the cluster.
+//! Tests that keys written through etcd's v2 API survive in a mixed cluster, which has both etcd
+//! and etcdd members.
 
 use harness::until;
 use integration::{Cluster, Server, Tools, WAIT_MAX, eventually};
@@ -6,7 +7,8 @@ use serde_json::Value;
 
 use super::{SNAPSHOT_APPLIED, V2Client};
 
-/// etcdd keeps few entries, so a member that misses [`FAR_BEHIND`] of them needs a snapshot.
+/// With these flags, etcdd retains few log entries, so a member that misses [`FAR_BEHIND`] of them
+/// needs a snapshot.
 const SHORT_LOG: [&str; 2] = ["--snapshot-count=10", "--snapshot-catchup-entries=10"];
 const FAR_BEHIND: usize = 50;
 
@@ -48,7 +50,7 @@ fn etcd_gets_its_v2_keys_and_indexes_in_a_snapshot_from_etcdd() {
     }
     cluster.members[2].start();
     cluster.members[2].wait_for_log(&[SNAPSHOT_APPLIED]);
-    // Each member makes the name of this key from its own index.
+    // Each member derives the name of this key from its own v2 index.
     receiver.send_until_ok("POST /keys/queue value=second");
     eventually(WAIT_MAX, "equal keys and indexes", || {
         let (expected, found) = (read_store(&reference)?, read_store(&receiver)?);
@@ -58,7 +60,7 @@ fn etcd_gets_its_v2_keys_and_indexes_in_a_snapshot_from_etcdd() {
     cluster.wait_for_same_hashes();
 }
 
-/// The index of a member's store, and all nodes without the time that they have left.
+/// Returns the index of a member's v2 store, and all nodes without their remaining TTL.
 fn read_store(member: &V2Client) -> Result<(String, Value), String> {
     let mut response = member.send("GET /keys/?recursive=true&sorted=true&quorum=true");
     let failure = format!("{response:?}");

@@ -1,4 +1,5 @@
-//! Generates users, roles and permissions, and chooses who sends the other requests.
+//! Generates requests that manage users, roles and permissions, and chooses the user that sends the
+//! other requests.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,7 @@ use crate::callers::Caller;
 use crate::script::Step;
 use crate::step_result::StepResult;
 
-/// The kinds of steps about accounts. The weights are comparable to those of the other kinds.
+/// The kinds of auth steps. Their weights are on the same scale as those of the other kinds.
 pub(super) const KINDS: [StepKind; 8] = [
     (70, Generator::change_caller),
     (25, Generator::grant_permission),
@@ -36,12 +37,12 @@ const ROOT: &str = "root";
 const USERS: [&str; 5] = [ROOT, "alice", "bob", "carol", "dave"];
 const ROLES: [&str; 4] = ["one", "two", "three", ROOT];
 
-/// The first one is the initial password of all users.
+/// The possible passwords. All users start with the first one.
 const PASSWORDS: [&str; 3] = ["secret", "other", ""];
 
-/// The intervals of permissions, as key and range end. Some have equal keys. The last ones are
-/// invalid. There are few, because etcd does not define the order of more than twelve permissions
-/// with equal keys.
+/// The key ranges of permissions, as key and range end. Some have equal keys, and the last ones are
+/// invalid. There are only a few, because etcd does not define the order of more than twelve
+/// permissions with equal keys.
 const PERMISSION_RANGES: [(&[u8], &[u8]); 11] = [
     (b"a", b"b"),
     (b"b/", b"x/2"),
@@ -56,14 +57,14 @@ const PERMISSION_RANGES: [(&[u8], &[u8]); 11] = [
     (b"", b""),
 ];
 
-/// An interval that ends before it begins. It contains none of the intervals above, because of a
-/// known difference.
+/// A range whose end is before its start. It spans none of the ranges above, to avoid a known
+/// difference.
 pub(super) const REVERSED_RANGE: (&[u8], &[u8]) = (b"x/3", b"x/2");
 
-/// The type of a permission to read and write.
+/// The permission type `READWRITE`.
 const READWRITE: i32 = 2;
 
-/// What the generator knows about users.
+/// The generator's model of the users.
 pub(super) struct Accounts {
     /// The passwords of the users.
     passwords: BTreeMap<String, String>,
@@ -83,7 +84,7 @@ impl Generator {
         for name in ROLES {
             self.plan("Auth.RoleAdd", &AuthRoleAddRequest { name: name.to_owned() });
         }
-        // Without these, most of the first requests would be denied.
+        // Without these grants, most of the first requests would be denied.
         for (role, (key, range_end)) in ROLES.into_iter().zip(PERMISSION_RANGES).take(3) {
             let (key, range_end) = (Self::bytes(key), Self::bytes(range_end));
             let perm = Some(Permission { perm_type: READWRITE, key, range_end });
@@ -116,7 +117,7 @@ impl Generator {
         }
     }
 
-    /// Plans steps that root takes, if there are users.
+    /// Plans steps that are sent as root, if the script has users.
     pub(super) fn as_root(&mut self, plan: impl FnOnce(&mut Self)) {
         let caller = self.accounts.as_ref().map(|accounts| accounts.caller);
         if caller.is_some() {
@@ -131,8 +132,9 @@ impl Generator {
         }
     }
 
-    /// Plans a step after which a restart makes all tokens invalid. A server that is killed applies
-    /// its newest log entries again, unless they are on disk, and these may issue tokens again.
+    /// Plans a defragmentation, so that the next restart invalidates all tokens. A killed server
+    /// replays the log entries whose effects were not yet on disk, and that could issue tokens
+    /// again.
     pub(super) fn persist_before_restart(&mut self) {
         if self.accounts.is_some() {
             self.sign_in(ROOT);
@@ -252,7 +254,7 @@ impl Generator {
         }
     }
 
-    /// Plans a request that only root may send. Sometimes another user tries to.
+    /// Plans a request that only root may send. Sometimes the current user sends it instead.
     fn administer(&mut self, method: &str, request: &impl Message) {
         if self.one_in(8) {
             self.plan(method, request);
@@ -261,7 +263,7 @@ impl Generator {
         }
     }
 
-    /// Plans to get a new token for a user, and to send further requests with it.
+    /// Plans to authenticate as a user, and to send further requests with the new token.
     fn sign_in(&mut self, user: &str) {
         let known = self.accounts.as_ref().and_then(|accounts| accounts.passwords.get(user));
         let password = known.cloned().unwrap_or_default();
@@ -274,12 +276,12 @@ impl Generator {
         self.planned.push_back(Step::As(caller));
     }
 
-    /// The name of a user that may exist or not.
+    /// Picks the name of a user that may or may not exist.
     fn some_user(&mut self) -> String {
         if self.one_in(20) { String::new() } else { self.pick(&USERS).to_owned() }
     }
 
-    /// The name of a role that may exist or not.
+    /// Picks the name of a role that may or may not exist.
     fn some_role(&mut self) -> String {
         if self.one_in(20) { String::new() } else { self.pick(&ROLES).to_owned() }
     }

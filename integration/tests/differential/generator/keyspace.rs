@@ -9,8 +9,8 @@ use proto::etcdserverpb::{
 
 use super::{Generator, accounts};
 
-/// The keys of scripts. Some are neighbours, some are prefixes of others, and some are the first or
-/// last possible keys.
+/// The keys that scripts use. Some are adjacent, some are prefixes of others, and some are the
+/// first or last possible keys.
 const KEYS: [&[u8]; 24] = [
     b"\0",
     b"\0\0",
@@ -38,8 +38,8 @@ const KEYS: [&[u8]; 24] = [
     b"\xff\xff",
 ];
 
-/// The intervals of scripts, as key and range end. The ends are equal to keys, between them or
-/// outside of them. The range end `\0` means that there is no end.
+/// The key ranges that scripts use, as key and range end. The bounds are equal to keys, between
+/// them or outside of them. The range end `\0` means that there is no upper bound.
 const INTERVALS: [(&[u8], &[u8]); 12] = [
     (b"\0", b"\0"),
     (b"a", b"b"),
@@ -55,20 +55,20 @@ const INTERVALS: [(&[u8], &[u8]); 12] = [
     (b"\xff", b"\0"),
 ];
 
-/// An interval that ends before it begins.
+/// A range whose end is before its start.
 const REVERSED_RANGE: (&[u8], &[u8]) = (b"z", b"a");
 
-/// The values of scripts. Some are prefixes of others.
+/// The values that scripts use. Some are prefixes of others.
 const VALUES: [&[u8]; 9] = [b"", b"0", b"1", b"10", b"2", b"\0", b"\xff\xfe", b"value", b"values"];
 
 /// One in this many values is a long one.
 const LONG_VALUES: u32 = 25;
 
-/// The maximum length of long values. etcdd stores values of this length in another place than
-/// short ones.
+/// The maximum length of long values. etcdd stores values of this length separately from short
+/// ones.
 const LONG_VALUE_LEN: usize = 5_000;
 
-/// How deep transactions are nested.
+/// The maximum nesting depth of transactions.
 const DEPTH_MAX: u32 = 2;
 
 /// The maximum number of operations that a server accepts in a transaction.
@@ -90,7 +90,7 @@ impl Generator {
         self.plan("KV.Range", &request);
     }
 
-    /// Most of these requests have no order and no filters, because `RangeStream` rejects them.
+    /// Plans a `RangeStream` call. Most have no sort order and no filters, because it rejects them.
     pub(super) fn range_stream(&mut self) {
         let mut request = self.some_range();
         if !self.one_in(4) {
@@ -123,7 +123,7 @@ impl Generator {
         self.plan("Maintenance.HashKV", &HashKvRequest { revision: 0 });
     }
 
-    /// A put that is always valid.
+    /// Generates a put that is always valid.
     pub(super) fn simple_put(&mut self) -> PutRequest {
         let (key, value) = (self.some_key(), self.some_value());
         PutRequest { key, value, ..PutRequest::default() }
@@ -209,7 +209,7 @@ impl Generator {
         request
     }
 
-    /// A transaction whose number of operations is close to the maximum.
+    /// Generates a transaction whose number of operations is close to the maximum.
     fn large_txn(&mut self) -> TxnRequest {
         let mut request = TxnRequest::default();
         for number in 0..OPERATIONS_MAX - 1 + self.rng.usize(0..3) {
@@ -228,8 +228,8 @@ impl Generator {
             1..8 => Some(request_op::Request::RequestRange(self.some_range())),
             8..12 => {
                 let mut request = self.some_delete();
-                // etcd accepts a delete without an end together with puts of the deleted keys, and
-                // then damages its index: see the table of known differences.
+                // etcd accepts an unbounded delete together with puts of the deleted keys, and then
+                // corrupts its index. See `known.rs`.
                 if request.range_end == b"\0"[..] {
                     request.range_end = Self::bytes(b"\xff\xff\xff");
                 }
@@ -262,12 +262,12 @@ impl Generator {
         Compare { result, target, key, target_union, range_end }
     }
 
-    /// A revision to compare with that of a key. 0 is the revision of a key that does not exist.
+    /// Picks a revision to compare with a key's revision. A key that does not exist has revision 0.
     fn revision_of_key(&mut self) -> i64 {
         if self.one_in(3) { 0 } else { self.readable_revision() }
     }
 
-    /// An interval of keys. At most one in `wide` contains more than a single key.
+    /// Picks a key or a key range. At most one in `wide` results covers more than a single key.
     pub(super) fn some_interval(&mut self, wide: u32) -> (Bytes, Bytes) {
         if self.one_in(60) {
             let range_end = self.pick(&[&b""[..], b"a", b"\0"]);

@@ -1,5 +1,5 @@
-//! Generates requests about leases. No lease expires while a script runs, and no two leases expire
-//! at the same time.
+//! Generates lease requests. No lease expires while a script runs, and no two leases expire at the
+//! same time.
 
 use proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseRevokeRequest,
@@ -9,10 +9,10 @@ use proto::etcdserverpb::{
 use super::{Generator, TargetServers};
 use crate::compare::SHORT_LEASE;
 
-/// The lease ids of scripts.
+/// The lease IDs that scripts use.
 const IDS: [i64; 6] = [1, 2, 3, 4, 5, 6];
 
-/// Valid ids whose leases etcd 3.5 loses when it restarts.
+/// Valid IDs whose leases etcd 3.5 loses when it restarts.
 const NEGATIVE_IDS: [i64; 2] = [-3, i64::MIN];
 
 /// The difference between the TTLs of two leases, in seconds. A script takes much less time.
@@ -66,7 +66,7 @@ impl Generator {
         }
     }
 
-    /// The id of a lease that may exist or not.
+    /// Picks the ID of a lease that may or may not exist.
     pub(super) fn some_lease(&mut self) -> i64 {
         if self.targets == TargetServers::Newest && self.one_in(4) {
             return self.pick(&NEGATIVE_IDS);

@@ -1,4 +1,4 @@
-//! Generates requests about members and maintenance that do not change the members.
+//! Generates cluster and maintenance requests that leave the membership unchanged.
 
 use proto::etcdserverpb::{
     AlarmRequest, DefragmentRequest, MemberAddRequest, MemberListRequest, MemberPromoteRequest,
@@ -7,7 +7,7 @@ use proto::etcdserverpb::{
 
 use super::{Generator, TargetServers};
 
-/// An id that no member has.
+/// An ID that no member has.
 const UNKNOWN_MEMBER_ID: u64 = 12_345;
 
 /// Peer URLs that a server rejects.
@@ -43,7 +43,8 @@ impl Generator {
             5 => self.plan("Maintenance.MoveLeader", &MoveLeaderRequest { target_id: id }),
             6 => self.plan("Maintenance.Defragment", &DefragmentRequest::default()),
             7 => {
-                // Alarms with a name are activated and deactivated by `Generator::alarm`.
+                // `Generator::alarm` covers NOSPACE and CORRUPT. This covers NONE and an unknown
+                // type.
                 let unknown_type = if self.targets == TargetServers::Newest { 3 } else { 0 };
                 let (action, alarm) = (self.rng.i32(0..3), self.pick(&[0, unknown_type]));
                 self.plan("Maintenance.Alarm", &AlarmRequest { action, alarm, member_id: 0 });

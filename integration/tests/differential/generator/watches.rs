@@ -11,18 +11,18 @@ use crate::step_result::StepResult;
 /// The streams whose watchers start at past revisions or at the current one.
 const STREAMS: [u8; 2] = [1, 2];
 
-/// The stream whose watchers start at future revisions. It has its own stream, because a server
-/// sends no progress notifications on a stream until all its watchers have started.
+/// The stream whose watchers start at future revisions. They need their own stream, because a
+/// server sends no progress notifications on a stream until all its watchers have started.
 const FUTURE_STREAM: u8 = 3;
 
-/// How many revisions in the future these watchers start at most.
+/// The maximum number of revisions by which these watchers start in the future.
 pub(super) const FUTURE_MAX: i64 = 8;
 
 /// The maximum number of watchers of a stream. With few watchers, most writes match only some of
 /// them.
 const WATCHERS_MAX: usize = 6;
 
-/// The ids that a request may choose. The id -1 is not allowed, because it means the whole stream.
+/// The watch IDs that a request may choose. -1 is not allowed, because it means the whole stream.
 const IDS: [i64; 5] = [-2, 1, 2, 5, i64::MAX];
 
 impl Generator {
@@ -93,8 +93,8 @@ impl Generator {
         }
     }
 
-    /// Cancels a watcher that may exist or not. Its events are compared before, because events that
-    /// are still on their way may not arrive after the cancellation.
+    /// Cancels a watcher that may or may not exist. Its events are compared first, because events
+    /// that are still in flight may not arrive after the cancellation.
     fn cancel(&mut self, stream: u8) {
         let known = self.watchers.get(&stream).cloned().unwrap_or_default();
         let watch_id = if known.is_empty() || self.one_in(6) { 77 } else { self.pick(&known) };

@@ -9,8 +9,8 @@ use proto::etcdserverpb::{
 use super::parse;
 use crate::script::Step;
 
-/// A user whose permissions are adjoining and separate ranges, single keys, and a range without an
-/// end.
+/// Creates the user `patchwork`, whose permissions are adjacent and disjoint ranges, single keys,
+/// and an unbounded range.
 const ACCOUNTS: &str = r#"
     as root
     Auth.RoleAdd name:"reader"
@@ -29,7 +29,7 @@ const ACCOUNTS: &str = r#"
     Auth.Authenticate name:"patchwork",password:"patchwork"
 "#;
 
-/// Keys, as the requests and the permissions use them.
+/// Writes the keys that the requests and the permissions refer to.
 const DATA: &str = r#"
     as root
     KV.Put key:"a"
@@ -40,8 +40,8 @@ const DATA: &str = r#"
     KV.Put key:"x"
 "#;
 
-/// Keys and range ends. An empty end means a single key, and `\0` means that there is no end. No
-/// permission is inside of a range that ends before it begins, because of a known difference.
+/// Keys and range ends. An empty end means a single key, and `\0` means no upper bound. No reversed
+/// range spans a permission, to avoid a known difference.
 const INTERVALS: [(&[u8], &[u8]); 27] = [
     (b"a", b""),
     (b"b", b""),
@@ -72,18 +72,18 @@ const INTERVALS: [(&[u8], &[u8]); 27] = [
     (b"", b"\0"),
 ];
 
-/// Where a request stands.
+/// The position of an operation in a transaction.
 #[derive(Clone, Copy)]
 enum TxnPosition {
     /// In the branch of a transaction that is executed.
     Success,
     /// In the other branch.
     Failure,
-    /// In the branch that is not executed, of a transaction in a transaction.
+    /// In the branch that is not executed, of a nested transaction.
     Nested,
 }
 
-/// All steps, for each of these callers. The user `patchwork` exists.
+/// Returns the steps that create the user `patchwork`, and then send all requests as each caller.
 pub(super) fn steps(callers: &[&str]) -> Vec<Step> {
     let mut steps = parse(ACCOUNTS);
     for caller in callers {
@@ -127,7 +127,7 @@ fn requests(key: &'static [u8], range_end: &'static [u8]) -> Vec<Step> {
 }
 
 impl TxnPosition {
-    /// A transaction with a request in this position.
+    /// Builds a transaction with `request` in this position.
     fn place(self, request: Request) -> TxnRequest {
         let operation = vec![RequestOp { request: Some(request) }];
         match self {

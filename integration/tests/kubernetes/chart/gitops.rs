@@ -1,4 +1,5 @@
-//! Installations without Helm's own order of objects and hooks.
+//! Installs the chart as Argo CD and `kubectl apply` do, without Helm's own ordering of objects and
+//! hooks.
 
 use std::fs;
 
@@ -7,7 +8,7 @@ use super::{CHART, ChartCluster, MEMBERS, render, wait_for};
 /// The Secrets that cert-manager would create for `values-secure.yaml`, and their files.
 const ISSUED: [(&str, &str); 3] = [("client", "root"), ("peer", "peer"), ("server", "server")];
 
-/// Argo CD runs the hooks of both an installation and an upgrade at each sync.
+/// Argo CD runs both the install hooks and the upgrade hooks on each sync.
 #[test]
 fn a_first_sync_passes_in_the_order_of_argo_cd() {
     let cluster = ChartCluster::start();
@@ -23,7 +24,8 @@ fn a_first_sync_passes_in_the_order_of_argo_cd() {
     }
 }
 
-/// A sync can change the template without any value, as an overlay or a repair of drift does.
+/// A sync can change the pod template without changing any Helm value, as an overlay or a drift
+/// correction does.
 #[test]
 fn each_sync_pauses_updates_and_adopts_old_volumes() {
     let cluster = ChartCluster::start();
@@ -54,7 +56,7 @@ fn kubectl_applies_the_hooks_together_with_the_other_objects() {
     let cluster = ChartCluster::start();
     for values in examples() {
         apply(&cluster, &objects(&values));
-        // The first hook must not pause updates, because the second one may have ended.
+        // The pre hook must not pause updates, because the post hook may already have finished.
         cluster.run("kubectl wait job/etcd-members --for=condition=Complete --timeout=3m");
         issue_secrets(&cluster);
         wait_for_jobs(&cluster);
@@ -66,7 +68,7 @@ fn kubectl_applies_the_hooks_together_with_the_other_objects() {
     }
 }
 
-/// The arguments of [`render`] for each values file of the chart.
+/// Returns the arguments of [`render`] for each values file of the chart.
 fn examples() -> Vec<String> {
     let names = fs::read_dir(CHART).expect("it exists").flatten().map(|it| it.file_name());
     let names = names.map(|name| name.display().to_string());
@@ -74,7 +76,7 @@ fn examples() -> Vec<String> {
     files.map(|name| format!("replicas=3 --values={CHART}/{name}")).collect()
 }
 
-/// The node has no cert-manager.
+/// Renders the chart's objects, except those for cert-manager, which the node does not have.
 fn objects(values: &str) -> Vec<String> {
     let text = render(&format!("resources.requests.memory=128Mi,{values}")).expect("it is valid");
     let objects = text.split("\n---").filter(|it| !it.contains("apiVersion: cert-manager.io"));

@@ -1,9 +1,10 @@
-//! Who should get in. Certificates, disks, CAs and machines are numbered in the order of their
-//! creation.
+//! The model for the access control test: it predicts the access that each certificate, copied disk
+//! and leaked backup key gives. Certificates, disks, CAs and machines are numbered in the order of
+//! their creation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// `cert issue` grants the first one, and an edited role also the second.
+/// `cert issue` grants access to the first prefix. Editing the user's role adds the second.
 pub(super) const PREFIXES: [&str; 2] = ["app/", "pay/"];
 
 type Users = BTreeMap<&'static str, BTreeSet<&'static str>>;
@@ -15,14 +16,14 @@ pub(super) struct AccessModel {
     pub(super) phase: RotationPhase,
     /// The users and the revoked certificates in each backup.
     pub(super) backups: BTreeMap<u64, (Users, BTreeSet<usize>)>,
-    /// The holder and the CA of each certificate.
+    /// The owner and the issuing CA of each certificate.
     certificates: Vec<(CertificateOwner, usize)>,
-    /// The number of each disk's `root.pem`.
+    /// The certificate number of each disk's `root.pem`.
     disks: Vec<usize>,
-    /// The CA that a rotation replaces, and the last one that was created.
+    /// The CA in use, which a rotation replaces. `last_ca` is the most recently created one.
     current_ca: usize,
     last_ca: usize,
-    /// How many backup keys had leaked when each CA but the first was created.
+    /// For each CA but the first, the number of backup keys that had leaked when it was created.
     leaked_keys: BTreeMap<usize, usize>,
     machine: usize,
 }
@@ -42,7 +43,7 @@ pub(super) enum RotationPhase {
 }
 
 impl AccessModel {
-    /// The prefixes that a certificate can read; `None` if it cannot connect.
+    /// Returns the prefixes that a certificate can read, or `None` if it cannot connect.
     pub(super) fn access(&self, number: usize) -> Option<BTreeSet<&'static str>> {
         let (owner, ca) = self.certificates[number];
         let is_valid =
@@ -53,12 +54,14 @@ impl AccessModel {
         })
     }
 
-    /// A disk gets new certificates exactly as long as its old ones count.
+    /// Whether a copied disk can obtain new certificates. That is the case exactly as long as its
+    /// old ones are valid.
     pub(super) fn is_disk_valid(&self, number: usize) -> bool {
         self.access(self.disks[number]).is_some()
     }
 
-    /// How many of the first backup keys must not open the newest CA.
+    /// Returns how many backup keys, from the oldest on, must be unable to reveal the newest CA's
+    /// private key.
     pub(super) fn retired_key_count(&self) -> usize {
         self.leaked_keys.get(&self.newest_ca()).copied().unwrap_or(0)
     }
@@ -112,7 +115,8 @@ impl AccessModel {
         self.backups.insert(number, (self.users.clone(), self.revoked.clone()));
     }
 
-    /// The users return to that backup, and the revocations to the newest one. The CAs stay.
+    /// Resets the users to those of backup `number`, and the revocations to those of the newest
+    /// backup. The CAs do not change.
     pub(super) fn restore(&mut self, number: u64) {
         self.users = self.backups[&number].0.clone();
         self.revoked = self.backups.values().last().expect("there is one").1.clone();
