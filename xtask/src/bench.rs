@@ -1,9 +1,9 @@
-//! `cargo xtask bench`: builds the programs as for packages, and runs benchmarks. Most of
-//! them are commands of the load generator `etcdd-load`, and describe themselves with `--help`.
+//! `cargo xtask bench`: builds the binaries with the release settings, and runs benchmarks. Most
+//! benchmarks are subcommands of the `etcdd-load` load generator, and are documented in its
+//! `--help`.
 //!
-//! For `budgets` and `kubernetes --dev` the programs are not optimized, so they build much faster.
-//! Tables, data and plots go to `bench/` in the target directory, or to the folder
-//! that `--output` names.
+//! `budgets` and `kubernetes --dev` use unoptimized binaries, which build much faster. Tables, data
+//! and plots go to `bench/` in the target directory, or to the directory given by `--output`.
 
 mod profile;
 
@@ -41,7 +41,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     let Some((name, rest)) = arguments.split_first() else { usage(USAGE) };
     let has_flag =
         |flag: &str| rest.iter().any(|argument| argument.split('=').next() == Some(flag));
-    // The packages besides the generator, and the default of `--output`.
+    // The packages to build in addition to the load generator, and the default for `--output`.
     let (packages, output_dir): (&[&str], _) = match name.as_str() {
         "versus" | "growth" | "failover" => (&["etcdd"], Some("bench")),
         // Our `etcdctl` is needed to add members with `quic` URLs, which etcd's `etcdctl` rejects.
@@ -57,7 +57,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
         "profile" => return profile::run(&build(&["etcdd"], &[])?, rest),
         _ => usage(USAGE),
     };
-    // The tools of another server are beside it.
+    // With `--bin`, the tools are taken from that server's directory, so ours are not needed.
     let needed = if has_flag("--bin") || has_flag("--help") { &[] } else { packages };
     let mut arguments = arguments.to_vec();
     let needs_all_components =
@@ -77,8 +77,8 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     run_command(Command::new(bin_dir.join("etcdd-load")).args(arguments))
 }
 
-/// Builds the generator and other packages in the profile `optimized`, with these additional
-/// features. Returns the folder of the programs.
+/// Builds the load generator and `packages` in the `optimized` profile, with additional `features`.
+/// Returns the directory that contains the binaries.
 fn build(packages: &[&str], features: &[&str]) -> Result<PathBuf, String> {
     run_command(cargo_build(packages, features).args(["--profile", PROFILE]))?;
     Ok(target()?.join(PROFILE))

@@ -1,7 +1,7 @@
-//! `cargo xtask dist`: creates the release archive. It contains the programs, a systemd unit with a
-//! sample configuration, the manual, scripts for shell completion, and licences. As in etcd's
-//! archives, all files are in one folder, whose name contains the version. A second archive has the
-//! line tables of the programs.
+//! `cargo xtask dist`: creates the release archive. It contains the binaries, a systemd unit with a
+//! sample configuration, the manual, shell completion scripts and licenses. As in etcd's archives,
+//! all files are in one directory whose name contains the version. A second archive holds the debug
+//! information (line tables) of the binaries.
 
 pub(crate) mod binaries;
 pub(crate) mod licenses;
@@ -21,11 +21,11 @@ pub(crate) const SUMMARY: &str = "create the archive etcdd-v<version>-linux-<arc
     [--arch=amd64|arm64] [--native] [--profile=NAME] [--features=PARTS] [--binaries=FOLDER] \
     [--output=FOLDER]";
 
-/// The pages of the manual that are in no folder.
+/// The documentation files in the workspace root.
 const TOP_LEVEL_DOCS: [&str; 5] =
     ["ARCHITECTURE.md", "CONTRIBUTING.md", "LICENSE", "README.md", "SECURITY.md"];
 
-/// The folders whose pages and pictures are copied, because the README links to them.
+/// The directories whose Markdown files and images are copied, because the README links to them.
 const DOC_DIRS: [&str; 5] =
     ["benches", "docs/development", "docs/guide", "docs/operations", "docs/reference"];
 
@@ -37,7 +37,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     Ok(())
 }
 
-/// Lists the archives, images and packages of a folder in its file `SHA256SUMS`.
+/// Writes a `SHA256SUMS` file for the archives, images and packages in `dir`.
 pub(crate) fn write_checksums(dir: &Path) -> Result<(), String> {
     let mut names = Vec::new();
     for entry in fs::read_dir(dir).map_err(|error| io_error("reading", dir, &error))? {
@@ -52,7 +52,7 @@ pub(crate) fn write_checksums(dir: &Path) -> Result<(), String> {
     write(&dir.join("SHA256SUMS"), &sums)
 }
 
-/// Copies the README and all pages to which it links.
+/// Copies the README and all documents that it links to.
 pub(crate) fn copy_manual(into: &Path) -> Result<(), String> {
     TOP_LEVEL_DOCS.iter().try_for_each(|file| copy(&workspace_root().join(file), into))?;
     DOC_DIRS
@@ -88,8 +88,8 @@ fn archive(options: &Options, binaries: &BuiltBinaries) -> Result<PathBuf, Strin
         }
     }
     write(&dir.join(licenses::FILE), &licenses::text(options, binaries.architecture)?)?;
-    // Units and scripts that were written for etcd call this name. The link is relative, so it
-    // still works when both files are moved.
+    // Units and scripts written for etcd invoke the server as `etcd`. The symlink is relative, so
+    // it still works when both files are moved.
     let link = dir.join("etcd");
     symlink("etcdd", &link).map_err(|error| io_error("making", &link, &error))?;
     for file in ["packaging/etcdd.conf", "packaging/etcdd.service"] {
@@ -105,16 +105,16 @@ fn archive(options: &Options, binaries: &BuiltBinaries) -> Result<PathBuf, Strin
     pack(&name)
 }
 
-/// The time of the newest commit, in seconds since 1970. In a source archive, it is the time of
-/// `Cargo.toml`, because `git archive` gives each file the time of the commit.
+/// Returns the Unix time of the newest commit. In a source archive, it returns the modification
+/// time of `Cargo.toml`, which `git archive` sets to the commit time.
 pub(crate) fn commit_time() -> Result<String, String> {
     let manifest = workspace_root().join("Cargo.toml");
     let file = fs::metadata(&manifest).map_err(|error| io_error("reading", &manifest, &error))?;
     Ok(build::git(&["log", "-1", "--format=%ct"])?.unwrap_or_else(|| file.mtime().to_string()))
 }
 
-/// A `tar` command for files in this folder. Order, owners and times are fixed, so that equal
-/// contents give equal archives. All files get the time of the newest commit.
+/// Returns a `tar` command for files in `dir` that produces reproducible archives: the order and
+/// owners are fixed, and all files get the time of the newest commit.
 pub(crate) fn reproducible_tar(dir: &Path) -> Result<Command, String> {
     let mut tar = Command::new("tar");
     tar.args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);

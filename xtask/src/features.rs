@@ -1,10 +1,10 @@
-//! `cargo xtask features`: checks that the programs compile with each feature alone, with the
-//! default ones, with none and with all. Then it builds the smallest `etcdd` and `etcdctl`, prints
-//! their sizes, and runs them. `--check` and `--sizes` each run one of these steps. `--quick` is
-//! the short form of `--check` for the `features` suite: it checks only none, all, and the smallest
-//! programs.
+//! `cargo xtask features`: checks that the binaries compile with each Cargo feature alone, with the
+//! default features, with none and with all. Then it builds the smallest `etcdd` and `etcdctl`,
+//! prints their sizes, and runs them. `--check` and `--sizes` each run one of these two steps.
+//! `--quick` is a shorter `--check` for the `features` suite: it checks only no features, all
+//! features, and the smallest builds.
 //!
-//! This task also checks that no package of the workspace adds parts to the defaults.
+//! The task also checks that no workspace package adds optional components to the default build.
 
 use std::fs;
 use std::path::Path;
@@ -21,22 +21,22 @@ pub(crate) const SUMMARY: &str =
 
 const ETCDCTL: &str = "etcdd-etcdctl";
 const PACKAGES: [&str; 3] = ["etcdd", "etcdd-etcdutl", ETCDCTL];
-/// The libraries in which the features of the programs compile the parts in.
+/// The libraries whose features compile the components into the binaries.
 const LIBRARIES: [&str; 3] = ["etcdd-server", "etcdd-member", "etcdd-datadir"];
 
-/// The feature for all front ends. It adds no part.
+/// The feature that enables all front ends. It adds no component.
 const FRONT_ENDS: &str = "front-ends";
 
 /// Features that only combine others.
 const COMBINATIONS: [&str; 5] =
     [FRONT_ENDS, "parts", "parts-in-rust", "transport-grpc", "transport-quic"];
 
-/// The groups of commands that a build of `etcdctl` with the feature `minimal` can add.
+/// The command groups that can be added to a `minimal` build of `etcdctl`.
 const COMMAND_GROUPS: [&str; 9] =
     ["backup", "checks", "console", "doctor", "files", "inspect", "migrate", "mirror", "v2"];
 
-/// The package, the program and the features of the smallest useful builds. The server keeps its
-/// data, forms clusters and answers gRPC calls.
+/// The package, binary and features of the smallest useful builds. The smallest server persists its
+/// data, forms clusters and serves gRPC.
 const SMALLEST: [(&str, &str, &str); 2] = [
     ("etcdd", "etcdd", "backend-lsm,front-grpc,peers-grpc,raft,raftlog-wal"),
     (ETCDCTL, "etcdctl", "minimal"),
@@ -84,7 +84,8 @@ fn check_each() -> Result<(), String> {
     Ok(())
 }
 
-/// Builds in a directory of its own, so that the complete programs of a release stay in place.
+/// Builds and runs the smallest binaries. It uses a separate target directory, so that it does not
+/// overwrite the full release binaries.
 fn build_smallest() -> Result<(), String> {
     let target = target()?.join("smallest");
     for (package, binary, features) in SMALLEST {
@@ -101,13 +102,13 @@ fn build_smallest() -> Result<(), String> {
     run_smallest(&target.join(PROFILE))
 }
 
-/// Checks that the programs in this folder store a key, and that `etcdctl` names the feature of a
-/// command that it lacks.
+/// Checks that the binaries in `dir` can store a key, and that `etcdctl` names the missing feature
+/// for a command that is not compiled in.
 fn run_smallest(dir: &Path) -> Result<(), String> {
     let setup = MemberSetup::new("smallest");
     let server = setup.spawn(&mut Command::new(dir.join("etcdd")));
     server.wait_for_line(READY_LINE, WAIT_MAX).map_err(|error| format!("etcdd: {error}"))?;
-    // The arguments, whether the command succeeds, and a text that it prints.
+    // The arguments, whether the command must succeed, and text that it must print.
     for (arguments, succeeds, text) in [
         ("put key stored", true, "OK\n"),
         ("get key", true, "key\nstored\n"),
@@ -125,11 +126,11 @@ fn run_smallest(dir: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a package enables parts by its dependencies.
+/// Whether a package enables optional components through its dependencies.
 ///
-/// If a build names no package, Cargo combines the features that all packages of the workspace
-/// enable, except in their dev-dependencies. So `cargo run --bin etcdd` would compile all these
-/// parts, including the C++ code of RocksDB.
+/// If a build names no package, Cargo unifies the features that all workspace packages enable,
+/// except through dev-dependencies. `cargo run --bin etcdd` would then compile all those
+/// components, including RocksDB's C++ code.
 fn enables_components(package: &Package) -> bool {
     package.dependencies.iter().any(|dependency| {
         let is_linked = dependency.kind != DependencyKind::Development;
@@ -139,15 +140,15 @@ fn enables_components(package: &Package) -> bool {
     })
 }
 
-/// The features of a program that are checked alone.
+/// Returns the features of a package that are checked one at a time.
 fn features<'a>(packages: &'a [Package], package_name: &str) -> Vec<&'a str> {
     let package = packages.iter().find(|package| *package.name == *package_name);
     let names = package.into_iter().flat_map(|package| package.features.keys());
     names.map(String::as_str).filter(|name| !COMBINATIONS.contains(name)).collect()
 }
 
-/// Runs clippy with the features that `flags` choose and `choice` describes. It also reports code
-/// that they leave unused.
+/// Runs clippy with the features that `flags` select, which also reports code that they leave
+/// unused. `choice` describes the selection in the output.
 fn clippy(package: &str, choice: &str, flags: &[&str]) -> Result<(), String> {
     let mut command = cargo("clippy");
     command.args(["--quiet", "--package", package, "--no-default-features"]);

@@ -1,6 +1,6 @@
-//! `cargo xtask fuzz`: runs the targets of the crate `fuzz` with libFuzzer, one after the other.
+//! `cargo xtask fuzz`: runs the targets of the `fuzz` crate with libFuzzer, one after another.
 //!
-//! The inputs that reach new code stay in the target directory, so the next run continues there.
+//! The corpus stays in the target directory, so the next run continues where this one stopped.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,7 +12,7 @@ pub(crate) const SUMMARY: &str = "fuzz the parsers, guided by coverage: [TARGET]
 const USAGE: &str = "fuzz [TARGET] [--minutes N]";
 const BINARY: &str = "etcdd-fuzz";
 
-/// An input that takes this many seconds counts as an endless loop, even on a busy machine.
+/// An input that takes this many seconds counts as an infinite loop, even on a busy machine.
 const TIMEOUT_S: u32 = 30;
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
@@ -33,7 +33,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     if failures.is_empty() { Ok(()) } else { Err(failures.join("\n")) }
 }
 
-/// The chosen target, and the seconds for each target.
+/// Returns the selected target, if any, and the number of seconds per target.
 fn parse_options(arguments: &[String]) -> Option<(Option<&str>, u32)> {
     let (mut chosen, mut minutes) = (None, 10.0);
     let mut words = arguments.iter().flat_map(|argument| argument.splitn(2, '='));
@@ -44,7 +44,7 @@ fn parse_options(arguments: &[String]) -> Option<(Option<&str>, u32)> {
             name => chosen = Some(name),
         }
     }
-    // For libFuzzer, 0 seconds mean no limit.
+    // libFuzzer would treat 0 seconds as no limit.
     (minutes > 0.0).then_some((chosen, f64::ceil(minutes * 60.0) as u32))
 }
 

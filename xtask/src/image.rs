@@ -1,9 +1,9 @@
 //! `cargo xtask image`: creates the container image.
 //!
-//! The programs have the names and paths of etcd's image, so this image can replace it without
-//! other changes. The image also contains the shared libraries of the programs, their licences, and
-//! the certificate authorities that this machine trusts. The result is a file for `docker load` or
-//! `ctr images import`. Neither program is needed to create it.
+//! The binaries have the same names and paths as in etcd's image, so this image is a drop-in
+//! replacement. It also contains their shared libraries, their licenses, and the build host's CA
+//! bundle. The result is a file for `docker load` or `ctr images import`. Neither tool is needed to
+//! create it.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -20,27 +20,27 @@ use crate::dist::{licenses, reproducible_tar, write_checksums};
 pub(crate) const SUMMARY: &str = "create the image etcdd:<version of etcd>-<release>, for `docker \
     load`: [--repository=NAME] and the options of dist";
 
-/// The repository in the name that kubeadm uses, unless `--repository` sets another. It has a host,
-/// because a node that lacks the image would otherwise pull that name from a public registry.
+/// The default repository in the image name for kubeadm. It includes a host, because a node that
+/// lacks the image would otherwise pull that name from a public registry.
 pub(crate) const REPOSITORY: &str = "localhost/etcdd";
 
 /// The empty directories of etcd's image, and their modes.
 const DIRECTORIES: [(&str, u32); 4] =
     [("etc", 0o755), ("tmp", 0o1777), ("var/etcd", 0o755), ("var/lib/etcd", 0o755)];
 
-/// Files that some library functions need: to find the names of users, and to resolve host names.
+/// The files that libc needs to look up user names and resolve host names.
 const FILES: [(&str, &str); 3] = [
     ("etc/group", "root:x:0:\n"),
     ("etc/nsswitch.conf", "hosts: files dns\n"),
     ("etc/passwd", "root:x:0:0:root:/:/sbin/nologin\n"),
 ];
 
-/// The certificate authorities for connections to public servers. etcd's image contains them too.
-/// On Debian, the package `ca-certificates` installs them.
+/// The CA bundle for connections to public servers, which etcd's image also contains. On Debian,
+/// the `ca-certificates` package installs it.
 const CA_BUNDLE: &str = "etc/ssl/certs/ca-certificates.crt";
 
-/// The default command. As in etcd's image, there is no entry point. So a custom command must begin
-/// with the name of the program.
+/// The default command. As in etcd's image, there is no entry point, so a custom command must start
+/// with the name of the binary.
 const COMMAND: &str = "/usr/local/bin/etcd";
 const WORKING_DIRECTORY: &str = "/var/lib/etcd/";
 const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -51,7 +51,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     Ok(())
 }
 
-/// The value of `--repository`, and the other arguments.
+/// Returns the value of `--repository`, and the remaining arguments.
 fn split_repository(arguments: &[String]) -> Result<(&str, Vec<String>), String> {
     let (mut repository, mut others) = (REPOSITORY, Vec::new());
     for argument in arguments {
@@ -73,7 +73,7 @@ fn split_repository(arguments: &[String]) -> Result<(&str, Vec<String>), String>
     Err(format!("{repository:?} is not the name of a repository, such as {REPOSITORY}"))
 }
 
-/// Creates the image. Returns its file.
+/// Creates the image, and returns the path of its tar file.
 pub(crate) fn image(options: &Options, repository: &str) -> Result<PathBuf, String> {
     let binaries = options.binaries()?;
     let work = options.output.join("image");
@@ -115,20 +115,20 @@ pub(crate) fn image(options: &Options, repository: &str) -> Result<PathBuf, Stri
     Ok(image)
 }
 
-/// All names of the image. kubeadm can be given a repository and a tag, but always calls the image
-/// `etcd`.
+/// Returns all names of the image. kubeadm lets the user choose the repository and the tag, but
+/// always calls the image `etcd`.
 fn tags(repository: &str) -> Result<[String; 3], String> {
     let for_kubeadm = format!("{repository}/etcd:{}", main_tag()?);
     Ok([tag()?, format!("etcdd:v{VERSION}"), for_kubeadm])
 }
 
-/// The name of the image with its main tag.
+/// Returns the name of the image with its main tag.
 pub(crate) fn tag() -> Result<String, String> {
     Ok(format!("etcdd:{}", main_tag()?))
 }
 
-/// The main tag: the version of etcd that the image can replace, and the last part of etcdd's
-/// number. Tools such as kubeadm choose the flags by that version.
+/// Returns the main tag: the etcd version that the image can replace, followed by etcdd's patch
+/// number. Tools such as kubeadm choose flags based on that etcd version.
 fn main_tag() -> Result<String, String> {
     let source = read(&workspace_root().join("crates/etcd/proto/src/version.rs"))?;
     let etcd =
@@ -163,11 +163,11 @@ fn populate_root(root: &Path, binaries: &BuiltBinaries) -> Result<(), String> {
             copy(&library, &binaries.architecture.sysroot(), root, 0o755)?;
         }
     }
-    // The commands that the programs print have this name.
+    // The commands that the binaries suggest in their output use the name `etcdd`.
     symlink("etcd", bin_dir.join("etcdd")).map_err(|error| io_error("linking in", &bin_dir, &error))
 }
 
-/// Copies a file below `from` to the same path below the root of the image.
+/// Copies the file at `path` under `from` to the same path under the image's root.
 fn copy(path: &str, from: &Path, root: &Path, mode: u32) -> Result<(), String> {
     let (file, target) = (from.join(path), root.join(path));
     let dir = target.parent().unwrap_or(root);
@@ -176,7 +176,7 @@ fn copy(path: &str, from: &Path, root: &Path, mode: u32) -> Result<(), String> {
     set_mode(&target, mode)
 }
 
-/// Archives the contents of a folder.
+/// Archives the contents of a directory.
 fn tar(dir: &Path, archive: &Path) -> Result<(), String> {
     let entries = fs::read_dir(dir).map_err(|error| io_error("reading", dir, &error))?;
     let mut names = Vec::new();
@@ -186,7 +186,7 @@ fn tar(dir: &Path, archive: &Path) -> Result<(), String> {
             names.push(entry.file_name());
         }
     }
-    // `--sort` orders the contents of folders, but not the names in the arguments.
+    // `--sort` orders the contents of directories, but not the names passed as arguments.
     names.sort();
     run_command(reproducible_tar(dir)?.arg("-cf").arg(archive).args(names))
 }
@@ -198,7 +198,7 @@ fn checksum(file: &Path) -> Result<String, String> {
         .ok_or_else(|| format!("sha256sum printed {text:?} instead of a checksum"))
 }
 
-/// The time of the newest commit, in the notation that the image format requires.
+/// Returns the time of the newest commit in RFC 3339 format, as the image format requires.
 fn created() -> Result<String, String> {
     let time = format!("--date=@{}", crate::dist::commit_time()?);
     let text = output(Command::new("date").args(["--utc", &time, "+%Y-%m-%dT%H:%M:%SZ"]))?;

@@ -1,9 +1,8 @@
-//! `cargo xtask integration`: runs the tests in containers. Builds an image of the current
-//! programs, starts a Docker engine if there is none, and writes a report.
+//! `cargo xtask integration`: runs the container tests. It builds an image from the current
+//! binaries, starts a Docker engine if none is running, and writes a report.
 //!
-//! `cargo xtask integration migration` runs the long tests of clusters with etcd instead. They need
-//! no containers. Neither does `cargo xtask integration failover`, which kills and freezes leaders,
-//! or `cargo xtask integration arm64`, which runs a member in an emulator.
+//! Three other modes need no containers. `migration` runs the long tests of mixed clusters with
+//! etcd, `failover` kills and freezes leaders, and `arm64` runs a member in an emulator.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -28,17 +27,16 @@ pub(crate) const SUMMARY: &str = "test members in containers, with all parts; \
     failover: kill and freeze a hundred leaders instead; \
     arm64 [options of dist]: run a member of that architecture beside others instead";
 
-/// The arguments that select the tests of a quick run: the default parts, the compose files and the
-/// packages.
+/// The test filters of a quick run: the default components, the compose files and the packages.
 const QUICK: [&str; 4] = ["usual", "compose", "packages", "--skip=quic"];
 
-/// The test that compiles the programs in a container. It runs only if it is named.
+/// The test that compiles the binaries in a container. It runs only if it is named explicitly.
 const DOCKERFILE: &str = "dockerfile";
 
-/// The number of kills and freezes of `failover`.
+/// The number of kills and freezes in the `failover` mode.
 const FAILOVER_ROUNDS: &str = "100";
 
-/// The timeout for the start of a Docker engine.
+/// The startup timeout of a Docker engine.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
@@ -61,7 +59,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     }
 }
 
-/// Fails if a name selects no test of the target. Such a run would pass.
+/// Fails if a name matches no test in `target`, because a run without tests would pass.
 fn check_names(target: &str, names: &[&str]) -> Result<(), String> {
     let listed =
         output(PackageSet::DRIVERS.cargo("test").args(["--test", target, "--", "--list"]))?;
@@ -69,7 +67,7 @@ fn check_names(target: &str, names: &[&str]) -> Result<(), String> {
     unknown.map_or(Ok(()), |name| Err(format!("no test matches {name:?} in {target}")))
 }
 
-/// Runs the tests in containers that these arguments select.
+/// Runs the container tests that `names` select.
 fn containers(binaries: ServerBuild, names: &[&str]) -> Result<(), String> {
     install("containers etcd-3.5.1 postgresql")?;
     install(if names == [DOCKERFILE] { "builder" } else { "debian" })?;
@@ -81,7 +79,8 @@ fn containers(binaries: ServerBuild, names: &[&str]) -> Result<(), String> {
     )
 }
 
-/// The command for a target of `integration`, to which the names of tests can be added.
+/// Returns the command that runs a test target of the `integration` crate. The caller can append
+/// test names.
 fn test_command(target: &str, binaries: &Path) -> Command {
     let mut tests = PackageSet::DRIVERS.cargo("test");
     tests.args(["--test", target, "--", "--nocapture"]).env("ETCDD_BIN", binaries.join("etcdd"));
@@ -89,14 +88,14 @@ fn test_command(target: &str, binaries: &Path) -> Command {
     tests
 }
 
-/// What the container tests need of the binaries.
+/// The artifacts that container tests need to have built from the binaries.
 #[derive(Clone, Copy)]
 pub(crate) enum Artifacts {
     Image,
     ImageAndPackages,
 }
 
-/// Runs tests with a Docker engine, and with artifacts of these binaries.
+/// Builds `artifacts` from the binaries, and runs `tests` with a Docker engine.
 pub(crate) fn in_docker(
     tests: &mut Command,
     binaries: &Path,
@@ -119,7 +118,7 @@ pub(crate) fn in_docker(
     report(tests, &engine, &dir.join("report.md"))
 }
 
-/// Runs the programs of the architecture in the first argument beside those of this machine.
+/// Runs a member built for the architecture in the first argument alongside native members.
 fn platforms(arguments: &[String]) -> Result<(), String> {
     let mut arguments = arguments.to_vec();
     arguments[0].insert_str(0, "--arch=");
@@ -127,15 +126,16 @@ fn platforms(arguments: &[String]) -> Result<(), String> {
     with_emulator(&mut test_command("platforms", &ServerBuild::Debug.build()?), &arguments)
 }
 
-/// Runs tests with the binaries that these options of `dist` build, and with their emulator.
+/// Builds binaries with the `dist` options in `options`, and runs `tests` with them and their
+/// emulator.
 pub(crate) fn with_emulator(tests: &mut Command, options: &[String]) -> Result<(), String> {
     let built = Options::read(options)?.binaries()?;
     tests.env("ETCDD_FOREIGN", &built.dir);
     run_command(tests.env("ETCDD_EMULATOR", built.architecture.emulator().join(" ")))
 }
 
-/// Runs the migrations from each version of etcd, and the generated scripts on mixed clusters. The
-/// programs are optimized, because one test moves gigabytes.
+/// Runs the migration tests from each etcd version, and the generated scripts on mixed clusters.
+/// The binaries are optimized, because one test moves gigabytes.
 fn migration(names: &[&str]) -> Result<(), String> {
     install("migration")?;
     let binaries = ServerBuild::Release.build()?;
@@ -153,8 +153,8 @@ fn failover() -> Result<(), String> {
     run_command(tests.arg("failover::kills_and_freezes").env("ETCDD_ROUNDS", FAILOVER_ROUNDS))
 }
 
-/// Runs the tests. Prints their output, and writes it to the report with the versions of Docker,
-/// the kernel and the programs.
+/// Runs the tests, prints their output, and writes it to a report along with the Docker version,
+/// the kernel version and the commit.
 fn report(suite: &mut Command, engine: &DockerEngine, path: &Path) -> Result<(), String> {
     let write_error = |error: std::io::Error| format!("writing {}: {error}", path.display());
     let about = output(engine.docker().args([
@@ -181,20 +181,20 @@ fn report(suite: &mut Command, engine: &DockerEngine, path: &Path) -> Result<(),
     if status.success() { Ok(()) } else { Err(format!("the tests failed: {status}")) }
 }
 
-/// A Docker engine: the running one, or one that this process has started. Dropping the value stops
-/// an engine that this process has started.
+/// A Docker engine that was already running, or that this process has started. Dropping the value
+/// stops the engine only in the second case.
 struct DockerEngine {
     started: Option<OwnedDaemon>,
 }
 
 struct OwnedDaemon {
     process: Child,
-    /// The folder with the data and the socket of the engine.
+    /// The directory with the engine's data and socket.
     dir: TempDir,
 }
 
 impl DockerEngine {
-    /// Uses the running engine, or starts one and writes its log to this folder.
+    /// Uses the running engine, or starts one and writes its log to `dir`.
     fn find(dir: &Path) -> Result<Self, String> {
         let found = Self { started: None };
         if found.is_responding() {
@@ -244,7 +244,7 @@ impl DockerEngine {
         docker
     }
 
-    /// Makes a program use this engine.
+    /// Points a command at this engine.
     fn configure(&self, command: &mut Command) {
         if let Some(OwnedDaemon { dir, .. }) = &self.started {
             command.env("DOCKER_HOST", host(dir));
@@ -262,7 +262,7 @@ impl Drop for OwnedDaemon {
     }
 }
 
-/// The address of the engine whose socket is in this folder.
+/// Returns the `DOCKER_HOST` address of the engine whose socket is in `dir`.
 fn host(dir: &TempDir) -> String {
     format!("unix://{}", dir.path().join("docker.sock").display())
 }

@@ -1,6 +1,6 @@
 //! The development tasks of this workspace: `cargo xtask <task>`.
 //!
-//! Each task is a module with a function `run`, and a row in [`TASKS`].
+//! Each task is a module with a `run` function, and has an entry in [`TASKS`].
 
 mod bench;
 mod build;

@@ -1,5 +1,5 @@
-//! `cargo xtask nemesis`: runs real members and etcd's own clients under random faults.
-//! `crates/testing/nemesis` has the rig.
+//! `cargo xtask nemesis`: runs real members and etcd's Go client under random faults. This task
+//! only builds and starts the tool, which is in `crates/testing/nemesis`.
 
 use std::process::Command;
 
@@ -13,7 +13,8 @@ pub(crate) const SUMMARY: &str = "run members and clients under random faults: \
 
 const BINARY: &str = "etcdd-nemesis";
 
-/// The bugs outside the simulator, each with a part of the violation that it must cause.
+/// Deliberately planted bugs that are outside the simulator's scope, each with a substring of the
+/// violation that the nemesis must report.
 const BUGS: [(&str, &str); 4] = [
     ("ApiDropsEvents", "violation: watch"),
     ("ApiReadsLocally", "Porcupine finds no order"),
@@ -21,7 +22,7 @@ const BUGS: [(&str, &str); 4] = [
     ("ApiRepeatsWrite", "is applied twice"),
 ];
 
-/// A short run in which a follower is cut off.
+/// A short run in which a follower is partitioned.
 const RUN_FOR_BUGS: [&str; 2] = ["--seeds=364", "--rounds=1"];
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
@@ -38,7 +39,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     }
 }
 
-/// Builds the nemesis and the server, and returns the command with these arguments.
+/// Builds the nemesis and the server, and returns a command that runs the nemesis with `arguments`.
 pub(crate) fn command(binaries: ServerBuild, arguments: &[&str]) -> Result<Command, String> {
     build()?;
     let mut nemesis = Command::new(target()?.join("debug").join(BINARY));
@@ -49,7 +50,8 @@ pub(crate) fn command(binaries: ServerBuild, arguments: &[&str]) -> Result<Comma
     Ok(nemesis)
 }
 
-/// With a test target, the libraries get the same features as for the black-box tests.
+/// Builds the nemesis. Including a test target gives the libraries the same features as in the
+/// black-box tests, which avoids recompiling them.
 fn build() -> Result<(), String> {
     run_command(&mut PackageSet::DRIVERS.cargo("build --bin=etcdd-nemesis --test=platforms"))
 }
@@ -61,7 +63,7 @@ fn find_planted_bugs() -> Result<(), String> {
     build()?;
     run_command(&mut cargo("build --bin=etcdd --features=etcdd-api/planted"))?;
     copy(&built.join("etcdd"), dir.path())?;
-    // This also puts the ordinary server back.
+    // This also overwrites the server with planted bugs in the target directory.
     ServerBuild::Debug.build()?;
     for binary in ["etcdctl", "etcdutl", BINARY] {
         copy(&built.join(binary), dir.path())?;

@@ -1,8 +1,9 @@
 //! `cargo xtask packages`: creates a `.deb` and an `.rpm` with nFPM.
 //!
-//! A distribution's etcd owns `/usr/bin/etcdctl`, its manual page and its completions, and the way
-//! back to etcd needs that package. So the files with etcd's names are below `/usr/lib/etcdd`, and
-//! the usual folders have them with the prefix `etcdd-`. `packaging/scripts` has the rest.
+//! A distribution's etcd package owns `/usr/bin/etcdctl`, its man page and its completions, and
+//! must stay installed so that a rollback to etcd is possible. Files with etcd's names therefore go
+//! under `/usr/lib/etcdd`, and appear in the standard directories with the prefix `etcdd-`. The
+//! install and removal scripts are in `packaging/scripts`.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -19,7 +20,7 @@ use crate::dist::{commit_time, copy_manual, licenses, manuals, write_checksums};
 pub(crate) const SUMMARY: &str =
     "create a .deb and an .rpm: [--revision=N] and the options of dist";
 
-/// The folder of the files with etcd's names. It has the layout of `/usr/local`.
+/// The directory for files that have etcd's names. It has the same layout as `/usr/local`.
 const PRIVATE_DIR: &str = "lib/etcdd";
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
@@ -30,14 +31,14 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     packages(&Options::read(&others)?, &[revision], json!({}))
 }
 
-/// Creates packages for tests: a first revision, and a second one as its upgrade. They are hardly
-/// compressed, because that would take minutes for programs without optimization.
+/// Creates packages for tests: revision 1, and revision 2 to upgrade to. They use little or no
+/// compression, because compressing unoptimized binaries would take minutes.
 pub(crate) fn for_tests(options: &Options) -> Result<(), String> {
     packages(options, &[1, 2], json!({"deb": "none", "rpm": "gzip:1"}))
 }
 
-/// Creates both kinds of packages for each revision. A revision counts the packages of one release.
-/// `compression` has a method for each kind that does not use the default.
+/// Creates a `.deb` and an `.rpm` for each package revision of this release. `compression` maps a
+/// package format to its compression method, where that is not the default.
 fn packages(options: &Options, revisions: &[u32], compression: Value) -> Result<(), String> {
     run_command(Command::new("packaging/setup").arg("nfpm"))?;
     let (binaries, work) = (options.binaries()?, options.output.join("packages"));
@@ -87,7 +88,8 @@ fn populate_usr(usr: &Path, options: &Options, binaries: &BuiltBinaries) -> Resu
     copy_manual(&manual)
 }
 
-/// Where a shell looks for the completions of a program, below `/usr` or `/usr/local`.
+/// Returns the path, relative to `/usr` or `/usr/local`, at which a shell looks for a command's
+/// completions.
 fn completion_path(shell: &str, name: &str, is_in_usr: bool) -> Option<String> {
     match shell {
         "bash" => Some(format!("share/bash-completion/completions/{name}")),
@@ -98,7 +100,7 @@ fn completion_path(shell: &str, name: &str, is_in_usr: bool) -> Option<String> {
     }
 }
 
-/// The configuration of nFPM.
+/// Returns the nFPM configuration.
 fn nfpm_config(work: &Path, binaries: &BuiltBinaries, revision: u32) -> Result<Value, String> {
     let script = |name: &str| format!("packaging/scripts/{name}");
     let configuration = |name: &str, dir: &str, mode: u32| {
@@ -124,7 +126,8 @@ fn nfpm_config(work: &Path, binaries: &BuiltBinaries, revision: u32) -> Result<V
         "umask": 0o022,
         "contents": [
             {"src": work.join("usr"), "dst": "/usr", "type": "tree"},
-            // It can contain the password of a journal. systemd reads it as root.
+            // This file can contain a PostgreSQL password, so it is not world-readable. systemd
+            // reads it as root.
             configuration("etcdd.conf", "/etc/etcdd", 0o640),
             configuration("needrestart.conf", "/etc/needrestart/conf.d", 0o644),
         ],

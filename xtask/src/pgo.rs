@@ -4,8 +4,8 @@
 //!   build with counters ──► etcdd-load train ──► llvm-profdata merge ──► build with the profile
 //! ```
 //!
-//! A profile fits only the compiler, the features and the source that it was made with, so none is
-//! kept in the repository.
+//! A profile is valid only for the compiler, features and source that produced it, so the
+//! repository stores none.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -24,13 +24,13 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     }
     let selection = Options::read(arguments)?.cargo_selection()?;
     let compiler = Compiler::find()?;
-    // This is checked first, because the builds take long.
+    // Do this first, so that a failure is reported before the slow builds.
     let profdata = compiler.profdata()?;
     let target = build::target()?;
     let dir = target.join("pgo");
     let [instrumented, counts, optimized, binaries] =
         ["counting", "counts", "optimized", "programs"].map(|name| dir.join(name));
-    // Cargo would keep libraries that were optimized with an earlier profile.
+    // Cargo would reuse libraries that were optimized with an earlier profile.
     recreate_dir(&optimized)?;
     recreate_dir(&counts)?;
 
@@ -49,7 +49,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
 
     let flags = [
         format!("-Cprofile-use={}", profile.display()),
-        // Without it, the linker scatters the functions that run often among the others.
+        // Without this flag, the linker scatters hot functions among cold ones.
         "-Clink-arg=-Wl,-z,keep-text-section-prefix".to_owned(),
     ];
     let server = compiler.build_server(&selection, &flags, &optimized)?;
@@ -66,9 +66,9 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
 /// The Rust compiler that Cargo uses.
 #[derive(Debug, PartialEq, Eq)]
 struct Compiler {
-    /// The target of this machine.
+    /// The host's target triple.
     host: String,
-    /// The major version of its LLVM.
+    /// The major version of the compiler's LLVM.
     llvm: String,
 }
 
@@ -83,7 +83,8 @@ impl Compiler {
         Some(Self { host: host.to_owned(), llvm: llvm_major(version)?.to_owned() })
     }
 
-    /// Finds an `llvm-profdata` of the compiler's LLVM. Other versions cannot read its counters.
+    /// Finds an `llvm-profdata` that matches the compiler's LLVM version. Other versions cannot
+    /// read its raw profiles.
     fn profdata(&self) -> Result<PathBuf, String> {
         let sysroot = output(rustc().arg("--print=sysroot"))?;
         let Self { host, llvm } = self;
@@ -104,8 +105,8 @@ impl Compiler {
         })
     }
 
-    /// Builds the server into its own folder, with these flags after those of `RUSTFLAGS`. Returns
-    /// the program.
+    /// Builds the server in the target directory `dir`, with `flags` appended to `RUSTFLAGS`.
+    /// Returns the path of the binary.
     fn build_server(
         &self,
         selection: &[String],
@@ -119,7 +120,7 @@ impl Compiler {
         build.args(["--bin", BINARIES[0].1]);
         // With `--target`, the flags do not apply to build scripts and macros.
         build.args(["--target", &self.host, "--target-dir"]).arg(dir);
-        // Unlike `RUSTFLAGS`, this variable allows spaces in paths.
+        // Unlike `RUSTFLAGS`, this environment variable allows spaces in paths.
         run_command(build.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f")))?;
         Ok(dir.join(&self.host).join(PROFILE).join(BINARIES[0].1))
     }
@@ -131,7 +132,7 @@ fn optimized_build(selection: &[String]) -> Command {
     build
 }
 
-/// The major version in the output of `rustc --version --verbose` or of a tool of LLVM.
+/// Parses the major LLVM version from the output of `rustc --version --verbose` or of an LLVM tool.
 fn llvm_major(text: &str) -> Option<&str> {
     let (_, rest) = text.split_once("LLVM version")?;
     Some(rest.trim_start_matches([':', ' ']).split_once('.')?.0)

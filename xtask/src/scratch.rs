@@ -1,7 +1,7 @@
-//! Puts the temporary files of tests into memory.
+//! Puts the temporary files of tests on a tmpfs.
 //!
-//! The tests sync their files thousands of times, which takes most of their time on a slow disk.
-//! They need no real disk, because they only kill processes and never the machine.
+//! The tests call fsync thousands of times, which dominates their run time on a slow disk. They
+//! need no real disk, because they only kill processes and never the machine.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -10,24 +10,24 @@ use std::path::{Path, PathBuf};
 use std::process::{self, Command};
 
 const TMPFS: &str = "/dev/shm";
-/// The tests need about half of this. The rest leaves room for the programs.
+/// The tests need about half of this. The rest is headroom for the processes.
 const FREE_GIB_MIN: u64 = 8;
-/// The folders in memory have this name and the id of the process that uses them.
+/// A scratch directory is named with this prefix and the PID of its owner.
 const PREFIX: &str = "etcdd.";
 
-/// A folder in memory. It is removed when this value is dropped.
+/// A directory on the tmpfs, which is removed when this value is dropped.
 pub(crate) struct ScratchDir(PathBuf);
 
 impl ScratchDir {
-    /// Creates the folder. Returns `None` if the caller has chosen another one by `TMPDIR`, or if
-    /// the machine has no such memory.
+    /// Creates the directory. Returns `None` if `TMPDIR` is already set, or if the machine has no
+    /// suitable tmpfs.
     pub(crate) fn new() -> Option<Self> {
         if std::env::var_os("TMPDIR").is_some() || free_gib()? < FREE_GIB_MIN {
             return None;
         }
         remove_leftovers();
         let scratch = Self(Path::new(TMPFS).join(format!("{PREFIX}{}", process::id())));
-        // Some tests run programs from their temporary folder. Containers may forbid this.
+        // Some tests execute files in their temporary directory, which containers may forbid.
         allows_exec(&scratch.0).unwrap_or(false).then_some(scratch)
     }
 
@@ -51,13 +51,13 @@ fn free_gib() -> Option<u64> {
     Some(kib >> 20)
 }
 
-/// Removes the folders of processes that were killed.
+/// Removes the directories that killed processes have left behind.
 fn remove_leftovers() {
     for entry in fs::read_dir(TMPFS).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         let owner = name.strip_prefix(PREFIX).and_then(|id| id.parse::<u32>().ok());
         if owner.is_some_and(|id| !Path::new(&format!("/proc/{id}")).exists()) {
-            // Another user's folder cannot be removed, which does no harm.
+            // Removing another user's directory fails, which is harmless.
             drop(fs::remove_dir_all(entry.path()));
         }
     }

@@ -1,7 +1,7 @@
 //! The sets of packages and features that tests are built with.
 //!
-//! Cargo chooses the features of libraries for each set, and compiles them again if they differ.
-//! Each new set therefore costs minutes.
+//! Cargo resolves library features separately for each set, and recompiles a library if its
+//! features differ. Each additional set therefore costs minutes of build time.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -17,11 +17,12 @@ pub(crate) struct PackageSet {
 }
 
 impl PackageSet {
-    /// What plain `cargo test` selects.
+    /// The packages that plain `cargo test` selects.
     pub(crate) const DEFAULT: Self = Self { packages: "DEFAULT", flags: "" };
 
-    /// For single targets of the black-box tests, the nemesis and the simulator. With the default
-    /// members, they reuse the libraries that `cargo test` has compiled.
+    /// The set for single test targets of the black-box tests, the nemesis and the simulator. It
+    /// includes the default members, so that it reuses the libraries that `cargo test` has
+    /// compiled.
     pub(crate) const DRIVERS: Self =
         Self { packages: "DEFAULT etcdd-integration etcdd-nemesis etcdd-sim", flags: "" };
 
@@ -38,13 +39,14 @@ impl PackageSet {
     pub(crate) const TOOLS: Self =
         Self { packages: "etcdd-integration etcdd-load etcdd-nemesis etcdd-powercut", flags: "" };
 
-    /// No bug is active unless a run plants it, so one build serves all long simulations.
+    /// The simulator. Planted bugs are inactive unless a run enables one, so a single build serves
+    /// all long simulations.
     pub(crate) const SIMULATOR: Self =
         Self { packages: "etcdd-sim", flags: "--release --features=planted" };
 
     pub(crate) const XTASK: Self = Self { packages: "xtask", flags: "" };
 
-    /// A Cargo command, such as `build --bins`, for this selection.
+    /// Returns a Cargo command, such as `build --bins`, for this set.
     pub(crate) fn cargo(self, command: &str) -> Command {
         let mut cargo = cargo(&format!("{command} {}", self.flags));
         cargo.args(self.packages().map(|name| format!("--package={name}")));
@@ -68,7 +70,7 @@ impl PackageSet {
 pub(crate) enum ServerBuild {
     /// The default features, unoptimized.
     Debug,
-    /// The README's build.
+    /// The release build that the README describes.
     Release,
     /// All components that need no C++ compiler, unoptimized.
     RustComponents,
@@ -85,7 +87,7 @@ impl ServerBuild {
             Self::RustComponents => (cargo("build --features=parts-in-rust"), "debug"),
             Self::AllComponents => {
                 install("compilers")?;
-                // With a test target, the libraries get the same features as in `cargo test`.
+                // Including a test target gives the libraries the same features as in `cargo test`.
                 (PackageSet::COMPONENTS.cargo("build --bins --test=usage"), "debug")
             }
         };

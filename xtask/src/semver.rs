@@ -1,17 +1,19 @@
-//! `cargo xtask semver`: checks that programs written against the last release still compile.
+//! `cargo xtask semver`: checks that code written against the last release still compiles.
 //!
 //! ```text
 //!   sources ──► rustdoc's JSON ──► Index ──► describe ──► Listing ──► breaks ◄── released.txt
 //! ```
 //!
-//! A listing contains the facts on which a program can rely, for each item of the offered crates
-//! and each type that these items mention. A break is a fact of the release that is missing.
+//! A listing describes the API as lines of text, called facts, such as a signature or an
+//! implemented trait. It covers each item of the public crates, and each type that those items
+//! mention. A breaking change is a fact of the release that is now missing.
 //!
-//! Some released items belong to internal crates. Those crates must hide their new items from the
-//! documentation, which keeps them out of the listing, and so out of the next release's promise.
+//! Some released items belong to internal crates. Those crates must mark new items
+//! `#[doc(hidden)]`, which keeps them out of the listing, and so out of the next release's stable
+//! API.
 //!
-//! `cargo-semver-checks` is not used, because it does not follow re-exports into other crates or
-//! compare the types of fields and results.
+//! `cargo-semver-checks` is not used, because it neither follows re-exports into other crates nor
+//! compares field and return types.
 
 mod describe;
 mod index;
@@ -34,8 +36,8 @@ use crate::build::{cargo, run_command, target, workspace_root};
 pub(crate) const SUMMARY: &str =
     "find breaks of the released Rust API; or: list COMMIT, compare OLD_COMMIT NEW_COMMIT";
 
-/// The crates that the documentation offers to other programs. One that [`RELEASED`] does not list
-/// can change until the next release.
+/// The crates that are documented as public API. A crate that [`RELEASED`] does not list can change
+/// until the next release.
 const PUBLIC_CRATES: [&str; 17] = [
     "backend",
     "client",
@@ -56,11 +58,12 @@ const PUBLIC_CRATES: [&str; 17] = [
     "units",
 ];
 
-/// Offered crates that are documented without their features, because some parts need a C++
-/// compiler. Parts add no items, and `server` turns on the front ends of `member`.
+/// Public crates that are documented without their features, because some components need a C++
+/// compiler. Components add no items, and `server` enables the front ends of `member`.
 const WITH_COMPONENTS: [&str; 3] = ["files", "member", "server"];
 
-/// The output of `cargo xtask semver list` for the last release. A shallow clone lacks its commit.
+/// The output of `cargo xtask semver list` for the last release. It is checked in because a shallow
+/// clone lacks the release's commit.
 const RELEASED: &str = include_str!("semver/released.txt");
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
@@ -104,13 +107,14 @@ fn list_commit(commit: &str, released: &ApiListing) -> Result<ApiListing, String
     let sources = tempfile::tempdir().map_err(|error| error.to_string())?;
     let archive = sources.path().join("sources.tar");
     run_command(Command::new("git").args(["archive", commit, "--output"]).arg(&archive))?;
-    // Cargo recognizes changed sources only by their times. So the files get the current time,
-    // and their build products are kept apart from those of the working tree.
+    // Cargo detects changed sources only by modification time. So the files get the current time,
+    // and are built in a different target directory than the working tree.
     run_command(Command::new("tar").arg("-xmf").arg(&archive).arg("-C").arg(sources.path()))?;
     list_sources(sources.path(), &target()?.join("commits"), released)
 }
 
-/// Lists the API of a workspace. An item with several names gets the one that it has in `released`.
+/// Lists the API of a workspace. An item with several paths is listed under the one that `released`
+/// uses.
 fn list_sources(root: &Path, target: &Path, released: &ApiListing) -> Result<ApiListing, String> {
     let metadata = MetadataCommand::new().current_dir(root).no_deps().exec();
     let packages = metadata.map_err(|error| error.to_string())?.packages;
@@ -132,7 +136,8 @@ fn is_public(package: &Package) -> bool {
     PUBLIC_CRATES.contains(&crate_name(package))
 }
 
-/// `planted` compiles bugs in, and is only for the simulator. `fuzzing` opens private parsers.
+/// Returns the features that are part of the API. That excludes `planted`, which compiles in bugs
+/// for the simulator, and `fuzzing`, which exposes private parsers.
 fn public_features(package: &Package) -> impl Iterator<Item = &String> {
     let is_internal = |feature: &str| ["fuzzing", "planted"].contains(&feature);
     package.features.keys().filter(move |feature| is_public(package) && !is_internal(feature))
@@ -190,7 +195,8 @@ fn read(file: &Path) -> Result<Crate, String> {
     })
 }
 
-/// Adds the features of a package, and the versions of the `libraries` that it exposes.
+/// Adds a package's features to the listing, and the versions of the third-party `libraries` that
+/// its API exposes.
 fn describe_manifest(package: &Package, libraries: &BTreeSet<(&str, &str)>, api: &mut ApiListing) {
     let name = crate_name(package);
     for feature in public_features(package) {
@@ -212,7 +218,7 @@ fn describe_manifest(package: &Package, libraries: &BTreeSet<(&str, &str)>, api:
                 major => api.add(&library, format!("version {major}")),
             }
         }
-        // A program that uses a re-exported library does not choose its features.
+        // Users of a re-exported library rely on the features that this crate enables for it.
         let path = format!("{name}::{library}");
         if api.contains(&path, &format!("= {library}")) {
             let default = used.uses_default_features.then_some("default");

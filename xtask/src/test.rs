@@ -22,7 +22,7 @@ Runs the suites, or only their tests with NAME in the name. Each suite installs 
 
 Suites:";
 
-/// The suites in which a test name is looked up if no suite is named.
+/// The suites that are searched for a test name if no suite is named.
 const SEARCHED: [&str; 5] = ["default", "blackbox", "differential", "ecosystem", "chaos"];
 
 /// The suites that `--all-parts` leaves out.
@@ -49,7 +49,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
         return Ok(());
     }
     if arguments.contains(&NO_SYSTEM_PACKAGES) {
-        // Every setup script below this process must see the variable.
+        // Re-execute with the environment variable set, so that every setup script inherits it.
         let mut this = Command::new(env::current_exe().map_err(|error| error.to_string())?);
         this.env("ETCDD_SYSTEM_PACKAGES", "no");
         return run_command(this.arg("test").args(without(NO_SYSTEM_PACKAGES)));
@@ -83,7 +83,7 @@ impl<'a> TestRequest<'a> {
             let named = Vec::from_iter(named.filter(|name| word == *name || word == "all"));
             match word {
                 "--all-parts" => has_all_components = true,
-                // A failure never stops the remaining tests.
+                // Accepted and ignored, because a failure never stops the remaining tests anyway.
                 "--no-fail-fast" => {}
                 _ if word.starts_with('-') && names_suites => {
                     return Err(format!("unknown option {word}: put test options after --"));
@@ -140,7 +140,7 @@ impl<'a> TestRequest<'a> {
         SUITES.iter().filter(|suite| self.suites.contains(&suite.name))
     }
 
-    /// Fails if a name selects nothing, so that a typo among several names does not pass.
+    /// Fails if a name matches no test, so that a typo among several names is not overlooked.
     fn check_name(&self, name: &str) -> Result<(), String> {
         let mut arguments = vec![name];
         arguments.extend(self.test_arguments.iter().find(|word| **word == "--exact"));
@@ -156,7 +156,8 @@ impl<'a> TestRequest<'a> {
         format!("no test matches {name:?} in {}; --help lists the suites", self.suites.join(", "))
     }
 
-    /// Returns the title, the seconds and the result of each step that the request selects.
+    /// Runs the selected steps of a suite. Returns the title, duration in seconds and result of
+    /// each.
     fn run_suite(&self, suite: &Suite) -> Vec<(String, u64, Result<(), String>)> {
         let (mut results, mut has_tools) = (Vec::new(), false);
         for step in suite.steps {
@@ -181,8 +182,8 @@ impl<'a> TestRequest<'a> {
     }
 }
 
-/// Whether a word is a near miss of a suite's name, such as `feature` or `sim`. As a test name, it
-/// would run a few unrelated tests and pass.
+/// Whether a word is a near miss of a suite's name, such as `feature` or `sim`. If it were treated
+/// as a test name, it would run a few unrelated tests and pass.
 fn resembles_a_suite(word: &str) -> bool {
     let stem = |name: &str| name.trim_end_matches('s').replace('-', "");
     word == "sim" || SUITES.iter().any(|suite| stem(suite.name) == stem(word))

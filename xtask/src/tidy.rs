@@ -1,7 +1,7 @@
-//! Checks the rules of this workspace that the compiler does not know.
+//! `cargo xtask tidy`: checks the workspace's rules that the compiler cannot enforce.
 //!
-//! Each check is a module: it reads the [`Workspace`] and returns a [`Violation`] for each place
-//! that breaks its rule. Exceptions are rows of the check's own table, with a reason.
+//! Each check is a module that reads the [`Workspace`], and returns a [`Violation`] for each place
+//! that breaks its rule. A check lists its exceptions in its own table, each with a reason.
 
 mod circles;
 mod crate_roots;
@@ -84,7 +84,7 @@ mod tests {
         Ok(())
     }
 
-    /// Every check passes if there is nothing to read, so this test looks for known files.
+    /// Every check passes on an empty workspace, so this test verifies that known files are loaded.
     #[test]
     fn workspace_is_read() -> Result<(), Box<dyn Error>> {
         let workspace = Workspace::load()?;

@@ -1,8 +1,8 @@
-//! Shows where a request spends its instructions.
+//! `cargo xtask bench profile`: shows in which functions a request spends its CPU instructions.
 //!
-//! A member runs in valgrind's `callgrind`, which counts the instructions of every function. The
-//! result hardly depends on the machine and its load, because instructions are counted and not
-//! timed. It does not contain the instructions of the kernel.
+//! A member runs under valgrind's `callgrind`, which counts the instructions of every function.
+//! Because instructions are counted rather than timed, the result hardly depends on the machine or
+//! its load. Kernel instructions are not included.
 
 use std::collections::HashMap;
 use std::fs;
@@ -14,15 +14,15 @@ use harness::{MemberSetup, Process, READY_LINE};
 
 use crate::build::output;
 
-/// The timeout for the start of a member. Programs run slowly in valgrind.
+/// The startup timeout of the member, which runs slowly under valgrind.
 const START_MAX: Duration = Duration::from_secs(120);
 
 /// The duration of the measurement.
 const SECONDS: &str = "--seconds=20";
 
-/// The rows of the result, each with a part of a function's name or file. A row counts the
-/// instructions of that function and of all functions that it calls. An indented row is part of the
-/// nearest row above it that is indented less.
+/// The rows of the report: a label, and a substring of a function's name or file. A row counts the
+/// instructions of that function and of all functions that it calls. An indented row is included in
+/// the nearest less indented row above it.
 const ROWS: [(&str, &str); 15] = [
     ("a connection and its requests", "listen::serve::Door::serve::{{closure}}::{{closure}}"),
     ("  frames read, parsed, written", "<hyper::proto::h2::server::Server<T,S,B,E> as"),
@@ -47,7 +47,7 @@ const CALLS: [(&str, &[&str]); 2] = [
     ("copies", &["__memcpy", "__memmove"]),
 ];
 
-/// Profiles the programs in this folder.
+/// Profiles the binaries in `bin_dir`.
 pub(crate) fn run(bin_dir: &Path, arguments: &[String]) -> Result<(), String> {
     let load = arguments.first().map_or("put", String::as_str);
     let setup = MemberSetup::new("default");
@@ -64,7 +64,7 @@ pub(crate) fn run(bin_dir: &Path, arguments: &[String]) -> Result<(), String> {
     Ok(())
 }
 
-/// Puts the load on a member while instructions are counted. Returns the number of answered
+/// Runs the workload against a member while counting instructions. Returns the number of completed
 /// requests.
 fn measure(bin_dir: &Path, setup: &MemberSetup, counts: &Path, load: &str) -> Result<u64, String> {
     output(Command::new("valgrind").arg("--version"))
@@ -86,7 +86,7 @@ fn measure(bin_dir: &Path, setup: &MemberSetup, counts: &Path, load: &str) -> Re
     parse_request_count(&printed)
 }
 
-/// Starts the only member of a cluster, and writes the keys of the loads.
+/// Starts a single-member cluster, and writes the keys that the workloads use.
 fn start_filled(
     bin_dir: &Path,
     setup: &MemberSetup,
@@ -98,22 +98,21 @@ fn start_filled(
     Ok(member)
 }
 
-/// The command that sends a load to the member.
+/// Returns the load generator command that runs a workload against the member.
 fn load_command(bin_dir: &Path, setup: &MemberSetup, load: &str) -> Command {
     let mut command = Command::new(bin_dir.join("etcdd-load"));
     command.args([load, &format!("--endpoints={}", setup.client_url), "--keys=20000"]);
     command
 }
 
-/// The number of requests in the output of the generator. It includes the warm-up, because the
-/// counted events do.
+/// Parses the total number of requests from the load generator's output. The total includes the
+/// warm-up, because the instruction counts do too.
 fn parse_request_count(printed: &str) -> Result<u64, String> {
     let number = |field: &str| field.strip_suffix(" in all")?.parse().ok();
     printed.trim().split("; ").find_map(number).ok_or_else(|| printed.to_owned())
 }
 
-/// The instructions of each function, including those of the functions that it calls. The largest
-/// numbers come first.
+/// Returns the instruction count of each function, including its callees, largest first.
 fn inclusive_counts(counts: &Path) -> Result<Vec<(u64, String)>, String> {
     let mut annotate = Command::new("callgrind_annotate");
     let text =
@@ -125,10 +124,11 @@ fn inclusive_counts(counts: &Path) -> Result<Vec<(u64, String)>, String> {
     Ok(lines.collect())
 }
 
-/// Counts the calls of functions with these prefixes, except for calls among these functions.
+/// Counts the calls to functions whose names start with one of `functions`, except for calls that
+/// they make to each other.
 ///
-/// The file contains the name of a function only where it occurs first, and refers to it by a
-/// number afterwards. The line after a called function contains the number of calls.
+/// A callgrind file spells out a function's name only at its first occurrence, and refers to it by
+/// number afterwards. The line after a callee contains the number of calls.
 fn count_calls(counts: &str, functions: &[&str]) -> u64 {
     let mut is_counted = HashMap::new();
     let mut lookup = |number: &str| {

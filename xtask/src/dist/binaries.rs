@@ -1,4 +1,5 @@
-//! The three programs after their build, for the architecture of this machine or for another one.
+//! Inspects, runs and strips the built `etcdd`, `etcdctl` and `etcdutl` binaries, which may be
+//! cross-compiled for another architecture.
 
 use std::env;
 use std::fs::File;
@@ -8,11 +9,11 @@ use std::process::Command;
 
 use crate::build::{io_error, output, run_command, rustc};
 
-/// The packages and the names of their programs.
+/// The Cargo packages, and the names of their binaries.
 pub(crate) const BINARIES: [(&str, &str); 3] =
     [("etcdd", "etcdd"), ("etcdd-etcdctl", "etcdctl"), ("etcdd-etcdutl", "etcdutl")];
 
-/// The minor number of the oldest glibc that Rust supports: 2.17.
+/// The minor version of the oldest glibc that Rust supports, 2.17.
 pub(crate) const GLIBC_MIN: u32 = 17;
 
 static ARCHITECTURES: [Architecture; 2] = [
@@ -21,11 +22,11 @@ static ARCHITECTURES: [Architecture; 2] = [
 ];
 
 pub(crate) struct Architecture {
-    /// Its name in Go, Debian and images.
+    /// The name in Go, Debian and container images.
     pub(crate) name: &'static str,
-    /// Its name in Rust and QEMU.
+    /// The name in Rust and QEMU.
     processor: &'static str,
-    /// The field `e_machine` in the header of its programs.
+    /// The value of `e_machine` in the ELF header.
     elf_machine: u16,
 }
 
@@ -43,12 +44,13 @@ impl Architecture {
         self.processor != env::consts::ARCH
     }
 
-    /// Rust's name for Linux on it.
+    /// Returns the Rust target triple for Linux on this architecture.
     pub(crate) fn target(&self) -> String {
         format!("{}-unknown-linux-gnu", self.processor)
     }
 
-    /// The folder that stands for `/` when its programs look for their libraries.
+    /// Returns the root directory under which binaries of this architecture find their shared
+    /// libraries.
     pub(crate) fn sysroot(&self) -> PathBuf {
         if self.is_foreign() {
             format!("/usr/{}-linux-gnu", self.processor).into()
@@ -57,7 +59,8 @@ impl Architecture {
         }
     }
 
-    /// The words before a command that run it on this machine.
+    /// Returns the command prefix that runs a binary under QEMU. It is empty for the host's
+    /// architecture.
     pub(crate) fn emulator(&self) -> Vec<String> {
         let sysroot = self.sysroot().display().to_string();
         let prefix = [format!("qemu-{}", self.processor), "-L".to_owned(), sysroot];
@@ -78,7 +81,7 @@ pub(crate) struct BuiltBinaries {
 }
 
 impl BuiltBinaries {
-    /// The programs in a folder. The header of the server names their architecture.
+    /// Finds the binaries in `dir`, and detects their architecture from the server's ELF header.
     pub(super) fn find(dir: PathBuf) -> Result<Self, String> {
         let (server, mut header) = (dir.join("etcdd"), [0; 20]);
         let read = File::open(&server).and_then(|mut file| file.read_exact(&mut header));
@@ -93,24 +96,24 @@ impl BuiltBinaries {
         Ok(Self { dir, architecture })
     }
 
-    /// What a program prints for these arguments, which are separated by spaces.
+    /// Runs a binary with space-separated arguments, and returns its stdout.
     pub(crate) fn output(&self, binary: &str, arguments: &str) -> Result<String, String> {
         output(self.command(&[], binary).args(arguments.split_whitespace()))
     }
 
-    /// The paths of a program's shared libraries and of its dynamic linker, below the
-    /// [root](Architecture::sysroot).
+    /// Returns the paths of a binary's shared libraries and dynamic linker, relative to the
+    /// [sysroot](Architecture::sysroot).
     pub(crate) fn libraries(&self, binary: &str) -> Result<Vec<String>, String> {
         let listed = output(&mut self.command(&["LD_TRACE_LOADED_OBJECTS=1"], binary))?;
         let paths = listed.lines().filter_map(|line| {
-            // A line is `NAME => PATH (ADDRESS)` or `PATH (ADDRESS)`. The library that the kernel
-            // provides has no path.
+            // A line is `NAME => PATH (ADDRESS)` or `PATH (ADDRESS)`. The kernel's vDSO has no
+            // path.
             line.split_whitespace().find_map(|word| word.strip_prefix('/')).map(str::to_owned)
         });
         Ok(paths.collect())
     }
 
-    /// The minor number of the oldest glibc with which all programs run.
+    /// Returns the minor version of the oldest glibc on which all the binaries run.
     pub(crate) fn glibc_minor(&self) -> Result<u32, String> {
         let paths = BINARIES.map(|(_, binary)| self.dir.join(binary));
         let listed = output(Command::new("readelf").arg("--version-info").args(paths))?;
@@ -119,15 +122,15 @@ impl BuiltBinaries {
         minors.max().ok_or_else(|| "the programs name no version of glibc".to_owned())
     }
 
-    /// Whether a program needs the C++ library, as RocksDB does.
+    /// Whether any binary links the C++ standard library, as it does with RocksDB.
     pub(crate) fn needs_libstdcxx(&self) -> Result<bool, String> {
         let paths = BINARIES.map(|(_, binary)| self.dir.join(binary));
         Ok(output(Command::new("readelf").arg("--dynamic").args(paths))?.contains("[libstdc++.so"))
     }
 
-    /// Copies a program without its line tables, which are most of it. The names of functions stay.
-    /// The tables go into a file `PROGRAM.debug` in the folder `debug_dir`. Backtraces and profiles
-    /// use that file if it lies beside the program.
+    /// Copies a binary without its debug information, which is most of its size. Function names are
+    /// retained. If `debug_dir` is given, the debug information is saved there as `BINARY.debug`.
+    /// Backtraces and profilers use that file if it is next to the binary.
     pub(crate) fn copy_stripped(
         &self,
         binary: &str,
@@ -143,11 +146,11 @@ impl BuiltBinaries {
         run_command(strip.arg("--strip-debug").arg(&source).arg(to))
     }
 
-    /// The command that runs a program with only these variables.
+    /// Returns a command that runs a binary with only `env_vars` and `PATH` in its environment.
     fn command(&self, env_vars: &[&str], binary: &str) -> Command {
         let mut command = Command::new("env");
         if self.architecture.is_foreign() {
-            // The variables must not reach the emulator itself.
+            // The environment variables must not affect the emulator itself.
             command.args(self.architecture.emulator());
             command.args(env_vars.iter().flat_map(|variable| ["-E", variable]));
         } else {
@@ -159,7 +162,8 @@ impl BuiltBinaries {
     }
 }
 
-/// Rust's `objcopy` knows all architectures, and that of the machine only its own.
+/// Returns an `objcopy` command. Rust's is preferred because it supports all architectures, while
+/// the system's supports only the host's.
 fn objcopy() -> Result<Command, String> {
     let printed = output(rustc().args(["--print=sysroot", "--print=target-libdir"]))?;
     let (sysroot, libraries) = printed.trim().split_once('\n').unwrap_or_default();
@@ -168,7 +172,7 @@ fn objcopy() -> Result<Command, String> {
         return Ok(Command::new("objcopy"));
     }
     let mut objcopy = Command::new(bundled);
-    // It does not find the compiler's LLVM by itself.
+    // `rust-objcopy` does not find the compiler's LLVM library by itself.
     objcopy.env("LD_LIBRARY_PATH", Path::new(sysroot).join("lib"));
     Ok(objcopy)
 }

@@ -1,4 +1,5 @@
-//! The licences of the libraries in the programs. Most of them require that their text goes along.
+//! Collects the licenses of the libraries linked into the binaries. Most licenses require their
+//! text to be distributed with the software.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -13,13 +14,13 @@ use crate::build::{copy, io_error, output, read, workspace_root, write};
 
 pub(crate) const SUMMARY: &str = "write only the license files, with the options of dist";
 
-/// The name of the file in archives, images and packages.
+/// The name of the generated file in archives, images and packages.
 pub(crate) const FILE: &str = "THIRD-PARTY-LICENSES";
 
-/// How the names of licence files begin.
+/// The file name prefixes of license files.
 const LICENSE_PREFIXES: [&str; 5] = ["COPYING", "COPYRIGHT", "LICENCE", "LICENSE", "NOTICE"];
 
-/// The bundle of the console's pages. It ends with the licences of its libraries.
+/// The web console's JavaScript bundle, which ends with the licenses of its libraries.
 const BUNDLE: &str = "crates/api/console/assets/console.js";
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
@@ -28,7 +29,8 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     copy(&workspace_root().join("LICENSE"), &options.output)
 }
 
-/// Lists the libraries with their licences, and then each text with the libraries that have it.
+/// Returns the content of [`FILE`]: the libraries and their licenses, followed by each license text
+/// with the libraries that use it.
 pub(crate) fn text(options: &Options, architecture: &Architecture) -> Result<String, String> {
     let mut tree = Command::new(env!("CARGO"));
     tree.args(["tree", "--quiet", "--edges=normal,no-proc-macro", "--prefix=none", "--target"]);
@@ -64,7 +66,7 @@ pub(crate) fn text(options: &Options, architecture: &Architecture) -> Result<Str
     Ok(list)
 }
 
-/// The licence files of a package, also those of the C code that it contains.
+/// Finds the license files of a package, including those of vendored C code.
 fn license_files(package: &Path) -> Result<Vec<PathBuf>, String> {
     let (mut files, mut dirs) = (Vec::new(), vec![package.to_owned()]);
     while let Some(dir) = dirs.pop() {

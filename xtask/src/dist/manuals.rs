@@ -1,4 +1,4 @@
-//! Manual pages and completion scripts. The programs themselves supply their texts.
+//! Generates man pages and shell completion scripts from the output of the built binaries.
 
 use harness::help;
 
@@ -7,7 +7,7 @@ use super::options::VERSION;
 
 const SHELLS: [&str; 4] = ["bash", "fish", "powershell", "zsh"];
 
-/// Each shell with its script. The server has none.
+/// Returns the completion script for each shell. The server has none.
 pub(crate) fn completions(
     binaries: &BuiltBinaries,
     binary: &str,
@@ -17,7 +17,7 @@ pub(crate) fn completions(
     shells.map(script).collect()
 }
 
-/// A page for `man`, with the help of each command.
+/// Returns a man page with the help text of each command.
 pub(crate) fn manual_page(binaries: &BuiltBinaries, binary: &str) -> Result<String, String> {
     let purpose = match binary {
         "etcdctl" => "the client of etcd and etcdd",
@@ -37,7 +37,7 @@ pub(crate) fn manual_page(binaries: &BuiltBinaries, binary: &str) -> Result<Stri
         _ => help::subcommands(&binaries.output(binary, "--help")?, "").rev().collect(),
     };
     while let Some(command) = pending.pop() {
-        // The command `options` is the help of the flags that all commands accept.
+        // The `options` command itself prints the help for the global flags.
         let help_flag = if command == "options" { "" } else { " --help" };
         let text = binaries.output(binary, &format!("{command}{help_flag}"))?;
         pending.extend(help::subcommands(&text, &command).rev());
@@ -47,10 +47,10 @@ pub(crate) fn manual_page(binaries: &BuiltBinaries, binary: &str) -> Result<Stri
     Ok(page + ".SH SEE ALSO\nThe manual is in /usr/share/doc/etcdd, or beside the programs.\n")
 }
 
-/// A text that `man` shows as it is.
+/// Escapes text so that `man` displays it unchanged.
 fn verbatim(text: &str) -> String {
     let escaped = text.replace('\\', "\\e").replace('-', "\\-").replace('\'', "\\(aq");
-    // A line that begins with a dot would be a request.
+    // Without `\&`, roff would treat a line that starts with a dot as a request.
     let lines = escaped.trim_end().lines().map(|line| format!("\\&{line}\n"));
     format!(".nf\n{}.fi\n", lines.collect::<String>())
 }

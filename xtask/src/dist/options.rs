@@ -1,4 +1,5 @@
-//! The options of the tasks `dist`, `image` and `packages`, and the build that they choose.
+//! Parses the options of the `dist`, `image` and `packages` tasks, and builds the binaries
+//! accordingly.
 
 use std::env;
 use std::path::{self, Path, PathBuf};
@@ -7,22 +8,23 @@ use std::process::Command;
 use super::binaries::{Architecture, BINARIES, BuiltBinaries, GLIBC_MIN};
 use crate::build::{git, io_error, metadata, output, run_command, rustc, target};
 
-/// The version of etcdd, which all packages of the workspace have.
+/// The version of etcdd, which all workspace packages share.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The Cargo profile of archives, images, packages and benchmarks.
+/// The Cargo profile for archives, images, packages and benchmarks.
 pub(crate) const PROFILE: &str = "optimized";
 
 pub(crate) struct Options {
     pub(super) architecture: &'static Architecture,
-    /// Whether the C compiler of this machine builds, so that the programs need its glibc.
+    /// Whether to use the host's C compiler instead of Zig's. The binaries then require the host's
+    /// glibc version.
     is_native: bool,
     profile: String,
     /// Features to enable in addition to the defaults, separated by commas.
     features: String,
-    /// The folder with the programs. If it is `None`, they are built.
+    /// A directory with prebuilt binaries. If it is `None`, the binaries are built.
     prebuilt_dir: Option<PathBuf>,
-    /// The folder for the result.
+    /// The output directory.
     pub(crate) output: PathBuf,
 }
 
@@ -36,7 +38,8 @@ impl Options {
             prebuilt_dir: None,
             output: target()?.join("dist"),
         };
-        // Commands run in the root of the workspace, and the caller may be in another folder.
+        // Make paths absolute, because commands run in the workspace root, not the caller's
+        // directory.
         let absolute = |path| {
             path::absolute(path).map_err(|error| io_error("finding", Path::new(path), &error))
         };
@@ -51,7 +54,7 @@ impl Options {
                 _ => return Err(format!("unknown argument {argument}; `cargo xtask` lists them")),
             }
         }
-        // RocksDB is built with the C++ compiler of this machine, and needs its libstdc++.
+        // RocksDB is built with the host's C++ compiler, and needs the host's libstdc++.
         let needs_cxx = |feature: &str| feature == "parts" || feature.ends_with("-rocksdb");
         options.is_native |= options.features.split(',').any(needs_cxx);
         if options.is_native && options.architecture.is_foreign() && options.prebuilt_dir.is_none()
@@ -61,12 +64,12 @@ impl Options {
         Ok(options)
     }
 
-    /// The programs. Builds them if no folder was given.
+    /// Returns the binaries, building them unless `--binaries` was given.
     pub(crate) fn binaries(&self) -> Result<BuiltBinaries, String> {
         if let Some(dir) = &self.prebuilt_dir {
             return BuiltBinaries::find(dir.clone());
         }
-        // This is checked first, because the build takes long.
+        // Do this first, so that a failure is reported before the slow build.
         self.architecture.install_emulator()?;
         let mut bin_dir = target()?;
         let mut build = if self.is_native {
@@ -77,7 +80,7 @@ impl Options {
             bin_dir.push(self.architecture.target());
             zig_build(self.architecture)?
         };
-        // Zig would remove the names of functions together with the debug information.
+        // Zig would strip function names along with the debug information.
         build.args(BINARIES.map(|(package, _)| {
             format!("--config=profile.{}.package.{package}.strip=\"none\"", self.profile)
         }));
@@ -97,12 +100,13 @@ impl Options {
         Ok(binaries)
     }
 
-    /// The arguments for Cargo that choose the packages and their features. One build of all three
-    /// compiles each library once.
+    /// Returns the Cargo arguments that select the packages and their features. Building all three
+    /// packages together compiles each library only once.
     pub(crate) fn cargo_selection(&self) -> Result<Vec<String>, String> {
         let mut arguments = Vec::from(BINARIES.map(|(package, _)| format!("--package={package}")));
         let packages = metadata()?.packages;
-        // Those who use a release cannot add features, and the chart accepts each kind of bucket.
+        // Always include Azure and GCS: users of a release cannot add features, and the Helm chart
+        // accepts every kind of bucket.
         let features = self.features.split(',').chain(["azure", "gcs"]);
         for feature in features.filter(|feature| !feature.is_empty()) {
             // Not every package has every feature.
@@ -122,7 +126,7 @@ impl Options {
     }
 }
 
-/// The command that builds with Zig's C compiler, which links against any version of glibc.
+/// Returns a build command that uses Zig's C compiler, which can link against any glibc version.
 fn zig_build(architecture: &Architecture) -> Result<Command, String> {
     let installed = run_command(Command::new("packaging/setup").arg("zig"));
     installed.map_err(|error| format!("{error}; --native builds without Zig"))?;

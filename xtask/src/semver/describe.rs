@@ -1,4 +1,5 @@
-//! The facts about each kind of item on which programs can rely.
+//! Builds the API listing: for each kind of item, the facts that downstream code can rely on, such
+//! as signatures, fields and trait implementations.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -8,11 +9,11 @@ use super::index::{Definition, ItemIndex};
 use super::listing::{ApiListing, IMPLEMENTS, REQUIRES};
 use super::syntax::SignatureWriter;
 
-/// Traits of the compiler that stable Rust cannot name.
+/// Compiler traits that stable Rust cannot name.
 const UNSTABLE_TRAITS: [&str; 4] = ["Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"];
 
-/// Describes the roots of the index, and all items of the workspace that they lead to. Also returns
-/// the libraries that the descriptions mention, each after the crate that uses it.
+/// Describes the roots of the index, and all workspace items reachable from them. Also returns the
+/// third-party libraries that the descriptions mention, as `(crate, library)` pairs.
 pub(super) fn describe<'a>(index: &'a ItemIndex<'a>) -> (ApiListing, BTreeSet<(&'a str, &'a str)>) {
     let (mut listing, mut libraries) = (ApiListing::default(), BTreeSet::new());
     for (path, module, id) in &index.foreign_reexports {
@@ -42,7 +43,8 @@ pub(super) fn describe<'a>(index: &'a ItemIndex<'a>) -> (ApiListing, BTreeSet<(&
         libraries.append(&mut writer.libraries);
         implementations.append(&mut writer.implementations);
     }
-    // `impl From<Internal> for Offered` gives a program no `Internal`, so it does not expose it.
+    // List a trait implementation only if all its types are reachable. `impl From<Internal> for
+    // Public` gives users no way to get an `Internal`, so it does not expose that type.
     for (needs, facts) in implementations {
         if needs.iter().all(|needed| done.contains(&needed.key())) {
             let name = index.paths(needs[0]).swap_remove(0).path;
@@ -100,7 +102,7 @@ enum Fields<'a> {
     },
 }
 
-/// The type of each public field, and the list of all fields if a program can write a literal.
+/// Returns the type of each public field, and the full field list if users can write a literal.
 fn field_facts(
     writer: &mut SignatureWriter<'_>,
     owner: &str,
@@ -158,10 +160,11 @@ fn trait_facts(writer: &mut SignatureWriter<'_>, found: &Trait) -> Vec<String> {
     facts
 }
 
-/// The facts about the members of an inherent `impl`. Those of a trait's go to the writer.
+/// Returns the facts about the members of an inherent `impl`. The facts of a trait `impl` are
+/// stored in the writer instead.
 fn impl_facts(writer: &mut SignatureWriter<'_>, block: &Item) -> Vec<String> {
     let ItemEnum::Impl(block) = &block.inner else { return Vec::new() };
-    // An implementation for all types with a bound follows from the other facts.
+    // A blanket implementation follows from the other facts.
     if block.blanket_impl.is_some() || block.is_negative {
         return Vec::new();
     }
@@ -185,9 +188,10 @@ fn impl_facts(writer: &mut SignatureWriter<'_>, block: &Item) -> Vec<String> {
     Vec::new()
 }
 
-/// The facts about an item that contains no other items.
+/// Returns the facts about an item that contains no other items.
 fn member_facts(writer: &mut SignatureWriter<'_>, prefix: &str, item: &Item) -> Vec<String> {
-    // The listing has the name of a free item already, and this name may be an alias.
+    // Omit the name of a top-level item: the listing already has its path, and `item` may carry
+    // another name if that path is an alias.
     let name = if item.id == writer.subject.item.id { "_" } else { name(item) };
     let fact = match &item.inner {
         ItemEnum::StructField(type_) => format!("{prefix}{name}: {}", writer.type_(type_)),

@@ -6,7 +6,7 @@ use rustdoc_types::{Crate, Id, Item, ItemEnum, ItemKind, Type};
 
 use super::listing::ApiListing;
 
-/// An item in the crate that defines it. IDs in the item are valid only in this crate.
+/// An item, and the crate that defines it. IDs in the item are valid only within that crate.
 #[derive(Clone, Copy)]
 pub(super) struct Definition<'a> {
     pub(super) owner: &'a Crate,
@@ -23,7 +23,7 @@ impl<'a> Definition<'a> {
     }
 }
 
-/// A path by which a program can name an item.
+/// A path by which downstream code can name an item.
 #[derive(Clone)]
 pub(super) struct PublicPath {
     pub(super) path: String,
@@ -34,12 +34,14 @@ pub(super) struct PublicPath {
 pub(super) struct ItemIndex<'a> {
     public_crates: &'a [&'a str],
     released: &'a ApiListing,
-    /// Other crates refer to an item by the path of its definition, which may be private.
+    /// All items by definition path. Other crates refer to an item by that path, even if it is
+    /// private.
     definitions: HashMap<(&'a [String], ItemKind), Definition<'a>>,
     paths: HashMap<(&'a str, Id), Vec<PublicPath>>,
-    /// The items of the offered crates, and those that the release has described.
+    /// The items of the public crates, and those that the last release's listing describes.
     pub(super) roots: Vec<Definition<'a>>,
-    /// The offered crates' re-exports from libraries: the path, and the crate and ID that it uses.
+    /// The public crates' re-exports of third-party items: the exported path, the exporting module,
+    /// and the item's ID.
     pub(super) foreign_reexports: Vec<(String, Definition<'a>, Id)>,
 }
 
@@ -68,7 +70,7 @@ impl<'a> ItemIndex<'a> {
         index
     }
 
-    /// Records the path of an item, or those of all items in a module.
+    /// Records the path of an item. For a module, records the paths of all items in it.
     fn add(&mut self, path: &str, named: Definition<'a>) {
         let ItemEnum::Module(module) = &named.item.inner else {
             let target = self.resolve_alias(named);
@@ -97,7 +99,8 @@ impl<'a> ItemIndex<'a> {
         }
     }
 
-    /// The definition of an item that `user` refers to, unless it belongs to a library.
+    /// Returns the definition of an item that the crate `user` refers to, or `None` for a
+    /// third-party item.
     pub(super) fn find(&self, user: &'a Crate, id: Id) -> Option<Definition<'a>> {
         if let Some(item) = user.index.get(&id).filter(|item| item.crate_id == 0) {
             return Some(Definition { owner: user, item });
@@ -118,8 +121,8 @@ impl<'a> ItemIndex<'a> {
         named
     }
 
-    /// The paths of an item that are promised. The first one is its name in the listing. That is
-    /// the name of the release if possible, so that a rename with an alias changes no fact.
+    /// Returns the stable paths of an item. The first one is its name in the listing. It is the
+    /// released path if possible, so that a rename that leaves an alias changes no fact.
     pub(super) fn paths(&self, definition: Definition<'a>) -> Vec<PublicPath> {
         let own_prefix = format!("{}::", definition.crate_name());
         let mut paths = self.paths.get(&definition.key()).cloned().unwrap_or_default();
@@ -131,7 +134,7 @@ impl<'a> ItemIndex<'a> {
             (is_new, *is_type_alias, !path.starts_with(&own_prefix), path.clone())
         });
         if paths.is_empty() {
-            // A signature can mention a type that no program can name.
+            // A signature can mention a type that downstream code cannot name.
             let path = own_prefix + definition.item.name.as_deref().unwrap_or_default();
             paths.push(PublicPath { path, is_type_alias: true });
         }

@@ -1,15 +1,17 @@
-//! The facts of an API, their text form, and their comparison.
+//! An API listing: for each item, the facts that downstream code can rely on, such as signatures
+//! and trait implementations. This module parses, prints and compares listings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// Begins the fact that a type implements a trait. These facts share one line of the text.
+/// The prefix of a fact that a type implements a trait. In the text form, these facts share one
+/// line.
 pub(super) const IMPLEMENTS: &str = "implements ";
-/// Begins the fact that each implementation of a trait must define an item. This is the only fact
-/// that is a break when it is added, and none when it is removed.
+/// The prefix of a fact that implementors of a trait must define an item. Unlike all other facts,
+/// adding one is a breaking change, and removing one is not.
 pub(super) const REQUIRES: &str = "requires ";
 
-/// The facts about each item, by the item's path.
+/// The facts about each item, keyed by the item's path.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct ApiListing(BTreeMap<String, BTreeSet<String>>);
 
@@ -45,13 +47,13 @@ impl ApiListing {
         self.0.get(path).is_some_and(|facts| facts.contains(fact))
     }
 
-    /// Whether an item is described under this path, which is then not just another name for it.
+    /// Whether `path` is the primary name of an item, rather than an alias for another path.
     pub(super) fn describes(&self, path: &str) -> bool {
         self.0.get(path).is_some_and(|facts| !facts.iter().any(|fact| fact.starts_with("= ")))
     }
 
-    /// One report for each item that programs cannot use as in `old`. It shows the lost facts with
-    /// `-`, and the added ones with `+`.
+    /// Returns a report for each item that has changed incompatibly since `old`. A report marks
+    /// lost facts with `-`, and added facts with `+`.
     pub(super) fn breaking_changes(&self, old: &Self) -> Vec<String> {
         let report = |(path, old): (&String, &BTreeSet<String>)| {
             let Some(new) = self.0.get(path) else { return Some(format!("{path} is removed")) };
@@ -64,7 +66,7 @@ impl ApiListing {
         old.0.iter().filter_map(report).collect()
     }
 
-    /// One report for each item that has gained facts since `old`, although no `public_crates` crate
+    /// Returns a report for each item that has gained facts since `old`, although no public crate
     /// exports it. Trait implementations do not count, because a `derive` cannot be hidden.
     pub(super) fn leaks(&self, old: &Self, public_crates: &[&str]) -> Vec<String> {
         // A path of one segment is a crate, with its features or its version.

@@ -1,5 +1,5 @@
-//! Writes types and signatures as text that is equal for equal meanings, and collects the items
-//! that they mention.
+//! Renders types and signatures in a canonical form, so that equivalent declarations produce the
+//! same text, and collects the items that they mention.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,15 +13,15 @@ use super::index::{Definition, ItemIndex};
 
 pub(super) struct SignatureWriter<'a> {
     index: &'a ItemIndex<'a>,
-    /// The item that is described.
+    /// The item being described.
     pub(super) subject: Definition<'a>,
     /// The item that is written as `Self`.
     pub(super) self_type: Definition<'a>,
     pub(super) mentioned: Vec<Definition<'a>>,
-    /// For each implementation of a trait, the items in its header, and its facts. The first item
-    /// is the one that the facts belong to.
+    /// For each trait implementation, the items in its header, and its facts. The facts belong to
+    /// the first of those items.
     pub(super) implementations: Vec<(Vec<Definition<'a>>, Vec<String>)>,
-    /// The mentioned libraries, each after the name of the subject's crate.
+    /// The third-party libraries mentioned so far, as `(subject's crate, library)` pairs.
     pub(super) libraries: BTreeSet<(&'a str, &'a str)>,
 }
 
@@ -31,13 +31,14 @@ impl<'a> SignatureWriter<'a> {
         Self { index, subject, self_type: subject, mentioned, implementations, libraries }
     }
 
-    /// The public ones among these items of the subject's crate.
+    /// Looks up `ids` in the subject's crate, skipping private items.
     pub(super) fn items<'i>(&self, ids: impl IntoIterator<Item = &'i Id>) -> Vec<&'a Item> {
         ids.into_iter().filter_map(|id| self.subject.owner.index.get(id)).collect()
     }
 
-    /// Begins an `impl` for a type. Rustdoc also lists it with the other types in its header, but
-    /// only with those of the same crate. So it belongs to its own type wherever it is found.
+    /// Starts rendering an `impl` for `type_`. Rustdoc also lists an `impl` under the other types
+    /// in its header, but only within the same crate. For consistency, it is always attributed to
+    /// its self type.
     pub(super) fn begin_impl(&mut self, type_: &Type) {
         let found = match type_ {
             Type::ResolvedPath(path) => self.index.find(self.subject.owner, path.id),
@@ -57,7 +58,7 @@ impl<'a> SignatureWriter<'a> {
         }
         let Some(summary) = self.subject.owner.paths.get(&id) else { return "private".to_owned() };
         let path: Vec<&str> = summary.path.iter().map(String::as_str).collect();
-        // The private modules of the standard library differ between versions of Rust.
+        // Omit the standard library's private modules, which differ between Rust versions.
         match path[..] {
             ["alloc" | "core" | "std", "io", .., name] => format!("io::{name}"),
             ["alloc" | "core" | "std", .., name] => name.to_owned(),
@@ -111,7 +112,7 @@ impl<'a> SignatureWriter<'a> {
         )
     }
 
-    /// The bounds after a colon, or nothing if there are none.
+    /// Renders bounds with a leading colon, or an empty string if there are none.
     pub(super) fn bounds(&mut self, bounds: &[GenericBound]) -> String {
         let bounds = join_bounds(bounds.iter().map(|bound| match bound {
             GenericBound::TraitBound { trait_, modifier, .. } => {
@@ -123,7 +124,7 @@ impl<'a> SignatureWriter<'a> {
         enclose(": ", &bounds, "")
     }
 
-    /// The parameters in angle brackets, with the bounds that they have there or after `where`.
+    /// Renders generic parameters in angle brackets, merging `where` clauses into their bounds.
     pub(super) fn generics(&mut self, generics: &Generics) -> String {
         let mut clauses: BTreeMap<String, Vec<GenericBound>> = BTreeMap::new();
         let outliving =
@@ -143,7 +144,7 @@ impl<'a> SignatureWriter<'a> {
         let mut items = Vec::new();
         for GenericParamDef { name, kind } in &generics.params {
             let (bounds, end) = match kind {
-                // An `impl Trait` in an argument, which the signature shows.
+                // An `impl Trait` argument, which the signature already shows.
                 GenericParamDefKind::Type { is_synthetic: true, .. } => continue,
                 GenericParamDefKind::Type { bounds, default, .. } => (
                     bounds.clone(),
@@ -211,7 +212,7 @@ fn keyword(is_present: bool, word: &str) -> &str {
     if is_present { word } else { "" }
 }
 
-/// The text between `open` and `close`, or nothing if it is empty.
+/// Wraps `text` in `open` and `close`, or returns an empty string if `text` is empty.
 fn enclose(open: &str, text: &str, close: &str) -> String {
     if text.is_empty() { String::new() } else { format!("{open}{text}{close}") }
 }

@@ -1,8 +1,9 @@
-//! Each kind of break is found, also in a crate that is only mentioned, and other changes pass.
+//! Tests that each kind of breaking change is detected, even in an internal crate that a public
+//! crate only mentions, and that compatible changes pass.
 
 use super::*;
 
-/// A release and a change of it. Each defines `A`, and `pub` is added after each `^`.
+/// Pairs of released and changed source code. Each defines `A`, and `^` stands for `pub`.
 const BREAKS: [(&str, &str); 20] = [
     ("^struct A; impl A { ^fn f() {} }", "^struct A;"),
     ("^struct A; impl A { ^fn f(_: u8) {} }", "^struct A; impl A { ^fn f(_: u16) {} }"),
@@ -37,7 +38,8 @@ const COMPATIBLE: [(&str, &str); 8] = [
     ("^struct A; ^enum Unmentioned { X }", "^struct A;"),
 ];
 
-/// Additions to an internal crate, and the addition's name in the report if it leaks.
+/// Additions to an internal crate: the old code, the new code, and the text expected in the report
+/// if the addition leaks into the API.
 const ADDITIONS: [(&str, &str, Option<&str>); 7] = [
     ("^struct A;", "^struct A; impl A { ^fn f() {} }", Some("fn f")),
     ("^struct A;", "^struct A; impl A { #[doc(hidden)] ^fn f(_: B) {} } ^struct B;", None),
@@ -48,7 +50,8 @@ const ADDITIONS: [(&str, &str, Option<&str>); 7] = [
     ("^struct A { a: u8 }", "^struct A { a: u8, #[doc(hidden)] ^b: u8 }", None),
 ];
 
-/// Lists a crate `offered` that mentions the `A` of each sample, which is a module of `internal`.
+/// Compiles each sample as a module of a crate `internal`, and lists the API of a crate `offered`
+/// that mentions each sample's `A`.
 fn list(samples: Vec<&str>, released: &ApiListing) -> ApiListing {
     let (mut internal, mut offered) = (String::new(), String::new());
     for (number, sample) in samples.iter().enumerate() {

@@ -22,11 +22,12 @@ pub(crate) struct Tests {
     /// The value of `--test`. Without it, Cargo runs the default targets of the packages.
     pub(crate) target: Option<&'static str>,
     pub(crate) filter: Filter,
-    /// The binaries that the tests start, and what else they need.
+    /// The server build that the tests start, and the environment that they run in.
     pub(crate) server: Option<(ServerBuild, Environment)>,
 }
 
-/// Divides a target among suites, by substrings of the test names. `^` is the start of a name.
+/// Splits a test target among suites, by substrings of the test names. `^` anchors a pattern to the
+/// start of a name.
 #[derive(Clone, Copy)]
 pub(crate) enum Filter {
     All,
@@ -41,7 +42,7 @@ pub(crate) enum Filter {
 pub(crate) enum Environment {
     /// Several tests at a time, with temporary files in memory.
     Parallel,
-    /// One test at a time, on the disk.
+    /// One test at a time, with temporary files on disk.
     Serial,
     /// One test at a time, with a Docker engine.
     Docker(Artifacts),
@@ -58,7 +59,8 @@ impl Step {
         }
     }
 
-    /// Whether the step runs with these test names and options. A name also selects a check.
+    /// Whether the test names and options in `arguments` select this step. For a check or a driver,
+    /// names are matched against its title.
     pub(super) fn is_selected(&self, arguments: &[&str]) -> Result<bool, String> {
         let names = names(arguments);
         let is_skipped = |title: &str| {
@@ -78,7 +80,7 @@ impl Step {
         })
     }
 
-    /// Runs the step. Its tests may use only these tools.
+    /// Runs the step. Its tests may use only the external tools listed in `tools`.
     pub(super) fn run(&self, tools: &str, arguments: &[&str]) -> Result<(), String> {
         match self {
             Self::Tests(tests) => tests.run(tools, arguments),
@@ -104,7 +106,7 @@ impl Tests {
             command.arg("--exact").args(tests);
         }
         let Some((binaries, environment)) = self.server else { return in_parallel(&mut command) };
-        // Cargo runs the tests in another directory.
+        // Make the path absolute, because Cargo runs the tests in another directory.
         let server = match env::var_os("ETCDD_BIN") {
             Some(server) => {
                 std::path::absolute(server).map_err(|error| format!("ETCDD_BIN: {error}"))?
@@ -131,7 +133,8 @@ impl Tests {
         command
     }
 
-    /// The names of the tests that these arguments select, in any suite.
+    /// Returns the names of the target's tests that `arguments` select, regardless of the suite's
+    /// filter.
     fn list(&self, arguments: &[&str]) -> Result<Vec<String>, String> {
         let arguments = arguments.iter().filter(|word| **word != "--list");
         let listed = output(self.command().arg("--list").args(arguments))?;
@@ -168,14 +171,14 @@ fn in_parallel(command: &mut Command) -> Result<(), String> {
     let scratch = ScratchDir::new();
     command.envs(scratch.iter().map(|scratch| ("TMPDIR", scratch.path())));
     if env::var_os("RUST_TEST_THREADS").is_none() {
-        // The tests often wait for timers.
+        // Use more threads than cores, because the tests often wait for timers.
         let threads = available_parallelism().map_or(1, usize::from) + 2;
         command.env("RUST_TEST_THREADS", threads.to_string());
     }
     run_command(command)
 }
 
-/// The test names among the arguments of a test executable.
+/// Returns the test names among the arguments of a test executable.
 pub(super) fn names<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
     const WITH_VALUE: [&str; 5] = ["--color", "--format", "--logfile", "--skip", "--test-threads"];
     let pairs = [""].iter().chain(arguments).zip(arguments);

@@ -1,5 +1,5 @@
-//! The test suites. Each must end within 30 minutes on two cores, and `cargo xtask tidy` checks
-//! that they cover every test.
+//! Defines the test suites. Each must finish within 30 minutes on two cores, and `cargo xtask tidy`
+//! checks that together they cover every test.
 
 use std::process::Command;
 
@@ -52,13 +52,13 @@ const ECOSYSTEM: &[&str] = &[
 const CHAOS: &[&str] =
     &["cgroups::", "chaos::", "disk_full::", "floods::", "power_cuts::", "slow_links::"];
 
-/// Black-box tests that run earlier releases. Building those takes minutes each.
+/// Black-box tests that run earlier releases, each of which takes minutes to build.
 const UPGRADES: &[&str] = &["^upgrade::", "older_members", "release_0_1_", "the_last_release"];
 
 /// Black-box tests that compare disaster recovery with etcd's.
 const RUNBOOKS: &[&str] = &["^runbooks::"];
 
-/// Container tests of what a release ships.
+/// Container tests of the release artifacts.
 const PACKAGING: &[&str] = &["compose::", "dockerfile::", "packages::"];
 
 /// Container tests that need a server with optional components.
@@ -237,12 +237,12 @@ pub(crate) const SUITES: &[Suite] = &[
     },
 ];
 
-/// Tests that start no separately built server.
+/// Returns a step for tests that start no separately built server.
 const fn crates(selection: PackageSet, target: Option<&'static str>) -> Step {
     Step::Tests(Tests { selection, target, filter: All, server: None })
 }
 
-/// Tests in `integration/tests`.
+/// Returns a step for a test target in `integration/tests`.
 const fn integration(
     target: &'static str,
     filter: Filter,
@@ -253,7 +253,8 @@ const fn integration(
     Step::Tests(Tests { selection: PackageSet::DRIVERS, target, filter, server })
 }
 
-/// Together, the seeds of all suites have most kinds of setups, faults and operator steps.
+/// Returns a command for a short nemesis run. Together, the seeds of all suites cover most kinds of
+/// setups, faults and operator steps.
 fn nemesis(binaries: ServerBuild, seeds: &str) -> Result<Command, String> {
     nemesis::command(binaries, &["--rounds=2", "--jobs=2", "--seeds", seeds])
 }
@@ -263,7 +264,7 @@ fn api_server_parity() -> Result<Command, String> {
     nemesis::command(Release, &cases)
 }
 
-/// The seeds are fixed, so that only a change of the code can cause a failure.
+/// Runs the simulator with fixed seeds, so that only a code change can cause a failure.
 fn simulations() -> Result<(), String> {
     let runs = [
         "--first 1 --runs 2000",
@@ -276,7 +277,7 @@ fn simulations() -> Result<(), String> {
     runs.iter().try_for_each(|run| sim::run(&Vec::from_iter(run.split(' ').map(String::from))))
 }
 
-/// `integration/custom` is outside the workspace, like a user's project.
+/// Lints and tests `integration/custom`, which is outside the workspace, like a user's project.
 fn custom_server() -> Result<(), String> {
     let project = "--locked --manifest-path=integration/custom/Cargo.toml";
     for command in
@@ -292,7 +293,8 @@ fn documentation() -> Result<(), String> {
     run_command(cargo(command).env("RUSTDOCFLAGS", "-D warnings"))
 }
 
-/// The load generator uses the unoptimized server, for which the budgets are recorded.
+/// Returns a load generator command. It uses the unoptimized server, for which the budgets are
+/// recorded.
 fn load(arguments: &[&str]) -> Result<Command, String> {
     let directory = Debug.build()?;
     run_command(&mut PackageSet::TOOLS.cargo("build --bins --test=floor"))?;

@@ -1,8 +1,9 @@
-//! Circles of imports among the modules of a crate. The number of modules on them can only fall.
+//! Finds import cycles ("circles" in the output) among the modules of a crate. The number of
+//! modules in cycles may only decrease.
 //!
-//! A circle is a group of sibling modules, each with its submodules, that all reach each other by
-//! imports. The parent's own code counts as one more sibling. An import through a re-export counts
-//! for the module that defines the item. Tests do not count.
+//! A cycle is a group of sibling modules, each including its submodules, that can all reach each
+//! other through imports. The parent's own code counts as another sibling. An import through a
+//! re-export is attributed to the module that defines the item. Test code is ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,7 @@ use syn::{ItemMod, ItemUse, UseTree, Visibility, visit::Visit};
 
 use super::{Violation, source::Source, workspace::Workspace};
 
-/// How many modules of each crate are on circles. A crate without a row has none.
+/// The number of modules in cycles, for each crate. A crate that is not listed must have none.
 const BASELINE: &[(&str, usize)] = &[
     ("benches/load", 6),
     ("bins/etcdctl", 11),
@@ -42,11 +43,11 @@ const BASELINE: &[(&str, usize)] = &[
     ("crates/transport/links", 4),
 ];
 
-/// Re-exports that are followed for one path. A name can lead back to itself, because a function
-/// and a type may share it.
+/// The most re-exports that are followed for one path. A limit is needed because a name can resolve
+/// to itself when a function and a type share it.
 const HOPS_MAX: usize = 8;
 
-/// The segments of a path. That of the crate's root is empty.
+/// The segments of a module path. The crate root has an empty path.
 type ModulePath = Vec<String>;
 
 pub(super) fn check(workspace: &Workspace) -> Vec<Violation> {
@@ -54,13 +55,14 @@ pub(super) fn check(workspace: &Workspace) -> Vec<Violation> {
         let recorded = BASELINE.iter().find(|(known, _)| *known == dir);
         compare(dir, &find_cycles(dir, &workspace.sources), recorded.map_or(0, |row| row.1))
     };
-    // A recorded folder that has no crate has no circles, so its row is reported, too.
+    // Also check the baseline's directories, so that a row for a deleted crate is reported as
+    // stale.
     let dirs = workspace.packages.iter().map(|package| package.dir.as_str());
     let dirs: BTreeSet<&str> = dirs.chain(BASELINE.iter().map(|row| row.0)).collect();
     dirs.into_iter().filter_map(violation).collect()
 }
 
-/// Prints all circles, one in each line.
+/// Prints all cycles, one per line.
 pub(super) fn print(workspace: &Workspace) {
     for package in &workspace.packages {
         for cycle in find_cycles(&package.dir, &workspace.sources) {
@@ -80,14 +82,15 @@ fn compare(dir: &str, cycles: &[Vec<String>], recorded: usize) -> Option<Violati
     (count != recorded).then(|| Violation::new(dir, message))
 }
 
-/// The names of the modules on each circle of the crate in this folder.
+/// Returns the module names in each import cycle of the crate in `dir`.
 fn find_cycles(dir: &str, sources: &[Source]) -> Vec<Vec<String>> {
     let modules: BTreeMap<ModulePath, Imports<'_>> = sources
         .iter()
         .filter(|source| !source.is_test(0))
         .filter_map(|source| Some((module_of(dir, &source.path)?, Imports::of(source))))
         .collect();
-    // A node is a module, as it is seen among the children of the module at this depth.
+    // An import is an edge between two siblings: the ancestors of both modules just below the point
+    // where their paths diverge. A node is such a sibling, with its depth.
     let mut graph: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for (from, imports) in &modules {
         for to in imports.used.iter().filter_map(|path| resolve(&modules, from, path, HOPS_MAX)) {
@@ -107,7 +110,7 @@ fn find_cycles(dir: &str, sources: &[Source]) -> Vec<Vec<String>> {
     cycles.into_iter().filter(|cycle| cycle.len() > 1).collect()
 }
 
-/// All nodes that follow this one.
+/// Returns all nodes that are reachable from `start`.
 fn reachable_from<'a, N: Ord>(
     graph: &'a BTreeMap<N, BTreeSet<N>>,
     start: &'a N,
@@ -119,14 +122,15 @@ fn reachable_from<'a, N: Ord>(
     reached
 }
 
-/// The module in a file; `None` if the file does not belong to the crate in this folder.
+/// Returns the module path of a file, or `None` if the file does not belong to the crate in `dir`.
 fn module_of(dir: &str, file: &str) -> Option<ModulePath> {
     let file = file.strip_prefix(dir)?.strip_prefix("/src/")?.strip_suffix(".rs")?;
     let segments = file.trim_end_matches("/mod").split('/').map(str::to_owned);
     Some(if ["lib", "main"].contains(&file) { Vec::new() } else { segments.collect() })
 }
 
-/// The module that defines what a path in `from` names; `None` if that is in another crate.
+/// Returns the module that defines the item that `path` names in module `from`, or `None` if the
+/// item is in another crate.
 fn resolve(
     modules: &BTreeMap<ModulePath, Imports<'_>>,
     from: &ModulePath,
@@ -156,12 +160,12 @@ fn resolve(
     Some(module)
 }
 
-/// The paths in a file.
+/// The paths that a file imports or uses.
 struct Imports<'a> {
     source: &'a Source,
     /// The path of each name that the file imports or re-exports.
     names: BTreeMap<String, ModulePath>,
-    /// The paths that the file's own code needs.
+    /// The paths that the file's own code uses, excluding pure re-exports.
     used: Vec<ModulePath>,
 }
 
@@ -210,7 +214,7 @@ impl Visit<'_> for Imports<'_> {
         syn::visit::visit_path(self, path);
     }
 
-    /// Modules within a file are tests or generated code.
+    /// Skips inline modules, which are tests or generated code.
     fn visit_item_mod(&mut self, _: &ItemMod) {}
 }
 

@@ -1,5 +1,4 @@
-//! A `lib.rs` documents its crate, declares modules and exports their items. It defines nothing
-//! itself.
+//! Checks that each `lib.rs` only documents its crate, declares modules and re-exports their items.
 
 use syn::{Item, spanned::Spanned};
 

@@ -1,5 +1,6 @@
-//! The default members are the binaries and exactly the crates in them. With fewer, `cargo test`
-//! would miss tests. With more, `cargo build` would be slower, or add features to the binaries.
+//! Checks that the workspace's `default-members` are exactly the binaries and the crates that they
+//! link. With fewer, `cargo test` would miss tests. With more, `cargo build` would be slower, or
+//! would add features to the binaries.
 
 use std::collections::BTreeSet;
 
@@ -11,14 +12,15 @@ pub(super) fn check(_: &Workspace) -> Vec<Violation> {
     problems.into_iter().map(|message| Violation::new("Cargo.toml", message)).collect()
 }
 
-/// `suites` reports a missing member, because no suite runs its tests.
+/// Reports the crates and features that `default-members` adds to the build of the binaries. A
+/// missing member is reported by the `suites` check instead, because no suite runs its tests.
 fn extra_builds() -> Result<Vec<String>, String> {
     let (built, needed) = (features("")?, features("-p etcdd -p etcdd-etcdctl -p etcdd-etcdutl")?);
     let describe = |extra| format!("default-members adds {extra} to `cargo build`");
     Ok(built.difference(&needed).map(describe).collect())
 }
 
-/// Each crate that a build of these packages compiles, and each of its features.
+/// Returns each crate that a build of `packages` compiles, and each of its enabled features.
 fn features(packages: &str) -> Result<BTreeSet<String>, String> {
     let mut tree = cargo(&format!("tree --edges=no-dev --prefix=none {packages}"));
     let mut found = BTreeSet::new();

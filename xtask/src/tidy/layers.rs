@@ -1,4 +1,4 @@
-//! Which crate may depend on which.
+//! Checks the dependencies between workspace crates against a table of allowed layers.
 
 use cargo_metadata::DependencyKind;
 
@@ -9,9 +9,9 @@ use super::{
 
 struct Layer {
     dir: &'static str,
-    /// The crates that it may depend on. They stand in earlier rows.
+    /// The crates that this crate may depend on. They must be in earlier rows.
     uses: &'static [&'static str],
-    /// The crates that its tests may use in addition, from any row.
+    /// Additional crates that its tests may use, from any row.
     tests: &'static [&'static str],
 }
 
@@ -26,12 +26,12 @@ const fn layer(
 const UNITS: &str = "crates/core/units";
 const HARNESS: &str = "crates/testing/harness";
 const POWERCUT: &str = "crates/testing/powercut";
-/// The tests of every crate may use these.
+/// The crates that every crate's tests may use.
 const FOR_ALL_TESTS: [&str; 2] = [HARNESS, POWERCUT];
 
-/// The lowest layer comes first. To allow another dependency is a design decision: describe it in
-/// `ARCHITECTURE.md` first. Only `member` and `datadir` depend on the crates of parts, and `sim`
-/// and `fuzz` on the parts that they run.
+/// The allowed dependencies, lowest layer first. Adding one is a design decision: describe it in
+/// `ARCHITECTURE.md` first. Only `member` and `datadir` depend on the crates of pluggable
+/// components, apart from `sim` and `fuzz`, which depend on the components that they run.
 const LAYERS: &[Layer] = &[
     layer(HARNESS, &[], &[]),
     layer(POWERCUT, &[], &[]),
@@ -47,7 +47,7 @@ const LAYERS: &[Layer] = &[
     layer("crates/etcd/urls", &[UNITS, "crates/etcd/go"], &[]),
     layer("crates/etcd/tls", &["crates/etcd/srv", "crates/etcd/go", "crates/etcd/urls"], &[]),
     layer("crates/etcd/locks", &["crates/etcd/proto"], &[]),
-    // Contracts of the parts. `consensus` reads the log through the types of `raftlog`.
+    // The contracts of the components. `consensus` reads the log through the types of `raftlog`.
     layer("crates/backend/contract", &["crates/core/scheduler"], &[]),
     layer("crates/journal/contract", &[UNITS], &[]),
     layer("crates/raftlog/contract", &[UNITS], &[]),
@@ -145,13 +145,13 @@ const LAYERS: &[Layer] = &[
         ],
         &["crates/etcd/proto"],
     ),
-    // Code that several parts share.
+    // Code that several components share.
     layer("crates/storage/home", &["crates/backend/contract", "crates/core/scheduler"], &[]),
     layer("crates/raftlog/keyed", &[UNITS, "crates/storage/home", "crates/raftlog/contract"], &[]),
     layer("crates/storage/rocksdb", &["crates/storage/home"], &[]),
     layer("crates/storage/sled", &["crates/storage/home"], &[]),
     layer("crates/transport/links", &[UNITS, "crates/etcd/urls", "crates/transport/contract"], &[]),
-    // Parts.
+    // Components.
     layer(
         "crates/journal/postgres",
         &[UNITS, "crates/etcd/go", "crates/etcd/tls", "crates/journal/contract"],
@@ -163,7 +163,7 @@ const LAYERS: &[Layer] = &[
         &[],
     ),
     layer("crates/consensus/raft", &[UNITS, "crates/consensus/contract"], &[]),
-    // Its tests run clusters in which some members use one part, and some the other.
+    // The tests run clusters that mix both Raft implementations.
     layer(
         "crates/consensus/raftrs",
         &[UNITS, "crates/consensus/contract"],
@@ -201,7 +201,8 @@ const LAYERS: &[Layer] = &[
         &["crates/backend/contract", "crates/storage/home", "crates/storage/sled"],
         &[],
     ),
-    // It translates frames and questions for etcd, so it knows what they contain.
+    // This transport translates frames and peer RPCs to etcd's protocol, so it must know their
+    // contents.
     layer(
         "crates/transport/etcd",
         &[
@@ -367,7 +368,7 @@ const LAYERS: &[Layer] = &[
         ],
         &[],
     ),
-    // The contract of the client API, its front ends, and its implementations besides `client`.
+    // The contract of the client API, its front ends, and its implementations other than `client`.
     layer(
         "crates/api/contract",
         &["crates/core/v2", "crates/etcd/proto", "crates/server/budget"],
@@ -659,7 +660,7 @@ const LAYERS: &[Layer] = &[
         ],
         &[],
     ),
-    // Programs.
+    // Binaries.
     layer(
         "bins/etcdd",
         &[
@@ -716,7 +717,7 @@ const LAYERS: &[Layer] = &[
         &[],
     ),
     layer("packaging/cargo", &["bins/etcdctl", "bins/etcdd", "bins/etcdutl"], &[]),
-    // Tests and benchmarks. They use the programs as clients do, or measure single crates.
+    // Tests and benchmarks. They use the binaries as clients do, or measure single crates.
     layer(
         "benches/parts",
         &[
@@ -729,14 +730,15 @@ const LAYERS: &[Layer] = &[
         ],
         &["crates/server/server"],
     ),
-    // `tls` contains a certificate authority for tests.
+    // `tls` contains a CA for tests.
     layer(
         "integration",
         &[HARNESS, "crates/etcd/proto"],
         &["crates/client/objects", "crates/etcd/tls"],
     ),
     layer("crates/testing/nemesis", &[HARNESS, POWERCUT, "crates/etcd/tls", "integration"], &[]),
-    // Its floor serves connections in the same way as a member.
+    // The load generator's minimal baseline server uses `listen` to serve connections as a member
+    // does.
     layer(
         "benches/load",
         &[
@@ -796,7 +798,7 @@ fn check_package(package: &Package, layers: &[Layer]) -> Vec<Violation> {
         let in_tests = dependency.kind == DependencyKind::Development;
         let known = layer.uses.contains(&name)
             || in_tests && (FOR_ALL_TESTS.contains(&name) || layer.tests.contains(&name));
-        // A crate may be its own development dependency, which turns features on for its tests.
+        // A crate may be its own dev-dependency, which enables features for its tests.
         dependency.is_member && !known && name != package.dir
     });
     let describe =

@@ -1,4 +1,4 @@
-//! A Rust file as a flat list of tokens with their line numbers, without comments.
+//! Flattens a Rust file into a list of tokens with line numbers, without comments.
 
 use proc_macro2::{Delimiter, Spacing, TokenStream, TokenTree};
 
@@ -7,11 +7,11 @@ use proc_macro2::{Delimiter, Spacing, TokenStream, TokenTree};
 pub(super) struct Lexeme {
     pub(super) text: String,
     pub(super) line: usize,
-    /// The line where it ends. It differs from `line` for literals that span lines.
+    /// The line on which the lexeme ends. It differs from `line` for multi-line literals.
     pub(super) line_end: usize,
 }
 
-/// The lexemes of `stream`, in order. The contents of groups stand between their delimiters.
+/// Returns the lexemes of `stream` in order. A group's contents appear between its delimiters.
 pub(super) fn flatten(stream: TokenStream) -> Vec<Lexeme> {
     let mut lexemes = Vec::new();
     push_all(stream, &mut lexemes);

@@ -1,5 +1,5 @@
-//! Links in Markdown lead to existing files and headings, and the README links to every page.
-//! External URLs are not fetched.
+//! Checks that Markdown links point to existing files and headings, and that the README links to
+//! every page in `docs`. External URLs are not fetched.
 
 use std::path::{Path, PathBuf};
 
@@ -8,7 +8,7 @@ use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 use super::Violation;
 use super::workspace::{TextFile, Workspace};
 
-/// Inline code that starts with one of these is a path from the workspace's root.
+/// Inline code that starts with one of these prefixes is checked as a path from the workspace root.
 const ROOTS: [&str; 7] =
     ["benches/", "bins/", "crates/", "docs/", "integration/", "packaging/", "xtask/"];
 
@@ -47,7 +47,7 @@ fn check_texts(texts: &[TextFile], exists: impl Fn(&Path) -> bool) -> Vec<Violat
 struct MarkdownPage {
     path: PathBuf,
     anchors: Vec<String>,
-    /// Each target file, relative to the workspace's root, with its anchor or an empty one.
+    /// The link targets: a file relative to the workspace root, and an anchor, which may be empty.
     links: Vec<(PathBuf, String)>,
 }
 
@@ -94,7 +94,7 @@ impl MarkdownPage {
     }
 }
 
-/// The anchor that GitHub gives a heading.
+/// Returns the anchor that GitHub generates for a heading.
 fn anchor(heading: &str) -> String {
     let is_allowed = |c: &char| c.is_alphanumeric() || "-_".contains(*c);
     heading.to_lowercase().replace(' ', "-").chars().filter(is_allowed).collect()

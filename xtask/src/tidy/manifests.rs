@@ -1,5 +1,5 @@
-//! The root manifest lists all external crates, each with its version and its purpose. The other
-//! manifests inherit from it.
+//! Checks that the root manifest lists every external crate with its version and purpose, and that
+//! all other manifests inherit from it.
 
 use toml::{Table, Value};
 
@@ -9,7 +9,7 @@ use super::{
 };
 
 const SECTIONS: [&str; 3] = ["build-dependencies", "dependencies", "dev-dependencies"];
-/// The only manifests that may turn on the feature `planted`, which adds bugs on purpose.
+/// The only manifests that may enable the `planted` feature, which compiles in deliberate bugs.
 const MAY_PLANT_BUGS: [&str; 2] = ["crates/server/api/Cargo.toml", "crates/testing/sim/Cargo.toml"];
 /// Keys that each package inherits from the workspace.
 const INHERITED: [&str; 5] = ["edition", "license", "publish", "rust-version", "version"];
@@ -37,7 +37,7 @@ fn check_root(root: &TextFile) -> Vec<Violation> {
     for (index, line) in section {
         let location = || format!("{}:{}", root.path, index + 1);
         if let Some(words) = line.strip_prefix('#') {
-            // Several crates can follow one comment, so it is kept until the next one begins.
+            // One comment can cover several crates, so it applies until the next comment starts.
             if comment_ended {
                 comment.clear();
             }
@@ -102,7 +102,7 @@ fn inherits(value: &Value) -> bool {
     value.get("workspace").and_then(Value::as_bool) == Some(true)
 }
 
-/// The tables of dependencies, including those that are limited to a target.
+/// Returns the dependency tables of a manifest, including target-specific ones.
 fn dependency_tables(manifest: &Table) -> Vec<&Table> {
     let targets = manifest.get("target").and_then(Value::as_table);
     let targets = targets.into_iter().flat_map(Table::values).filter_map(Value::as_table);

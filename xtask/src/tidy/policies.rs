@@ -1,9 +1,10 @@
-//! Only the listed modules ask whether a cluster is open for etcd, or has a journal. Others use a
-//! policy that one of these has chosen.
+//! Checks that only the listed modules branch on the cluster mode: whether the cluster is a mixed
+//! cluster that etcd can join, and whether its log is a PostgreSQL journal. All other code must use
+//! a policy that one of those modules has chosen.
 
 use super::{Violation, source::Source, workspace::Workspace};
 
-/// The calls by which code asks.
+/// The token sequences that test the cluster mode.
 const MODE_CHECKS: [&[&str]; 5] = [
     &[".", "has_journal", "("],
     &[".", "open_version", "("],
@@ -12,10 +13,11 @@ const MODE_CHECKS: [&[&str]; 5] = [
     &["journal", ".", "is_none"],
 ];
 
-/// The crates of a running member.
+/// The directories with the crates of a running member.
 const CHECKED_DIRS: [&str; 3] = ["crates/core/", "crates/machine/", "crates/server/"];
 
-/// The files that may ask, with their reasons. `state` stores the answer, and does not ask.
+/// The files that may test the cluster mode, each with the reason. The `state` crate stores the
+/// mode, but does not test it in these ways.
 const ALLOWED_FILES: &[(&str, &str)] = &[
     ("crates/core/lifecycle/src/facts.rs", "gives the life cycle its events"),
     ("crates/core/lifecycle/src/peer_versions.rs", "reads the answers of peers"),
@@ -55,7 +57,7 @@ pub(super) fn check(workspace: &Workspace) -> Vec<Violation> {
     unlisted.chain(stale).collect()
 }
 
-/// A line in which the product's code asks.
+/// Returns a line of non-test code that tests the cluster mode, if there is one.
 fn find_mode_check(source: &Source) -> Option<usize> {
     let is_checked = CHECKED_DIRS.iter().any(|dir| source.path.starts_with(dir));
     let find_line = |words| source.find(words).find(|line| !source.is_test(*line));

@@ -1,6 +1,7 @@
-//! The profile for packages optimizes every crate fully.
+//! Checks that the Cargo profile for release packages optimizes every crate fully.
 //!
-//! It inherits from `release`, and so it inherits the lower levels of single crates, too.
+//! That profile inherits from `release`, including its per-crate overrides with a lower
+//! `opt-level`.
 
 use toml::{Table, Value};
 
@@ -14,7 +15,7 @@ pub(super) fn check(workspace: &Workspace) -> Vec<Violation> {
     lowered.map(|name| Violation::new("Cargo.toml", advice(name))).collect()
 }
 
-/// The crates that have another level than 3 in the profile for packages.
+/// Returns the crates whose `opt-level` is not 3 in the profile for release packages.
 fn lowered(manifest: &Table) -> Vec<String> {
     let crates = |profile| manifest.get("profile")?.get(profile)?.get("package")?.as_table();
     let level = |profile, name: &str| crates(profile)?.get(name)?.get("opt-level");

@@ -1,5 +1,5 @@
-//! Deterministic crates do without the standard library and use few external crates. They can
-//! therefore not reach a clock, a disk, a socket or a thread.
+//! Checks that the deterministic crates are `no_std`, and use only listed external crates. This
+//! keeps them from reaching a clock, a disk, a socket or a thread.
 
 use cargo_metadata::DependencyKind;
 
@@ -11,7 +11,7 @@ use super::{
 
 struct PureCrate {
     dir: &'static str,
-    /// The external crates that it may use.
+    /// The external crates that this crate may use.
     external: &'static [&'static str],
 }
 
@@ -22,42 +22,44 @@ const fn pure(dir: &'static str, external: &'static [&'static str]) -> PureCrate
 /// The external crate that every deterministic crate may use. It only derives traits.
 const DERIVES: &str = "thiserror";
 
-/// The contracts use `fastrand` and `parking_lot` only for their parts in memory and their suites.
+/// The deterministic crates. The contracts use `fastrand` and `parking_lot` only for their
+/// in-memory implementations and test suites.
 const PURE: &[PureCrate] = &[
     pure("crates/backend/contract", &["bytes", "fastrand", "parking_lot"]),
     pure("crates/consensus/contract", &["bytes"]),
     pure("crates/consensus/journal", &["bytes"]),
-    // `once_cell`: computes the keys that a user can access when they are first needed.
+    // `once_cell`: lazily computes the key ranges that a user can access.
     pure("crates/core/auth", &["bytes", "once_cell"]),
     pure("crates/core/lease", &[]),
-    // `serde`: machines tell each other what they hold.
+    // `serde`: machines report to each other which data they have.
     pure("crates/core/lifecycle", &["serde", "tracing"]),
     // `crc32c`: the checksum of a batch.
     pure("crates/journal/contract", &["bytes", "crc32c", "parking_lot"]),
     pure("crates/machine/contract", &["bytes"]),
     pure("crates/machine/etcd", &["bytes"]),
-    // `sha2`: a hash stands for the end of a long key. `crc32c`: etcd's hashes.
-    // `xxhash-rust`: the cache of heads.
+    // `sha2`: a hash replaces the tail of a long key. `crc32c`: etcd's hashes. `xxhash-rust`: the
+    // cache of each key's latest version.
     pure("crates/core/mvcc", &["bytes", "crc32c", "prost", "sha2", "xxhash-rust"]),
     pure("crates/core/node", &["bytes", "prost"]),
     pure("crates/core/pipeline", &["bytes"]),
-    // Only its services need `std`, `tonic` and `tonic-prost`. Features turn them on.
+    // Only the gRPC services need `std`, `tonic` and `tonic-prost`, which features enable.
     pure("crates/etcd/proto", &["bytes", "prost", "tonic", "tonic-prost"]),
     pure("crates/consensus/raft", &["bytes"]),
     pure("crates/raftlog/contract", &["bytes", "fastrand", "parking_lot"]),
-    // `xxhash-rust`: the checksums in the time map.
+    // `xxhash-rust`: the checksums in the map from revisions to times.
     pure("crates/core/recovery", &["prost", "serde", "xxhash-rust"]),
     pure("crates/core/scheduler", &[]),
     // `serde_json`: etcd stores its members as JSON, in the log and in the engine. `base64`:
-    // commands contain the hashes of passwords in this form. `bcrypt`: etcd 3.4 logs passwords
-    // as plain text; the salt of their hashes follows from the entry. `jiff`: the calendar.
+    // commands contain password hashes in this encoding. `bcrypt`: etcd 3.4 puts plaintext
+    // passwords in the Raft log, and they are hashed with a salt derived from the entry. `jiff`:
+    // calendar dates.
     pure(
         "crates/core/state",
         &["base64", "bcrypt", "bytes", "jiff", "prost", "serde", "serde_json"],
     ),
     pure("crates/transport/contract", &["bytes", "parking_lot"]),
     pure("crates/core/units", &["bytes"]),
-    // `tracing`: log lines, on which nothing depends. `crc32c`: the digest of a repair.
+    // `tracing`: log output, which affects no behavior. `crc32c`: the digest of a repair.
     pure("crates/core/upkeep", &["bytes", "crc32c", "prost", "tracing"]),
     pure("crates/core/v2", &["bytes", "prost"]),
     pure("crates/core/watch", &["bytes"]),
@@ -81,7 +83,8 @@ fn check_source(source: &Source) -> Vec<Violation> {
         let message = "must contain #![no_std], because the crate is deterministic";
         violations.push(Violation::new(&source.path, message));
     }
-    // The other names are the ways of `jiff` to the clock and to the machine's time zone.
+    // Apart from `std`, these are the names through which `jiff` reads the clock or the local time
+    // zone.
     let paths: [&[&str]; 4] = [&["std"], &["Timestamp", "::", "now"], &["Zoned"], &["TimeZone"]];
     for line in paths.into_iter().flat_map(|path| source.find(path)) {
         if !source.is_test(line) {
@@ -92,7 +95,7 @@ fn check_source(source: &Source) -> Vec<Violation> {
     violations
 }
 
-/// Whether the crate has the attribute `no_std`, also if only without certain features.
+/// Whether the crate has the `no_std` attribute, either unconditionally or through `cfg_attr`.
 fn is_no_std(source: &Source) -> bool {
     source.attributes().iter().any(|attribute| match attribute {
         [only] => only.text == "no_std",
@@ -116,7 +119,7 @@ fn check_package(package: &Package, pure: &PureCrate) -> Vec<Violation> {
 
 #[cfg(test)]
 mod tests {
-    //! Uses of the standard library and of external crates that are found.
+    //! Tests that uses of the standard library and of unlisted external crates are reported.
 
     use super::{super::workspace::Dependency, *};
 

@@ -1,4 +1,4 @@
-//! Limits for the length of lines, functions and files.
+//! Checks the length limits for lines, functions and files.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use super::{Violation, source::Source, workspace::Workspace};
 
 const COLUMNS_MAX: usize = 100;
 const FILE_LINES_MAX: usize = 1000;
-/// Counts the lines that contain code, from `fn` to the closing brace.
+/// Only lines that contain code are counted, from `fn` to the closing brace.
 const FUNCTION_LINES_MAX: usize = 70;
 
 /// Files that may exceed the limit, each with the reason.

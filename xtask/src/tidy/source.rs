@@ -1,4 +1,4 @@
-//! A Rust file: its lexemes, its items, and which of its lines are compiled for tests only.
+//! A parsed Rust file: its lexemes, its items, and which of its lines are test-only.
 
 use std::{collections::BTreeMap, error::Error, ops::RangeInclusive};
 
@@ -10,17 +10,17 @@ use syn::{
 
 use super::lexemes::{Lexeme, flatten};
 
-/// Features of the contract crates that exist for tests: the part that stores data in memory, and
-/// the test suite that every part must pass.
+/// The test-only features of the contract crates: the in-memory implementation, and the test suite
+/// that every implementation must pass.
 const TEST_FEATURES: [&str; 2] = ["memory", "suite"];
 
 pub(super) struct Source {
-    /// Relative to the workspace's root.
+    /// The path, relative to the workspace root.
     pub(super) path: String,
     pub(super) text: String,
     pub(super) file: File,
     pub(super) lexemes: Vec<Lexeme>,
-    /// The whole file is compiled for tests only.
+    /// Whether the whole file is compiled for tests only.
     test: bool,
     /// The lines of items that are compiled for tests only.
     test_lines: Vec<RangeInclusive<usize>>,
@@ -50,17 +50,18 @@ impl Source {
         self.test || self.test_lines.iter().any(|lines| lines.contains(&line))
     }
 
-    /// The lines where the lexemes `words` begin, one directly after the other.
+    /// Returns the starting line of each occurrence of the lexeme sequence `words`.
     pub(super) fn find(&self, words: &[&str]) -> impl Iterator<Item = usize> {
         let hits = self.lexemes.windows(words.len()).filter(move |window| {
-            // Without optimization, the iterators cost much more than this test.
+            // Compare the first lexeme's length first, because the iterators are slow in debug
+            // builds.
             window[0].text.len() == words[0].len()
                 && window.iter().zip(words).all(|(lexeme, word)| lexeme.text == *word)
         });
         hits.map(|window| window[0].line)
     }
 
-    /// The lexemes of each attribute, without `#`, `!` and the brackets.
+    /// Returns the lexemes of each attribute, without `#`, `!` and the brackets.
     pub(super) fn attributes(&self) -> Vec<&[Lexeme]> {
         let mut attributes = Vec::new();
         for (index, lexeme) in self.lexemes.iter().enumerate() {
@@ -77,7 +78,7 @@ impl Source {
     }
 }
 
-/// The lexemes between the bracket that `lexemes` begins with and the matching one.
+/// Returns the lexemes between the opening bracket at the start of `lexemes` and its match.
 fn bracketed(lexemes: &[Lexeme]) -> &[Lexeme] {
     let mut depth = 0;
     for (index, lexeme) in lexemes.iter().enumerate() {
@@ -131,7 +132,7 @@ pub(super) fn mark_tests(sources: &mut [Source]) {
     }
 }
 
-/// The two possible paths of the file of `module`, which is declared in the file at `path`.
+/// Returns the two possible file paths of `module`, which is declared in the file at `path`.
 fn module_paths(path: &str, module: &ItemMod) -> [String; 2] {
     let (dir, name) = path.rsplit_once('/').unwrap_or(("", path));
     let dir = match name {

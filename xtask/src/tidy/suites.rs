@@ -1,4 +1,5 @@
-//! Every test belongs to a suite, every suite runs on GitHub, and no test executable is empty.
+//! Checks that every test belongs to a suite, that every suite runs on GitHub, and that no test
+//! executable is empty.
 
 use cargo_metadata::Target;
 
@@ -43,14 +44,14 @@ fn find_violations(workspace: &Workspace) -> Result<Vec<Violation>, String> {
     Ok(violations)
 }
 
-/// The filters of all steps that run a target.
+/// Returns the filters of all steps that run a target.
 fn filters(package: &str, target: &Target) -> Vec<Filter> {
     let steps = SUITES.iter().flat_map(|suite| suite.steps);
     let filters = steps.filter_map(|step| {
         let Step::Tests(tests) = step else { return None };
         let runs_target = match tests.target {
             Some(name) => target.is_test() && target.name == name,
-            // Cargo silently leaves out a target whose features are off.
+            // Cargo silently skips a target whose required features are disabled.
             None => (target.test || target.doctest) && target.required_features.is_empty(),
         };
         (runs_target && tests.selection.packages().any(|name| name == package))
@@ -59,7 +60,7 @@ fn filters(package: &str, target: &Target) -> Vec<Filter> {
     filters.collect()
 }
 
-/// Whether these filters together admit every possible test name.
+/// Whether `filters` together cover every possible test name.
 fn is_complete(filters: &[Filter]) -> bool {
     let has_only = |list: &[&str]| {
         filters.iter().any(|filter| matches!(filter, Filter::Only(only) if *only == list))
@@ -77,7 +78,7 @@ fn is_complete(filters: &[Filter]) -> bool {
     })
 }
 
-/// The root file of a target, and the files of the modules that it declares.
+/// Returns the root file of a target, and the files of the modules that it declares.
 fn sources<'a>(workspace: &'a Workspace, target: &Target) -> Vec<&'a Source> {
     let is_root = |source: &&Source| workspace_root().join(&source.path) == target.src_path;
     let Some(root) = workspace.sources.iter().find(is_root) else { return Vec::new() };
@@ -93,7 +94,8 @@ fn sources<'a>(workspace: &'a Workspace, target: &Target) -> Vec<&'a Source> {
     sources
 }
 
-/// Checks that `test` and `doctest` in the manifest say whether the target has such tests.
+/// Checks that the manifest's `test` and `doctest` settings match whether the target has such
+/// tests.
 fn check_flags(target: &Target, sources: &[&Source]) -> Vec<String> {
     let mut problems = Vec::new();
     let has_tests = sources.iter().any(|source| has_unit_tests(&source.text));
@@ -107,13 +109,14 @@ fn check_flags(target: &Target, sources: &[&Source]) -> Vec<String> {
     problems
 }
 
-/// Whether a test is only compiled with the optional components.
+/// Whether the file has a test that is compiled only with the optional components.
 fn has_component_tests(source: &Source) -> bool {
     let is_gate = |line: &str| line.trim().starts_with("#[cfg(feature = \"parts");
     source.text.lines().zip(1..).any(|(line, number)| is_gate(line) && source.is_test(number))
 }
 
-/// An indented `#[test]` does not count, because it can be in a macro for other crates.
+/// Whether a file has unit tests. An indented `#[test]` does not count, because it can be in a
+/// macro for other crates.
 fn has_unit_tests(text: &str) -> bool {
     let attributes = ["#[cfg(test)]", "#[cfg(all(test", "#[test]", "#[tokio::test"];
     text.lines().any(|line| attributes.iter().any(|attribute| line.starts_with(attribute)))

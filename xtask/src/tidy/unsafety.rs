@@ -1,4 +1,4 @@
-//! Only listed files may contain `unsafe`.
+//! Checks that only the listed files contain `unsafe`.
 
 use super::{Violation, source::Source, workspace::Workspace};
 
@@ -30,7 +30,7 @@ fn check_source(source: &Source, listed: &[(&str, &str)]) -> Vec<Violation> {
 
 #[cfg(test)]
 mod tests {
-    //! Uses of the keyword `unsafe` are found. The word in comments and strings is allowed.
+    //! Tests that the `unsafe` keyword is reported, but not the same word in comments and strings.
 
     use super::*;
 

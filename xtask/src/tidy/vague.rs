@@ -1,4 +1,5 @@
-//! Pronouns that hide the subject of a sentence are rare in comments, documentation and messages.
+//! Limits the use of vague pronouns, which hide the subject of a sentence, in comments,
+//! documentation and messages.
 
 use super::{Violation, source::Source, workspace::Workspace};
 
@@ -44,7 +45,8 @@ fn find<'a>(path: &'a str, text: &'a str) -> impl Iterator<Item = Occurrence<'a>
 /// Finds the words in comments, documentation and string literals. Identifiers are not counted.
 fn find_in_source(source: &Source) -> impl Iterator<Item = Occurrence<'_>> {
     find(&source.path, &source.text).filter(move |place| {
-        // The lexeme of a string literal contains the quotes, so only an identifier is equal.
+        // The lexeme of a string literal includes the quotes, so only an identifier can equal the
+        // word.
         let mut lexemes = source.lexemes.iter();
         !lexemes.any(|lexeme| lexeme.line == place.line && lexeme.text == place.word)
     })
@@ -52,21 +54,23 @@ fn find_in_source(source: &Source) -> impl Iterator<Item = Occurrence<'_>> {
 
 #[cfg(test)]
 mod tests {
-    //! The words are counted in prose only, and reported only above the limit.
+    //! Tests that the words are counted only in prose, and reported only above the limit.
 
     use super::{
         super::{CHECKS, workspace::TextFile},
         *,
     };
 
-    /// The places that all checks complain of, in a workspace of one Rust file and one document.
+    /// Runs all checks on a workspace of one Rust file and one document, and returns the locations
+    /// of the violations.
     fn places(source: &str, document: &str) -> Vec<String> {
         let source = Source::parse("a.rs", source).expect("the sample parses as Rust");
         let document = TextFile { path: "b.md".into(), text: document.into() };
         let workspace =
             Workspace { packages: Vec::new(), sources: vec![source], texts: vec![document] };
         let violations = CHECKS.iter().flat_map(|check| check(&workspace));
-        // The other places are the recorded crates, which this workspace lacks.
+        // Ignore violations about crates that the checks' tables list, but that this workspace
+        // lacks.
         let is_file = |place: &String| place.starts_with("a.rs") || place.starts_with("b.md");
         violations.map(|violation| violation.location).filter(is_file).collect()
     }

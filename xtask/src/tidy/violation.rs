@@ -1,14 +1,14 @@
-//! What a check reports.
+//! The type with which tidy checks report a broken rule.
 
 use std::fmt;
 
 use super::source::Source;
 
-/// A place that breaks a rule.
+/// A violation of a rule, and its location.
 #[derive(Debug, PartialEq)]
 pub(super) struct Violation {
-    /// A path relative to the workspace's root. `:` and a line number follow if the complaint is
-    /// about one line.
+    /// A path relative to the workspace root, followed by `:` and a line number if the violation is
+    /// on one line.
     pub(super) location: String,
     pub(super) message: String,
 }

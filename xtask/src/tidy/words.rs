@@ -1,5 +1,5 @@
-//! Code that must not contain certain names: placeholders for unfinished code, attributes that turn
-//! off lints or tests, and tests that sleep, measure time or return early.
+//! Checks for forbidden constructs: placeholders for unfinished code, attributes that disable lints
+//! or tests, and tests that sleep, measure time or return early.
 
 use syn::visit::{self, Visit};
 use syn::{Expr, ItemFn, spanned::Spanned};
@@ -41,7 +41,8 @@ fn check_source(source: &Source) -> Vec<Violation> {
             .extend(source.find(&[word, "!"]).map(|line| Violation::at(source, line, &message)));
     }
     violations.extend(check_sleeps(source));
-    // Tokio's paused clock does not depend on the machine. The parts in memory are no tests.
+    // Exempt Tokio's paused clock, which does not depend on the machine's speed, and the in-memory
+    // implementations, which are not tests.
     if source.find(&["start_paused"]).next().is_none() && !source.path.ends_with("/memory.rs") {
         let message = "a test must not measure time: wait for a condition, or pause the clock";
         let lines = source.find(&[".", "elapsed", "("]).filter(|line| source.is_test(*line));
@@ -98,7 +99,7 @@ impl Visit<'_> for EarlyReturns {
 
 #[cfg(test)]
 mod tests {
-    //! Each name is found where it is forbidden, and only there.
+    //! Tests that each construct is reported where it is forbidden, and only there.
 
     use super::*;
 

@@ -1,4 +1,4 @@
-//! The packages and files of the workspace, which all checks read.
+//! Loads the packages and files of the workspace, which are the input of all tidy checks.
 
 use std::{
     error::Error,
@@ -10,7 +10,7 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 
 use super::source::{Source, mark_tests};
 
-/// Larger files are skipped. All files that are written by hand are smaller.
+/// Larger files are skipped. All handwritten files are smaller.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 pub(super) struct Workspace {
@@ -23,13 +23,13 @@ pub(super) struct Workspace {
 
 /// A member of the workspace.
 pub(super) struct Package {
-    /// Relative to the workspace's root, such as `crates/consensus/raft`.
+    /// The directory relative to the workspace root, such as `crates/consensus/raft`.
     pub(super) dir: String,
     pub(super) dependencies: Vec<Dependency>,
 }
 
 pub(super) struct Dependency {
-    /// The folder if the crate is a member of the workspace, otherwise the package's name.
+    /// The crate's directory if it is a workspace member, and its package name otherwise.
     pub(super) name: String,
     /// Whether the crate is a member of the workspace.
     pub(super) is_member: bool,
@@ -37,7 +37,7 @@ pub(super) struct Dependency {
 }
 
 pub(super) struct TextFile {
-    /// Relative to the workspace's root.
+    /// The path, relative to the workspace root.
     pub(super) path: String,
     pub(super) text: String,
 }
@@ -67,8 +67,8 @@ impl Workspace {
     }
 }
 
-/// All files below `dir`, sorted by path, except for hidden files, build output, npm's packages
-/// and files larger than [`FILE_BYTES_MAX`].
+/// Returns all files under `dir`, sorted by path. Hidden files, build output, npm packages and
+/// files larger than [`FILE_BYTES_MAX`] are skipped.
 fn files_below(dir: &Path) -> Result<Vec<PathBuf>, Box<dyn Error>> {
     let mut found = Vec::new();
     let mut dirs = vec![dir.to_owned()];

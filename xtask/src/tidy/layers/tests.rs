@@ -1,4 +1,5 @@
-//! The rows of the table allow dependencies on lower layers only. All other dependencies are found.
+//! Tests that the layer table allows only dependencies on lower layers, and that all unlisted
+//! dependencies are reported.
 
 use super::{super::workspace::Dependency, *};
 

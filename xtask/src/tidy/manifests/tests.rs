@@ -1,4 +1,4 @@
-//! Each rule for manifests accepts a correct manifest and rejects one that breaks it.
+//! Tests that each manifest rule accepts a correct manifest, and rejects one that breaks it.
 
 use super::*;
 

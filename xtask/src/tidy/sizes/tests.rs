@@ -1,4 +1,4 @@
-//! A source that is exactly at a limit passes. One line or column more fails.
+//! Tests that a source exactly at a limit passes, and that one more line or column fails.
 
 use super::*;
 
@@ -24,7 +24,7 @@ fn files_are_limited() {
     assert_eq!(check_file(&long, &[("a.rs", "a reason")]), None);
 }
 
-/// A function with `lines` lines of code, including its first and its last line.
+/// Returns a function with `lines` lines of code, including its first and last line.
 fn function(lines: usize) -> String {
     format!("fn a() {{\n{}}}", "b();\n".repeat(lines - 2))
 }

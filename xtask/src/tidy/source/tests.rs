@@ -1,4 +1,4 @@
-//! Which lines count as test code, and which text counts as code.
+//! Tests which lines count as test code, and which text counts as code.
 
 use super::*;
 
