@@ -28,7 +28,7 @@ pub(crate) const SUMMARY: &str = "test members in containers, with all parts; \
     arm64 [options of dist]: run a member of that architecture beside others instead";
 
 /// The test filters of a quick run: the default components, the compose files and the packages.
-const QUICK: [&str; 4] = ["usual", "compose", "packages", "--skip=quic"];
+const QUICK: [&str; 4] = ["default_components", "compose", "packages", "--skip=quic"];
 
 /// The test that compiles the binaries in a container. It runs only if it is named explicitly.
 const DOCKERFILE: &str = "dockerfile";

@@ -15,8 +15,8 @@ use crate::build::{self, copy, output, recreate_dir, run_command, rustc, usage};
 use crate::dist::binaries::BINARIES;
 use crate::dist::options::{Options, PROFILE};
 
-pub(crate) const SUMMARY: &str = "build the programs, and optimize etcdd with a profile of the usual \
-    loads: [--features=PARTS]";
+pub(crate) const SUMMARY: &str = "build the programs, and optimize etcdd with a profile of the \
+    usual loads: [--features=PARTS]";
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     if arguments.iter().any(|argument| !argument.starts_with("--features=")) {

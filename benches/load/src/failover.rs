@@ -43,8 +43,8 @@ use crate::wire::BenchError;
 /// A smaller cluster has no quorum after a fault.
 const MEMBERS_MIN: u64 = 3;
 
-/// These two limits ensure that a [`PoolEntry`](nemesis::SimulatedNetwork) has enough addresses for the members of
-/// all concurrent clusters.
+/// These two limits ensure that a [`SimulatedNetwork`](nemesis::SimulatedNetwork) has enough
+/// addresses for the members of all concurrent clusters.
 const MEMBERS_MAX: u64 = 7;
 const OVERLAP_MAX: u64 = 9;
 

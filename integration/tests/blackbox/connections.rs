@@ -87,7 +87,8 @@ fn a_busy_connection_survives_a_pause_of_its_member() {
             check_leases_exist(&channel, leases).await;
         });
         println!(
-            "{leases} leases, {watchers} watchers, {CANCELLED_READS} cancelled reads, one connection"
+            "{leases} leases, {watchers} watchers, {CANCELLED_READS} cancelled reads, one \
+             connection"
         );
     });
 }

@@ -6,8 +6,8 @@ use crate::pair::EtcdctlPair;
 fn transactions_match_etcd() {
     let pair = EtcdctlPair::start();
     pair.assert_same(&["put", "k1", "v1"]);
-    let succeeding = "ver(\"k1\") > \"0\"\nval(\"k1\") = \"v1\"\n\nput k2 \"a b\" --prev-kv\nget k1\ndel \
-                none\n\nput k1 lost\n\n";
+    let succeeding = "ver(\"k1\") > \"0\"\nval(\"k1\") = \"v1\"\n\nput k2 \"a b\" --prev-kv\nget \
+                k1\ndel none\n\nput k1 lost\n\n";
     for format in ["simple", "json", "fields"] {
         pair.assert_same_with_input(&["txn", "-w", format], succeeding);
         pair.assert_same_with_input(&["txn", "--hex", "-w", format], succeeding);

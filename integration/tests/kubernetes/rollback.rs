@@ -15,8 +15,9 @@ const CONFIG_MAPS: usize = 1_000;
 const CONFIG_MAPS_PATH: &str = "/api/v1/namespaces/many/configmaps";
 const CONTROLLER_MANAGER: &str = "kube-controller-manager";
 const GUIDE: &str = include_str!("../../../docs/operations/rollback.md");
-const LIST_OBJECTS: &str = "get -n shop configmaps,secrets,serviceaccounts,deployments,replicasets,pods \
-    --no-headers -o custom-columns=KIND:.kind,NAME:.metadata.name,UID:.metadata.uid,DATA:.data";
+const LIST_OBJECTS: &str = "get -n shop \
+    configmaps,secrets,serviceaccounts,deployments,replicasets,pods --no-headers -o \
+    custom-columns=KIND:.kind,NAME:.metadata.name,UID:.metadata.uid,DATA:.data";
 
 #[test]
 fn a_deleted_namespace_is_restored_from_the_history_and_from_an_encrypted_backup() {

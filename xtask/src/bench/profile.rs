@@ -24,7 +24,7 @@ const SECONDS: &str = "--seconds=20";
 /// instructions of that function and of all functions that it calls. An indented row is included in
 /// the nearest less indented row above it.
 const ROWS: [(&str, &str); 15] = [
-    ("a connection and its requests", "listen::serve::Door::serve::{{closure}}::{{closure}}"),
+    ("a connection and its requests", "listen::serve::AcceptLoop::serve::{{closure}}::{{closure}}"),
     ("  frames read, parsed, written", "<hyper::proto::h2::server::Server<T,S,B,E> as"),
     ("  api: a call", "grpc/src/calls.rs:"),
     ("    a message read from its frames", "grpc/src/unary.rs:"),
@@ -34,10 +34,10 @@ const ROWS: [(&str, &str); 15] = [
     ("apply: state, keyspace, watchers", "pipeline/src/apply.rs:"),
     ("  mvcc: what a key held, and what it holds now", "mvcc::group::Group::put"),
     ("    looked up in the engine", "<backend_lsm::view::LsmView as backend::contract::View>::get"),
-    ("  the batch into the engine's memory", "backend_lsm::tree::Tree::write"),
+    ("  the batch into the engine's memory", "backend_lsm::tree::LsmTree::write"),
     ("  watchers", "watch::hub::Hub::handle"),
-    ("the engine's files: written", "backend_lsm::tree::Tree::write_sealed"),
-    ("the engine's files: merged", "backend_lsm::tree::Tree::merge"),
+    ("the engine's files: written", "backend_lsm::tree::LsmTree::flush_sealed"),
+    ("the engine's files: merged", "backend_lsm::tree::LsmTree::merge"),
     ("all of it: memory copied", "memcpy"),
 ];
 

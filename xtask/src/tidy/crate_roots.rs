@@ -23,8 +23,8 @@ fn check_root(source: &Source) -> Vec<Violation> {
             _ => false,
         };
         if !allowed {
-            let message = "lib.rs may contain documentation, `mod` and `use` only: move this item to \
-                        a module";
+            let message = "lib.rs may contain documentation, `mod` and `use` only: move this item \
+                        to a module";
             violations.push(Violation::at(source, item.span().start().line, message));
         }
     }

@@ -20,7 +20,6 @@ const CHECKED_DIRS: [&str; 3] = ["crates/core/", "crates/machine/", "crates/serv
 /// mode, but does not test it in these ways.
 const ALLOWED_FILES: &[(&str, &str)] = &[
     ("crates/core/lifecycle/src/facts.rs", "gives the life cycle its events"),
-    ("crates/core/lifecycle/src/peer_versions.rs", "reads the answers of peers"),
     ("crates/core/node/src/policy.rs", "chooses the node's policy"),
     ("crates/core/upkeep/src/migration.rs", "opens and closes clusters"),
     ("crates/core/upkeep/src/policy.rs", "chooses the upkeep's policy"),

@@ -131,10 +131,10 @@ impl LibraryComparison<'_> {
             "{MEMBERS} members with default timers; a new cluster in each round, and up to {} at \
              once. A client begins {PER_SECOND} calls a second, with a deadline of {DEADLINE:?}, \
              or {LONG_DEADLINE:?} with one endpoint. Calls count if they end after the fault, and \
-             begin at most {COUNTING_WINDOW:?} after it. Counts are sums of {} rounds. A round ends at the \
-             last deadline. Each of {WATCHERS} watchers has its own stream, and watches again \
-             after an error; half of them require a leader. A watcher is current while it has a \
-             write that began within the last {LAG_MAX:?}",
+             begin at most {COUNTING_WINDOW:?} after it. Counts are sums of {} rounds. A round \
+             ends at the last deadline. Each of {WATCHERS} watchers has its own stream, and \
+             watches again after an error; half of them require a leader. A watcher is current \
+             while it has a write that began within the last {LAG_MAX:?}",
             self.overlap, self.rounds
         )
     }

@@ -68,7 +68,8 @@ impl Database {
     /// Drops the benchmark database, and creates an empty one.
     pub(super) fn reset(&self) {
         self.primary.sql(&format!(
-            "drop database if exists {DATABASE_NAME} with (force); create database {DATABASE_NAME} owner {USER}"
+            "drop database if exists {DATABASE_NAME} with (force); create database {DATABASE_NAME} \
+             owner {USER}"
         ));
     }
 

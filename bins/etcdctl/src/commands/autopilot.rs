@@ -176,8 +176,8 @@ fn status(call: &CommandCall) -> Result<(), CliFailure> {
     let Registry { voters: target_voters, names, .. } = &registry;
     let names_note = if names.is_empty() { String::new() } else { format!(", among {names:?}") };
     let json = json!({
-        "members": json_rows, "voters": voter_count, "wanted_voters": target_voters, "wanted_members": names,
-        "next": next_step,
+        "members": json_rows, "voters": voter_count, "wanted_voters": target_voters,
+        "wanted_members": names, "next": next_step,
     });
     show(
         call,

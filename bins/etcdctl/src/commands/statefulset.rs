@@ -63,8 +63,8 @@ const VOTERS: Flag = Flag::new("voters", FlagType::Int, "target number of voters
 const WAIT: Flag = Flag::new("wait", FlagType::Duration, "how long to wait for the members");
 
 /// The advice to print if the first hook cannot set the target members.
-const SKIP_HOOKS_HINT: &str = "If the members refuse this hook or need this change to start, keep their \
-    number, and skip the hooks once: with --no-hooks, or in Argo CD with hook.enabled=false.";
+const SKIP_HOOKS_HINT: &str = "If the members refuse this hook or need this change to start, keep \
+    their number, and skip the hooks once: with --no-hooks, or in Argo CD with hook.enabled=false.";
 
 /// The annotation that distinguishes a hook's pause from an operator's own update strategy. Its
 /// value is the `--run` ID, because the hook of an interrupted upgrade may still be running during

@@ -112,7 +112,8 @@ impl V2CommandCall {
             Err(error @ Error::NoEndpoints) => {
                 eprintln!("etcd cluster has no published client endpoints.");
                 eprintln!(
-                    "Try '--no-sync' if you want to access non-published client endpoints({configured})."
+                    "Try '--no-sync' if you want to access non-published client \
+                     endpoints({configured})."
                 );
                 return Err(V2Failure::detailed(V2Exit::Server, &error));
             }

@@ -1,5 +1,5 @@
 //! Serves a snapshot file, or the data directory of a stopped member, as read-only
-//! [`services::ServiceCodegen`].
+//! [`services::Services`].
 //!
 //! ```text
 //!   snapshot file ──► checked, loaded ─────┐

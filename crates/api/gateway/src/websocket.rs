@@ -186,9 +186,10 @@ impl WebSocketCall {
         let body = stream::poll_fn(move |context| received.poll_recv(context));
         let body = Body::from_stream(body.map(Ok::<Bytes, Infallible>));
         let (outgoing, incoming) = (&mut socket).split();
+        let responses = JsonObjectReader::new(body, bytes_max, &self.connection);
         let result = tokio::select! {
             result = receive(incoming, &requests, &pending_bytes) => result,
-            result = self.send_responses(JsonObjectReader::new(body, bytes_max, &self.connection), outgoing) => result,
+            result = self.send_responses(responses, outgoing) => result,
             () = self.evicted() => return Ok(()),
         };
         let code = match result {

@@ -1,4 +1,4 @@
-//! The gRPC front end: serves any [`ServiceCodegen`](services::ServiceCodegen) as etcd's gRPC API.
+//! The gRPC front end: serves any [`Services`](services::Services) as etcd's gRPC API.
 //!
 //! ```text
 //!   port ──► Grpc ──► metrics, traces ──► limits, decoding ──► Services

@@ -193,7 +193,7 @@ impl InFlightRenewals {
                     Some(renewal) => self.add(renewal),
                     None => return Ok(()),
                 },
-                response = responses.next() => match response.unwrap_or_else(|| Err(stream_ended())) {
+                next = responses.next() => match next.unwrap_or_else(|| Err(stream_ended())) {
                     Ok(response) if self.sent.front().is_some_and(|(id, _)| *id == response.id) => {
                         self.complete_oldest(&Ok(response));
                         forwarded -= 1;

@@ -4,7 +4,7 @@
 //!   clients ─► merge_keep_alives ─► merge_watches ─► cache ─► leasing ─► namespace ─► upstream
 //! ```
 //!
-//! Each function wraps a [`ServiceCodegen`](services::ServiceCodegen) value, called the upstream, and returns
+//! Each function wraps a [`Services`](services::Services) value, called the upstream, and returns
 //! services that call it. The layers are correct in any order. The order above is the cheapest,
 //! because [`namespace()`] decodes every record that passes through it. Only the prefix of
 //! [`leasing()`] depends on the order: any namespace between that layer and the upstream also

@@ -21,7 +21,7 @@
 //! |---|---|
 //! | `engine` | marks the directory as this engine's, and names the current tree |
 //! | `lock` | locked while the engine is open |
-//! | `tree-N` | SST files, manifest and `redo`; `replace` or an image (`image.rs`) adds a new tree |
+//! | `tree-N` | SST files, manifest and `redo`; `replace` or an image (`image.rs`) adds a tree |
 //!
 //! An obsolete file is first replaced with an empty one, and unlinked later (`placeholders.rs`).
 //!

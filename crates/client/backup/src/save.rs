@@ -359,8 +359,8 @@ fn check_stays_encrypted(store: &BackupStore, previous: &Manifest) -> Result<(),
     }
     let location = store.describe("");
     Err(Error::new(format!(
-        "{location} has encrypted backups; name a recipient (--encrypt-to, or --backup-encrypt-to for \
-         a member), or choose another target"
+        "{location} has encrypted backups; name a recipient (--encrypt-to, or --backup-encrypt-to \
+         for a member), or choose another target"
     )))
 }
 

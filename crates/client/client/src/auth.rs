@@ -73,7 +73,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Refused`] with [`ActionReason::AuthFailed`](crate::ActionReason::AuthFailed) if the
+    /// Returns [`Error::Refused`] with [`Reason::AuthFailed`](crate::Reason::AuthFailed) if the
     /// user does not exist or the password is wrong. Also fails on a connection error or timeout.
     pub async fn log_in(&self) -> Result<(), Error> {
         self.tokens.get(self.deadline()).await.map(drop)

@@ -9,7 +9,6 @@ use proto::etcdserverpb::{
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
-use services::Caller;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
@@ -82,7 +81,7 @@ impl Client {
     /// Returns [`Error::Refused`] with [`Reason::LeaseNotFound`] if the lease has expired or was
     /// revoked. Also fails if the request fails.
     pub async fn keep_alive_once(&self, id: i64) -> Result<LeaseKeepAliveResponse, Error> {
-        let renew = |link: Arc<PoolMember>, caller: Caller, request: LeaseKeepAliveRequest| async move {
+        let renew = |link: Arc<PoolMember>, caller, request: LeaseKeepAliveRequest| async move {
             let (requests, _guard) = keep_open(stream::iter([Ok(request)]));
             let opening = link.services.lease.lease_keep_alive(&caller, requests);
             let mut responses = ResponseStream::new(opening.await?);

@@ -175,8 +175,8 @@ mod tests {
         assert_eq!(
             help(&path),
             format!(
-                "Opens a file.\n\nThe file must exist.\n\n{usage_text}Run 'tool options' to list the \
-                 flags that all commands accept.\n"
+                "Opens a file.\n\nThe file must exist.\n\n{usage_text}Run 'tool options' to list \
+                 the flags that all commands accept.\n"
             )
         );
     }

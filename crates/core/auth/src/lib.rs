@@ -40,10 +40,12 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-pub use refusal::AuthRefusal;
 pub use reversed::TreeOrder;
 pub use store::{Access, Auth, Caller, Change, ROOT};
 
-// A released name, which programs may still use.
+// This type was released as `Refusal`. The API check sees only that name, and the documentation
+// only the current one.
+#[cfg_attr(semver_check, doc(hidden))]
+pub use refusal::AuthRefusal;
 #[cfg_attr(not(semver_check), doc(hidden))]
-pub use self::AuthRefusal as Refusal;
+pub use refusal::AuthRefusal as Refusal;

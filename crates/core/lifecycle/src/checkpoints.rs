@@ -189,13 +189,11 @@ impl CheckpointScheduler {
     ///
     /// Panics if the event is not a possible result of the last effect.
     pub fn next(&mut self, event: Event) -> Effect {
+        use {CheckpointPhase::*, Error::Unknown};
         let Some(CheckpointAttempt { fence, started_at, phase }) = self.attempt.take() else {
             let Event::Appended(fence) = event else { return Effect::AwaitAppend };
-            self.attempt = Some(CheckpointAttempt {
-                fence,
-                started_at: Time::ZERO,
-                phase: CheckpointPhase::Cleaning,
-            });
+            self.attempt =
+                Some(CheckpointAttempt { fence, started_at: Time::ZERO, phase: Cleaning });
             return Effect::Trim(fence);
         };
         let retry_pause = Effect::Pause(self.election_timeout * RETRY_AFTER_TIMEOUTS);
@@ -207,72 +205,52 @@ impl CheckpointScheduler {
             (_, Event::Observed(obs)) if obs.led_term != Some(fence.term) => {
                 return Effect::AwaitAppend;
             }
-            (
-                _,
-                Event::Written(Err(Error::Unknown(fault)))
-                | Event::Stored(Err(Error::Unknown(fault))),
-            ) => {
+            (_, Event::Written(Err(Unknown(fault))) | Event::Stored(Err(Unknown(fault)))) => {
                 warn!("error" = %fault, "failed to store a checkpoint; retrying");
                 return retry_pause;
             }
-            (CheckpointPhase::Cleaning, Event::Written(Ok(head))) => {
-                (CheckpointPhase::Deciding(head), Effect::Observe)
-            }
-            (CheckpointPhase::Deciding(head), Event::Observed(obs)) => {
+            (Cleaning, Event::Written(Ok(head))) => (Deciding(head), Effect::Observe),
+            (Deciding(head), Event::Observed(obs)) => {
                 if !obs.state.is_due(&head, self.bytes_min) {
                     return Effect::AwaitAppend;
                 }
-                self.attempt = Some(CheckpointAttempt {
-                    fence,
-                    started_at: obs.now,
-                    phase: CheckpointPhase::Storing,
-                });
+                self.attempt =
+                    Some(CheckpointAttempt { fence, started_at: obs.now, phase: Storing });
                 return Effect::Store(fence);
             }
-            (CheckpointPhase::Storing, Event::Stored(Ok(stored))) => {
-                (CheckpointPhase::Stored(stored), Effect::Observe)
-            }
+            (Storing, Event::Stored(Ok(stored))) => (Stored(stored), Effect::Observe),
             // Storing can take minutes, and a CORRUPT alarm raised meanwhile may concern the stored
             // state.
-            (
-                CheckpointPhase::Stored(_) | CheckpointPhase::Unverified(..),
-                Event::Observed(obs),
-            ) if obs.state.is_corrupt => {
+            (Stored(_) | Unverified(..), Event::Observed(obs)) if obs.state.is_corrupt => {
                 return Effect::AwaitAppend;
             }
-            (CheckpointPhase::Stored(stored), Event::Observed(obs)) => {
-                (CheckpointPhase::Verifying(stored, obs.now.since(started_at)), Effect::Verify)
+            (Stored(stored), Event::Observed(obs)) => {
+                (Verifying(stored, obs.now.since(started_at)), Effect::Verify)
             }
-            (CheckpointPhase::Unverified(stored, took), Event::Observed(_)) => {
-                (CheckpointPhase::Verifying(stored, took), Effect::Verify)
+            (Unverified(stored, took), Event::Observed(_)) => {
+                (Verifying(stored, took), Effect::Verify)
             }
-            (CheckpointPhase::Verifying(stored, took), Event::Done)
-                if !planted!(CheckpointUnverified) =>
-            {
+            (Verifying(stored, took), Event::Done) if !planted!(CheckpointUnverified) => {
                 warn!("the members have not confirmed the state of a checkpoint; retrying");
-                (CheckpointPhase::Unverified(stored, took), retry_pause)
+                (Unverified(stored, took), retry_pause)
             }
-            (CheckpointPhase::Verifying(stored, took), _) => {
-                (CheckpointPhase::Committing(stored, took), Effect::Commit(fence, stored))
+            (Verifying(stored, took), _) => {
+                (Committing(stored, took), Effect::Commit(fence, stored))
             }
-            (CheckpointPhase::Committing(stored, took), Event::Written(Ok(_))) => (
-                CheckpointPhase::AwaitingReaders(stored, None),
-                Effect::Pause(took * READER_GRACE_FACTOR),
-            ),
-            (
-                CheckpointPhase::Unverified(..) | CheckpointPhase::AwaitingReaders(..),
-                Event::Done,
-            ) => (phase, Effect::Observe),
-            (CheckpointPhase::AwaitingReaders(stored, since), Event::Observed(obs)) => {
+            (Committing(stored, took), Event::Written(Ok(_))) => {
+                (AwaitingReaders(stored, None), Effect::Pause(took * READER_GRACE_FACTOR))
+            }
+            (Unverified(..) | AwaitingReaders(..), Event::Done) => (phase, Effect::Observe),
+            (AwaitingReaders(stored, since), Event::Observed(obs)) => {
                 let since = since.unwrap_or(obs.now);
                 let pause = Effect::Pause(self.election_timeout / 4);
                 if self.must_wait_for_reader(&obs, stored, since) {
-                    (CheckpointPhase::AwaitingReaders(stored, Some(since)), pause)
+                    (AwaitingReaders(stored, Some(since)), pause)
                 } else {
-                    (CheckpointPhase::Trimming(stored), Effect::Trim(fence))
+                    (Trimming(stored), Effect::Trim(fence))
                 }
             }
-            (CheckpointPhase::Trimming(stored), Event::Written(Ok(_))) => {
+            (Trimming(stored), Event::Written(Ok(_))) => {
                 return Effect::Report(stored, started_at);
             }
             (phase, event) => unreachable!("{event:?} cannot follow {phase:?}"),

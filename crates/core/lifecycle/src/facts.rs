@@ -149,8 +149,8 @@ pub struct Membership {
     pub cluster: ClusterId,
     /// The members.
     pub members: Vec<Member>,
-    /// The [first revision](crate::fencing::ForkHistory::first_revision) of the reporting member, if
-    /// that was requested.
+    /// The [first revision](crate::fencing::ForkHistory::first_revision) of the reporting member,
+    /// if that was requested.
     pub first_revision: Option<i64>,
 }
 

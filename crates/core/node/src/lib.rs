@@ -80,7 +80,7 @@ mod snapshots;
 mod stall;
 mod trim;
 
-pub use effect::{Effect, Lane, NodeRejection};
+pub use effect::{Effect, Lane};
 pub use event::{Event, ProposalPriority, SpoolTicket, Ticket, Verdict};
 pub use frame::checkpoint_header;
 pub use intake::Intake;
@@ -96,6 +96,9 @@ pub use consensus::{
     JournalEffect, JournalEvent, Leadership, Marker, ReadTicket, Role, WriteTicket,
 };
 
-// A released name, which programs may still use.
+// This type was released as `Refusal`. The API check sees only that name, and the documentation
+// only the current one.
+#[cfg_attr(semver_check, doc(hidden))]
+pub use effect::NodeRejection;
 #[cfg_attr(not(semver_check), doc(hidden))]
-pub use self::NodeRejection as Refusal;
+pub use effect::NodeRejection as Refusal;

@@ -1,5 +1,7 @@
 //! [`Node`] connects consensus with clients, the Raft log, the state machine and peers.
 
+mod snapshot_transfer;
+
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec;
@@ -772,99 +774,6 @@ impl Node {
         if marker.position.index > self.log_floor {
             self.log_floor = marker.position.index;
             self.consensus.trimmed(marker);
-        }
-    }
-
-    fn snapshot_received(&mut self, from: NodeId, header: &Bytes, spool: SpoolTicket) {
-        debug_assert_eq!(
-            self.incoming_snapshot, None,
-            "a received snapshot was neither installed nor discarded"
-        );
-        let decoded = if self.policy.fetches_snapshots && from == self.id {
-            frame::decode_checkpoint(self.id, header)
-        } else {
-            frame::decode(from, self.id, header).map(|(message, _)| message)
-        };
-        match decoded {
-            Ok(message)
-                if matches!(message.body, Body::Snapshot { .. })
-                    && !self.snapshots.is_installing()
-                    && self.check_history(&message, header) =>
-            {
-                // If consensus wants the snapshot, `drain_consensus` takes it from this field.
-                self.incoming_snapshot = Some(spool);
-                if let Some(failover) = &mut self.failover {
-                    failover.observe_received(self.now, &message);
-                }
-                self.consensus.step(self.now, message);
-                self.drain_consensus();
-                if let Some(spool) = self.incoming_snapshot.take() {
-                    self.effects.push_back(Effect::DiscardSnapshot { spool });
-                }
-            }
-            Ok(_) => self.effects.push_back(Effect::DiscardSnapshot { spool }),
-            Err(_) => {
-                self.frames_refused += 1;
-                self.effects.push_back(Effect::DiscardSnapshot { spool });
-            }
-        }
-    }
-
-    fn snapshot_installed(&mut self, marker: &Marker) {
-        assert!(
-            self.applying.is_empty(),
-            "a snapshot was installed before all entries were applied"
-        );
-        assert!(
-            marker.position.index > self.handle_applied,
-            "the installed snapshot is not newer than the applied index"
-        );
-        self.snapshots.finish_install();
-        self.handle_applied = marker.position.index;
-        (self.log_floor, self.committed) = (marker.position.index, marker.position);
-        self.trim.installed(marker);
-        let removed = self.membership.update(marker.conf_state.clone());
-        // A leader sends snapshots only to current members, but a journal's checkpoint can contain
-        // this member's removal.
-        assert!(
-            !removed || self.policy.fetches_snapshots,
-            "the installed snapshot's configuration lacks this member"
-        );
-        // The deferred writes must precede any that consensus requests next.
-        self.effects.append(&mut self.deferred_writes);
-        self.consensus.snapshot_installed(self.now, marker);
-        self.finish_reads();
-        if removed {
-            self.effects.push_back(Effect::Removed);
-        }
-    }
-
-    fn snapshot_taken(&mut self, to: NodeId, marker: &Marker) {
-        debug_assert_eq!(
-            self.outgoing_snapshot, None,
-            "an earlier snapshot was neither sent nor dropped"
-        );
-        self.snapshots.record_taken(self.now, to, marker.position.index);
-        // If the peer still needs the snapshot, `drain_consensus` sends it and clears this field.
-        self.outgoing_snapshot = Some(to);
-        self.consensus.snapshot_started(to, marker);
-        self.drain_consensus();
-        if self.outgoing_snapshot.take().is_some() {
-            self.effects.push_back(Effect::ForgoSnapshot { to });
-            self.snapshot_sent(to, false);
-        }
-    }
-
-    fn snapshot_sent(&mut self, to: NodeId, arrived: bool) {
-        if self.snapshots.finish_transfer(self.now, to, arrived) {
-            self.consensus.snapshot_ended(self.now, to, arrived);
-            self.start_snapshots();
-        }
-    }
-
-    fn start_snapshots(&mut self) {
-        while let Some(to) = self.snapshots.start_next() {
-            self.effects.push_back(Effect::SnapshotWanted { to });
         }
     }
 

@@ -172,7 +172,7 @@ impl ReadBatcher {
         self.active.remove(&ticket)
     }
 
-    /// Returns when to call [`schedule_request`](Self::schedule_request), unless an event comes first.
+    /// Returns when to call [`next_request`](Self::next_request), unless an event comes first.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.round.as_ref().map(|round| round.send_at)
     }

@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use state::open::{ClusterTransition, finish, remember_origin, reopen};
-use state::{Level, Members, Published, Refusal, Version};
+use state::{Command, Level, Members, Published, Refusal, Version};
 use tracing::warn;
 use units::Time;
 
@@ -127,53 +127,50 @@ impl MigrationRequest {
         io: &mut TaskIo,
         facts: &UpkeepFacts,
     ) -> Option<Result<PhaseResult, TaskError>> {
-        let transition = &self.transition;
+        use MigrationPhase::*;
+        let done = PhaseResult::End(PeerResponse::Done(()));
+        let (transition, digest) = (&self.transition, facts.auth_digest);
         let opens = matches!(transition, ClusterTransition::Reopen(_));
         Some(match &mut self.phase {
-            MigrationPhase::Linearizing(task) => io.result(*task)?.map(|_| {
-                PhaseResult::Next(MigrationPhase::ReadingState(io.run(Task::ReportState), None))
-            }),
-            MigrationPhase::ReadingState(task, state) => io.result(*task)?.and_then(|_| {
+            Linearizing(task) => io
+                .result(*task)?
+                .map(|_| PhaseResult::Next(ReadingState(io.run(Task::ReportState), None))),
+            ReadingState(task, state) => io.result(*task)?.and_then(|_| {
                 let state = state.take().expect("the task has reported a state");
                 self.origin = state.open_version();
                 check_state(io.now, transition, &state)
             }),
-            MigrationPhase::CheckingMembers(members, obstacles, poll) => {
+            CheckingMembers(members, obstacles, poll) => {
                 // After `finish`, a member may not have applied the new command level yet.
                 let may_lag = opens && obstacles.is_empty();
                 let lags = |peer: &PeerStatusReport| match opens {
                     true => may_lag && !is_migration_level(peer.level),
                     // The member may not have applied the latest auth change yet.
-                    false => has_different_auth(peer, facts.auth_digest),
+                    false => has_different_auth(peer, digest),
                 };
                 let responses = poll.wait(io, members, lags)?;
                 let is_open = facts.state.open_version().is_some()
                     || statuses(&responses).any(|peer| peer.is_open);
                 obstacles.extend(members.current.keys().filter_map(|id| {
-                    let reason =
-                        response_obstacle(transition, responses.get(id), facts.auth_digest)?;
+                    let reason = response_obstacle(transition, responses.get(id), digest)?;
                     Some(format!("{} {reason}", facts.describe(*id)))
                 }));
                 Ok(if !opens && !is_open {
-                    // The cluster is at the first level only because some members run the first
-                    // release.
-                    PhaseResult::End(PeerResponse::Done(()))
+                    // The cluster is at the first level only because of members that run 0.1.0.
+                    done
                 } else if obstacles.is_empty() {
-                    let command = match transition {
-                        ClusterTransition::Finish => finish(members),
-                        ClusterTransition::Reopen(version) => reopen(members, *version),
-                    };
-                    PhaseResult::Next(MigrationPhase::Proposing(io.propose_urgently(command)))
+                    let command = transition_command(transition, members);
+                    PhaseResult::Next(Proposing(io.propose_urgently(command)))
                 } else {
                     PhaseResult::End(blocked(obstacles.clone()))
                 })
             }
-            MigrationPhase::Proposing(task) => match io.result(*task)? {
+            Proposing(task) => match io.result(*task)? {
                 // The command is refused if the same request on another member came first.
                 Err(error) if !is_reached(transition, &facts.state) => Err(error),
-                _ => Ok(PhaseResult::Next(MigrationPhase::Confirming(StatusPoll::new(io.now)))),
+                _ => Ok(PhaseResult::Next(Confirming(StatusPoll::new(io.now)))),
             },
-            MigrationPhase::Confirming(poll) => {
+            Confirming(poll) => {
                 let has_applied = |peer: &PeerStatusReport| peer.is_open == opens;
                 let members = &facts.state.members;
                 let responses = poll.wait(io, members, |peer| !has_applied(peer));
@@ -184,21 +181,18 @@ impl MigrationRequest {
                 if confirmed < members.current.len() {
                     warn!("some members have not confirmed that the cluster is closed or reopened");
                 }
-                let awaiting = PhaseResult::Next(MigrationPhase::AwaitingLevel(io.now + LAG_MAX));
-                Ok(if opens { PhaseResult::End(PeerResponse::Done(())) } else { awaiting })
+                let awaiting = PhaseResult::Next(AwaitingLevel(io.now + LAG_MAX));
+                Ok(if opens { done } else { awaiting })
             }
-            MigrationPhase::AwaitingLevel(deadline) => {
+            AwaitingLevel(deadline) => {
                 if facts.state.is_new() {
                     io.wait_until(*deadline)?;
                 }
                 let origin = self.origin.filter(|_| facts.state.level >= Level::CORRECTED);
-                Ok(origin.map_or(PhaseResult::End(PeerResponse::Done(())), |origin| {
-                    PhaseResult::Next(MigrationPhase::StoringOrigin(
-                        io.propose_urgently(remember_origin(origin)),
-                    ))
-                }))
+                let task = origin.map(|origin| io.propose_urgently(remember_origin(origin)));
+                Ok(task.map_or(done, |task| PhaseResult::Next(StoringOrigin(task))))
             }
-            MigrationPhase::StoringOrigin(task) => Ok(finish_after_origin(io.result(*task)?.err())),
+            StoringOrigin(task) => Ok(finish_after_origin(io.result(*task)?.err())),
         })
     }
 }
@@ -241,6 +235,13 @@ pub(crate) fn status(facts: &UpkeepFacts) -> PeerStatusReport {
         speaks_etcd: facts.config.speaks_etcd,
         is_replica: facts.member_info.is_replica,
         auth_digest: facts.auth_digest,
+    }
+}
+
+fn transition_command(transition: &ClusterTransition, members: &Members) -> Command {
+    match transition {
+        ClusterTransition::Finish => finish(members),
+        ClusterTransition::Reopen(version) => reopen(members, *version),
     }
 }
 

@@ -67,15 +67,13 @@ impl Promotion {
         checks: &mut KeyspaceChecks,
         reconciler: &Reconciler,
     ) -> Option<()> {
+        use PromotionPhase::*;
         let next = match self.phase {
-            PromotionPhase::Choosing => Ok(match self.candidates.pop() {
+            Choosing => Ok(match self.candidates.pop() {
                 Some(to) if facts.is_learner(to) && reconciler.may_promote(facts, to) => {
-                    PromotionPhase::QueryingStatus(
-                        to,
-                        io.run(Task::Call { to, request: PeerRequest::Status(()) }),
-                    )
+                    QueryingStatus(to, io.run(Task::Call { to, request: PeerRequest::Status(()) }))
                 }
-                Some(_) => PromotionPhase::Choosing,
+                Some(_) => Choosing,
                 None => {
                     let mut learners = facts.state.conf_state.learners.iter();
                     let has_vacancy = facts.has_voter_target()
@@ -84,53 +82,49 @@ impl Promotion {
                         facts.config.checks.learners.or(has_vacancy.then_some(ROUND_INTERVAL));
                     self.target = self.target.filter(|_| interval.is_some());
                     self.timer.wait(io, facts, interval)?;
-                    PromotionPhase::ReadingProgress(io.run(Task::ConsensusStatus))
+                    ReadingProgress(io.run(Task::ConsensusStatus))
                 }
             }),
-            PromotionPhase::ReadingProgress(task) => io.result(task)?.map(|output| {
+            ReadingProgress(task) => io.result(task)?.map(|output| {
                 self.find_candidates(facts, output);
-                PromotionPhase::Choosing
+                Choosing
             }),
-            PromotionPhase::QueryingStatus(id, task) => {
+            QueryingStatus(id, task) => {
                 let response = io.response(task)?;
                 let may_vote =
                     matches!(response, Ok(PeerResponse::Status(status)) if !status.is_replica);
                 Ok(if may_vote || is_unsupported(&response) {
-                    probe(io, facts, id, PromotionPhase::Probing)
+                    probe(io, facts, id, Probing)
                 } else {
-                    PromotionPhase::Choosing
+                    Choosing
                 })
             }
-            PromotionPhase::Probing(id, task) => {
-                Ok(io.response(task)?.map_or(PromotionPhase::Choosing, |_| {
-                    checks.request();
-                    PromotionPhase::Comparing(id)
-                }))
-            }
-            PromotionPhase::Comparing(id) => checks.take_result()?.map(|confirmed| {
+            Probing(id, task) => Ok(io.response(task)?.map_or(Choosing, |_| {
+                checks.request();
+                Comparing(id)
+            })),
+            Comparing(id) => checks.take_result()?.map(|confirmed| {
                 if confirmed.contains(&id) || planted!(LearnerUnchecked) {
-                    probe(io, facts, id, PromotionPhase::ProbingAgain)
+                    probe(io, facts, id, ProbingAgain)
                 } else {
-                    PromotionPhase::Choosing
+                    Choosing
                 }
             }),
-            PromotionPhase::ProbingAgain(id, task) => {
-                Ok(match (io.response(task)?, facts.leading) {
-                    (Ok(_), Some(term)) if reconciler.may_promote(facts, id) => {
-                        PromotionPhase::Promoting(id, io.run(Task::Promote(id, term)))
-                    }
-                    _ => PromotionPhase::Choosing,
-                })
-            }
-            PromotionPhase::Promoting(id, task) => io.result(task)?.map(|_| {
+            ProbingAgain(id, task) => Ok(match (io.response(task)?, facts.leading) {
+                (Ok(_), Some(term)) if reconciler.may_promote(facts, id) => {
+                    Promoting(id, io.run(Task::Promote(id, term)))
+                }
+                _ => Choosing,
+            }),
+            Promoting(id, task) => io.result(task)?.map(|_| {
                 record_promotion(io, facts, id);
-                PromotionPhase::Choosing
+                Choosing
             }),
         };
         self.phase = next.unwrap_or_else(|error: TaskError| {
             warn!("error" = %error, "failed to promote a learner automatically");
             self.candidates.clear();
-            PromotionPhase::Choosing
+            Choosing
         });
         Some(())
     }

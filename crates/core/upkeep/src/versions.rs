@@ -183,6 +183,14 @@ impl VersionMonitor {
         Self { restored, ..Self::default() }
     }
 
+    /// Starts the grace period of a restored cluster once every member has published its URLs.
+    fn start_restore_grace(&mut self, now: Time, facts: &UpkeepFacts) {
+        let mut members = facts.state.members.current.values();
+        if self.restored == RestoreState::Starting && members.all(|it| !it.client_urls.is_empty()) {
+            self.restored = RestoreState::Until(now + RESTORE_GRACE);
+        }
+    }
+
     /// Returns whether the command level may be raised without an operator's request.
     fn may_raise(&self, now: Time, facts: &UpkeepFacts) -> bool {
         facts.state.is_new()
@@ -191,11 +199,8 @@ impl VersionMonitor {
     }
 
     pub(crate) fn advance(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
-        if self.restored == RestoreState::Starting
-            && facts.state.members.current.values().all(|member| !member.client_urls.is_empty())
-        {
-            self.restored = RestoreState::Until(io.now + RESTORE_GRACE);
-        }
+        use MonitorPhase::*;
+        self.start_restore_grace(io.now, facts);
         self.timeline = facts.state.timeline().id.or(self.timeline);
         let may_raise = self.may_raise(io.now, facts);
         // Later leaders create no timeline ID while a member is down: it may still have a dropped
@@ -203,9 +208,8 @@ impl VersionMonitor {
         let is_first =
             facts.state.cluster_version.is_none() || may_raise && self.restored != RestoreState::No;
         self.phase = match &mut self.phase {
-            MonitorPhase::Idle => {
-                // Until `leading` is set, a leader may not have applied the current version and
-                // level.
+            Idle => {
+                // Until `leading` is set, the leader may not have applied the version and level.
                 let term = facts
                     .leading
                     .filter(|_| facts.policy().pinned.is_none() && !facts.is_unregistered())?;
@@ -213,9 +217,9 @@ impl VersionMonitor {
                 let is_new = mem::replace(&mut self.term, term) != term;
                 self.interval = if is_new { RETRY_DELAY } else { ASK_EVERY.min(self.interval * 2) };
                 let broadcast = Broadcast::start(io, facts.members(), PeerRequest::Version(()));
-                MonitorPhase::QueryingVersions(broadcast)
+                QueryingVersions(broadcast)
             }
-            MonitorPhase::QueryingVersions(broadcast) => {
+            QueryingVersions(broadcast) => {
                 let versions = broadcast.wait(io)?;
                 let can_raise = may_raise && facts.config.supported.level > facts.state.level;
                 let needs_levels = can_raise || has_provisional_timeline(&facts.state);
@@ -223,12 +227,11 @@ impl VersionMonitor {
                     .members()
                     .filter(|id| needs_levels && reported_version(&versions, *id).is_some());
                 let broadcast = Broadcast::start(io, queried, PeerRequest::Level(()));
-                MonitorPhase::QueryingLevels(versions, broadcast)
+                QueryingLevels(versions, broadcast)
             }
-            MonitorPhase::QueryingLevels(versions, broadcast) => {
+            QueryingLevels(versions, broadcast) => {
                 let levels = broadcast.wait(io)?;
-                // A dropped connection looks like a release without levels, but rarely twice in a
-                // row.
+                // A dropped connection looks like a release without levels, but rarely twice.
                 let is_missing = levels.values().any(is_unsupported);
                 let is_certain =
                     mem::replace(&mut self.level_was_missing, is_missing) || !is_missing;
@@ -245,14 +248,13 @@ impl VersionMonitor {
                     && known.min() >= Some(Level::TIMELINES);
                 // A member that was added during this round has no response, so nothing is raised.
                 let agreed = facts.state.agreed(&Vec::from_iter(facts.members().map(supported)));
-                match agreed
-                    .or(timeline_update(&facts.state, wants_timeline).filter(|_| is_certain))
-                {
+                let update = timeline_update(&facts.state, wants_timeline).filter(|_| is_certain);
+                match agreed.or(update) {
                     Some(common) => self.propose(io, facts, common, wants_timeline),
-                    None => MonitorPhase::Pausing(io.now + self.interval),
+                    None => Pausing(io.now + self.interval),
                 }
             }
-            MonitorPhase::Proposing(task, new) => {
+            Proposing(task, new) => {
                 match (io.result(*task)?, new.map(short_version)) {
                     (Ok(_), Some(to)) => {
                         info!("cluster-version" = to, "cluster version is updated")
@@ -260,9 +262,9 @@ impl VersionMonitor {
                     (Ok(_), None) => {}
                     (Err(error), _) => warn!("error" = %error, "failed to update cluster version"),
                 }
-                MonitorPhase::Pausing(io.now + self.interval)
+                Pausing(io.now + self.interval)
             }
-            MonitorPhase::Pausing(until) => {
+            Pausing(until) => {
                 // Poll again at once if a member expired: it may have been the only unresponsive
                 // one.
                 let has_expired = facts.has_journal
@@ -270,7 +272,7 @@ impl VersionMonitor {
                 if facts.leading == Some(self.term) && !has_expired {
                     io.wait_until(*until)?;
                 }
-                MonitorPhase::Idle
+                Idle
             }
         };
         Some(())

@@ -57,7 +57,7 @@ pub enum Event {
     /// stream's queue is kept short, so its watchers fall behind sooner. Initially there is no
     /// limit.
     Limit {
-        /// The limit on the sum of the responses' [costs](crate::Response::cost).
+        /// The limit on the sum of the responses' [costs](StreamItem::cost).
         bytes: usize,
     },
     /// A client has opened a stream.
@@ -78,13 +78,13 @@ pub enum Event {
         /// The result.
         outcome: ReadOutcome,
     },
-    /// Requests a [receipt](LazyResponse::is_receipt), which confirms that the stream's earlier
+    /// Requests a [receipt](StreamItem::Receipt), which confirms that the stream's earlier
     /// requests have been handled. Some of those produce no response of their own.
     Receipt {
         /// The stream.
         stream: StreamId,
     },
-    /// Requests a [resume point](LazyResponse::is_resume_point) now: a revision after which all of
+    /// Requests a [resume point](StreamItem::ResumePoint) now: a revision after which all of
     /// the stream's watchers could be recreated without missing an event.
     ResumePoint {
         /// The stream.

@@ -15,7 +15,7 @@
 //! steps, from a ring buffer of recent changes or, if that does not go back far enough, from the
 //! engine. Only one engine read runs at a time, and it serves all watchers that need its revisions.
 //! The events of a very large revision stay in the engine until they are sent; see
-//! [`LazyResponse`].
+//! [`PendingResponse`].
 //!
 //! # The path of a watch
 //!
@@ -70,7 +70,7 @@ pub use event::{
     Create, Effect, Event, Filters, ReadOutcome, ReadRequest, StreamId, WantedChanges, WatchId,
 };
 pub use hub::{Config, Hub, WatcherCounts};
-pub use response::{Body, Delivery, Response, RevisionEvents, StreamItem, WatchRejection};
+pub use response::{Body, Delivery, Response, RevisionEvents, StreamItem};
 pub use stored::{EventSpan, PendingResponse, StoredEvents};
 
 /// The change of one key in a [`Delivery`].
@@ -80,6 +80,9 @@ pub use mvcc::Event as KeyEvent;
 #[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::{RevisionEvents as Picked, WantedChanges as Wanted};
 
-// A released name, which programs may still use.
+// This type was released as `Refusal`. The API check sees only that name, and the documentation
+// only the current one.
+#[cfg_attr(semver_check, doc(hidden))]
+pub use response::WatchRejection;
 #[cfg_attr(not(semver_check), doc(hidden))]
-pub use self::WatchRejection as Refusal;
+pub use response::WatchRejection as Refusal;

@@ -1,6 +1,6 @@
 //! etcd's errors, with their messages and gRPC status codes.
 
-/// Defines [`ActionReason`] from the status codes and messages that etcd servers return. The messages
+/// Defines [`Reason`] from the status codes and messages that etcd servers return. The messages
 /// must match etcd's exactly, because clients identify errors by message, not by code.
 macro_rules! reasons {
     ($($name:ident = $code:ident $message:literal,)*) => {

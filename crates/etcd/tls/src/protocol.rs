@@ -79,7 +79,8 @@ static UNLIMITED_TLS12_SUITES: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::n
             let common =
                 CipherSuiteCommon { suite, hash_provider, confidentiality_limit: u64::MAX };
             let (prf_provider, kx, sign, aead_alg) = (*prf_provider, *kx, *sign, *aead_alg);
-            // `rustls` needs suites with a static lifetime. There are only eight, so the leak is small.
+            // `rustls` needs suites with a static lifetime. There are only eight, so the leak is
+            // small.
             let suite = Tls12CipherSuite { common, prf_provider, kx, sign, aead_alg };
             SupportedCipherSuite::Tls12(Box::leak(Box::new(suite)))
         });

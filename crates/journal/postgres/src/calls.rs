@@ -197,8 +197,8 @@ impl Journal for PostgresJournal {
         let ctid = self.head_row.ctid();
         let row =
             match self.write_row(APPEND_BY_CTID, &arguments.with_ctid(ctid.unwrap_or_default())) {
-                // Another connection may have moved the row by updating it for a checkpoint or a trim.
-                // Retry without the cached `ctid`.
+                // Another connection may have moved the row by updating it for a checkpoint or a
+                // trim. Retry without the cached `ctid`.
                 Err(Error::Fenced) if ctid.is_some() => {
                     self.write_row(APPEND_BY_CTID, &arguments.with_ctid([None; 2]))
                 }

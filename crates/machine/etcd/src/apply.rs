@@ -129,7 +129,7 @@ impl<S> EtcdMachine<S> {
     }
 
     /// Renews a lease without any I/O, and returns its TTL in seconds. On `None`, the caller must
-    /// send [`Request::KeepAlive`], which can wait and reports the exact outcome.
+    /// send [`MachineRequest::KeepAlive`], which can wait and reports the exact outcome.
     pub fn try_renew(&mut self, now: Time, id: LeaseId) -> Option<i64> {
         let RenewalOutcome::Renewed { ttl_s } = self.machine.keep_alive(now, id) else {
             return None;
@@ -593,7 +593,7 @@ impl<S> EtcdMachine<S> {
 }
 
 /// A snapshot's records, together with a reference that keeps the state alive for
-/// [`Context::snapshot_taken`].
+/// [`MachineContext::snapshot_taken`].
 struct PinnedExport {
     records: StateExport,
     _state: Arc<Published>,

@@ -8,8 +8,8 @@
 //!
 //! This crate sequences the work on etcd's replicated state: applying entries, notifying watchers,
 //! compaction steps, and requests from *upkeep*, the background maintenance that checks and repairs
-//! a member's data. `host` implements the [`MachineContext`] with threads and sockets, and `sim` with a
-//! seeded simulation.
+//! a member's data. `host` implements the [`MachineContext`] with threads and sockets, and `sim`
+//! with a seeded simulation.
 //!
 //! # Invariants
 //!

@@ -330,7 +330,8 @@ calls! {
         WatchWatch voter Keys watch.watch:
             watch_spliced(Messages<pb::WatchRequest>) -> Messages<WatchPiece>;
     } plain {
-        watch(Messages<pb::WatchRequest>) -> Messages<pb::WatchResponse> = decode_watch_stream(watch_spliced);
+        watch(Messages<pb::WatchRequest>) -> Messages<pb::WatchResponse>
+            = decode_watch_stream(watch_spliced);
     };
 
     Lease {
@@ -475,7 +476,8 @@ macro_rules! own_calls {
                 let (voter, leader) = (!learner!($learner), caller.requires_leader);
                 self.shared.require(Requirements { voter, leader, ..Requirements::DATA })?;
                 let mut record = self.shared.audit(OwnMethod::$method.path(), caller, &request);
-                let result = match self.check_permission(RequiredPermission::$permission, caller).await {
+                let required = RequiredPermission::$permission;
+                let result = match self.check_permission(required, caller).await {
                     Ok(()) => self.$($field).+.$function(caller, request).await,
                     Err(status) => Err(status),
                 };

@@ -1,7 +1,7 @@
 //! The handlers of etcd's services and of etcdd's own. `calls.rs` maps each RPC to one of them.
 //!
 //! Start with `kv.rs`. A handler validates its request, reads or proposes through
-//! [`ApiContext`](crate::shared::Shared), and builds etcd's response.
+//! [`ApiContext`](crate::shared::ApiContext), and builds etcd's response.
 
 pub(crate) mod cluster;
 pub(crate) mod compat;

@@ -17,7 +17,7 @@
 //! | [`machines`] | decides which machines belong to the cluster, and at which addresses |
 //! | [`reachability`] | lets peers probe a machine's new address before it moves |
 //! | `rotation`, `leaks` | rotate the CAs, after locking out lost machines and leaked keys |
-//! | `users`, `revocation`, `expiry` | issue and revoke user certificates, and report expiry times |
+//! | `users`, `revocation`, `expiry` | issue and revoke user certificates, and report expiry |
 //! | [`settings`], `consequences` | store the shared settings, and preview a change to them |
 //! | `member_reports` | queries all members for their settings and certificates |
 //! | [`lineage`] | tells a cluster from one that was restored from its backups |

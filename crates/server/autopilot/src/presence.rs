@@ -1,9 +1,9 @@
 //! Peer discovery for the autopilot: finds out which machines have data or run a cluster, and adds
 //! an empty machine as a learner.
 //!
-//! Each machine serves its [`MachinePresence`] on the peer port. A starting member collects those of all
-//! known machines, and `lifecycle::discovery` then decides whether it bootstraps, joins or waits. A
-//! *contact* is a peer URL, optionally followed by one of its host's IP addresses.
+//! Each machine serves its [`MachinePresence`] on the peer port. A starting member collects those
+//! of all known machines, and `lifecycle::discovery` then decides whether it bootstraps, joins or
+//! waits. A *contact* is a peer URL, optionally followed by one of its host's IP addresses.
 
 use std::collections::BTreeSet;
 use std::future::ready;

@@ -222,12 +222,14 @@ impl Config {
     /// Returns an error for the first invalid setting, in the order in which etcd checks them.
     #[doc(hidden)]
     pub fn from_settings(settings: &RawSettings) -> Result<Self, BadConfig> {
-        let name = settings.text("name").to_owned();
         let duration = |flag| settings.value(flag).positive_duration();
         let protocol = security::protocol(settings)?;
         let component = |flag| Some(settings.text(flag).to_owned()).filter(|name| !name.is_empty());
+        let size = |flag| saturating_usize(settings.uint(flag));
+        let defrag_megabytes = settings.uint("bootstrap-defrag-threshold-megabytes");
+        let is_set = |flag| settings.is_set_explicitly(flag);
         let config = Self {
-            data_dir: data_dir(settings.text("data-dir"), &name),
+            data_dir: data_dir(settings.text("data-dir"), settings.text("name")),
             wal_dir: Some(settings.text("wal-dir")).filter(|dir| !dir.is_empty()).map(Into::into),
             listen_client_urls: settings.urls("listen-client-urls"),
             listen_peer_urls: settings.urls("listen-peer-urls"),
@@ -258,12 +260,9 @@ impl Config {
             set_member_local_addr: settings.gates().is_on("SetMemberLocalAddr"),
             auto_compaction: AutoCompaction::from_settings(settings)?,
             quota_bytes: quota(settings.int("quota-backend-bytes")),
-            bootstrap_defrag_bytes: megabytes_to_bytes(
-                settings.uint("bootstrap-defrag-threshold-megabytes"),
-            ),
-            txn_ops_max: saturating_usize(settings.uint("max-txn-ops")),
-            request_bytes_max: saturating_usize(settings.uint("max-request-bytes"))
-                .min(REQUEST_BYTES_MAX),
+            bootstrap_defrag_bytes: megabytes_to_bytes(defrag_megabytes),
+            txn_ops_max: size("max-txn-ops"),
+            request_bytes_max: size("max-request-bytes").min(REQUEST_BYTES_MAX),
             concurrent_streams_max: saturating_u32(settings.uint("max-concurrent-streams")),
             keepalive: keepalive(settings),
             watch_progress_interval: watch_progress(duration("watch-progress-notify-interval")),
@@ -285,15 +284,12 @@ impl Config {
             backend: component("backend"),
             peer_transport: component("peer-transport"),
             consensus: component("consensus"),
-            are_peer_urls_default: !PEER_URL_FLAGS
-                .iter()
-                .any(|flag| settings.is_set_explicitly(flag)),
-            name,
+            are_peer_urls_default: !PEER_URL_FLAGS.into_iter().any(is_set),
+            name: settings.text("name").to_owned(),
         };
         config.check()?;
         // etcd checks this last, so every other error takes precedence.
-        let has_advertise_urls = !settings.is_set_explicitly("listen-client-urls")
-            || settings.is_set_explicitly("advertise-client-urls");
+        let has_advertise_urls = !is_set("listen-client-urls") || is_set("advertise-client-urls");
         if has_advertise_urls { Ok(config) } else { Err(BadConfig::AdvertiseClientUrls) }
     }
 

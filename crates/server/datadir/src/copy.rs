@@ -49,7 +49,8 @@ impl StateCopy {
     /// Returns [`Error::InUse`] if etcd is using the file. Also fails if the file is damaged or is
     /// not an etcd database, or on an I/O error.
     pub fn of_snapshot(parts: &Parts, file: &Path, scratch: &Path) -> Result<Self, Error> {
-        // Lock only regular files: opening a named pipe would block. `BoltDatabase::open` rejects one.
+        // Lock only regular files: opening a named pipe would block. `BoltDatabase::open` rejects
+        // one.
         let _lock = file.is_file().then(|| lock_shared(file)).transpose()?;
         Self::load(parts, file, scratch)
     }

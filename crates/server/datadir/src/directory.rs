@@ -171,7 +171,7 @@ impl DataDir {
     }
 
     /// Writes the placeholder `member/snap/db`, unless it exists. From then on, etcd refuses to use
-    /// the directory, and so do etcdd releases that predate [`initial_state::Level::PLACEHOLDER`].
+    /// the directory, and so do etcdd releases that predate [`state::Level::PLACEHOLDER`].
     ///
     /// # Errors
     ///

@@ -210,8 +210,9 @@ impl Handle {
     }
 
     /// Proposes a command, and waits until it is applied. Sets the ID in the command's header, and
-    /// leaves the other fields unchanged. If the response would exceed [`state::RESPONSE_BYTES_MAX`],
-    /// the command takes effect, but the result is only [`Verdict::Done`].
+    /// leaves the other fields unchanged. If the response would exceed
+    /// [`state::RESPONSE_BYTES_MAX`], the command takes effect, but the result is only
+    /// [`Verdict::Done`].
     ///
     /// # Errors
     ///

@@ -20,6 +20,7 @@ use state::{CommonVersion, Machine, Member, Published};
 use tokio::runtime::Handle as Runtime;
 use tracing::info;
 use transport::{Peer, Transport};
+use units::NodeId;
 use units::{Index, Time};
 use upkeep::Upkeep;
 use watch::Hub;
@@ -144,15 +145,8 @@ fn launch(
     resources: MemberResources,
     journaling: Option<JournalingConfig>,
 ) -> Result<Handle, StopReason> {
-    let MemberComponents {
-        log: mut opened,
-        backend,
-        consensus,
-        transport,
-        inbox,
-        mut space,
-        runtime,
-    } = components;
+    let MemberComponents { log: mut opened, backend, consensus, transport, .. } = components;
+    let MemberComponents { inbox, mut space, runtime, .. } = components;
     let metrics = Arc::new(Metrics::default());
     let backend: Arc<dyn Backend> = Arc::new(MeteredEngine::new(backend, Arc::clone(&metrics)));
     let pace = Arc::new(Pace::new(resources.upkeep_slowdown));
@@ -176,14 +170,8 @@ fn launch(
     space.check(backend.stats());
 
     let clock = Clock::start();
-    // With a journal, many members come and go, and some have the same low bits in their member
-    // IDs. Their request IDs are therefore random.
     let has_journal = journaling.is_some();
-    let ids = if has_journal {
-        RequestIdGenerator::random(identity.node)
-    } else {
-        RequestIdGenerator::new(identity.node, unix_ms())
-    };
+    let ids = request_ids(identity.node, journaling.as_ref());
     let start = node::StartPositions { applied: marker(&published), log: opened.marker.position };
     let consensus_machine = consensus(clock.now(), config.consensus.clone(), consensus_start);
     check_journal(journaling.as_ref(), &*consensus_machine, &published)?;
@@ -192,14 +180,8 @@ fn launch(
     // restarts or members, so the first one is generated like a request ID.
     let first_read = ReadTicket(ids.next_id());
     let node = node::Config { id: identity.node, first_read, trim: config.trim };
-    let node = Node::new(node, start, consensus_machine).with_log_bytes(resources.log_bytes);
-    let mut node = if resources.distrusts_peers { node.distrusting() } else { node };
-    if let Some(timeline) = published.enforced_timeline(identity.node) {
-        node.handle(clock.now(), Event::Timeline(Arc::clone(timeline)));
-    }
-    if let Some(position) = published.floor() {
-        node.handle(clock.now(), Event::ReplicationFloor { position });
-    }
+    let node = Node::new(node, start, consensus_machine);
+    let node = configure_node(node, clock, &resources, identity.node, &published);
     let hub = Hub::new(config.watch, published.snapshot.revision(), published.snapshot.compacted());
     let stores = SharedStores::new(backend, opened.log.reader(), Arc::clone(&pace));
     let orderer = Orderer::new(node).batch_applies_after(APPLY_BATCHING_AFTER);
@@ -209,14 +191,10 @@ fn launch(
     let applier = new_applier(machine, hub, &config, pace, resources.memory.shares().heads);
     let upkeep = new_upkeep(clock, &config, &published, &*transport);
     let upkeep = if has_journal { upkeep.with_journal() } else { upkeep };
+    let latest = LatestState::new(identity, term, published, has_journal.then(Arc::default));
     let context = StartupContext {
         queues: Arc::new(WorkQueues::new(orderer, log_writer, applier, upkeep, clock)),
-        latest: Arc::new(LatestState::new(
-            identity,
-            term,
-            published,
-            has_journal.then(Arc::default),
-        )),
+        latest: Arc::new(latest),
         config: Arc::new(config),
         ids: Arc::new(ids),
         spool: Arc::new(spool.with_sync_histogram(disk_histogram())),
@@ -232,6 +210,34 @@ fn launch(
         journaling,
     };
     Ok(Handle(Arc::new(context.start(space, &inbox, transport, peers))))
+}
+
+/// With a journal, many members come and go, and some have the same low bits in their member IDs.
+/// Their request IDs are therefore random.
+fn request_ids(node: NodeId, journaling: Option<&JournalingConfig>) -> RequestIdGenerator {
+    match journaling {
+        Some(_) => RequestIdGenerator::random(node),
+        None => RequestIdGenerator::new(node, unix_ms()),
+    }
+}
+
+/// Gives a new node its limits, and the timeline and replication floor of the stored state.
+fn configure_node(
+    node: Node,
+    clock: Clock,
+    resources: &MemberResources,
+    id: NodeId,
+    published: &Published,
+) -> Node {
+    let node = node.with_log_bytes(resources.log_bytes);
+    let mut node = if resources.distrusts_peers { node.distrusting() } else { node };
+    if let Some(timeline) = published.enforced_timeline(id) {
+        node.handle(clock.now(), Event::Timeline(Arc::clone(timeline)));
+    }
+    if let Some(position) = published.floor() {
+        node.handle(clock.now(), Event::ReplicationFloor { position });
+    }
+    node
 }
 
 /// Opens the state machine, and determines the state from which consensus starts.

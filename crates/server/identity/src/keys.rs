@@ -131,15 +131,17 @@ impl KeyFile<'_> {
         })?;
         read(algorithm, block.contents()).ok_or_else(|| {
             let (kind, needed) = match algorithm {
-                KeyPairAlgorithm::Rsa { .. } => ("RSA", "an RSA key with 2048 to 8192 bits".to_owned()),
+                KeyPairAlgorithm::Rsa { .. } => {
+                    ("RSA", "an RSA key with 2048 to 8192 bits".to_owned())
+                }
                 KeyPairAlgorithm::Ecdsa(algorithm) => {
                     ("ECDSA", format!("an ECDSA key on the curve {:?}", algorithm.curve()))
                 }
                 KeyPairAlgorithm::Ed25519 => ("Ed25519", "an Ed25519 key".to_owned()),
             };
             Error::Key(format!(
-                "key is not a valid {kind} {key_role} key ({option} {path}: {method} needs {needed}, \
-                 and the first PEM block has the label {})",
+                "key is not a valid {kind} {key_role} key ({option} {path}: {method} needs \
+                 {needed}, and the first PEM block has the label {})",
                 go::quote(block.tag().as_bytes())
             ))
         })

@@ -17,7 +17,7 @@
 //!   closes. So nothing that a well-behaved client does may close it. If a client sends too much,
 //!   flow control applies backpressure. The limits are the constants in `serve.rs`, `coalescing.rs`
 //!   and `requests.rs`. The exception is a connection that holds memory needed by other clients,
-//!   and either has stalled or has the most unread bytes; see [`TlsListeners::with_memory_budget`].
+//!   and either has stalled or has the most unread bytes; see [`Listeners::with_memory_budget`].
 //! - A connection and all its requests stay on one thread. A busy connection yields to the others
 //!   on that thread.
 //!

@@ -378,8 +378,8 @@ impl AcceptLoop {
         S::Future: Send,
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
     {
-        let graceful = GracefulShutdown::new();
-        let mut connections = JoinSet::new();
+        let (graceful, mut connections) = (GracefulShutdown::new(), JoinSet::new());
+        let window_bytes = options.stream_window_bytes;
         loop {
             // Reap finished tasks, because a `JoinSet` keeps them until their results are taken.
             while connections.try_join_next().is_some() {}
@@ -397,8 +397,7 @@ impl AcceptLoop {
             let Some(usage) = self.limiter.admit() else { continue };
             let (runtime, is_overflow) = (worker.runtime.clone(), usage.is_overflow());
             let holder = self.reclaimer.as_ref().map(Reclaimer::holder);
-            let unread =
-                holder.clone().map(|one| UnreadTracker::new(one, options.stream_window_bytes));
+            let unread = holder.clone().map(|holder| UnreadTracker::new(holder, window_bytes));
             let streams = StreamExecutor::new(usage).with_unread(unread);
             let builder = builder(&options, streams.clone());
             let _guards = (worker, permit, graceful.watcher());
@@ -410,8 +409,7 @@ impl AcceptLoop {
                 starting: self.starting.clone(),
                 _guards,
             };
-            // Spawn a different future for plaintext, so that those tasks do not reserve space for
-            // TLS state.
+            // Plaintext gets its own future, so that its tasks reserve no space for TLS state.
             let task = match options.handshaker.clone() {
                 None => {
                     let client = ClientInfo { address: from, ..ClientInfo::default() };
@@ -433,8 +431,7 @@ impl AcceptLoop {
             }
         }
         let Self { listener, workers, .. } = self;
-        // Close the listener first, so that the kernel refuses new connections and clients fail
-        // over.
+        // Close the listener first, so that new connections are refused and clients fail over.
         drop(listener);
         if time::timeout(drain, graceful.shutdown()).await.is_err() && !drain.is_zero() {
             tracing::warn!("took" = ?drain, "stopped before all requests were answered");

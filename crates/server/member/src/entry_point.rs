@@ -275,7 +275,8 @@ fn serve(
     mut routes: Option<RoutesFactory>,
     notify: Option<&str>,
 ) -> Result<(), MemberExit> {
-    // `RoutesFactory` is an `FnOnce`, so a member with custom routes cannot restart in the same process.
+    // `RoutesFactory` is an `FnOnce`, so a member with custom routes cannot restart in the same
+    // process.
     let can_restart = routes.is_none();
     build_runtime()?.block_on(async {
         // Install the handlers first, so that a signal during startup does not kill the process.

@@ -44,8 +44,8 @@ use crate::serving::{MemberServers, log_lines};
 /// The error for an autopilot machine that finds an etcd data directory. A conversion would drop
 /// the registry (the autopilot's replicated state, including revocations), because etcd does not
 /// keep it up to date.
-const REGISTRY_LOST_ERROR: &str = "the data directory was written by etcd or its etcdutl, so revoked \
-     certificates would be valid again; restore the snapshot with etcdd's etcdutl";
+const REGISTRY_LOST_ERROR: &str = "the data directory was written by etcd or its etcdutl, so \
+     revoked certificates would be valid again; restore the snapshot with etcdd's etcdutl";
 
 /// Executes startup effects, and holds the resources that they have opened so far.
 struct StartupDriver<'a> {

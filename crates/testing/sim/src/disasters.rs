@@ -9,9 +9,9 @@
 //!
 //! | check | where |
 //! |---|---|
-//! | No member discards acknowledged writes on its own. | `replicate`, `check_removal_claims`, `starts` |
+//! | No member drops acknowledged writes itself. | `replicate`, `check_removal_claims`, `starts` |
 //! | Two serving timelines that reach each other are reported. | `monitors` |
-//! | A force stops the old cluster, and a restore never stops a working one. | `monitors`, `starts` |
+//! | A force stops the old cluster, and a restore stops no working one. | `monitors`, `starts` |
 //! | A leftover force flag takes effect if, and only if, no other voter responds. | `monitors` |
 //! | Each backup restores a state that existed, and is retained long enough. | `target` |
 //! | Production can always back up, and no writer deletes another's backups. | `target` |

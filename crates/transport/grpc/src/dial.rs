@@ -87,7 +87,11 @@ pub(crate) async fn dial_with_ping_timeout(
         return Ok(channel);
     }
     let id = link.peer.id;
-    info!("remote-peer-id" = %id, "why" = direct_error, "gRPC does not reach the peer; using HTTP/1.1");
+    info!(
+        "remote-peer-id" = %id,
+        "why" = direct_error,
+        "gRPC does not reach the peer; using HTTP/1.1"
+    );
     start_http2(url, tunnel, ping_timeout).await.map_err(|error| connect_error(error.to_string()))
 }
 

@@ -81,8 +81,8 @@ async fn refuses_connections(link: &GrpcLink) -> bool {
     !link.peer.urls.is_empty()
 }
 
-/// Returns the connector for a URL. `socket` is the Unix socket path from the URL's [`EndpointTarget`], if
-/// any.
+/// Returns the connector for a URL. `socket` is the Unix socket path from the URL's
+/// [`EndpointTarget`], if any.
 pub(crate) fn connector_for(base: &Connector, url: &str, socket: Option<String>) -> Connector {
     let connector = base.clone();
     let Some(path) = socket else { return connector };

@@ -269,13 +269,19 @@ impl QuicServer {
         streams.spawn(reverse::send(Arc::clone(&self.peers), connection.clone(), from));
         loop {
             let opened = tokio::select! {
-                lane = connection.accept_uni() => MemberStream::Lane(lane.map_err(connection_lost)?),
-                stream = connection.accept_bi() => MemberStream::Bidirectional(stream.map_err(connection_lost)?),
+                lane = connection.accept_uni() => {
+                    MemberStream::Lane(lane.map_err(connection_lost)?)
+                }
+                stream = connection.accept_bi() => {
+                    MemberStream::Bidirectional(stream.map_err(connection_lost)?)
+                }
                 Some(result) = streams.join_next() => {
                     match result {
                         Ok(Err(failure @ StreamFailure::Violation(_))) => return Err(failure),
                         // The other streams may be intact.
-                        Ok(Err(StreamFailure::Lost(reason))) => debug!("error" = reason, "a stream ended"),
+                        Ok(Err(StreamFailure::Lost(reason))) => {
+                            debug!("error" = reason, "a stream ended");
+                        }
                         Ok(Ok(())) => {}
                         Err(error) => return Err(StreamFailure::Lost(error.to_string())),
                     }

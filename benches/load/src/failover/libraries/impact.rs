@@ -141,7 +141,8 @@ impl fmt::Display for LibraryImpact {
             (self.early_errors.len(), self.late_errors.len(), self.caught_up_at);
         write!(
             f,
-            "{early_errors} early and {late_errors} late errors; watchers behind until {caught_up_at:.2?}"
+            "{early_errors} early and {late_errors} late errors; watchers behind until \
+             {caught_up_at:.2?}"
         )
     }
 }

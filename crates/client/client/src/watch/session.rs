@@ -176,6 +176,7 @@ impl WatchMultiplexer {
             if !needs_stream {
                 self.stream = None;
             }
+            let has_stream = self.stream.is_some();
             tokio::select! {
                 // Commands come first, so that a dropped watch receives no further responses.
                 biased;
@@ -183,11 +184,11 @@ impl WatchMultiplexer {
                     Some(command) => self.handle(command),
                     None => return,
                 },
-                response = next_response(&mut self.stream), if self.stream.is_some() => match response {
+                next = next_response(&mut self.stream), if has_stream => match next {
                     Ok(response) => self.handle_response(response),
                     Err(error) => self.handle_stream_error(error),
                 },
-                () = time::sleep_until(self.reopen_at), if needs_stream && self.stream.is_none() => {
+                () = time::sleep_until(self.reopen_at), if needs_stream && !has_stream => {
                     self.open_stream();
                 }
             }

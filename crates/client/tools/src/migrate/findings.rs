@@ -268,7 +268,8 @@ fn check_one_way_links(members: &[MemberFacts]) -> Vec<MigrationFinding> {
             if cannot_dial(metric) {
                 let peer = peer.display_name();
                 findings.push(problem(format!(
-                    "the link is one-way, because {member_name} cannot dial {peer}: {ONE_WAY_REMEDY}"
+                    "the link is one-way, because {member_name} cannot dial {peer}: \
+                     {ONE_WAY_REMEDY}"
                 )));
             }
         }
@@ -361,8 +362,8 @@ fn check_disk_space(facts: &MigrationFacts) -> MigrationFinding {
     let requirement = format!("each member needs {} of free disk space", format_size(needed));
     match facts.free_bytes {
         None => warning(format!(
-            "{requirement}, beside a reserve that depends on the disk: --data-dir checks both on the \
-             member's machine"
+            "{requirement}, beside a reserve that depends on the disk: --data-dir checks both on \
+             the member's machine"
         )),
         Some(free) if free >= needed => {
             ok(format!("{requirement}, and this has {}", format_size(free)))

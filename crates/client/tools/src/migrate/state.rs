@@ -17,8 +17,8 @@ const ROUNDS_MAX: usize = 3;
 /// How many users or roles are read concurrently. etcd sends each request through its Raft log.
 const CONCURRENT_READS_MAX: usize = 32;
 
-const NON_UTF8_NAME_ERROR: &str = "the name of a user or a role is not UTF-8, and etcdd cannot store it: list \
-    and delete it with the etcdctl of etcd";
+const NON_UTF8_NAME_ERROR: &str = "the name of a user or a role is not UTF-8, and etcdd cannot \
+    store it: list and delete it with the etcdctl of etcd";
 
 /// The users and roles of a member.
 #[derive(PartialEq, Eq)]

@@ -162,7 +162,7 @@ pub(crate) fn response_size_factor(txn: &TxnRequest) -> u64 {
     txn.success.iter().chain(&txn.failure).map(count).sum()
 }
 
-/// See [`execute_read_only::estimate_response_bytes`](crate::execute_read_only::estimate_response_bytes).
+/// See [`read::estimate_response_bytes`](crate::read::estimate_response_bytes).
 pub(crate) fn estimate_response_bytes(
     reader: &Reader<'_>,
     txn: &TxnRequest,

@@ -53,8 +53,9 @@ const LOADED_VERSION: CommonVersion =
 /// The reason why a mixed cluster cannot load a file with the empty record that `--bump-revision`
 /// leaves. etcd treats that record as a key that cannot be deleted, so no compaction removes it
 /// from etcd's hash.
-const BUMPED_REVISION_ERROR: &str = "it was restored with --bump-revision, which leaves a record that only etcd \
-    hashes; stop all members and start them with etcdd together, or copy the keys to a new cluster";
+const BUMPED_REVISION_ERROR: &str = "it was restored with --bump-revision, which leaves a record \
+    that only etcd hashes; stop all members and start them with etcdd together, or copy the keys \
+    to a new cluster";
 
 type OpenBucket<'a> = Box<dyn Fn(&str) -> Result<BucketRecords<'a>, Fault> + 'a>;
 

@@ -313,17 +313,8 @@ impl Machine {
         let results = run(&mut cx)?;
         let proposals = cx.proposals();
         cx.mark_applied(&[]);
-        let ApplyContext {
-            group,
-            members,
-            conf_state,
-            alarms,
-            auth,
-            limits,
-            token_changes,
-            auth_reports,
-            ..
-        } = cx;
+        let ApplyContext { group, members, conf_state, alarms, auth, limits, .. } = cx;
+        let ApplyContext { token_changes, auth_reports, .. } = cx;
         let ApplyContext { cluster_version, downgrade, level, registry, timeline, .. } = cx;
         let (events, compacted, stats) = (cx.events, cx.compacted, cx.stats);
         let (applied, compacted_before, v2) = (cx.position, cx.compacted_before, cx.v2);

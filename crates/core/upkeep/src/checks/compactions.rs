@@ -66,30 +66,25 @@ impl CompactionChecks {
     }
 
     pub(crate) fn advance(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
+        use CompactionCheckPhase::*;
         let next = match &mut self.phase {
-            CompactionCheckPhase::Idle => {
+            Idle => {
                 self.timer.wait(io, facts, facts.config.checks.compactions)?;
                 info!("local-member-id" = %io.node, "starting compact hash check");
                 self.checked = 0;
-                Some(CompactionCheckPhase::ReadingState(
-                    Revision(i64::MAX),
-                    io.run(Task::ReportState),
-                ))
+                Some(ReadingState(Revision(i64::MAX), io.run(Task::ReportState)))
             }
-            CompactionCheckPhase::ReadingState(below, task) => {
+            ReadingState(below, task) => {
                 let newest = self.unverified.range(..*below).next_back();
                 io.result(*task)?.ok().and(newest).map(|&at| {
                     self.checked += 1;
-                    let (check, index) = (io.next_id(), facts.state.applied.index.0);
-                    let request = CheckHashRequest {
-                        check_id: check,
-                        index,
-                        revision: at.0,
-                        is_compaction: true,
-                    };
+                    let (check_id, index, revision) =
+                        (io.next_id(), facts.state.applied.index.0, at.0);
+                    let request =
+                        CheckHashRequest { check_id, index, revision, is_compaction: true };
                     let broadcast =
                         Broadcast::start(io, facts.members(), PeerRequest::CheckHash(request));
-                    CompactionCheckPhase::Hashing(
+                    Hashing(
                         at,
                         LeaderPosition::of(facts),
                         Arc::clone(&facts.state.members),
@@ -97,25 +92,16 @@ impl CompactionChecks {
                     )
                 })
             }
-            CompactionCheckPhase::Hashing(at, before, members, broadcast) => {
+            Hashing(at, before, members, broadcast) => {
                 let mut responses = broadcast.wait(io)?;
-                let broadcast = Broadcast::start(
-                    io,
-                    take_etcd_members(facts, &mut responses),
-                    PeerRequest::Hash(at.0),
-                );
+                let etcd_members = take_etcd_members(facts, &mut responses);
+                let broadcast = Broadcast::start(io, etcd_members, PeerRequest::Hash(at.0));
                 let hashes = collect_hashes(io.node, at.0, responses).into_iter();
                 let contents: Fingerprints =
                     hashes.map(|(id, one)| (id, Fingerprint::of(one))).collect();
-                Some(CompactionCheckPhase::QueryingEtcd(
-                    *at,
-                    *before,
-                    Arc::clone(members),
-                    contents,
-                    broadcast,
-                ))
+                Some(QueryingEtcd(*at, *before, Arc::clone(members), contents, broadcast))
             }
-            CompactionCheckPhase::QueryingEtcd(at, before, members, contents, broadcast) => {
+            QueryingEtcd(at, before, members, contents, broadcast) => {
                 let responses = broadcast.wait(io)?;
                 let (contents, lacking) =
                     add_etcd_hashes(contents.clone(), io.node, *at, responses);
@@ -123,11 +109,7 @@ impl CompactionChecks {
                     (find_outliers(&contents, members), contents.len().max(1) - 1);
                 if !corrupt.is_empty() {
                     let message = "Detected compaction hash mismatch";
-                    Some(CompactionCheckPhase::RaisingAlarms(PendingAlarms::new(
-                        *before,
-                        (contents, corrupt),
-                        message,
-                    )))
+                    Some(RaisingAlarms(PendingAlarms::new(*before, (contents, corrupt), message)))
                 } else if contents.len() + lacking == members.current.len() {
                     log_match(*at, peers, lacking);
                     self.unverified.retain(|revision| revision > at);
@@ -138,10 +120,10 @@ impl CompactionChecks {
                         "revision" = at.0,
                         "skipped revision in compaction hash check; was not able to check all peers"
                     );
-                    Some(CompactionCheckPhase::ReadingState(*at, io.run(Task::ReportState)))
+                    Some(ReadingState(*at, io.run(Task::ReportState)))
                 }
             }
-            CompactionCheckPhase::RaisingAlarms(alarms) => {
+            RaisingAlarms(alarms) => {
                 alarms.raise_all(io, facts)?;
                 None
             }

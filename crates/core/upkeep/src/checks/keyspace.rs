@@ -208,12 +208,9 @@ impl HashComparison {
                         (LeaderPosition::of(facts), Arc::clone(&facts.state.members));
                     let (index, revision) = (facts.state.applied.index.0, before.revision);
                     let index = if planted!(HashBeforeApplied) { 0 } else { index };
-                    let request = CheckHashRequest {
-                        check_id: io.next_id(),
-                        index,
-                        revision,
-                        is_compaction: false,
-                    };
+                    let check_id = io.next_id();
+                    let request =
+                        CheckHashRequest { check_id, index, revision, is_compaction: false };
                     let broadcast =
                         Broadcast::start(io, facts.members(), PeerRequest::CheckHash(request));
                     let (has_keys, hashes, etcd_hashes) = (facts.has_keys, Vec::new(), Vec::new());

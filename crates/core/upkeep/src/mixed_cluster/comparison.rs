@@ -20,7 +20,7 @@ use tracing::{error, info, warn};
 use units::{Index, NodeId, Revision, Time};
 
 use super::mismatch::{DataMatch, MismatchAction, decide_action};
-use crate::broadcast::{Broadcast, is_unsupported};
+use crate::broadcast::{Broadcast, PeerResponses, is_unsupported};
 use crate::effect::{Effect, PeerRequestId, Task, TaskId, TaskOutput};
 use crate::error::TaskError;
 use crate::facts::UpkeepFacts;
@@ -149,48 +149,34 @@ impl PeerComparisons {
         io: &mut TaskIo,
         facts: &UpkeepFacts,
     ) -> Option<Result<ComparisonPhase, TaskError>> {
+        use ComparisonPhase::*;
         let round = &mut self.round;
         Some(match &mut self.phase {
-            ComparisonPhase::Idle => {
+            Idle => {
                 if self.waiting.is_empty() || !self.suspects.is_empty() {
                     let regular = Duration::from_secs(facts.state.size() / BYTES_PER_SECOND);
                     io.wait_until(self.ended_at + regular.max(INTERVAL_MIN) / self.speedup.max(1))?;
                 }
-                Ok(ComparisonPhase::ReadingState(io.run(Task::ReportState)))
+                Ok(ReadingState(io.run(Task::ReportState)))
             }
-            ComparisonPhase::ReadingState(task) => io.result(*task)?.map(|_| {
+            ReadingState(task) => io.result(*task)?.map(|_| {
                 let before = (facts.state.applied.index, facts.state.snapshot.revision().0);
                 if self.verified == Some(before.0) {
                     return self.end_round(io.now);
                 }
-                self.round = ComparisonRound {
-                    before,
-                    has_keys: facts.has_keys,
-                    ..ComparisonRound::default()
-                };
-                ComparisonPhase::Linearizing(io.run(Task::Linearize))
+                let has_keys = facts.has_keys;
+                self.round = ComparisonRound { before, has_keys, ..ComparisonRound::default() };
+                Linearizing(io.run(Task::Linearize))
             }),
-            ComparisonPhase::Linearizing(task) => io.result(*task)?.map(|_| {
-                ComparisonPhase::QueryingStatus(Broadcast::start(
-                    io,
-                    facts.peers(),
-                    PeerRequest::Status(()),
-                ))
+            Linearizing(task) => io.result(*task)?.map(|_| {
+                QueryingStatus(Broadcast::start(io, facts.peers(), PeerRequest::Status(())))
             }),
-            ComparisonPhase::QueryingStatus(broadcast) => {
-                let mut peers = Vec::new();
-                for (id, response) in broadcast.wait(io)? {
-                    if let Ok(PeerResponse::OutOfService(_)) = response {
-                        round.results.insert(id, DataMatch::OutOfService);
-                    } else if response.is_ok() || is_unsupported(&response) {
-                        round.etcd_peers.extend(is_unsupported(&response).then_some(id));
-                        peers.push(id);
-                    }
-                }
+            QueryingStatus(broadcast) => {
+                let peers = round.record_statuses(broadcast.wait(io)?);
                 let request = PeerRequest::TimeToLive(LeaseTtlQuery::default());
-                Ok(ComparisonPhase::AwaitingPeers(Broadcast::start(io, peers, request)))
+                Ok(AwaitingPeers(Broadcast::start(io, peers, request)))
             }
-            ComparisonPhase::AwaitingPeers(broadcast) => {
+            AwaitingPeers(broadcast) => {
                 let mut responses = broadcast.wait(io)?;
                 round
                     .caught_up
@@ -199,34 +185,30 @@ impl PeerComparisons {
                     !matches!(one, Err(TaskError::Call(_))) || is_unsupported(one)
                 });
                 let peers = responses.into_keys();
-                Ok(ComparisonPhase::QueryingHashes(Broadcast::start(
-                    io,
-                    peers,
-                    PeerRequest::Hash(0),
-                )))
+                Ok(QueryingHashes(Broadcast::start(io, peers, PeerRequest::Hash(0))))
             }
-            ComparisonPhase::QueryingHashes(broadcast) => {
+            QueryingHashes(broadcast) => {
                 for (id, response) in broadcast.wait(io)? {
                     if let Ok(PeerResponse::Hashed(hashed)) = response {
                         round.hashes.push((id, hashed));
                     }
                 }
-                Ok(ComparisonPhase::CatchingUp(io.run(Task::Linearize)))
+                Ok(CatchingUp(io.run(Task::Linearize)))
             }
-            ComparisonPhase::CatchingUp(task) => io
-                .result(*task)?
-                .map(|_| ComparisonPhase::ReadingStateAgain(io.run(Task::ReportState))),
-            ComparisonPhase::ReadingStateAgain(task) => io.result(*task)?.map(|_| {
+            CatchingUp(task) => {
+                io.result(*task)?.map(|_| ReadingStateAgain(io.run(Task::ReportState)))
+            }
+            ReadingStateAgain(task) => io.result(*task)?.map(|_| {
                 self.round.compare_revisions(facts);
                 self.hash_or_conclude(io, facts)
             }),
-            ComparisonPhase::Hashing(revision, task) => {
+            Hashing(revision, task) => {
                 // The revision may have been compacted meanwhile.
                 let own = io.result(*task)?.ok();
                 round.compare_hashes(*revision, own);
                 Ok(self.hash_or_conclude(io, facts))
             }
-            ComparisonPhase::Acting(task) => io.result(*task)?.map(|_| {
+            Acting(task) => io.result(*task)?.map(|_| {
                 self.complete_requests(io);
                 self.end_round(io.now)
             }),
@@ -324,6 +306,20 @@ impl PeerComparisons {
 }
 
 impl ComparisonRound {
+    /// Records which peers are out of service or run etcd. Returns those that can be compared.
+    fn record_statuses(&mut self, responses: PeerResponses) -> Vec<NodeId> {
+        let mut peers = Vec::new();
+        for (id, response) in responses {
+            if let Ok(PeerResponse::OutOfService(_)) = response {
+                self.results.insert(id, DataMatch::OutOfService);
+            } else if response.is_ok() || is_unsupported(&response) {
+                self.etcd_peers.extend(is_unsupported(&response).then_some(id));
+                peers.push(id);
+            }
+        }
+        peers
+    }
+
     /// Flags the peers that are ahead of this member, and drops the hashes that cannot be compared.
     fn compare_revisions(&mut self, facts: &UpkeepFacts) {
         let snapshot = &facts.state.snapshot;

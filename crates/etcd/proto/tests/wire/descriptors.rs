@@ -135,7 +135,7 @@ fn read_file(pool: &DescriptorPool, file: &FileDescriptor) -> Value {
         "syntax": format!("{:?}", file.syntax()).to_lowercase(),
         "services": Value::from_iter(services),
         "messages": Value::from_iter(file.messages().map(|message| read_message(pool, &message))),
-        "enums": Value::from_iter(file.enums().map(|enumeration| read_enum(pool, &enumeration))),
+        "enums": Value::from_iter(file.enums().map(|one| read_enum(pool, &one))),
         "extensions": Value::from_iter(extensions),
     })
 }
@@ -160,7 +160,7 @@ fn read_message(pool: &DescriptorPool, message: &MessageDescriptor) -> Value {
         "name": message.name(),
         "since": since_version(pool, "msg", message.options()),
         "fields": Value::from_iter(message.fields().map(|field| read_field(pool, &field))),
-        "enums": Value::from_iter(message.child_enums().map(|enumeration| read_enum(pool, &enumeration))),
+        "enums": Value::from_iter(message.child_enums().map(|one| read_enum(pool, &one))),
         "reserved_numbers": Value::from_iter(reserved),
         "reserved_names": proto.reserved_name,
     })

@@ -16,7 +16,8 @@ const TYPICAL_LINE_BYTES: usize = 384;
 
 thread_local! {
     /// The most recently formatted Unix time in seconds, and its text.
-    static CACHED_SECOND: RefCell<(u64, String)> = const { RefCell::new((u64::MAX, String::new())) };
+    static CACHED_SECOND: RefCell<(u64, String)> =
+        const { RefCell::new((u64::MAX, String::new())) };
 }
 
 /// A JSON line under construction, or a list of fields to append to one. Each field is followed by

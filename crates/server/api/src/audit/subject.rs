@@ -238,12 +238,17 @@ subjects! {
     Always pb::DowngradeRequest => subject.details.number("downgrade_action", it.action);
     IfDenied pb::AlarmRequest => if it.action() != AlarmAction::Get {
         subject.class = AuditClass::Always;
-        subject.literal("action", it.action().as_str_name()).literal("alarm", it.alarm().as_str_name());
+        subject.literal("action", it.action().as_str_name());
+        subject.literal("alarm", it.alarm().as_str_name());
     };
 
     Always limitspb::ChangeRequest => it.limit_change.as_ref().map(|change| match change {
-        LimitChange::SetQuota(quota) => subject.literal("action", "SET").text("prefix", &quota.prefix),
-        LimitChange::DeleteQuota(prefix) => subject.literal("action", "DELETE").text("prefix", prefix),
+        LimitChange::SetQuota(quota) => {
+            subject.literal("action", "SET").text("prefix", &quota.prefix)
+        }
+        LimitChange::DeleteQuota(prefix) => {
+            subject.literal("action", "DELETE").text("prefix", prefix)
+        }
         LimitChange::SetUserLimit(it) => {
             subject.literal("action", "SET").text("target_user", &it.user)
         }

@@ -60,7 +60,9 @@ impl HealthService {
         let changes = stream::try_unfold(state, move |(mut end, mut health, sent)| async move {
             let status = tokio::select! {
                 biased;
-                Ok(changed) = health.wait_for(|now| Some(status_of(*now)) != sent) => status_of(*changed),
+                Ok(changed) = health.wait_for(|now| Some(status_of(*now)) != sent) => {
+                    status_of(*changed)
+                }
                 status = end.wait() => return Err(status),
             };
             Ok(Some((health_response(status), (end, health, Some(status)))))

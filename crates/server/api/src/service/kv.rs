@@ -37,7 +37,7 @@ use crate::telemetry::activity::{received, sent};
 use crate::telemetry::attributes::SpanAttributes;
 use crate::telemetry::slow::ReadTimer;
 
-/// The state of a `ChunkedRange` call that has chunks left to read.
+/// The state of a `RangeStream` call that has chunks left to read.
 struct RangeStreamState {
     range: ChunkedRange,
     flow: ClientFlow,

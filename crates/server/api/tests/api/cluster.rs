@@ -30,8 +30,8 @@ async fn members_can_be_listed_added_and_removed() {
     let add = |url: &str| MemberAddRequest { peer_urls: vec![url.to_owned()], is_learner: true };
     let message = "etcdserver: given member URLs are invalid";
     assert_refused(cluster.member_add(add("nonsense")).await, Code::InvalidArgument, message);
-    let message = "etcdserver: given member URLs are invalid (quic://127.0.0.1:9: this cluster needs \
-                 peer URLs with http:// or https://)";
+    let message = "etcdserver: given member URLs are invalid (quic://127.0.0.1:9: this cluster \
+                 needs peer URLs with http:// or https://)";
     let quic_url = "quic://127.0.0.1:9";
     assert_refused(cluster.member_add(add(quic_url)).await, Code::InvalidArgument, message);
     for other in ["http://127.0.0.1:9", "nonsense"] {

@@ -17,7 +17,7 @@ use gateway::Gateway;
 use grpc::Grpc;
 use host::testing::{ELECTION_TIMEOUT, MockTransportState};
 use host::{
-    Config, Handle, Inbox, MemberComponents, MemberResources, SpaceMonitor, found, start_with,
+    Config, Handle, Inbox, MemberComponents, MemberResources, SpaceMonitor, bootstrap, start_with,
 };
 use http_body_util::BodyExt;
 use identity::{AuthToken, Passwords};
@@ -120,14 +120,9 @@ impl TestMember {
         let mut opened = log.create(Identity { node: id, cluster: CLUSTER }).expect("it is new");
         let (urls, mut peers) = (vec!["http://127.0.0.1:2380".to_owned()], Vec::new());
         if id == MEMBER {
-            let member = Member {
-                id: id.0,
-                peer_urls: urls,
-                is_learner: false,
-                name: String::new(),
-                client_urls: Vec::new(),
-            };
-            found(&mut opened, &[member]).expect("the disk is sound");
+            let (name, client_urls) = Default::default();
+            let member = Member { id: id.0, peer_urls: urls, is_learner: false, name, client_urls };
+            bootstrap(&mut opened, &[member]).expect("the disk is sound");
         } else {
             peers.push(Peer { id: MEMBER, urls });
         }

@@ -62,7 +62,8 @@ impl BoltDatabase {
         let database = Self::open_any_version(path)?;
         match database.version(META, STORAGE_VERSION)? {
             Some(version) if version > NEWEST_VERSION => Err(Error::DataDir(format!(
-                "{}: version \"{version}\" is not supported; downgrade its cluster to {NEWEST_VERSION}",
+                "{}: version \"{version}\" is not supported; downgrade its cluster to \
+                 {NEWEST_VERSION}",
                 path.display()
             ))),
             _ => Ok(database),

@@ -25,9 +25,9 @@ use crate::Error;
 pub(super) const PASSWORD_HASH_VERSION_MIN: Version = Version { major: 3, minor: 5, patch: 0 };
 
 /// The error text for an entry whose [effect depends on the etcd version](depends_on_version).
-const VERSION_DEPENDENT: &str = "versions of etcd apply it differently, and it is not in the database \
-    yet; start the cluster with its present program and without clients, write any key, and stop \
-    it with SIGTERM";
+const VERSION_DEPENDENT: &str = "versions of etcd apply it differently, and it is not in the \
+    database yet; start the cluster with its present program and without clients, write any key, \
+    and stop it with SIGTERM";
 
 /// Decodes the command in an etcd or etcdd entry. Returns an empty command for entries without one,
 /// such as configuration changes and etcd's v2 requests.

@@ -41,14 +41,14 @@ const CLUSTER_VERSION_MIN: Version = etcd_version(4);
 pub(super) const RETAINED_ENTRIES_MAX: u64 = 5000;
 
 /// The error text for an entry that only etcd can apply, and that is not in the database yet.
-const ONLY_ETCD_CAN_APPLY: &str = "only etcd can apply it, and it is not in the database yet; start this \
-    member with etcd, write any key with the v3 API, and stop it with SIGTERM";
+const ONLY_ETCD_CAN_APPLY: &str = "only etcd can apply it, and it is not in the database yet; \
+    start this member with etcd, write any key with the v3 API, and stop it with SIGTERM";
 
 /// The error text for a directory in which etcd has applied the `etcdctl migrate finish` entry.
 /// etcd treats that entry as a no-op, and so applies all later entries by the rules of a mixed
 /// cluster.
-const MISSED_MIGRATION_FINISH: &str = "it has closed the cluster while this member ran etcd; remove this member, \
-    and add it again with etcdd and an empty directory";
+const MISSED_MIGRATION_FINISH: &str = "it has closed the cluster while this member ran etcd; \
+    remove this member, and add it again with etcdd and an empty directory";
 
 /// The import of one etcd member of a running cluster.
 pub(super) struct MixedImport<'a> {
@@ -110,12 +110,21 @@ impl MixedImport<'_> {
             Ok(())
         })?;
         match newest {
-            Some(open_version) if (CLUSTER_VERSION_MIN..=NEWEST_VERSION).contains(&open_version) => {
+            Some(open_version)
+                if (CLUSTER_VERSION_MIN..=NEWEST_VERSION).contains(&open_version) =>
+            {
                 let (members, applied) = (members.clone(), *position);
-                Ok(MixedClusterState { members, applied, version, open_version, v2: V2Content::default() })
+                Ok(MixedClusterState {
+                    members,
+                    applied,
+                    version,
+                    open_version,
+                    v2: V2Content::default(),
+                })
             }
             Some(version) if version > etcd_version(0) => Err(self.cannot_convert(&format!(
-                "the cluster's version is {version}; it must be from {CLUSTER_VERSION_MIN} to {NEWEST_VERSION}"
+                "the cluster's version is {version}; it must be from {CLUSTER_VERSION_MIN} to \
+                 {NEWEST_VERSION}"
             ))),
             Some(_) | None => Err(self.cannot_convert(
                 "the cluster has no version yet; if this directory is a restored snapshot, stop \

@@ -67,8 +67,9 @@ impl RegistrationDriver {
         }
         let removal = MemberChange::Remove { id };
         let time_limit = self.config.consensus.election_timeout;
+        let proposal = self.requests.propose_change(&removal, Proposer::AnyLeader);
         tokio::select! {
-            result = timeout(time_limit, self.requests.propose_change(&removal, Proposer::AnyLeader)) => {
+            result = timeout(time_limit, proposal) => {
                 if let Err(error) = result.unwrap_or(Err(Error::TimedOut(TimeoutCause::Unknown))) {
                     warn!("error" = %error, "failed to unregister local member; it will expire");
                 }

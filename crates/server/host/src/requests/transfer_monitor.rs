@@ -23,8 +23,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// of engine files briefly leaves that many.
 const PINNED_BYTES_MIN: u64 = 32 << 20;
 
-const LOW_SPACE_MESSAGE: &str = "the transfer keeps obsolete files, and disk space is low; enlarge the \
-    sender's disk, or use a faster link or a higher --snapshot-rate-limit";
+const LOW_SPACE_MESSAGE: &str = "the transfer keeps obsolete files, and disk space is low; enlarge \
+    the sender's disk, or use a faster link or a higher --snapshot-rate-limit";
 
 /// Monitors the running transfers until the member stops.
 pub(crate) async fn run(requests: &Arc<LocalRequests>) {

@@ -42,8 +42,8 @@ pub(crate) fn force_new_cluster(
         final_members(opened, machine.published(), config.state.learners_max)?;
     let Some(member) = members.current.get(&local_id) else {
         return Err(StopReason::Unfit(format!(
-            "cannot force a new cluster: member {local_id} has not received the data of its cluster; \
-             use the data directory of another member"
+            "cannot force a new cluster: member {local_id} has not received the data of its \
+             cluster; use the data directory of another member"
         )));
     };
     // Only forcing a voter ends a working cluster, so a learner must not fork with the cause

@@ -71,8 +71,8 @@ impl JournalSubsystem {
     }
 }
 
-/// Implements the pipeline's [`Environment`] and the state machine's [`MachineContext`], by passing each
-/// effect to the subsystem that executes it.
+/// Implements the pipeline's [`Environment`] and the state machine's [`MachineContext`], by passing
+/// each effect to the subsystem that executes it.
 pub(crate) struct EffectExecutor {
     pub(crate) config: Arc<Config>,
     pub(crate) clock: Clock,

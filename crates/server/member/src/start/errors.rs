@@ -56,7 +56,9 @@ pub(super) fn from_refusal(refusal: StartRefusal, plan: &MemberPlan) -> Error {
              the given URLs"
                 .to_owned(),
         ),
-        StartRefusal::MemberMismatch(why) | StartRefusal::IncompatiblePeers(why) => Error::Bootstrap(why),
+        StartRefusal::MemberMismatch(why) | StartRefusal::IncompatiblePeers(why) => {
+            Error::Bootstrap(why)
+        }
         StartRefusal::TooManyLearners => Error::Bootstrap(BadConfig::TooManyLearners.to_string()),
         StartRefusal::Journal(fault) => Error::Bootstrap(fault.to_string()),
         StartRefusal::NotInJournal { known } => {

@@ -152,7 +152,8 @@ impl Checks {
         });
         ensure!(
             *found == expected,
-            "{node} answers {query:?} of {caller:?} at {revisions:?} with {found:?}, not {expected:?}"
+            "{node} answers {query:?} of {caller:?} at {revisions:?} with {found:?}, not \
+             {expected:?}"
         );
         Ok(())
     }

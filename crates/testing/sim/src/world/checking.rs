@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use proto::etcdserverpb::AlarmType;
 use state::Published;
-use units::{Index, NodeId, Position, Term};
+use units::{Entry, HardState, Index, NodeId, Position, Term};
 
 use super::World;
 use super::effects::{change_name, is_quorum};
@@ -24,12 +24,13 @@ impl World {
     }
 
     fn check_common(&mut self, id: NodeId, action: Action) -> Result<(), MemberStop> {
+        use Action::*;
         let Self { checks, members, parameters, .. } = self;
         let member = members.get_mut(&id).expect("the member exists");
         match action {
-            Action::AcksRenewal(term) => self.check_renewal(id, term)?,
-            Action::Applied(applied) => self.check_applied(id, &applied)?,
-            Action::Committed { index, term, conf_state } => {
+            AcksRenewal(term) => self.check_renewal(id, term)?,
+            Applied(applied) => self.check_applied(id, &applied)?,
+            Committed { index, term, conf_state } => {
                 let holds = |id: &NodeId, position: Position| {
                     self.members.get(id).is_some_and(|member| member.holds_durably(position))
                 };
@@ -38,32 +39,28 @@ impl World {
                     is_quorum(&conf_state, |voter| holds(voter, position))
                 })?;
             }
-            Action::Compacts { now, to } => {
+            Compacts { now, to } => {
                 let retention = parameters.retention.expect("this run compacts automatically");
                 member.revision_times.check_compaction(id, (now, to), retention)?;
                 checks.tally.count("automatic compaction");
                 self.log.add(self.now, || format!("{id} proposes to compact to {to}"));
             }
-            Action::EngineSynced(index) => self.on_engine_sync(id, index),
-            Action::Follows => {
+            EngineSynced(index) => self.on_engine_sync(id, index),
+            Follows => {
                 member.lease_deadlines.clear();
                 self.withdraw_change(id);
             }
-            Action::HashedCompaction if member.is_suspect => {
-                self.upkeep_checks.record_suspect_hash(id)
-            }
-            Action::HashedCompaction => {}
-            Action::InstallStarted(index) => {
+            HashedCompaction if member.is_suspect => self.upkeep_checks.record_suspect_hash(id),
+            HashedCompaction => {}
+            InstallStarted(index) => {
                 member.installing = Some(index);
                 checks.tally.count("snapshot installed");
                 self.log.add(self.now, || format!("{id} installs a snapshot of {index}"));
             }
-            Action::InstallDone => member.installing = None,
-            Action::LeaseExpired { at, lease } => self.check_expired(id, at, lease)?,
-            Action::LeaseRenewed { at, lease, ttl_s } => {
-                self.record_renewal(id, at, (lease, ttl_s))
-            }
-            Action::Leads(term) => {
+            InstallDone => member.installing = None,
+            LeaseExpired { at, lease } => self.check_expired(id, at, lease)?,
+            LeaseRenewed { at, lease, ttl_s } => self.record_renewal(id, at, (lease, ttl_s)),
+            Leads(term) => {
                 checks.check_sole_leader(id, term)?;
                 checks
                     .check_completeness(id, term, |position| member.durable.contains(position))?;
@@ -72,31 +69,21 @@ impl World {
                 self.tasks_of(id).reconciler.has_led = true;
                 self.replay_proposals(id);
             }
-            Action::LogInstalled(index) => member.durable.record_snapshot(index),
-            Action::LogTrimmed => checks.tally.count("log trimmed"),
-            Action::Appended(entries) => {
+            LogInstalled(index) => member.durable.record_snapshot(index),
+            LogTrimmed => checks.tally.count("log trimmed"),
+            Appended(entries) => {
                 entries.iter().try_for_each(|entry| checks.check_appended(id, entry))?
             }
-            Action::Count(what) => checks.tally.count(what),
-            Action::Published(published) => self.check_published(id, &published)?,
-            Action::Repaired(state) => self.check_repaired(id, &state)?,
-            Action::LeaderReady(at, term) => self.record_promotion(id, at, term),
-            Action::SendsApplied { previous, applied } => {
-                self.check_floor(id, previous, applied)?
-            }
-            Action::StatusRead(applied) => self.tasks_of(id).chosen_at = applied,
-            Action::Synced => member.durable.record_sync(),
-            Action::Violates(violation) => return Err(violation.into()),
-            Action::Written { mut previous, entries, hard_state } => {
-                if member.is_wiped && entries.iter().any(|entry| entry.term > Term(1)) {
-                    let message = format!("{id} has lost its directory, and follows a leader");
-                    return Err(Violation(message).into());
-                }
-                for entry in &entries {
-                    checks.check_log_matching(previous, entry)?;
-                    previous = Some(entry.term);
-                }
-                member.durable.buffer(&entries, hard_state);
+            Count(what) => checks.tally.count(what),
+            Published(published) => self.check_published(id, &published)?,
+            Repaired(state) => self.check_repaired(id, &state)?,
+            LeaderReady(at, term) => self.record_promotion(id, at, term),
+            SendsApplied { previous, applied } => self.check_floor(id, previous, applied)?,
+            StatusRead(applied) => self.tasks_of(id).chosen_at = applied,
+            Synced => member.durable.record_sync(),
+            Violates(violation) => return Err(violation.into()),
+            Written { previous, entries, hard_state } => {
+                self.check_written(id, previous, &entries, hard_state)?;
             }
         }
         Ok(())
@@ -204,6 +191,25 @@ impl World {
             self.count("suspect cleared");
             self.log.add(self.now, || format!("{id} has the right data at {index}"));
         }
+    }
+
+    fn check_written(
+        &mut self,
+        id: NodeId,
+        mut previous: Option<Term>,
+        entries: &[Entry],
+        hard_state: Option<HardState>,
+    ) -> Result<(), Violation> {
+        let member = self.members.get_mut(&id).expect("the member exists");
+        if member.is_wiped && entries.iter().any(|entry| entry.term > Term(1)) {
+            return Err(Violation(format!("{id} has lost its directory, and follows a leader")));
+        }
+        for entry in entries {
+            self.checks.check_log_matching(previous, entry)?;
+            previous = Some(entry.term);
+        }
+        member.durable.buffer(entries, hard_state);
+        Ok(())
     }
 
     /// Checks applied entries. Their results must match the model.

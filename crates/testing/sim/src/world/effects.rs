@@ -50,38 +50,37 @@ impl World {
     }
 
     fn execute_effect(&mut self, id: NodeId, effect: MemberEffect) -> Result<(), Violation> {
+        use MemberEffect::*;
         match effect {
-            MemberEffect::Completed(completions) => self.complete_commands(id, &completions)?,
-            MemberEffect::ConfirmLeadership { renewal, stalls } => {
+            Completed(completions) => self.complete_commands(id, &completions)?,
+            ConfirmLeadership { renewal, stalls } => {
                 let ticket = self.clients.next_ticket();
                 self.count("renewal waits for a quorum");
                 self.confirming.insert(ticket, (renewal, stalls));
                 self.send_to_node(id, Event::Read { ticket })?;
             }
-            MemberEffect::EndStreams => self.close_streams(id)?,
-            MemberEffect::Journal(effect) => self.call_journal(id, effect),
-            MemberEffect::Propose { command, by_leader_of } => {
-                self.propose(id, *command, by_leader_of)?
-            }
-            MemberEffect::ReadDone(ticket, point) => {
+            EndStreams => self.close_streams(id)?,
+            Journal(effect) => self.call_journal(id, effect),
+            Propose { command, by_leader_of } => self.propose(id, *command, by_leader_of)?,
+            ReadDone(ticket, point) => {
                 self.on_node_response(id, ticket, Ok(()))?;
                 self.on_read_ready(id, ticket, point)?;
                 self.finish_confirmed_renewal(id, ticket)?;
             }
-            MemberEffect::ReadChanges(request) => {
+            ReadChanges(request) => {
                 let range = Duration::from_millis(0)..=Duration::from_millis(100);
                 self.schedule_for(id, range, MemberEvent::ReadChanges(request));
             }
-            MemberEffect::ReadLog { first, last, bytes_max } => {
+            ReadLog { first, last, bytes_max } => {
                 let what = MemberEvent::ReadLog { first, last, bytes_max };
                 self.schedule_for(id, self.parameters.read.clone(), what);
             }
-            MemberEffect::Rejected(ticket, why) => {
+            Rejected(ticket, why) => {
                 self.on_node_response(id, ticket, Err(why.into()))?;
                 self.on_rejected(ticket, why)?;
             }
-            MemberEffect::Renewed(ticket) => self.complete_request(ticket)?,
-            MemberEffect::Run(worker) => {
+            Renewed(ticket) => self.complete_request(ticket)?,
+            Run(worker) => {
                 let range = match worker {
                     Worker::Applier => self.parameters.apply.clone(),
                     Worker::Installer => self.parameters.install.clone(),
@@ -91,8 +90,8 @@ impl World {
                 };
                 self.schedule_for(id, range, MemberEvent::Run(worker));
             }
-            MemberEffect::Send { to, lane, frame } => self.send_frame((id, to), lane, &frame),
-            MemberEffect::SendSnapshot { to, header, records } => {
+            Send { to, lane, frame } => self.send_frame((id, to), lane, &frame),
+            SendSnapshot { to, header, records } => {
                 let delay = self.network.delay() * 3;
                 let from = (id, self.members[&id].incarnation);
                 let is_reported = !self.network.breaks_transfer();
@@ -107,18 +106,14 @@ impl World {
                     self.schedule_after(delay, WorldEvent::SnapshotLost { from, to });
                 }
             }
-            MemberEffect::Stop => {
-                self.schedule_for(id, self.parameters.sync.clone(), MemberEvent::Stop)
-            }
-            MemberEffect::Sync => {
+            Stop => self.schedule_for(id, self.parameters.sync.clone(), MemberEvent::Stop),
+            Sync => {
                 let range =
                     self.stalled_sync_duration(id).unwrap_or_else(|| self.sync_duration(id));
                 self.schedule_for(id, range, MemberEvent::Synced);
             }
-            MemberEffect::WatchResponse { stream, response } => {
-                self.receive_response(stream, response)?
-            }
-            MemberEffect::Upkeep(effect) => self.perform_upkeep(id, effect)?,
+            WatchResponse { stream, response } => self.receive_response(stream, response)?,
+            Upkeep(effect) => self.perform_upkeep(id, effect)?,
         }
         Ok(())
     }

@@ -63,12 +63,12 @@ async fn delaying_relay(server: SocketAddr, delay: Duration) -> SocketAddr {
                 Ok((length, from)) = front_socket.recv_from(&mut to_server) => {
                     sender = Some(from);
                     time::interval_at(time::Instant::now() + delay, delay).tick().await;
-                    back_socket.send_to(&to_server[..length], server).await.expect("the member is there");
+                    back_socket.send_to(&to_server[..length], server).await.expect("it is sent");
                 }
                 Ok((length, _)) = back_socket.recv_from(&mut to_client) => {
                     let sender = sender.expect("an answer follows a question");
                     time::interval_at(time::Instant::now() + delay, delay).tick().await;
-                    front_socket.send_to(&to_client[..length], sender).await.expect("the dialer is there");
+                    front_socket.send_to(&to_client[..length], sender).await.expect("it is sent");
                 }
             }
         }

@@ -50,12 +50,10 @@ pub(super) fn plan(call: &CommandCall) -> Result<RollbackPlan, CliFailure> {
     };
     let opening = RevisionView::open_scoped(source, name.clone(), (scope, &prefixes[0]), revision);
     let earlier = call.wait(opening)?.map_err(|error| match &error {
-        KeyReadError::Range { source, .. } if source.reason() == Reason::Compacted => CliFailure::new(
-            ExitKind::Error,
-            format!(
-                "{error}; pass --from-backup or an older --from-snapshot, and a --rev to return to"
-            ),
-        ),
+        KeyReadError::Range { source, .. } if source.reason() == Reason::Compacted => {
+            let hint = "pass --from-backup or an older --from-snapshot, and a --rev to return to";
+            CliFailure::new(ExitKind::Error, format!("{error}; {hint}"))
+        }
         _ => read_failure(error),
     })?;
     let current = read(

@@ -15,8 +15,8 @@ const HEALTH_COMMAND: &str = "etcdctl endpoint health --cluster";
 
 /// The advice for a cluster with `--autopilot`, which manages membership itself. It would remove a
 /// voter that an operator adds beyond the target number.
-const RESIZE_ADVICE: &str = "add machines until the autopilot has its wanted voters; if it wants one or \
-                      an even number, run `etcdctl autopilot set --voters=NUMBER`";
+const RESIZE_ADVICE: &str = "add machines until the autopilot has its wanted voters; if it wants \
+                      one or an even number, run `etcdctl autopilot set --voters=NUMBER`";
 
 pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut DoctorReport) {
     let has_journal = evidence.latest.has_journal;

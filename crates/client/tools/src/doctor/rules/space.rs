@@ -134,9 +134,9 @@ fn no_space_remedy(evidence: &Evidence) -> (String, String) {
         return (advice, compaction);
     }
     let advice = format!(
-        "raise the quota, one member at a time, or enlarge a full disk, and run `{DISARM_COMMAND}`; or \
-         delete unused keys, which `etcdctl du` finds, and run doctor again; or free the space of \
-         all history for good with `{compaction}`"
+        "raise the quota, one member at a time, or enlarge a full disk, and run \
+         `{DISARM_COMMAND}`; or delete unused keys, which `etcdctl du` finds, and run doctor \
+         again; or free the space of all history for good with `{compaction}`"
     );
     (advice, raise_quota_command(latest))
 }

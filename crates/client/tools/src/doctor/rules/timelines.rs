@@ -11,11 +11,11 @@ use crate::doctor::evidence::Evidence;
 use crate::doctor::report::{Check, DoctorReport, Finding, Severity};
 use crate::inspect::escape;
 
-const SPLIT_BRAIN_ADVICE: &str = "choose the side to keep, and send all clients there; stop the other side's \
-    members, and save their data with `etcdutl snapshot save --data-dir DIR other.db`; the command \
-    below lists the keys to copy back; move their data directories away, remove them if they are \
-    still listed, and add them again; if a member that you keep is fenced, run \
-    `etcdutl unfence --data-dir DIR`; then run doctor again";
+const SPLIT_BRAIN_ADVICE: &str = "choose the side to keep, and send all clients there; stop the \
+    other side's members, and save their data with `etcdutl snapshot save --data-dir DIR \
+    other.db`; the command below lists the keys to copy back; move their data directories away, \
+    remove them if they are still listed, and add them again; if a member that you keep is fenced, \
+    run `etcdutl unfence --data-dir DIR`; then run doctor again";
 
 /// The checks whose advice changes neither data nor membership, and so is safe in a split brain.
 const NON_DESTRUCTIVE_CHECKS: [Check; 5] = [

@@ -419,7 +419,7 @@ impl RollbackPlan {
             RevisionView::open_scoped(client.clone(), "the cluster".to_owned(), (scope, first), 0)
                 .await?;
         let timelines = [timeline, &fetch_timeline(client).await?].map(|it| it.parse::<Timeline>());
-        let is_same = matches!(timelines, [Ok(planned), Ok(now)] if !planned.compare(&now).differs())
+        let is_same = matches!(timelines, [Ok(then), Ok(now)] if !then.compare(&now).differs())
             && view.cluster_id == *cluster_id
             && view.revision() >= *revision;
         if is_same { Ok(view) } else { Err(RollbackError::OtherCluster) }
