@@ -166,6 +166,14 @@ fn logins_and_denials_are_logged_without_passwords() {
 }
 
 #[test]
+fn auditing_a_failed_call_logs_no_warning_about_its_response() {
+    let it = AuditedMember::start(&[]);
+    it.run(&["!put k v --lease=123"]);
+    let log = it.cluster.members[0].log_tail(100);
+    assert!(!log.contains("too large"), "{log}");
+}
+
+#[test]
 fn reads_are_logged_if_enabled() {
     let it = AuditedMember::start(&["--audit-log-reads"]);
     it.run(&["put k secret", "history k"]);

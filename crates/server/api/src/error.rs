@@ -212,8 +212,15 @@ pub(crate) fn response_too_large() -> Status {
 /// too large to send.
 pub(crate) fn response_dropped() -> Status {
     tracing::warn!("a request was executed, but its answer is too large");
-    exceeds_response_limit("the request was executed, but its answer is")
+    exceeds_response_limit(RESPONSE_DROPPED)
 }
+
+/// Whether this status is from [`response_dropped`].
+pub(crate) fn is_response_dropped(status: &Status) -> bool {
+    status.message() == exceeds_response_limit(RESPONSE_DROPPED).message()
+}
+
+const RESPONSE_DROPPED: &str = "the request was executed, but its answer is";
 
 /// Builds the status for an oversized response, with a code that clients do not retry.
 fn exceeds_response_limit(what: &str) -> Status {

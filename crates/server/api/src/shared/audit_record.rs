@@ -174,9 +174,7 @@ impl<'a> AuditRecord<'a> {
             (Code::Cancelled | Code::DeadlineExceeded | Code::Unavailable, _) => {
                 CallResult::Unknown
             }
-            _ if status.message() == crate::error::response_dropped().message() => {
-                CallResult::Unknown
-            }
+            _ if crate::error::is_response_dropped(status) => CallResult::Unknown,
             _ => CallResult::Failed,
         };
         let error = reason.message().map_or_else(|| format!("{:?}", status.code()), str::to_owned);
