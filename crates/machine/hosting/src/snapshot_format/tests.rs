@@ -105,7 +105,8 @@ fn an_unknown_table_is_rejected() {
 #[test]
 fn a_huge_block_length_is_rejected() {
     let mut content = MAGIC.to_vec();
-    content.put_u32_le(BLOCK_BYTES_MAX);
+    content.put_u32_le(BLOCK_BYTES_MAX + 1);
     content.put_u32_le(0);
-    assert!(read(&content).is_err());
+    let fault = read(&content).expect_err("the length exceeds the limit").to_string();
+    assert!(fault.contains("larger than the limit"), "{fault}");
 }
