@@ -11,7 +11,7 @@
 //!
 //! # Invariants
 //!
-//! - Only `cleanup`, `defrag` and `migrate` change existing data.
+//! - Only `cleanup`, `defrag`, `migrate`, `unfence` and an in-place `convert` change existing data.
 //!
 //! # Where to start
 //!

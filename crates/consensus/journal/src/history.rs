@@ -7,7 +7,7 @@
 
 use consensus::Loss;
 use journal::Page;
-use units::{Index, NodeId, Position, Term, planted};
+use units::{Index, NodeId, Position, Term, injected_bug};
 
 /// A leader's claim that it has acquired a term, and has committed entries in it.
 #[derive(Clone, Copy, Debug)]
@@ -47,7 +47,7 @@ impl KnownHistory {
         if head.last < known {
             return Err(Loss::Tail { known, last: head.last, term: head.term });
         }
-        if planted!(HistoryUnchecked) {
+        if injected_bug!(HistoryUnchecked) {
             return Ok(());
         }
         let has_recorded_leader =

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use consensus::kit::{fitting, weight};
 use consensus::{Body, Effect, ReadTicket, Refused};
 use journal::{Batch, Fence, Head};
-use units::{Entry, EntryKind, Index, NodeId, Position, Time, planted};
+use units::{Entry, EntryKind, Index, NodeId, Position, Time, injected_bug};
 
 use crate::outbox::JournalOutbox;
 use crate::peers::FollowerTracker;
@@ -141,7 +141,7 @@ impl JournalLeader {
         ticket: ReadTicket,
         out: &mut JournalOutbox,
     ) -> Result<(), Refused> {
-        if planted!(ReadUnconfirmed) {
+        if injected_bug!(ReadUnconfirmed) {
             self.respond_to_read(from, ticket, out);
         } else if self.queued_reads.len() + self.in_flight_reads.len() < PENDING_READS_MAX {
             self.queued_reads.push((from, ticket));
@@ -240,7 +240,7 @@ impl JournalLeader {
         if !is_current || !(self.commit..=self.last().index).contains(&head.last) {
             return false;
         }
-        if planted!(FencedBatchRepeated) {
+        if injected_bug!(FencedBatchRepeated) {
             let stored = |entry: &&Entry| self.written < entry.index && entry.index <= head.last;
             let again: Vec<_> = self.pending.iter().filter(stored).cloned().collect();
             again.into_iter().for_each(|entry| self.push(entry.kind, entry.data));

@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 
 use consensus::kit::{may_campaign_early, may_forget_leader};
 use consensus::{Body, WriteTicket};
-use units::{HardState, NodeId, Position, Term, planted};
+use units::{HardState, NodeId, Position, Term, injected_bug};
 
 use crate::leading::RoleState;
 use crate::quorum::{self, VoteResult};
@@ -158,7 +158,7 @@ impl Raft {
         // A vote is binding only in its own term, so it does not rule out a pre-vote for a later
         // term.
         let is_free = term > self.state.term || self.may_vote_for(from);
-        let granted = is_free && (last >= self.log.last() || planted!(ShortLogElected));
+        let granted = is_free && (last >= self.log.last() || injected_bug!(ShortLogElected));
         // A granted pre-vote carries the term of the future campaign. A rejection carries this
         // member's term, so that the candidate can catch up.
         let (response_term, committed) = if granted {
@@ -174,7 +174,7 @@ impl Raft {
     /// because they may have been promoted without knowing it.
     pub(crate) fn receive_vote(&mut self, from: NodeId, last: Position) {
         let term = self.state.term;
-        let is_behind = last < self.log.last() && !planted!(ShortLogElected);
+        let is_behind = last < self.log.last() && !injected_bug!(ShortLogElected);
         if !self.may_vote_for(from) || is_behind {
             let body = Body::VoteAnswer { granted: false, committed: self.committed_position() };
             return self.outbox.send(from, Some(term), body);
@@ -190,7 +190,7 @@ impl Raft {
         // A member may know the leader of a term in which it has not voted. That term is already
         // decided, so no other candidate gets a vote.
         let is_free = self.state.vote.map_or(self.leader.is_none(), |voted| voted == candidate);
-        is_free || planted!(DoubleVote)
+        is_free || injected_bug!(DoubleVote)
     }
 
     /// Returns the position of the last entry that this member knows to be committed, or position 0

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 use consensus::Body;
-use units::{Entry, Index, NodeId, Position, planted};
+use units::{Entry, Index, NodeId, Position, injected_bug};
 
 use crate::raft::Raft;
 
@@ -81,7 +81,7 @@ impl Raft {
         self.last_ack = self.last_ack.max(Position { term: self.state.term, index: matched });
         assert!(matched <= self.log.last().index, "acknowledging {matched} beyond the log's end");
         let body = Body::AppendAccepted { matched };
-        let write = if planted!(AckBeforeSync) { None } else { self.barrier() };
+        let write = if injected_bug!(AckBeforeSync) { None } else { self.barrier() };
         self.outbox.send_after(write, leader, self.state.term, body);
     }
 }

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use consensus::kit::{Log, weight};
 use consensus::{Body, ReadPolicy, Refused, Role};
-use units::{ConfState, Entry, EntryKind, Index, NodeId, Time, planted};
+use units::{ConfState, Entry, EntryKind, Index, NodeId, Time, injected_bug};
 
 use crate::election::VoteTally;
 use crate::membership;
@@ -171,7 +171,7 @@ impl Raft {
         let is_leave = kind == EntryKind::ConfChangeV2 && data.is_empty();
         let fits = if self.conf.is_joint() { kind != EntryKind::ConfChange } else { !is_leave };
         let is_applied = leading.pending_change <= self.applying.applied();
-        fits && (is_applied || planted!(TwoChangesAtOnce))
+        fits && (is_applied || injected_bug!(TwoChangesAtOnce))
     }
 
     /// Appends an entry in this leader's term.
@@ -194,9 +194,12 @@ impl Raft {
         let RoleState::Leader(leading) = &self.role else { return };
         // The log is written while the entries are sent (§10.2.1), so the leader counts its own
         // entries only once they are durable.
-        let own =
-            if planted!(OwnBeforeSync) { self.log.last().index } else { self.writes.persisted() };
-        let conf = if planted!(LearnerCounted) {
+        let own = if injected_bug!(OwnBeforeSync) {
+            self.log.last().index
+        } else {
+            self.writes.persisted()
+        };
+        let conf = if injected_bug!(LearnerCounted) {
             &membership::with_learners_as_voters(&self.conf)
         } else {
             &self.conf
@@ -206,7 +209,9 @@ impl Raft {
             if voter == self.config.id { own.0 } else { matched.0 }
         });
         let of_this_term = self.log.term(Index(quorum_index)) == Some(self.state.term);
-        if (of_this_term || planted!(CommitOfOldTerm)) && Index(quorum_index) > self.state.commit {
+        if (of_this_term || injected_bug!(CommitOfOldTerm))
+            && Index(quorum_index) > self.state.commit
+        {
             self.commit_to(Index(quorum_index));
             self.complete_reads();
         }

@@ -25,7 +25,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 use consensus::{Body, Effect, ReadTicket};
-use units::{Index, NodeId, Time, planted};
+use units::{Index, NodeId, Time, injected_bug};
 
 use crate::leading::RoleState;
 use crate::outbox::EffectOutbox;
@@ -175,9 +175,9 @@ impl Raft {
             reads.round
         );
         let (me, commit) = (self.config.id, self.state.commit);
-        if commit < leading.term_start && !planted!(ReadBeforeOpened) {
+        if commit < leading.term_start && !injected_bug!(ReadBeforeOpened) {
             reads.early.push(request);
-        } else if planted!(StaleRead)
+        } else if injected_bug!(StaleRead)
             || reads.is_lease_valid(self.now)
             || quorum::is_quorum(&self.conf, |voter| voter == me || Some(voter) == request.peer)
         {

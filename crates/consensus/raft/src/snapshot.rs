@@ -2,7 +2,7 @@
 
 use consensus::kit::{ApplyProgress, Unapplied};
 use consensus::{Body, Effect, Marker};
-use units::{Index, NodeId, planted};
+use units::{Index, NodeId, injected_bug};
 
 use crate::progress::ReplicationState;
 use crate::raft::Raft;
@@ -28,8 +28,8 @@ impl Raft {
             return;
         }
         let position = marker.position;
-        let is_newer = position.index > self.state.commit || planted!(SnapshotOverNewerLog);
-        if is_newer && self.log.matches(position) && !planted!(SnapshotOverNewerLog) {
+        let is_newer = position.index > self.state.commit || injected_bug!(SnapshotOverNewerLog);
+        if is_newer && self.log.matches(position) && !injected_bug!(SnapshotOverNewerLog) {
             self.commit_to(position.index);
         } else if is_newer && marker.conf_state.contains(self.config.id) {
             // Emit the pending writes first, because they must reach the log before it is replaced.

@@ -9,7 +9,7 @@ use core::mem;
 use bytes::Bytes;
 use proto::authpb::permission::Type;
 use proto::authpb::{self, Permission, UserAddOptions};
-use units::planted;
+use units::injected_bug;
 
 use crate::refusal::AuthRefusal;
 use crate::store::{Auth, CachedUser, Change, PermissionDiff, ROOT};
@@ -299,7 +299,7 @@ impl Auth {
     ) -> Vec<Change> {
         let stored = self.put_role(name, role);
         for user in self.users.values_mut().filter(|user| user.has_role(name)) {
-            if !planted!(RevokedPermissionStays) {
+            if !injected_bug!(RevokedPermissionStays) {
                 *user = Arc::new(user.with_changes(Arc::clone(&user.stored), diff));
             }
         }

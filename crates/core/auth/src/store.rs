@@ -11,7 +11,7 @@ use bytes::Bytes;
 use once_cell::race::OnceBox;
 use proto::authpb::permission::Type;
 use proto::authpb::{self, Permission};
-use units::planted;
+use units::injected_bug;
 
 use crate::ranges::RangeSet;
 use crate::refusal::AuthRefusal;
@@ -224,7 +224,7 @@ impl Auth {
         if caller.revision == 0 {
             return Err(AuthRefusal::UserEmpty);
         }
-        if caller.revision < self.revision && !planted!(OldLoginAccepted) {
+        if caller.revision < self.revision && !injected_bug!(OldLoginAccepted) {
             return Err(AuthRefusal::OldRevision);
         }
         let user = self.users.get(caller.user).ok_or(AuthRefusal::Denied)?;

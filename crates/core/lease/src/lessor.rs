@@ -7,7 +7,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use units::{LeaseId, Time, planted};
+use units::{LeaseId, Time, injected_bug};
 
 use crate::in_flight::{CHECKPOINTS_MAX, InFlightCheckpoints};
 use crate::inherited::{InheritedLeases, TermLengths};
@@ -245,7 +245,7 @@ impl Lessor {
         let (mut checkpointed, mut restarted) = (Vec::new(), Vec::new());
         for (id, lease) in &self.leases {
             let left = seconds(
-                lease.ttl_after_failover_s() / if planted!(LeaseShortened) { 2 } else { 1 },
+                lease.ttl_after_failover_s() / if injected_bug!(LeaseShortened) { 2 } else { 1 },
             );
             // A checkpointed lease needs no grace period, because no leader can renew it while the
             // checkpoint exists.
@@ -370,7 +370,8 @@ impl Lessor {
         if check_at.is_some_and(|check_at| check_at > deadline) {
             self.schedule_check(id);
         }
-        let is_in_flight = self.in_flight.has_checkpoint(id) && !planted!(CheckpointAfterRenewal);
+        let is_in_flight =
+            self.in_flight.has_checkpoint(id) && !injected_bug!(CheckpointAfterRenewal);
         if remaining_s > 0 || is_in_flight {
             self.in_flight.request_removal(now, id);
             return RenewalOutcome::NeedsCheckpoint;

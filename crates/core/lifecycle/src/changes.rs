@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use state::{Member, MemberChange, Members};
 use tracing::warn;
-use units::{NodeId, planted};
+use units::{NodeId, injected_bug};
 use upkeep::{HEALTHY_AFTER, RequestError};
 
 /// The settings that decide which membership changes an operator may request.
@@ -52,7 +52,7 @@ impl ReconfigRules {
             // starts.
             MemberChange::Add(member) => (
                 member.is_learner || started(None) >= quorum(count + 1).min(count),
-                count <= 1 || healthy >= quorum(count + 1) || planted!(AdditionUnchecked),
+                count <= 1 || healthy >= quorum(count + 1) || injected_bug!(AdditionUnchecked),
             ),
             // The learner counts as started, because it has nearly all of the leader's log.
             MemberChange::Promote { .. } => (started(None) + 1 >= quorum(count + 1), true),

@@ -18,7 +18,7 @@ use journal::{Checkpoint, Error, Fence, Head};
 use proto::etcdserverpb::AlarmType;
 use state::Published;
 use tracing::warn;
-use units::{Index, Term, Time, planted};
+use units::{Index, Term, Time, injected_bug};
 
 /// The delay after a failed attempt, in election timeouts. Each attempt can read the whole state,
 /// and the only cost of waiting is that the journal grows.
@@ -230,7 +230,7 @@ impl CheckpointScheduler {
             (Unverified(stored, took), Event::Observed(_)) => {
                 (Verifying(stored, took), Effect::Verify)
             }
-            (Verifying(stored, took), Event::Done) if !planted!(CheckpointUnverified) => {
+            (Verifying(stored, took), Event::Done) if !injected_bug!(CheckpointUnverified) => {
                 warn!("the members have not confirmed the state of a checkpoint; retrying");
                 (Unverified(stored, took), retry_pause)
             }
@@ -271,6 +271,6 @@ impl CheckpointScheduler {
         let can_wait = obs.journal_bytes <= bytes_max || obs.now.since(since) < LAG_GRACE_PERIOD;
         let lags =
             obs.slowest_match.is_some_and(|slowest_match| slowest_match < stored.position.index);
-        lags && can_wait && !planted!(TrimPassesReader)
+        lags && can_wait && !injected_bug!(TrimPassesReader)
     }
 }

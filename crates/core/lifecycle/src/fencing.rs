@@ -43,7 +43,7 @@ use core::{iter, mem};
 use recovery::{ForkCause, Timeline, TimelineId, TimelineRelation};
 use serde::{Deserialize, Serialize};
 use tracing::{error, info};
-use units::{Position, planted};
+use units::{Position, injected_bug};
 
 pub use self::fence::{DataExtent, FenceReason};
 use crate::facts::MemberView;
@@ -216,7 +216,7 @@ impl TimelineRecord {
     pub(crate) fn record_coexisting(&mut self, ids: impl IntoIterator<Item = TimelineId>) {
         let known = &mut self.forks.coexisting;
         for id in ids {
-            if !known.contains(&id) && !planted!(CoexistenceForgotten) {
+            if !known.contains(&id) && !injected_bug!(CoexistenceForgotten) {
                 known.insert(0, id);
             }
         }
@@ -299,7 +299,7 @@ impl TimelineRecord {
     /// planted a bug.
     #[must_use]
     pub fn reloaded(self) -> Self {
-        Self { fence: self.fence.filter(|_| !planted!(FenceForgotten)), ..self }
+        Self { fence: self.fence.filter(|_| !injected_bug!(FenceForgotten)), ..self }
     }
 
     /// Lifts the fence, and returns the successor's timeline ID. That timeline cannot fence the
@@ -377,7 +377,7 @@ struct ForkPath {
 #[must_use]
 pub fn accepts_removal(own: &Timeline, peer: &Timeline) -> bool {
     let is_older = own.id.is_some() && peer.is_unknown();
-    !(own.compare(peer).differs() || is_older) || planted!(OtherTimelineRemoves)
+    !(own.compare(peer).differs() || is_older) || injected_bug!(OtherTimelineRemoves)
 }
 
 /// Returns the ID of a timeline, followed by those of its ancestors. It is empty if the timeline

@@ -25,7 +25,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use tracing::warn;
-use units::planted;
+use units::injected_bug;
 
 use crate::fencing::{RestoreScope, TimelineRecord};
 
@@ -207,14 +207,14 @@ impl RecoveryInputs {
         }
         // Without the autopilot, an empty member bootstraps or joins according to its flags, as in
         // etcd.
-        if !self.has_data && has_autopilot && !planted!(EmptyMemberForced) {
+        if !self.has_data && has_autopilot && !injected_bug!(EmptyMemberForced) {
             warn!("ignoring --force-new-cluster, because this member has no data");
             return Ok((ForceTiming::Never, self.new_token()));
         }
         let last_start = &self.force.last_start;
         let (token, peer_urls) = match last_start {
             LastStart::WithFlag { token, peer_urls }
-                if self.has_data && *token != flag.token && !planted!(ForceRepeated) =>
+                if self.has_data && *token != flag.token && !injected_bug!(ForceRepeated) =>
             {
                 (token, peer_urls)
             }

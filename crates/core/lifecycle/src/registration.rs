@@ -15,7 +15,7 @@ use core::time::Duration;
 use journal::Head;
 use state::{Member, MemberChange, Members};
 use tracing::{info, warn};
-use units::{Index, NodeId, Term, Time, planted};
+use units::{Index, NodeId, Term, Time, injected_bug};
 
 use crate::stop::StopReason;
 
@@ -202,7 +202,7 @@ impl MemberRegistration {
         }
         // The last member cannot be removed, so first clear the old member's URLs, and remove it
         // after this one has registered.
-        let change = match url_holder.filter(|_| !planted!(FormerMemberKeepsUrl)) {
+        let change = match url_holder.filter(|_| !injected_bug!(FormerMemberKeepsUrl)) {
             Some(id) => {
                 if !self.replaced.contains(&id) {
                     self.replaced.push(id);
@@ -258,7 +258,7 @@ impl MemberRegistration {
         let mut steps = Vec::new();
         if self.expired.is_empty() {
             let is_silent = |id: &&NodeId| {
-                **id != node && (!active.contains(id) || planted!(HeardMemberExpires))
+                **id != node && (!active.contains(id) || injected_bug!(HeardMemberExpires))
             };
             let rounds = |id: &NodeId| (*id, self.silent_rounds.get(id).unwrap_or(&0) + 1);
             self.silent_rounds = obs.members.current.keys().filter(is_silent).map(rounds).collect();
@@ -279,7 +279,7 @@ impl MemberRegistration {
         steps.extend(
             self.expired
                 .pop()
-                .filter(|id| !active.contains(id) || planted!(HeardMemberExpires))
+                .filter(|id| !active.contains(id) || injected_bug!(HeardMemberExpires))
                 .map(removal),
         );
         steps.extend(self.expired.is_empty().then_some(pause));

@@ -8,7 +8,7 @@
 use core::sync::atomic::{AtomicU64, Ordering};
 use core::time::Duration;
 
-use units::{Time, planted};
+use units::{Time, injected_bug};
 
 /// If a leader has not handled its timers for this many heartbeat intervals, another leader may
 /// have been elected.
@@ -54,11 +54,11 @@ impl StallDetector {
         // The stall is still in progress, and is counted only when it ends. Return 0, which
         // confirms nothing.
         if self.gap(now) > self.gap_max {
-            return (!planted!(StalledLeaderRenews)).then_some(0);
+            return (!injected_bug!(StalledLeaderRenews)).then_some(0);
         }
         let count = self.count.load(Ordering::SeqCst);
         let is_confirmed = count == self.confirmed.load(Ordering::Relaxed);
-        (!is_confirmed && !planted!(StalledLeaderRenews)).then_some(count)
+        (!is_confirmed && !injected_bug!(StalledLeaderRenews)).then_some(count)
     }
 
     /// Records that a quorum has confirmed the leadership after `count` stalls.

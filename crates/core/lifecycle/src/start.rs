@@ -48,7 +48,7 @@ use journal::{Fault, FaultKind};
 use raftlog::Identity;
 use state::{Member, Version};
 use tracing::{error, info, warn};
-use units::{ClusterId, Index, NodeId, planted};
+use units::{ClusterId, Index, NodeId, injected_bug};
 
 use crate::discovery::DataDirState;
 use crate::effect::{
@@ -271,7 +271,7 @@ impl Lifecycle {
             Some((RepairNote::Outdated, _)) if flags.should_repair() => true,
             // Lost acknowledgments and votes do not matter for the only member of a new cluster.
             Some((RepairNote::Outdated, _)) if flags.force_new && has_engine => false,
-            Some((RepairNote::Outdated, _)) if planted!(OutdatedNoteIgnored) => false,
+            Some((RepairNote::Outdated, _)) if injected_bug!(OutdatedNoteIgnored) => false,
             Some((RepairNote::Outdated, why)) => return Err(StartRefusal::Outdated(why)),
             Some((RepairNote::LeftOpen, _)) => flags.can_repair(),
             Some((RepairNote::Damaged | RepairNote::Stale, _)) => flags.should_repair(),
@@ -357,10 +357,10 @@ impl Lifecycle {
     /// nothing yet, or to a bootstrap member that stopped before its first entries were complete.
     fn on_opened(&mut self, log: LogSummary) -> Vec<Effect> {
         self.log = Some(log);
-        let is_unused = if planted!(VoteLostByFounding) {
+        let is_unused = if injected_bug!(VoteLostByFounding) {
             log.last.index == Index(0)
         } else {
-            log.is_unused() && !planted!(FoundingNotCompleted)
+            log.is_unused() && !injected_bug!(FoundingNotCompleted)
         };
         if is_unused && self.flags.autopilot {
             // The random IDs of an interrupted bootstrap are lost, and no other machine has them.
@@ -418,7 +418,7 @@ impl Lifecycle {
         // An in-memory log is empty at every start, and startup has already warned about that.
         let is_wiped = own.is_some_and(|id| known.has_run(id))
             && !self.flags.has_volatile_log
-            && !planted!(EmptiedMemberJoins);
+            && !injected_bug!(EmptiedMemberJoins);
         let learners = known.members.iter().filter(|member| member.is_learner).count();
         match (identity, mismatch) {
             // Ignore a mismatch, because the `--initial-*` flags are not updated after membership
@@ -467,7 +467,7 @@ impl Lifecycle {
         let mut steps = vec![Effect::MakeDirectory, Effect::CreateEngine];
         steps.extend(mixed_version.map(Effect::EnableMixedMode));
         if self.log.is_none() {
-            let at = if planted!(LogCreatedFirst) { 1 } else { steps.len() };
+            let at = if injected_bug!(LogCreatedFirst) { 1 } else { steps.len() };
             steps.insert(at, Effect::CreateLog(initial.identity));
         }
         if !self.flags.joins {

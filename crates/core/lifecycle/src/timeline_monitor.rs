@@ -26,7 +26,7 @@ use core::time::Duration;
 
 use recovery::{TimelineId, TimelineRelation};
 use tracing::info;
-use units::{NodeId, planted};
+use units::{NodeId, injected_bug};
 
 pub use self::peers::MonitorObservation;
 use self::peers::PeriodicRequest;
@@ -284,7 +284,7 @@ impl TimelineMonitor {
 
     fn check_fence(&mut self, reports: &[(String, TimelineReport)]) -> Option<Effect> {
         let fence = self.record.evaluate_reports(reports, None)?;
-        let overrides_quorum = fence.restore().is_none() && !planted!(QuorumSurvivesForce);
+        let overrides_quorum = fence.restore().is_none() && !injected_bug!(QuorumSurvivesForce);
         // A restore fences only if its report was fetched after the quorum was lost, because an
         // older report may not say yet that the two clusters coexist.
         let lost = self.leaderless_since.map(|since| since + self.quorum_timeout());

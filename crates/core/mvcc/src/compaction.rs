@@ -5,7 +5,7 @@ use core::ops::Bound;
 
 use backend::{Direction, Fault, Projection, Step, View};
 use bytes::Bytes;
-use units::{Revision, planted};
+use units::{Revision, injected_bug};
 
 use crate::group::{Group, PREFETCHED_KEYS};
 use crate::revision::RevisionKey;
@@ -108,7 +108,7 @@ impl Compaction {
         let mut candidates = Vec::new();
         let (mut versions, mut bytes) = (0, 0);
         let mut done = true;
-        let to = if planted!(CompactionOffByOne) { self.to.next() } else { self.to };
+        let to = if injected_bug!(CompactionOffByOne) { self.to.next() } else { self.to };
         let (from, to) = (self.next.encode(), RevisionKey::last(to).encode());
         let bounds = (Bound::Included(&from[..]), Bound::Included(&to[..]));
         let how = (Direction::Ascending, Projection::Records);

@@ -10,7 +10,7 @@ use core::mem;
 
 use backend::{Backend, Batch, Direction, Fault, Projection, Step};
 use bytes::Bytes;
-use units::{LeaseId, Revision, planted};
+use units::{LeaseId, Revision, injected_bug};
 
 use crate::arena::Arena;
 use crate::change::{
@@ -306,7 +306,7 @@ impl Group {
             }
             chunk.iter().try_for_each(|(head, superseded)| self.delete(&superseded.key, head))?;
         }
-        if !planted!(FenceForgetsDelete) {
+        if !injected_bug!(FenceForgetsDelete) {
             self.store.fences.record_deletions(found.iter().map(|(_, superseded)| &superseded.key));
         }
         Ok((found.into_iter().map(|(_, superseded)| superseded).collect(), rest))
@@ -471,7 +471,7 @@ impl Group {
     /// Replaces a key's head in the cache and in the batch. `head_entry` is its encoded key and
     /// value.
     fn write_head(&mut self, key: &[u8], head: KeyHead, head_entry: (Bytes, Bytes)) {
-        if head.is_live() || !planted!(DeadHeadLives) {
+        if head.is_live() || !injected_bug!(DeadHeadLives) {
             self.heads.insert(key, head);
         }
         self.overlay.put_folded(HEADS, head_entry.0, head_entry.1);
@@ -496,7 +496,7 @@ impl Group {
     fn previous(&self, key: &[u8], head: Option<&KeyHead>) -> Result<Previous, Fault> {
         // A chunked command's events are dropped, so they need no previous state.
         let Some(head) = head.filter(|_| !self.has_pieces) else { return Ok(Previous::None) };
-        if head.at.main > self.store.revision && !planted!(PreviousOfTxn) {
+        if head.at.main > self.store.revision && !injected_bug!(PreviousOfTxn) {
             // The current command has already changed this key. Its first event for the key has the
             // state before the command.
             let first = self.events.iter().find(|event| event.key == key);

@@ -15,7 +15,7 @@ use core::ptr;
 use core::time::Duration;
 
 use consensus::FailoverTiming;
-use units::{Entry, NodeId, Term, Time, planted};
+use units::{Entry, NodeId, Term, Time, injected_bug};
 
 use crate::Ticket;
 use crate::proposals::QueuedProposal;
@@ -118,7 +118,7 @@ impl InflightProposals {
                 return self.local.push_back(ProposalAttempt { proposal, term, order });
             }
             ProposalRoute::Bound { term, .. } => (LossPolicy::Retry, term),
-            ProposalRoute::Unbound { term } if planted!(UnboundReproposed) => {
+            ProposalRoute::Unbound { term } if injected_bug!(UnboundReproposed) => {
                 (LossPolicy::Retry, term)
             }
             ProposalRoute::Unbound { term } => (LossPolicy::Fail(None), term),

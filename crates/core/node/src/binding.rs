@@ -10,7 +10,7 @@
 use alloc::collections::{BTreeMap, VecDeque};
 
 use consensus::{Consensus, Leadership, ReadTicket, Refused, Role};
-use units::{NodeId, Term, Time, planted};
+use units::{NodeId, Term, Time, injected_bug};
 
 use crate::frame::{self, TermBinding};
 use crate::proposals::{FORWARDED_BYTES_MAX, FORWARDED_MAX, ProposalBatch};
@@ -171,7 +171,7 @@ impl BoundProposalReceiver {
     /// transport delivers a peer's proposals in order, so a frame that arrives out of order is
     /// treated as lost.
     fn try_accept(&mut self, leadership: Leadership, from: NodeId, binding: TermBinding) -> bool {
-        let is_current = binding.term == leadership.term || planted!(ForwardOutlivesTerm);
+        let is_current = binding.term == leadership.term || injected_bug!(ForwardOutlivesTerm);
         if leadership.role != Role::Leader || !is_current {
             return false;
         }
@@ -180,7 +180,7 @@ impl BoundProposalReceiver {
         }
         let incarnation = (from, binding.incarnation);
         let is_new = match self.last_sequence.get(&incarnation) {
-            Some(highest) => binding.sequence > *highest || planted!(ForwardTakenTwice),
+            Some(highest) => binding.sequence > *highest || injected_bug!(ForwardTakenTwice),
             None => self.last_sequence.len() < INCARNATIONS_MAX,
         };
         if is_new {

@@ -8,7 +8,7 @@
 use alloc::collections::BTreeSet;
 
 use consensus::{Body, Message};
-use units::{NodeId, Position, Term, planted};
+use units::{NodeId, Position, Term, injected_bug};
 
 /// The term of the initial entries, which add the bootstrap members.
 const BOOTSTRAP_TERM: Term = Term(1);
@@ -37,7 +37,7 @@ impl TrustedPeers {
             | Body::VoteAnswer { .. } => true,
             _ => false,
         };
-        is_harmless || self.0.contains(&message.from) || planted!(StrangerTrusted)
+        is_harmless || self.0.contains(&message.from) || injected_bug!(StrangerTrusted)
     }
 }
 

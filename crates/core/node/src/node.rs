@@ -13,7 +13,7 @@ use consensus::{
     Body, Consensus, JournalEffect, JournalEvent, Leadership, Marker, Message, ReadTicket, Role,
 };
 use recovery::TimelineGate;
-use units::{ConfState, Entry, EntryKind, Index, NodeId, Position, Term, Time, planted};
+use units::{ConfState, Entry, EntryKind, Index, NodeId, Position, Term, Time, injected_bug};
 
 use crate::acknowledged::AckWatermark;
 use crate::attempts::ProposalRoute;
@@ -679,7 +679,7 @@ impl Node {
             self.resume_proposals();
         }
         self.trim.record_applied(end, bytes, self.membership.conf_state());
-        if planted!(TrimAheadOfEngine) {
+        if injected_bug!(TrimAheadOfEngine) {
             self.trim.durable(index);
             self.trim();
         }
@@ -826,7 +826,7 @@ impl Node {
         self.effects.push_back(Effect::InstallSnapshot { spool, marker });
         let Some(failover) = &mut self.failover else { return };
         let uncertain = failover.inflight.take_covered_by_snapshot(term);
-        if planted!(ReproposedAfterSnapshot) {
+        if injected_bug!(ReproposedAfterSnapshot) {
             self.retry(uncertain);
         } else {
             self.fail_as_unknown(&uncertain);
@@ -907,7 +907,7 @@ impl Node {
         let Some(failover) = &mut self.failover else { return };
         failover.early_election.observe_leadership(self.now, leadership);
         failover.receiver.append_pending(self.now, &mut *self.consensus, self.admission.intake());
-        if planted!(ReproposedEarly) && leadership.leader.is_some() {
+        if injected_bug!(ReproposedEarly) && leadership.leader.is_some() {
             let early = failover.inflight.take_bound_before(leadership.term);
             self.retry(early);
         }

@@ -14,7 +14,7 @@ use core::mem;
 use core::time::Duration;
 
 use consensus::{ReadTicket, Refused};
-use units::{Index, Time, planted};
+use units::{Index, Time, injected_bug};
 
 use crate::Ticket;
 
@@ -158,7 +158,7 @@ impl ReadBatcher {
     /// Removes and returns the reads that can be served once `index` is applied.
     pub(crate) fn take_ready(&mut self, index: Index) -> Vec<Ticket> {
         let mut done = Vec::new();
-        let may_read = |read_index: Index| read_index <= index || planted!(ReadBeforeApplied);
+        let may_read = |read_index: Index| read_index <= index || injected_bug!(ReadBeforeApplied);
         while let Some((_, tickets)) =
             self.confirmed.pop_front_if(|(read_index, _)| may_read(*read_index))
         {

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use node::{Event, Marker, WriteTicket};
 use raftlog::{Fault, RaftLog};
-use units::{Entry, HardState, Time, planted};
+use units::{Entry, HardState, Time, injected_bug};
 
 use crate::queue::Owner;
 
@@ -76,7 +76,7 @@ impl LogWriter {
                 LogWork::Append { ticket, entries, hard_state, sync } => {
                     assert!(Some(ticket) > self.unsynced, "write tickets must ascend");
                     self.log.append(&entries, hard_state)?;
-                    if planted!(VoteNotSynced) && entries.is_empty() {
+                    if injected_bug!(VoteNotSynced) && entries.is_empty() {
                         events.push(Event::Persisted { ticket });
                         continue;
                     }

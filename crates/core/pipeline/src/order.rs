@@ -8,7 +8,7 @@ use core::time::Duration;
 
 use machine::{Snapshot, StateMachine};
 use node::{Effect as NodeEffect, Event, JournalEvent, Marker, Node, Role, Ticket};
-use units::{EntryKind, Index, NodeId, Time, planted};
+use units::{EntryKind, Index, NodeId, Time, injected_bug};
 
 use crate::apply_batching::ApplyBatcher;
 use crate::effect::{Effect, NodeResponse};
@@ -203,7 +203,7 @@ impl<M: StateMachine> Orderer<M> {
                 return Ok(());
             }
             NodeEffect::InstallSnapshot { spool, marker } => {
-                if planted!(LogBeforeEngine) {
+                if injected_bug!(LogBeforeEngine) {
                     self.log_work.push(log::LogWork::Install { marker: marker.clone() });
                 }
                 self.state_work.push(apply::StateWork::Install { spool, marker });

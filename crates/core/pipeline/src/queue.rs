@@ -8,7 +8,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::mem;
 
-use units::{Time, planted};
+use units::{Time, injected_bug};
 
 /// A pipeline stage, with exclusive access to the node, the log or the state machine. At most one
 /// thread holds it at a time.
@@ -160,7 +160,7 @@ impl<O: Owner> WorkQueue<O> {
 
     /// See [`OwnerQueue::take_idle`].
     pub fn take_idle(&mut self) -> Option<O> {
-        let has_work = self.has_work() && !planted!(WorkOvertaken);
+        let has_work = self.has_work() && !injected_bug!(WorkOvertaken);
         if self.is_closed || has_work { None } else { self.owner.take() }
     }
 

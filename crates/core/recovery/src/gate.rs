@@ -9,7 +9,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use prost::Message;
-use units::planted;
+use units::injected_bug;
 
 use crate::timeline::{Timeline, TimelineRelation};
 
@@ -51,7 +51,7 @@ impl TimelineGate {
     pub fn accepts(&self, message: &[u8]) -> bool {
         message.ends_with(&self.tag)
             || !self.relation_to(message).differs()
-            || planted!(TimelineUnchecked)
+            || injected_bug!(TimelineUnchecked)
     }
 
     /// Returns whether this timeline started with a bootstrap, and the message's timeline descends

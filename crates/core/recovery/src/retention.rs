@@ -11,7 +11,7 @@ use core::ops::Range;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use units::planted;
+use units::injected_bug;
 
 /// Measures how long ago a member first saw the latest version of a record.
 #[derive(Clone, Copy, Debug, Default)]
@@ -73,7 +73,7 @@ impl ChainAge {
     #[must_use]
     pub fn covers(self, period: Duration) -> bool {
         self.wall >= period
-            && (self.monotonic.is_none_or(|age| age >= period) || planted!(WallClockPrunes))
+            && (self.monotonic.is_none_or(|age| age >= period) || injected_bug!(WallClockPrunes))
     }
 }
 

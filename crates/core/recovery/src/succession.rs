@@ -21,7 +21,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
-use units::planted;
+use units::injected_bug;
 
 use crate::ledger::{BackupLedger, Corruption};
 use crate::timeline::{Timeline, TimelineRelation};
@@ -172,13 +172,13 @@ impl BackupAttempt {
         use TimelineRelation::{Ancestor, Descendant, Diverged, Same, Unknown, Unrelated};
 
         match (self.relation, self.data) {
-            (Same, _) if self.is_foreign && !planted!(IdentityIgnored) => BackupDecision::Hold,
+            (Same, _) if self.is_foreign && !injected_bug!(IdentityIgnored) => BackupDecision::Hold,
             (Same | Unknown, Continuity::Continues) => BackupDecision::Continue,
             (Same | Unknown, Continuity::Unknown) => BackupDecision::NewChain,
             (Same | Ancestor, _) | (Unrelated, Continuity::Continues) => BackupDecision::Hold,
             _ if self.placement == ClusterPlacement::RestoreTarget => BackupDecision::Hold,
             (Descendant | Diverged, _) => match self.placement {
-                ClusterPlacement::Elsewhere if !planted!(CopyTakesBackups) => {
+                ClusterPlacement::Elsewhere if !injected_bug!(CopyTakesBackups) => {
                     BackupDecision::Refuse(BackupRefusal::Elsewhere)
                 }
                 _ => BackupDecision::Hold,
@@ -201,7 +201,7 @@ impl Provenance {
             Continuity::Unknown if is_same_timeline && self.may_be_copy_of(backup) => {
                 Continuity::Differs
             }
-            Continuity::Unknown if is_same_run || planted!(UnknownContinuesChain) => {
+            Continuity::Unknown if is_same_run || injected_bug!(UnknownContinuesChain) => {
                 Continuity::Continues
             }
             hashes => hashes,

@@ -7,7 +7,7 @@ use core::ops::Bound;
 use backend::{Direction, Fault, Projection, Records, Step, Table, View};
 use bytes::Bytes;
 use mvcc::{Arena, KEY_TABLES};
-use units::planted;
+use units::injected_bug;
 
 use crate::published::Published;
 use crate::tables::{LEASE_KEYS, STATE_TABLES};
@@ -91,7 +91,7 @@ impl Records for StateExport {
             let Some((table, rest)) = self.tables.split_first() else {
                 return Ok(None);
             };
-            if !(planted!(SnapshotIncomplete) && *table == LEASE_KEYS) {
+            if !(injected_bug!(SnapshotIncomplete) && *table == LEASE_KEYS) {
                 self.read_ahead(*table)?;
             }
             if self.buffer.is_empty() {

@@ -13,7 +13,7 @@ use auth::{Access, Auth, Caller, TreeOrder};
 use backend::{Fault, Step, View};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
-use units::{Index, LeaseId, planted};
+use units::{Index, LeaseId, injected_bug};
 
 use crate::Command;
 use crate::codec::operation::CommandOp;
@@ -244,7 +244,11 @@ impl<'a> PermissionChecker<'a> {
         // Both branches are checked, so that the decision does not depend on the result of the
         // comparisons.
         self.check_ops(&request.success)?;
-        if planted!(FailureBranchUnchecked) { Ok(()) } else { self.check_ops(&request.failure) }
+        if injected_bug!(FailureBranchUnchecked) {
+            Ok(())
+        } else {
+            self.check_ops(&request.failure)
+        }
     }
 
     fn check_ops(&self, ops: &[RequestOp]) -> Result<(), CheckFailure> {

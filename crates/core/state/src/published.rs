@@ -14,7 +14,7 @@ use proto::autopilotpb::Registry;
 use proto::inspectpb::UsageRequest;
 use recovery::Timeline;
 use recovery::ledger::BackupLedger;
-use units::{ConfState, LeaseId, NodeId, Position, Revision, planted};
+use units::{ConfState, LeaseId, NodeId, Position, Revision, injected_bug};
 use v2store::Summary;
 
 use crate::level::{CommonVersion, INITIAL_VERSION, Level, Version};
@@ -124,7 +124,7 @@ impl Published {
         }
         // A member that did not respond may support only the current level, so nothing is raised
         // then.
-        let all_responded = known.iter().all(Option::is_some) || planted!(LevelUnasked);
+        let all_responded = known.iter().all(Option::is_some) || injected_bug!(LevelUnasked);
         let known = || known.iter().flatten().filter(|_| all_responded);
         let lowest = known().map(|one| one.version).min();
         let lowest = lowest.map(Version::without_patch);

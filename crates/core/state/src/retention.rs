@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use mvcc::Snapshot;
 use proto::etcdserverpb::CompactionRequest;
-use units::{Revision, Time, planted};
+use units::{Revision, Time, injected_bug};
 
 use crate::Command;
 
@@ -132,7 +132,9 @@ impl AutoCompactor {
         }
         let to = match self.retention {
             Retention::Period(_) if now.since(since) < self.wait => return None,
-            Retention::Period(_) if planted!(YoungHistoryCompacted) => *self.revisions.back()?,
+            Retention::Period(_) if injected_bug!(YoungHistoryCompacted) => {
+                *self.revisions.back()?
+            }
             Retention::Period(_) => *self.revisions.front()?,
             Retention::Revisions { kept, .. } => Revision(newest.0.saturating_sub(kept)),
         };

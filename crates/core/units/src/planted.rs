@@ -2,20 +2,29 @@
 //! simulator must find most of them. It does not run the code of those whose names begin with
 //! `Api`; `cargo xtask nemesis planted` finds those in a real cluster.
 //!
-//! Only those two test tools enable the `planted` feature. Without it, [`planted!`] is the constant
-//! `false`, and the compiler removes the faulty code. With it, one bug at a time can be switched on
-//! for the whole process.
+//! Only those two test tools enable the `planted` feature. Without it, [`injected_bug!`] is the
+//! constant `false`, and the compiler removes the faulty code. With it, one bug at a time can be
+//! switched on for the whole process.
 //!
-//! [`planted!`]: crate::planted!
+//! [`injected_bug!`]: crate::injected_bug!
 
 #[cfg(feature = "planted")]
 use core::sync::atomic::{AtomicU32, Ordering};
 
-/// Evaluates to whether this bug is switched on: `if planted!(SkippedSync) { … }`.
+/// Evaluates to whether this bug is switched on: `if injected_bug!(SkippedSync) { … }`.
+#[macro_export]
+macro_rules! injected_bug {
+    ($bug:ident) => {
+        $crate::planted::PlantedBug::$bug.is_planted()
+    };
+}
+
+/// The released name of [`injected_bug!`](crate::injected_bug!).
+#[doc(hidden)]
 #[macro_export]
 macro_rules! planted {
     ($bug:ident) => {
-        $crate::planted::PlantedBug::$bug.is_planted()
+        $crate::injected_bug!($bug)
     };
 }
 
@@ -50,7 +59,7 @@ macro_rules! bugs {
 
 bugs! {
     AckBeforeSync => "A follower acknowledges entries before they are durable.",
-    AnswerBeforePublish => "A command is answered before its result can be read.",
+    AnswerBeforePublish => "A command is completed before its result is readable.",
     CommitOfOldTerm => "A leader commits entries of older terms by counting replicas.",
     CompactionOffByOne => "A compaction deletes versions that its own revision still shows.",
     CompareOfNothing => "A comparison with a missing key always succeeds.",
@@ -58,7 +67,7 @@ bugs! {
     DoubleVote => "A member votes for several candidates in one term.",
     EarlyAppliedIndex => "The applied index is written before the data of its entries.",
     FailureBranchUnchecked => "Only the success branch of a transaction needs permission.",
-    FenceForgetsDelete => "A delete does not reduce the count of living keys.",
+    FenceForgetsDelete => "A delete does not reduce the count of live keys.",
     ForgottenVote => "A vote is not persisted.",
     LearnerCounted => "A learner's acknowledgement counts for the quorum.",
     LeaseKeyStays => "A key that moves to another lease also stays attached to the first one.",
@@ -72,14 +81,14 @@ bugs! {
     PreviousOfTxn => "A watch event's previous value comes from the middle of the transaction.",
     ProgressTooEarly => "Watchers that are behind receive progress notifications.",
     ReadBeforeApplied => "A read does not wait until its index is applied.",
-    ReadBeforeOpened => "A new leader answers reads before it knows the commit index.",
+    ReadBeforeOpened => "A new leader serves reads before it knows the commit index.",
     RejectedChangeTaken => "The node applies a membership change that the state machine rejected.",
     RevokedPermissionStays => "A user keeps a permission that was revoked from its role.",
     ShortLogElected => "A member votes for a candidate although the candidate's log is behind.",
     SkippedSync => "The log does not sync its writes.",
     SnapshotIncomplete => "A snapshot lacks the keys that are attached to leases.",
     SnapshotOverNewerLog => "A snapshot replaces a log that is ahead of it.",
-    StaleRead => "A leader answers reads without confirming that it still leads.",
+    StaleRead => "A leader serves reads without confirming that it still leads.",
     SyncCoversLater => "Entries that are written during a sync are reported as durable.",
     TrimAheadOfEngine => "The log is trimmed before the engine holds the entries durably.",
     TwoChangesAtOnce => "A second membership change is accepted before the first is applied.",
@@ -89,8 +98,8 @@ bugs! {
     WorkOvertaken => "An owner receives new work before older work in its queue.",
     YoungHistoryCompacted => "Automatic compaction removes history that must still be kept.";
 
-    AlarmNotCleared => "A repaired member leaves its alarm CORRUPT raised.",
-    CompactedHashCompared => "A false alarm: a hash counts although a compaction has changed it.",
+    AlarmNotCleared => "A repaired member leaves its CORRUPT alarm raised.",
+    CompactedHashCompared => "A false alarm: a hash is compared after a compaction changed it.",
     CopyUnverified => "A repair installs a copy without comparing its digest.",
     DowngradeEndsEarly => "A downgrade ends when one member has the target version.",
     FirstHashTrusted => "A check trusts the first hash instead of that of the majority.",
@@ -103,13 +112,13 @@ bugs! {
     CheckpointAfterRenewal => "A lease is renewed while its checkpoint is on its way to the log.",
     ForwardOutlivesTerm => "A leader accepts a proposal that is bound to an earlier term.",
     ForwardTakenTwice => "A leader accepts both copies of a duplicated proposal.",
-    ReproposedAfterSnapshot => "A proposal is repeated although a snapshot may contain it.",
-    ReproposedEarly => "A proposal is repeated as soon as a new leader is known.",
-    UnboundReproposed => "A proposal is repeated although its leader does not bind it to a term.",
+    ReproposedAfterSnapshot => "A proposal is retried although a snapshot may contain it.",
+    ReproposedEarly => "A proposal is retried as soon as a new leader is known.",
+    UnboundReproposed => "A proposal is retried although its leader does not bind it to a term.",
 
     FencedBatchRepeated => "A batch that the journal has stored is appended again at its new end.",
-    HistoryUnchecked => "A member does not compare its witness with the journal's reigns.",
-    ReadUnconfirmed => "A journal's leader answers reads without a write that confirms its term.",
+    HistoryUnchecked => "A member does not check its leader record against the journal.",
+    ReadUnconfirmed => "A journal's leader serves reads without a write that confirms its term.",
     UnknownTakenAsDone => "An append with an unknown outcome counts as committed.",
     VisibleEntryApplied => "An entry is applied because the journal shows it, before its commit.",
 
@@ -117,19 +126,19 @@ bugs! {
     CheckpointUnverified => "A checkpoint is committed although the members have not confirmed it.",
     EmptiedMemberJoins => "A member that has lost its directory joins like a new one.",
     FormerMemberKeepsUrl => "A journal's member waits until its former ID has expired.",
-    FoundingNotCompleted => "A founder continues although its first entries are not complete.",
-    HeardMemberExpires => "A journal's leader removes members that answer it.",
+    FoundingNotCompleted => "A bootstrap member continues with incomplete initial entries.",
+    HeardMemberExpires => "A journal's leader removes members that respond to it.",
     LogCreatedFirst => "A new member creates its log before its engine.",
     OutdatedNoteIgnored => "A member starts although its log is noted as outdated.",
     StalledLeaderRenews => "A leader renews leases after a stall without asking a quorum.",
-    StrangerTrusted => "A founder follows a leader before it has read that leader's members.",
+    StrangerTrusted => "A bootstrap member follows a leader whose member list it has not read.",
     TrimPassesReader => "The journal is trimmed although a member still reads those entries.",
-    VoteLostByFounding => "A member founds its cluster although it has voted in it.",
+    VoteLostByFounding => "A member bootstraps its cluster although it has voted in it.",
 
     ApiDropsEvents => "A watch stream sometimes drops a response with events.",
     ApiReadsLocally => "A linearizable range does not ask the leader.",
-    ApiRenewsLocally => "A keep-alive is answered without the leader.",
-    ApiRepeatsWrite => "A proposed write fails with the error after which clients repeat it.",
+    ApiRenewsLocally => "A keep-alive is served without the leader.",
+    ApiRepeatsWrite => "A proposed write fails with the error after which clients retry it.",
 
     CopyTakesBackups => "A copy at other addresses saves into the original's backup target.",
     EmptyMemberForced => "An empty member with `--force-new-cluster` bootstraps a cluster.",
@@ -141,7 +150,7 @@ bugs! {
     WallClockPrunes => "Retention relies on the wall clock alone.",
 
     CoexistenceForgotten => "A restore fences a cluster that has seen it with a quorum.",
-    IdentityIgnored => "A cluster takes every backup on its timeline for its own.",
+    IdentityIgnored => "A cluster treats every backup on its timeline as its own.",
     QuorumSurvivesForce => "Members with a quorum keep serving next to a forced successor.",
 }
 
@@ -175,6 +184,7 @@ impl PlantedBug {
 
 /// Like [`PlantedBug::plant`], for a [`Bug`].
 #[cfg(feature = "planted")]
+#[deprecated(since = "0.1.5", note = "use `PlantedBug::plant`")]
 pub fn plant(bug: Option<Bug>) {
     PlantedBug::plant(bug.map(|bug| PlantedBug::ALL[bug as usize].0));
 }
@@ -182,6 +192,7 @@ pub fn plant(bug: Option<Bug>) {
 /// Like [`PlantedBug::is_planted`], for a [`Bug`].
 #[cfg(feature = "planted")]
 #[must_use]
+#[deprecated(since = "0.1.5", note = "use `PlantedBug::is_planted`")]
 pub fn is(bug: Bug) -> bool {
     PlantedBug::ALL[bug as usize].0.is_planted()
 }
@@ -189,6 +200,7 @@ pub fn is(bug: Bug) -> bool {
 /// Like [`PlantedBug::is_planted`], for a [`Bug`].
 #[cfg(not(feature = "planted"))]
 #[must_use]
+#[deprecated(since = "0.1.5", note = "use `PlantedBug::is_planted`")]
 pub const fn is(_bug: Bug) -> bool {
     false
 }

@@ -8,7 +8,7 @@
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType};
 use state::Command;
-use units::{Entry, EntryKind, NodeId, planted};
+use units::{Entry, EntryKind, NodeId, injected_bug};
 
 /// The value of the `ID` field in a mark.
 const MARK_ID: u8 = b'R';
@@ -44,7 +44,9 @@ impl RepairMark {
     pub(crate) fn command(self) -> Command {
         let command = match self {
             Self::Compare(repair_id) => corrupt_alarm(AlarmAction::Get, NodeId(repair_id)),
-            Self::Repaired(id) if planted!(AlarmNotCleared) => corrupt_alarm(AlarmAction::Get, id),
+            Self::Repaired(id) if injected_bug!(AlarmNotCleared) => {
+                corrupt_alarm(AlarmAction::Get, id)
+            }
             Self::Repaired(member) => corrupt_alarm(AlarmAction::Deactivate, member),
         };
         Command { id: MARK_ID.into(), ..command }

@@ -10,7 +10,7 @@ use core::time::Duration;
 
 use proto::etcdserverpb::AlarmType;
 use tracing::{info, warn};
-use units::{Index, NodeId, Term, planted};
+use units::{Index, NodeId, Term, injected_bug};
 
 use crate::broadcast::is_unsupported;
 use crate::checks::KeyspaceChecks;
@@ -104,7 +104,7 @@ impl Promotion {
                 Comparing(id)
             })),
             Comparing(id) => checks.take_result()?.map(|confirmed| {
-                if confirmed.contains(&id) || planted!(LearnerUnchecked) {
+                if confirmed.contains(&id) || injected_bug!(LearnerUnchecked) {
                     probe(io, facts, id, ProbingAgain)
                 } else {
                     Choosing

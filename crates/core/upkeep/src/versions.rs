@@ -14,7 +14,7 @@ use core::time::Duration;
 use recovery::TimelineId;
 use state::{Command, Common, Level, Published, Version, downgrade_to, with_timeline};
 use tracing::{info, warn};
-use units::{NodeId, Term, Time, planted};
+use units::{NodeId, Term, Time, injected_bug};
 
 use crate::broadcast::{
     Broadcast, PeerResponses, is_unsupported, reported_level, reported_version,
@@ -203,8 +203,7 @@ impl VersionMonitor {
         self.start_restore_grace(io.now, facts);
         self.timeline = facts.state.timeline().id.or(self.timeline);
         let may_raise = self.may_raise(io.now, facts);
-        // Later leaders create no timeline ID while a member is down: it may still have a dropped
-        // one.
+        // Later leaders create no timeline ID while a member is down: it may have a dropped one.
         let is_first =
             facts.state.cluster_version.is_none() || may_raise && self.restored != RestoreState::No;
         self.phase = match &mut self.phase {
@@ -265,8 +264,7 @@ impl VersionMonitor {
                 Pausing(io.now + self.interval)
             }
             Pausing(until) => {
-                // Poll again at once if a member expired: it may have been the only unresponsive
-                // one.
+                // Poll again at once if a member expired: it may have been the only silent one.
                 let has_expired = facts.has_journal
                     && self.queried.iter().any(|id| facts.state.members.removed.contains(id));
                 if facts.leading == Some(self.term) && !has_expired {
@@ -331,7 +329,7 @@ impl DowngradeMonitor {
                 let is_done = facts
                     .members()
                     .all(|id| reported_version(&versions, id).is_some_and(is_target));
-                (is_done || planted!(DowngradeEndsEarly)).then(|| {
+                (is_done || injected_bug!(DowngradeEndsEarly)).then(|| {
                     let target = facts.config.supported.version.without_patch();
                     info!("cluster-version" = %target, "the cluster has been downgraded");
                     Self::Proposing(io.propose(downgrade_to(None), Some(*term)))

@@ -13,7 +13,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 use mvcc::{Changes, Interval, LargeRevision, Snapshot};
-use units::{Revision, Time, planted};
+use units::{Revision, Time, injected_bug};
 
 use crate::matching::WatcherIndex;
 use crate::response::NO_WATCHER;
@@ -563,7 +563,7 @@ impl Hub {
         self.deliver_events(key, picked);
         if through >= self.revision {
             let from = through.next();
-            let from = if planted!(LostWatchEvent) { from.next() } else { from };
+            let from = if injected_bug!(LostWatchEvent) { from.next() } else { from };
             self.set_phase(key, WatcherPhase::Live { from });
         } else {
             // The step hit its limit, or new revisions arrived during the read.

@@ -3,7 +3,7 @@
 
 use alloc::collections::{BTreeSet, VecDeque};
 
-use units::{Revision, Time, planted};
+use units::{Revision, Time, injected_bug};
 
 use crate::WatchId;
 
@@ -96,7 +96,7 @@ impl StreamState {
             self.not_live,
             self.watchers.len()
         );
-        let are_live = self.not_live == 0 || planted!(ProgressTooEarly);
+        let are_live = self.not_live == 0 || injected_bug!(ProgressTooEarly);
         let have_started = self.future_starts.last().is_none_or(|(start, _)| *start <= newest);
         !self.watchers.is_empty() && are_live && have_started
     }

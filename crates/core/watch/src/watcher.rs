@@ -4,7 +4,7 @@ use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
 
 use mvcc::{Changes, Interval, Snapshot};
-use units::{Revision, planted};
+use units::{Revision, injected_bug};
 
 use crate::stored::has_revision;
 use crate::{Delivery, EventSpan, Filters, RevisionEvents, StoredEvents, StreamId, WatchId};
@@ -116,7 +116,7 @@ impl WatcherState {
 
     /// Returns whether the watcher is live, and its start revision is at most `revision`.
     pub(crate) fn is_synced(&self, revision: Revision) -> bool {
-        let is_live = self.phase.is_live() || planted!(ProgressTooEarly);
+        let is_live = self.phase.is_live() || injected_bug!(ProgressTooEarly);
         is_live && self.start <= revision
     }
 

@@ -19,7 +19,7 @@ use scheduler::{Pacer, Priority, Turn};
 use state::{
     AppliedGroup, Halt, Machine, Published, RenewalOutcome, RoutineWrite, StateExport, TokenChange,
 };
-use units::{Entry, Index, LeaseId, NodeId, Position, Term, Time, planted};
+use units::{Entry, Index, LeaseId, NodeId, Position, Term, Time, injected_bug};
 use upkeep::{RepairMark, TaskError, TaskOutput};
 use watch::Hub;
 
@@ -446,7 +446,7 @@ impl<S> EtcdMachine<S> {
         if !tokens.is_empty() {
             context.execute(Effect::Tokens(tokens))?;
         }
-        if planted!(AnswerBeforePublish) {
+        if injected_bug!(AnswerBeforePublish) {
             context.execute(Effect::Completed(completions.clone()))?;
         }
         self.publish_state(context, &published)?;
@@ -621,7 +621,11 @@ fn respond_or_block<S>(
 }
 
 fn verdict(is_accepted: bool) -> Verdict {
-    if is_accepted || planted!(RejectedChangeTaken) { Verdict::Accepted } else { Verdict::Rejected }
+    if is_accepted || injected_bug!(RejectedChangeTaken) {
+        Verdict::Accepted
+    } else {
+        Verdict::Rejected
+    }
 }
 
 /// Returns the log position and membership of this state, from which the Raft log can continue.

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use home::EngineProgress;
 use raftlog::{Fault, Marker};
-use units::{Index, Position, Term, planted};
+use units::{Index, Position, Term, injected_bug};
 
 use crate::contents::LogContents;
 use crate::directory::WalDirectory;
@@ -109,7 +109,7 @@ impl LastSegmentTail {
     /// fsync. Or its fsync failed: the page cache then still returns data that is not on disk, and
     /// only writing the data again gets it there.
     pub(crate) fn make_durable(&self, segment: &Segment) -> Result<(), Fault> {
-        if !planted!(UnsettledStart) {
+        if !injected_bug!(UnsettledStart) {
             segment.write(&self.image[self.synced_end..self.end], self.synced_end as u64)?;
         }
         segment.sync()

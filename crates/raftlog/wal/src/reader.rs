@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raftlog::{LogReader, ReadError};
-use units::{Entry, Index, Position, planted};
+use units::{Entry, Index, Position, injected_bug};
 
 use crate::contents::{EntryLocation, ReadSpan, SharedContents};
 use crate::record::{self, RecordType, WalFrame};
@@ -107,7 +107,7 @@ fn decode_entry(
     position: Position,
 ) -> Option<Entry> {
     let frame = WalFrame::parse(image, at).ok()?;
-    let follows = frame.is_chained_to(location.checksum()) || planted!(UncheckedRead);
+    let follows = frame.is_chained_to(location.checksum()) || injected_bug!(UncheckedRead);
     if frame.kind != RecordType::Entry || !follows {
         return None;
     }

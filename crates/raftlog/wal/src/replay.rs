@@ -4,7 +4,7 @@ use std::mem;
 
 use bytes::Bytes;
 use raftlog::{Fault, Identity, Marker};
-use units::{Entry, EntryKind, HardState, Position, planted};
+use units::{Entry, EntryKind, HardState, Position, injected_bug};
 
 use crate::contents::EntryLocation;
 use crate::record::{self, ParseStop, RecordType, WalFrame};
@@ -76,7 +76,7 @@ impl WalReplay {
                     return Err(segment.corruption_fault(offset, what));
                 }
                 self.checksum = frame.checksum;
-            } else if !frame.is_chained_to(self.checksum) && !planted!(UncheckedRead) {
+            } else if !frame.is_chained_to(self.checksum) && !injected_bug!(UncheckedRead) {
                 break ParseStop::Invalid("the checksum does not match");
             } else {
                 if frame.kind == RecordType::Metadata {

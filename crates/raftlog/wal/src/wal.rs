@@ -12,7 +12,7 @@ use std::time::Instant;
 
 use home::EngineProgress;
 use raftlog::{Fault, Identity, LogReader, Marker, Opened, RaftLog, WriteCost};
-use units::{Entry, HardState, Index, Position, planted};
+use units::{Entry, HardState, Index, Position, injected_bug};
 
 use crate::contents::{EntryLocation, LogContents, SharedContents};
 use crate::directory::WalDirectory;
@@ -352,7 +352,7 @@ impl Wal {
         let is_small_and_new = end > filled && length < SMALL_GROUP_BYTES;
         let filled = if is_small_and_new { zero_fill(&segment, end)? } else { filled.max(end) };
         let writing = started.elapsed();
-        if !planted!(SkippedSync) {
+        if !injected_bug!(SkippedSync) {
             segment.sync()?;
         }
         let syncing = started.elapsed().saturating_sub(writing);
@@ -361,7 +361,7 @@ impl Wal {
         if let Some(name) = next_name {
             self.directory.rename(PREPARED_NAME, name)?;
             self.directory.files().create_placeholder(&self.directory.path().join(PREPARED_NAME));
-            if !planted!(MissingDirectorySync) {
+            if !injected_bug!(MissingDirectorySync) {
                 self.directory.sync()?;
             }
             // This only removes zeros after the last record, so it need not be durable.

@@ -27,7 +27,7 @@ use urls::EndpointTarget;
 use crate::link::{GrpcLink, PING_INTERVAL, PING_TIMEOUT, WINDOW_BYTES, connector_for};
 use crate::tunnel;
 use crate::wire;
-use crate::wire::generated::Nothing;
+use crate::wire::generated::Empty;
 use crate::wire::generated::peer_client::PeerClient;
 
 /// Returns the cached connection for RPCs, and dials it if there is none.
@@ -171,7 +171,7 @@ impl DerefMut for WatchedSocket {
 async fn check_streaming(channel: Channel) -> Result<(), Status> {
     let (end_tx, end_rx) = oneshot::channel::<()>();
     let keep_open = stream::once(end_rx).filter_map(|_| ready(None));
-    let request = stream::iter([Nothing {}]).chain(keep_open);
+    let request = stream::iter([Empty {}]).chain(keep_open);
     let mut echoes = PeerClient::new(channel).echo(request).await?.into_inner();
     echoes.message().await?.ok_or_else(|| Status::unknown("the echo is missing"))?;
     drop(end_tx);

@@ -20,7 +20,7 @@ use transport::Lane;
 use crate::dial::dial;
 use crate::link::{GrpcLink, lane_request};
 use crate::wire::generated::peer_client::PeerClient;
-use crate::wire::generated::{Batch, Nothing};
+use crate::wire::generated::{Batch, Empty};
 use crate::{upgraded, wire};
 
 /// Keeps the lane connected until the task is dropped.
@@ -116,10 +116,7 @@ async fn upgrade(link: &GrpcLink, lane: Lane) -> TokioIo<Upgraded> {
 
 /// Dials the peer and opens the lane's gRPC stream. The peer never sends a message on it, and
 /// rejects this member by ending it with an error status.
-async fn open_stream(
-    link: &GrpcLink,
-    lane: Lane,
-) -> Result<Response<Streaming<Nothing>>, LinkError> {
+async fn open_stream(link: &GrpcLink, lane: Lane) -> Result<Response<Streaming<Empty>>, LinkError> {
     let mut client = PeerClient::new(dial(link).await?);
     let batches = link.queues[lane as usize].new_reader().map(|frames| Batch { frames });
     let request = lane_request(link, lane, batches);

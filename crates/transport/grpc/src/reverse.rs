@@ -20,7 +20,7 @@ use transport::Lane;
 use crate::dial;
 use crate::link::{GrpcLink, GrpcPeers, admit, message_bytes_max, with_hello};
 use crate::wire::generated::peer_client::PeerClient;
-use crate::wire::generated::{LaneBatch, Nothing};
+use crate::wire::generated::{Empty, LaneBatch};
 
 /// The retry delay after a peer has declined the call. The peer will accept once it has applied
 /// this member's new URLs, or has been upgraded to a release with this call.
@@ -48,7 +48,7 @@ pub(crate) async fn run(link: Arc<GrpcLink>) {
 /// connection is trusted.
 pub(crate) async fn serve_reverse_frames(
     peers: &GrpcPeers,
-    request: Request<Nothing>,
+    request: Request<Empty>,
 ) -> Result<BoxStream<'static, Result<LaneBatch, Status>>, Status> {
     let from = admit(peers, request.metadata())?;
     let untrusted = || {
@@ -74,7 +74,7 @@ pub(crate) async fn serve_reverse_frames(
 async fn receive(link: &GrpcLink, channel: &Channel) -> Result<(), Status> {
     let mut client = PeerClient::new(channel.clone())
         .max_decoding_message_size(message_bytes_max(&link.local.options));
-    let mut batches = client.reverse_frames(with_hello(link, Nothing {})).await?.into_inner();
+    let mut batches = client.reverse_frames(with_hello(link, Empty {})).await?.into_inner();
     while let Some(LaneBatch { lane, frames }) = batches.message().await? {
         let lane = Lane::ALL.get(lane as usize).ok_or_else(|| Status::internal("unknown lane"))?;
         for frame in frames {

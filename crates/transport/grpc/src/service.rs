@@ -17,7 +17,9 @@ use units::NodeId;
 use crate::link::{GrpcDialer, GrpcPeers, admit};
 use crate::wire;
 use crate::wire::generated::peer_server::Peer;
-use crate::wire::generated::{Answer, Batch, LaneBatch, Nothing, Piece, Question, Verdict};
+use crate::wire::generated::{
+    Batch, CallRequest, CallResponse, Empty, LaneBatch, SnapshotPart, SnapshotResult,
+};
 use crate::{reverse, snapshot};
 
 /// Serves `etcdd.peer.v1.Peer`.
@@ -34,7 +36,7 @@ impl GrpcPeerService {
 
 #[tonic::async_trait]
 impl Peer for GrpcPeerService {
-    type FramesStream = Pin<Box<dyn Stream<Item = Result<Nothing, Status>> + Send>>;
+    type FramesStream = Pin<Box<dyn Stream<Item = Result<Empty, Status>> + Send>>;
 
     async fn frames(
         &self,
@@ -56,38 +58,38 @@ impl Peer for GrpcPeerService {
 
     async fn reverse_frames(
         &self,
-        request: Request<Nothing>,
+        request: Request<Empty>,
     ) -> Result<Response<Self::ReverseFramesStream>, Status> {
         reverse::serve_reverse_frames(&self.peers, request).await.map(Response::new)
     }
 
-    type EchoStream = Streaming<Nothing>;
+    type EchoStream = Streaming<Empty>;
 
     async fn echo(
         &self,
-        request: Request<Streaming<Nothing>>,
+        request: Request<Streaming<Empty>>,
     ) -> Result<Response<Self::EchoStream>, Status> {
         Ok(Response::new(request.into_inner()))
     }
 
-    async fn call(&self, request: Request<Question>) -> Result<Response<Answer>, Status> {
+    async fn call(&self, request: Request<CallRequest>) -> Result<Response<CallResponse>, Status> {
         let from = admit(&self.peers, request.metadata())?;
         match links::serve_rpc(self.peers.local(), from, request.into_inner().request).await {
-            Ok(response) => Ok(Response::new(Answer { answer: Some(response) })),
-            Err(NoResponse::Dropped) => Ok(Response::new(Answer { answer: None })),
+            Ok(response) => Ok(Response::new(CallResponse { response: Some(response) })),
+            Err(NoResponse::Dropped) => Ok(Response::new(CallResponse { response: None })),
             Err(error @ NoResponse::TimedOut) => Err(Status::deadline_exceeded(error.to_string())),
         }
     }
 
     async fn snapshot(
         &self,
-        request: Request<Streaming<Piece>>,
-    ) -> Result<Response<Verdict>, Status> {
+        request: Request<Streaming<SnapshotPart>>,
+    ) -> Result<Response<SnapshotResult>, Status> {
         let from = admit(&self.peers, request.metadata())?;
         let messages = request.into_inner().map(snapshot::decode).boxed();
         let verdict = match self.snapshots.receive(from, messages).await {
-            Ok(()) => Verdict { taken: true, reason: String::new() },
-            Err(error) => Verdict { taken: false, reason: error.0 },
+            Ok(()) => SnapshotResult { accepted: true, reason: String::new() },
+            Err(error) => SnapshotResult { accepted: false, reason: error.0 },
         };
         Ok(Response::new(verdict))
     }

@@ -17,7 +17,7 @@ use crate::dial::dial_with_ping_timeout;
 use crate::link::{self, GrpcLink};
 use crate::wire::generated;
 use crate::wire::generated::peer_client::PeerClient;
-use crate::wire::generated::{End, Verdict, piece};
+use crate::wire::generated::{End, SnapshotResult, snapshot_part};
 
 /// The ping timeout of a snapshot connection. It is long because, on a slow network, a ping queues
 /// behind all buffered snapshot data.
@@ -54,9 +54,9 @@ async fn upload(
     loop {
         match time::timeout(STALL_TIMEOUT, &mut sending).await {
             Ok(response) => {
-                let Verdict { taken, reason } =
+                let SnapshotResult { accepted, reason } =
                     response.map_err(status_text).map_err(TransferError::Interrupted)?.into_inner();
-                return if taken { Ok(()) } else { Err(TransferError::Rejected(reason)) };
+                return if accepted { Ok(()) } else { Err(TransferError::Rejected(reason)) };
             }
             Err(_) if progress.load(Ordering::Relaxed) != last_progress => {
                 last_progress = progress.load(Ordering::Relaxed);
@@ -69,23 +69,25 @@ async fn upload(
     }
 }
 
-fn encode(body: SnapshotMessage) -> generated::Piece {
+fn encode(body: SnapshotMessage) -> generated::SnapshotPart {
     let body = match body {
-        SnapshotMessage::Header(header) => piece::Piece::Header(header),
-        SnapshotMessage::Content(content) => piece::Piece::Content(content),
-        SnapshotMessage::End { bytes, checksum } => piece::Piece::End(End { bytes, checksum }),
+        SnapshotMessage::Header(header) => snapshot_part::Kind::Header(header),
+        SnapshotMessage::Content(content) => snapshot_part::Kind::Content(content),
+        SnapshotMessage::End { bytes, checksum } => {
+            snapshot_part::Kind::End(End { bytes, checksum })
+        }
     };
-    generated::Piece { piece: Some(body) }
+    generated::SnapshotPart { kind: Some(body) }
 }
 
 /// Converts a gRPC message from the peer to a [`SnapshotMessage`].
 pub(crate) fn decode(
-    message: Result<generated::Piece, Status>,
+    message: Result<generated::SnapshotPart, Status>,
 ) -> Result<SnapshotMessage, UnreadableSnapshot> {
-    match message.map_err(|status| UnreadableSnapshot(status_text(status)))?.piece {
-        Some(piece::Piece::Header(header)) => Ok(SnapshotMessage::Header(header)),
-        Some(piece::Piece::Content(content)) => Ok(SnapshotMessage::Content(content)),
-        Some(piece::Piece::End(End { bytes, checksum })) => {
+    match message.map_err(|status| UnreadableSnapshot(status_text(status)))?.kind {
+        Some(snapshot_part::Kind::Header(header)) => Ok(SnapshotMessage::Header(header)),
+        Some(snapshot_part::Kind::Content(content)) => Ok(SnapshotMessage::Content(content)),
+        Some(snapshot_part::Kind::End(End { bytes, checksum })) => {
             Ok(SnapshotMessage::End { bytes, checksum })
         }
         None => Err(UnreadableSnapshot("the snapshot has a piece of unknown kind".to_owned())),

@@ -16,7 +16,7 @@ use units::NodeId;
 
 use crate::link::{self, GrpcDialer, GrpcLink, GrpcPeers, PendingTunnels};
 use crate::service::GrpcPeerService;
-use crate::wire::generated::Question;
+use crate::wire::generated::CallRequest;
 use crate::wire::generated::peer_client::PeerClient;
 use crate::wire::generated::peer_server::{PeerServer, SERVICE_NAME};
 use crate::{dial, tunnel};
@@ -148,9 +148,9 @@ async fn send_rpc_on(
 ) -> Result<Option<Bytes>, Status> {
     let mut client = PeerClient::new(Channel::clone(channel))
         .max_decoding_message_size(link.local.options.frame_bytes_max);
-    let response = client.call(link::with_hello(link, Question { request })).await;
+    let response = client.call(link::with_hello(link, CallRequest { request })).await;
     let response = response.inspect_err(|status| dial::evict_if_lost(link, channel, status));
-    response.map(|response| response.into_inner().answer)
+    response.map(|response| response.into_inner().response)
 }
 
 fn to_call_result(response: Result<Option<Bytes>, Status>) -> Result<Bytes, CallError> {

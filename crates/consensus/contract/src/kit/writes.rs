@@ -4,7 +4,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use crate::{Effect, WriteTicket};
-use units::{HardState, Index, planted};
+use units::{HardState, Index, injected_bug};
 
 use super::log::Log;
 
@@ -109,7 +109,7 @@ impl Writes {
         let urgent = urgent && self.submitted_state.commit != state.commit;
         let sync = !entries.is_empty() || self.changes_term_or_vote(state) || urgent;
         let mut hard_state = (self.submitted_state != *state).then_some(*state);
-        if planted!(ForgottenVote) {
+        if injected_bug!(ForgottenVote) {
             hard_state = hard_state.map(|state| HardState { vote: None, ..state });
         }
         if sync {
@@ -129,8 +129,11 @@ impl Writes {
             "{ticket:?} is durable, but it was never used; the next one is {:?}",
             self.next_ticket
         );
-        let ticket =
-            if planted!(SyncCoversLater) { WriteTicket(self.next_ticket.0 - 1) } else { ticket };
+        let ticket = if injected_bug!(SyncCoversLater) {
+            WriteTicket(self.next_ticket.0 - 1)
+        } else {
+            ticket
+        };
         self.durable = self.durable.max(ticket);
         while let Some(done) = self.in_flight.pop_front_if(|write| write.ticket <= ticket) {
             self.persisted = self.persisted.max(done.last);

@@ -11,7 +11,7 @@ use core::time::Duration;
 use bytes::Bytes;
 use consensus::{Body, JournalEffect, Loss};
 use journal::{Batch, Error, Fence, Head, JournalResponse, Page, Request, RequestTicket};
-use units::{Entry, EntryKind, Index, Position, Term, Time, planted};
+use units::{Entry, EntryKind, Index, Position, Term, Time, injected_bug};
 
 use super::{CheckpointFetch, InFlightJournalCall, JournalConsensus, JournalRole};
 use crate::feed::LeaderFeed;
@@ -262,7 +262,7 @@ impl JournalConsensus {
         let JournalRole::Leading(leader) = &mut self.state else { return };
         match result {
             Err(Error::Fenced) => leader.handle_fenced(),
-            Err(Error::Unknown(_)) if !planted!(UnknownTakenAsDone) => {
+            Err(Error::Unknown(_)) if !injected_bug!(UnknownTakenAsDone) => {
                 leader.handle_fault(self.now)
             }
             _ => {
@@ -351,7 +351,8 @@ impl JournalConsensus {
             return self.election.invalidate_head();
         }
         if let Some(feed) = &mut self.feed
-            && (has_reign(&page, feed.claim.term, feed.claim.leader) || planted!(HistoryUnchecked))
+            && (has_reign(&page, feed.claim.term, feed.claim.leader)
+                || injected_bug!(HistoryUnchecked))
         {
             feed.is_verified = true;
             self.verified_term = self.verified_term.max(feed.claim.term);
@@ -373,8 +374,11 @@ impl JournalConsensus {
     /// schedules a fetch of the checkpoint instead.
     fn catch_up(&mut self, known: &KnownHistory, page: Page) {
         let Page { head, reigns, entries } = page;
-        let commit =
-            if planted!(VisibleEntryApplied) { head.last } else { head.commit.max(known.commit()) };
+        let commit = if injected_bug!(VisibleEntryApplied) {
+            head.last
+        } else {
+            head.commit.max(known.commit())
+        };
         for entry in entries.into_iter().take_while(|entry| entry.index <= commit) {
             self.local.push(entry);
         }

@@ -9,7 +9,7 @@ use lease::Lessor;
 use mvcc::{Group, Interval, Overlay, Reader, Record};
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
 use proto::spliced::{DeleteRangeResponse, PutResponse};
-use units::{LeaseId, Revision, planted};
+use units::{LeaseId, Revision, injected_bug};
 
 use crate::Command;
 use crate::apply::context::ApplyContext;
@@ -154,7 +154,7 @@ pub(crate) fn attach(tables: &mut Overlay, key: &[u8], from: LeaseId, to: LeaseI
     if from == to {
         return;
     }
-    if from != LeaseId::NONE && !planted!(LeaseKeyStays) {
+    if from != LeaseId::NONE && !injected_bug!(LeaseKeyStays) {
         tables.delete_folded(LEASE_KEYS, &attachment_key(from, key));
     }
     if to != LeaseId::NONE {

@@ -12,7 +12,7 @@ use backend::{Backend, Fault, View};
 use lease::{Lessor, RenewalOutcome};
 use mvcc::{Budget, Changes, Compaction, Group, Heads, LargeRevision, Snapshot};
 use proto::etcdserverpb::AlarmType;
-use units::{Entry, Index, LeaseId, Revision, Time, planted};
+use units::{Entry, Index, LeaseId, Revision, Time, injected_bug};
 
 use crate::Command;
 use crate::apply::chunks::{BATCH_BYTES_MAX, UnfinishedCommand};
@@ -323,7 +323,7 @@ impl Machine {
         let (large_revision, out_of_service) = (group.unlisted().cloned(), cx.out_of_service);
         let (batch, store, heads) = group.finish();
         if results.is_some() {
-            if planted!(EarlyAppliedIndex) {
+            if injected_bug!(EarlyAppliedIndex) {
                 let mut early = backend::Batch::new();
                 early.put(META, APPLIED, encode_position(applied));
                 self.backend.write(early)?;

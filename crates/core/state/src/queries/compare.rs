@@ -7,7 +7,7 @@ use backend::{Direction, Fault, Projection};
 use mvcc::{Interval, Meta, Reader, Walk};
 use proto::etcdserverpb::Compare;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use units::planted;
+use units::injected_bug;
 
 /// The number of values to read ahead when a key range is compared. Usually all keys pass, but the
 /// comparison stops at the first that does not.
@@ -48,7 +48,7 @@ fn holds(reader: &Reader<'_>, compare: &Compare) -> Result<bool, Fault> {
             .scan(&keys, reader.newest(), walk, &mut |found| visit(&found.meta, found.value()))?;
     }
     let holds_if_missing = || !by_value && passes(compare, &Meta::default(), &[]);
-    Ok(if any { all } else { holds_if_missing() || planted!(CompareOfNothing) })
+    Ok(if any { all } else { holds_if_missing() || injected_bug!(CompareOfNothing) })
 }
 
 /// Compares one record. If the request has no operand for its target, the target is compared with

@@ -13,7 +13,7 @@ use proto::etcdserverpb::AlarmType;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use state::Members;
 use tracing::{info, warn};
-use units::{NodeId, planted};
+use units::{NodeId, injected_bug};
 
 use super::alarms::PendingAlarms;
 use super::verdict::{
@@ -207,7 +207,7 @@ impl HashComparison {
                     let (before, members) =
                         (LeaderPosition::of(facts), Arc::clone(&facts.state.members));
                     let (index, revision) = (facts.state.applied.index.0, before.revision);
-                    let index = if planted!(HashBeforeApplied) { 0 } else { index };
+                    let index = if injected_bug!(HashBeforeApplied) { 0 } else { index };
                     let check_id = io.next_id();
                     let request =
                         CheckHashRequest { check_id, index, revision, is_compaction: false };

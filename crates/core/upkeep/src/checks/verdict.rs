@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use proto::etcdserverpb::AlarmType;
 use state::Members;
 use tracing::warn;
-use units::{Index, NodeId, planted};
+use units::{Index, NodeId, injected_bug};
 
 use crate::broadcast::{PeerResponses, is_unsupported};
 use crate::error::TaskError;
@@ -67,7 +67,7 @@ pub(super) struct Fingerprint {
 
 impl Fingerprint {
     pub(super) fn of(Hashed { hash, revision, compacted, .. }: Hashed) -> Self {
-        let hash = if planted!(HashesIgnored) { 0 } else { hash };
+        let hash = if injected_bug!(HashesIgnored) { 0 } else { hash };
         Self { hash, revision, compacted, is_ahead: false }
     }
 
@@ -77,7 +77,7 @@ impl Fingerprint {
         let was_compacted =
             before.compacted < hashed.compacted && hashed.compacted <= after.compacted;
         let is_ahead = hashed.newest > after.revision;
-        (!was_compacted || planted!(CompactedHashCompared))
+        (!was_compacted || injected_bug!(CompactedHashCompared))
             .then_some(Self { is_ahead, ..Self::of(hashed) })
     }
 }
@@ -184,7 +184,7 @@ pub(super) fn find_outliers(fingerprints: &Fingerprints, members: &Members) -> V
     let has_majority =
         |one: &&Fingerprint| members.is_majority(|id| fingerprints.get(&id) == Some(*one));
     let majority =
-        fingerprints.values().find(|one| has_majority(one) || planted!(FirstHashTrusted));
+        fingerprints.values().find(|one| has_majority(one) || injected_bug!(FirstHashTrusted));
     let reference = majority.or_else(|| fingerprints.values().next());
     let others = fingerprints.iter().filter(|(_, fingerprint)| Some(*fingerprint) != reference);
     let others: Vec<NodeId> = others.map(|(id, _)| *id).collect();

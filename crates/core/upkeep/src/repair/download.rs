@@ -6,7 +6,7 @@ use bytes::Bytes;
 use node::Marker;
 use tracing::info;
 use transport::CallError;
-use units::{NodeId, planted};
+use units::{NodeId, injected_bug};
 
 use super::step::{RepairAttempt, SentStep};
 use crate::digest::Digest;
@@ -55,7 +55,7 @@ impl CopyDownload {
         voters: &[NodeId],
     ) -> Result<Marker, RepairError> {
         let Self { sender, confirmed, .. } = *self;
-        if copy.digest != confirmed && !planted!(CopyUnverified) {
+        if copy.digest != confirmed && !injected_bug!(CopyUnverified) {
             return Err(RepairError::CopyDiffers { sender, found: copy.digest, confirmed });
         }
         if copy.voters != voters {

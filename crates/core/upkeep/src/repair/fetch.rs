@@ -7,7 +7,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use node::Marker;
-use units::{NodeId, planted};
+use units::{NodeId, injected_bug};
 
 use super::download::CopyDownload;
 use super::step::{RepairAttempt, SentStep, check_response};
@@ -43,7 +43,8 @@ impl CopyFetch {
     pub(super) fn start(io: &mut TaskIo, voters: Vec<NodeId>) -> Self {
         let (attempt, node) = (RepairAttempt::new(io, io.node), io.node);
         // This member's own data does not count toward the majority.
-        let others = voters.iter().copied().filter(|id| *id != node || planted!(OwnDigestCounted));
+        let others =
+            voters.iter().copied().filter(|id| *id != node || injected_bug!(OwnDigestCounted));
         let broadcast = Broadcast::start(io, others, attempt.request(RepairAction::Prepare));
         let tally = DigestTally { voters, digests: BTreeMap::new(), failures: Vec::new() };
         Self { attempt, tally, phase: FetchPhase::Preparing(broadcast) }
@@ -133,7 +134,7 @@ impl DigestTally {
     /// Returns the majority's digest and its members, or `None` if there is no majority yet. Fails
     /// once a majority is impossible.
     fn majority(&self) -> Result<Option<(Digest, Vec<NodeId>)>, RepairError> {
-        let needed = if planted!(RepairFromMinority) { 1 } else { self.voters.len() / 2 + 1 };
+        let needed = if injected_bug!(RepairFromMinority) { 1 } else { self.voters.len() / 2 + 1 };
         let groups =
             self.digests.values().flatten().map(|one| (*one, self.voters_with(Some(*one))));
         let largest = groups.max_by_key(|(_, members)| members.len());

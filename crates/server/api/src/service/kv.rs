@@ -26,7 +26,7 @@ use state::{
 };
 use tokio::task::JoinSet;
 use tonic::Status;
-use units::{Revision, planted};
+use units::{Revision, injected_bug};
 
 use crate::admission::diversion::client_retries;
 use crate::error;
@@ -153,7 +153,7 @@ impl KvService {
             .shared
             .propose_for(caller, Command { header, put: Some(request), ..Command::default() });
         let mut response = expect_outcome!(proposed.await?, Put);
-        if planted!(ApiRepeatsWrite) && self.shared.header().revision % 16 == 0 {
+        if injected_bug!(ApiRepeatsWrite) && self.shared.header().revision % 16 == 0 {
             return Err(error::diverted());
         }
         self.shared.fill_header(&mut response.header);
@@ -256,7 +256,7 @@ impl KvService {
         caller: &Caller,
         request: &RangeRequest,
     ) -> Result<RangeFragment, Status> {
-        if !request.serializable && !planted!(ApiReadsLocally) {
+        if !request.serializable && !injected_bug!(ApiReadsLocally) {
             self.shared.linearize_for(caller).await?;
         }
         let identity = self.shared.identify(caller).await?;

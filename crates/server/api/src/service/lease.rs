@@ -18,7 +18,7 @@ use state::auth::Access;
 use state::permit::{self, LeasePermit};
 use state::{Command, Published};
 use tonic::Status;
-use units::{LeaseId, planted};
+use units::{LeaseId, injected_bug};
 
 use crate::admission::stream_termination::StreamEndSignal;
 use crate::error;
@@ -232,7 +232,7 @@ impl LeaseService {
         // Build the header before renewing, so that its revision is not later than a deletion that
         // the client may have missed.
         let header = Some(self.shared.header());
-        if planted!(ApiRenewsLocally) {
+        if injected_bug!(ApiRenewsLocally) {
             return Ok(LeaseKeepAliveResponse { header, id: id.0, ttl: 1 });
         }
         let renewed = self.shared.handle.keep_alive(id).await;

@@ -25,7 +25,7 @@ use state::auth::Access;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tonic::Status;
-use units::{Revision, planted};
+use units::{Revision, injected_bug};
 use watch::{Create, Filters, PendingResponse, StreamItem, WatchId};
 
 use self::encode::{EncodeLimits, WatchEncoder};
@@ -233,7 +233,7 @@ impl WatchSession {
         self.reservations.handle_response(pending.response.id, &pending.response.body);
         self.watchers.handle_response(pending.response.id, &pending.response.body);
         let kind = WatchResponseKind::of(&pending);
-        if planted!(ApiDropsEvents) && matches!(kind, WatchResponseKind::Events(2)) {
+        if injected_bug!(ApiDropsEvents) && matches!(kind, WatchResponseKind::Events(2)) {
             return;
         }
         let header = self.shared.header_without_revision();
