@@ -203,9 +203,6 @@ impl VersionMonitor {
         self.start_restore_grace(io.now, facts);
         self.timeline = facts.state.timeline().id.or(self.timeline);
         let may_raise = self.may_raise(io.now, facts);
-        // Later leaders create no timeline ID while a member is down: it may have a dropped one.
-        let is_first =
-            facts.state.cluster_version.is_none() || may_raise && self.restored != RestoreState::No;
         self.phase = match &mut self.phase {
             Idle => {
                 // Until `leading` is set, the leader may not have applied the version and level.
@@ -230,28 +227,8 @@ impl VersionMonitor {
             }
             QueryingLevels(versions, broadcast) => {
                 let levels = broadcast.wait(io)?;
-                // A dropped connection looks like a release without levels, but rarely twice.
-                let is_missing = levels.values().any(is_unsupported);
-                let is_certain =
-                    mem::replace(&mut self.level_was_missing, is_missing) || !is_missing;
-                let supported = |id| {
-                    is_certain.then_some(())?;
-                    let was_queried = levels.contains_key(&id) && may_raise;
-                    let level =
-                        if was_queried { reported_level(&levels, id)? } else { facts.state.level };
-                    Some(Common { version: reported_version(versions, id)?, level })
-                };
-                // An older member ignores a timeline, and might propose another after its upgrade.
-                let known = levels.keys().filter_map(|id| reported_level(&levels, *id));
-                let wants_timeline = (is_first || has_provisional_timeline(&facts.state))
-                    && known.min() >= Some(Level::TIMELINES);
-                // A member that was added during this round has no response, so nothing is raised.
-                let agreed = facts.state.agreed(&Vec::from_iter(facts.members().map(supported)));
-                let update = timeline_update(&facts.state, wants_timeline).filter(|_| is_certain);
-                match agreed.or(update) {
-                    Some(common) => self.propose(io, facts, common, wants_timeline),
-                    None => Pausing(io.now + self.interval),
-                }
+                let versions = mem::take(versions);
+                self.decide(io, facts, &versions, &levels)
             }
             Proposing(task, new) => {
                 match (io.result(*task)?, new.map(short_version)) {
@@ -274,6 +251,40 @@ impl VersionMonitor {
             }
         };
         Some(())
+    }
+
+    /// Proposes the version, level or timeline that the members' responses allow, or pauses.
+    fn decide(
+        &mut self,
+        io: &mut TaskIo,
+        facts: &UpkeepFacts,
+        versions: &PeerResponses,
+        levels: &PeerResponses,
+    ) -> MonitorPhase {
+        let may_raise = self.may_raise(io.now, facts);
+        // Later leaders create no timeline ID while a member is down: it may have a dropped one.
+        let is_first =
+            facts.state.cluster_version.is_none() || may_raise && self.restored != RestoreState::No;
+        // A dropped connection looks like a release without levels, but rarely twice.
+        let is_missing = levels.values().any(is_unsupported);
+        let is_certain = mem::replace(&mut self.level_was_missing, is_missing) || !is_missing;
+        let supported = |id| {
+            is_certain.then_some(())?;
+            let was_queried = levels.contains_key(&id) && may_raise;
+            let level = if was_queried { reported_level(levels, id)? } else { facts.state.level };
+            Some(Common { version: reported_version(versions, id)?, level })
+        };
+        // An older member ignores a timeline, and might propose another after its upgrade.
+        let known = levels.keys().filter_map(|id| reported_level(levels, *id));
+        let wants_timeline = (is_first || has_provisional_timeline(&facts.state))
+            && known.min() >= Some(Level::TIMELINES);
+        // A member that was added during this round has no response, so nothing is raised.
+        let agreed = facts.state.agreed(&Vec::from_iter(facts.members().map(supported)));
+        let update = timeline_update(&facts.state, wants_timeline).filter(|_| is_certain);
+        match agreed.or(update) {
+            Some(common) => self.propose(io, facts, common, wants_timeline),
+            None => MonitorPhase::Pausing(io.now + self.interval),
+        }
     }
 
     /// Proposes a cluster version and command level, and logs the same messages as etcd.
