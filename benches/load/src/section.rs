@@ -135,7 +135,7 @@ fn read(page: &Path) -> Result<String, BenchError> {
 }
 
 fn find_tables(page: &str) -> Result<Vec<TableSlot>, BenchError> {
-    let (mut find_tables, mut offset) = (Vec::new(), 0);
+    let (mut tables, mut offset) = (Vec::new(), 0);
     for line in page.split_inclusive('\n') {
         offset += line.len();
         let (layout, rest) = match line.trim_end().trim_end_matches(" -->").split_once(" of ") {
@@ -153,7 +153,7 @@ fn find_tables(page: &str) -> Result<Vec<TableSlot>, BenchError> {
         let (block, len) = block.zip(len).ok_or_else(incomplete)?;
         let block = block.replace("\\\n", "");
         let commands = block.lines().filter_map(|line| line.strip_prefix(COMMAND));
-        find_tables.push(TableSlot {
+        tables.push(TableSlot {
             name: name.to_owned(),
             layout,
             metrics: metrics.split_terminator("; ").map(str::to_owned).collect(),
@@ -161,7 +161,7 @@ fn find_tables(page: &str) -> Result<Vec<TableSlot>, BenchError> {
             content: offset..offset + len,
         });
     }
-    Ok(find_tables)
+    Ok(tables)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The progress bar of etcd's `check` commands.
+//! The progress bar of the `check` commands, which looks like the one in etcd's `etcdctl`.
 
 use std::io::{IsTerminal, stderr};
 use std::time::{Duration, Instant};
@@ -58,9 +58,9 @@ mod tests {
 
     #[test]
     fn the_arrow_grows_in_a_line_of_constant_length() {
-        let at = |done| render(done, 60, Duration::from_secs(15));
-        assert_eq!(at(0), format!("0 / 60 [{:_<58}] 0.00% ? p/s", ""));
-        assert_eq!(at(15), format!("15 / 60 [{:_<56}] 25.00% 1 p/s", "------------->"));
-        assert_eq!(at(60), format!("60 / 60 [{:-<55}] 100.00% 4 p/s", ""));
+        let line_at = |done| render(done, 60, Duration::from_secs(15));
+        assert_eq!(line_at(0), format!("0 / 60 [{:_<58}] 0.00% ? p/s", ""));
+        assert_eq!(line_at(15), format!("15 / 60 [{:_<56}] 25.00% 1 p/s", "------------->"));
+        assert_eq!(line_at(60), format!("60 / 60 [{:-<55}] 100.00% 4 p/s", ""));
     }
 }

@@ -14,7 +14,8 @@ use crate::global::GlobalSettings;
 use crate::print::{Printable, Printer};
 use crate::{password, profile};
 
-/// One invocation of a command.
+/// One invocation of a command. It reads from a live cluster, or from an *offline source*: a
+/// snapshot file, a backup or a stopped member's data directory.
 ///
 /// The global flags and environment variables are parsed, and the client is created, on first use.
 /// As in etcd's `etcdctl`, errors in the command's own arguments are therefore reported first.
@@ -27,8 +28,8 @@ pub(crate) struct CommandCall {
 struct ClientContext {
     settings: GlobalSettings,
     runtime: Runtime,
-    /// The cluster client. `None` if the command reads offline data, such as a snapshot file.
-    cluster: Option<Client>,
+    /// The client for all endpoints. `None` if the command reads an offline source.
+    cluster_client: Option<Client>,
 }
 
 impl From<ParsedArgs> for CommandCall {
@@ -51,10 +52,11 @@ impl CommandCall {
         self.arguments().try_into().map_err(|_| CliFailure::bad_arguments(message))
     }
 
-    /// Returns a logged-in client for the global flags. An offline source is reopened on each call.
+    /// Returns a logged-in client that the global flags configure. An offline source is reopened on
+    /// each call.
     pub(crate) fn client(&self) -> Result<Client, CliFailure> {
         let context = self.context()?;
-        match &context.cluster {
+        match &context.cluster_client {
             Some(client) => self.log_in(client.clone()),
             None => self.client_with(&context.settings),
         }
@@ -64,6 +66,7 @@ impl CommandCall {
     pub(crate) fn client_with(&self, settings: &GlobalSettings) -> Result<Client, CliFailure> {
         let runtime = &self.context()?.runtime;
         match &settings.offline {
+            // Revision 0 means the latest one.
             Some(offline) => offline.open(runtime, 0),
             None => self.log_in(new_client(settings, runtime)?),
         }
@@ -81,7 +84,11 @@ impl CommandCall {
 
     /// Returns a client for all endpoints, which connects and logs in on first use.
     pub(crate) fn lazy_client(&self) -> Result<Client, CliFailure> {
-        Ok(self.context()?.cluster.clone().expect("commands for clusters accept no file"))
+        Ok(self
+            .context()?
+            .cluster_client
+            .clone()
+            .expect("only a command without an offline source calls this"))
     }
 
     /// Returns a client for `endpoint` alone, which connects on first use.
@@ -89,7 +96,10 @@ impl CommandCall {
         let context = self.context()?;
         // A client's connections run on the runtime that is current when the client is created.
         let _on_runtime = context.runtime.enter();
-        let cluster = context.cluster.as_ref().expect("commands for endpoints accept no file");
+        let cluster = context
+            .cluster_client
+            .as_ref()
+            .expect("only a command without an offline source calls this");
         cluster.at(endpoint).map_err(client_failure)
     }
 
@@ -99,7 +109,7 @@ impl CommandCall {
     }
 
     /// Runs a future to completion.
-    pub(crate) fn wait<F: Future>(&self, future: F) -> Result<F::Output, CliFailure> {
+    pub(crate) fn block_on<F: Future>(&self, future: F) -> Result<F::Output, CliFailure> {
         Ok(self.context()?.runtime.block_on(future))
     }
 
@@ -108,7 +118,7 @@ impl CommandCall {
         &self,
         future: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, CliFailure> {
-        self.wait(future)?.map_err(request_failure)
+        self.block_on(future)?.map_err(request_failure)
     }
 
     /// Like [`Self::request`], but returns the client's error so that the command can format it.
@@ -116,7 +126,7 @@ impl CommandCall {
         &self,
         future: impl Future<Output = Result<T, Error>>,
     ) -> Result<Result<T, Error>, CliFailure> {
-        Ok(self.wait(future)?.inspect_err(log_timeout_cause))
+        Ok(self.block_on(future)?.inspect_err(log_timeout_cause))
     }
 
     /// Returns the printer for the selected output format.
@@ -134,7 +144,7 @@ impl CommandCall {
     /// connection.
     fn log_in(&self, client: Client) -> Result<Client, CliFailure> {
         let timeout = self.settings()?.dial_timeout;
-        let result = self.wait(client.with_timeout(Some(timeout)).log_in())?;
+        let result = self.block_on(client.with_timeout(Some(timeout)).log_in())?;
         match result {
             Ok(()) => Ok(client),
             Err(error) => {
@@ -149,7 +159,7 @@ impl CommandCall {
             let context = ClientContext::open(&self.flags)?;
             return Ok(self.context.get_or_init(|| context));
         }
-        Ok(self.context.get().expect("the session was found to be open"))
+        Ok(self.context.get().expect("the context is initialized"))
     }
 }
 
@@ -160,7 +170,7 @@ impl ClientContext {
             profile::add_machine_defaults(flags, env_vars().collect())?,
             password::prompt_existing,
         )?;
-        settings.diagnostics.iter().for_each(|remark| eprintln!("{remark}"));
+        settings.diagnostics.iter().for_each(|diagnostic| eprintln!("{diagnostic}"));
         let has_cluster = settings.offline.is_none();
         if has_cluster && settings.endpoints.is_empty() {
             let message = "etcdclient: no available endpoints";
@@ -171,7 +181,7 @@ impl ClientContext {
             .build()
             .map_err(|error| CliFailure::new(ExitKind::BadConnection, error.to_string()))?;
         let cluster = has_cluster.then(|| new_client(&settings, &runtime)).transpose()?;
-        Ok(Self { settings, runtime, cluster })
+        Ok(Self { settings, runtime, cluster_client: cluster })
     }
 }
 

@@ -45,20 +45,20 @@ pub(crate) struct ChildFailure {
 /// it to exit.
 pub(crate) async fn run<const N: usize>(
     command: &[Vec<u8>],
-    variables: [(&str, impl AsRef<OsStr>); N],
+    env_vars: [(&str, impl AsRef<OsStr>); N],
 ) -> Result<(), ChildFailure> {
     let (executable, arguments) = command.split_first().expect("the caller passes a command");
     let mut process = Command::new(OsStr::from_bytes(executable));
     process
         .args(arguments.iter().map(|argument| OsStr::from_bytes(argument)))
-        .envs(variables)
+        .envs(env_vars)
         .stdin(Stdio::null());
     let result = spawn_blocking(move || process.status()).await;
     match result.expect("waiting for a process does not panic") {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => {
             let code = status.code().unwrap_or(SIGNALED_EXIT_CODE);
-            Err(ChildFailure { code, reason: describe(status), has_started: true })
+            Err(ChildFailure { code, reason: describe_exit(status), has_started: true })
         }
         Err(error) => {
             let reason = if executable.contains(&b'/') {
@@ -74,7 +74,7 @@ pub(crate) async fn run<const N: usize>(
     }
 }
 
-fn describe(status: ExitStatus) -> String {
+fn describe_exit(status: ExitStatus) -> String {
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("exit status {code}"),
         (None, Some(signal)) => {

@@ -13,7 +13,7 @@ pub fn run() -> ExitCode {
     let is_v2_requested = std::env::var_os("ETCDCTL_API").is_some_and(|api| api == "2");
     let outcome = match is_v2_requested && !v2_fallback::should_run_as_v3(&arguments) {
         true if features::V2.is_enabled => return v2::run(&arguments),
-        true => Err(features::V2.missing()),
+        true => Err(features::V2.missing_error()),
         false => command::run(&tree::ROOT, &arguments).map_err(offline::explain_unknown_flag),
     };
     match outcome {

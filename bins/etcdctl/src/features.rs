@@ -4,7 +4,7 @@
 //! groups whose own features are enabled. The code tests constants rather than `#[cfg]`, so every
 //! build type-checks all commands, but disabled groups are not linked.
 //!
-//! Removing commands takes the explicit `minimal` feature, because a build with
+//! Commands are removed only with the explicit `minimal` feature, because a build with
 //! `--no-default-features` must keep all of them.
 
 use crate::failure::CliFailure;
@@ -53,7 +53,7 @@ pub(crate) struct CommandFeature {
 
 impl CommandFeature {
     /// Returns the error for a command that needs this feature, in a build without it.
-    pub(crate) fn missing(self) -> CliFailure {
+    pub(crate) fn missing_error(self) -> CliFailure {
         let name = self.name;
         CliFailure::bad_feature(format!(
             "this etcdctl was built without the Cargo feature {name}, and the command needs it; \

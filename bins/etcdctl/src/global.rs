@@ -117,8 +117,8 @@ pub(crate) struct GlobalSettings {
 }
 
 impl GlobalSettings {
-    /// Returns the flags that a suggested command needs to reach the same cluster or offline
-    /// source. They never include a password.
+    /// Returns the flags that select the same cluster or offline source, for command lines that
+    /// `etcdctl` suggests to the user. The flags never include a password.
     pub(crate) fn connection_flags(&self) -> Vec<String> {
         let mut files = Vec::new();
         let mut flags = Vec::new();
@@ -136,7 +136,9 @@ impl GlobalSettings {
         if let Some(tls) = &self.tls {
             files.extend(tls.trusted.iter().map(|path| ("cacert", path)));
             files.extend(
-                tls.own.iter().flat_map(|own| [("cert", &own.certificate), ("key", &own.key)]),
+                tls.own
+                    .iter()
+                    .flat_map(|key_pair| [("cert", &key_pair.certificate), ("key", &key_pair.key)]),
             );
             if tls.trusts_any_server {
                 flags.push("--insecure-skip-tls-verify".to_owned());
@@ -176,8 +178,8 @@ impl GlobalSettings {
                     .map(|flag| format!("{}={}", env_var_name(flag), redacted_value(flag, &flags))),
             );
         }
-        let bytes = |name, default| match usize::try_from(flags.int(name)) {
-            Ok(bytes) if bytes > 0 => bytes,
+        let size_limit = |name, default| match usize::try_from(flags.int(name)) {
+            Ok(size_limit) if size_limit > 0 => size_limit,
             _ => default,
         };
         let (endpoints, tls, credentials) = match offline {
@@ -199,8 +201,8 @@ impl GlobalSettings {
             dial_timeout: flags.duration("dial-timeout"),
             keep_alive_interval: flags.duration("keepalive-time"),
             keep_alive_timeout: flags.duration("keepalive-timeout"),
-            receive_bytes_max: bytes("max-recv-bytes", RECEIVE_BYTES_MAX),
-            send_bytes_max: bytes("max-request-bytes", SEND_BYTES_MAX),
+            receive_bytes_max: size_limit("max-recv-bytes", RECEIVE_BYTES_MAX),
+            send_bytes_max: size_limit("max-request-bytes", SEND_BYTES_MAX),
             format,
             hex: flags.bool("hex"),
             diagnostics,
@@ -245,16 +247,16 @@ fn apply_env_vars(
             continue;
         };
         if flags.is_set(flag.name) {
-            let why = "conflicting environment variable is shadowed by corresponding command-line \
+            let message = "conflicting environment variable is shadowed by corresponding command-line \
                        flag (either unset environment variable or disable flag))";
-            diagnostics.push(env_log_line("fatal", why, &name));
+            diagnostics.push(env_log_line("fatal", message, &name));
             return Err(CliFailure::log_lines(ExitKind::Error, diagnostics.join("\n")));
         }
         if value.is_empty() {
             continue;
         }
-        if let Err(why) = flags.assign(flag.name, &value) {
-            diagnostics.push(format!("Warning: {name} is ignored: {why}"));
+        if let Err(message) = flags.assign(flag.name, &value) {
+            diagnostics.push(format!("Warning: {name} is ignored: {message}"));
         }
     }
     Ok(diagnostics)
@@ -309,7 +311,7 @@ pub(crate) fn lookup_srv(
             return Err(format!("dns lookup errors: {secure} and {plain}"));
         }
         // Most domains have only one kind of record, so one failed lookup is not an error.
-        found => found.map(Result::unwrap_or_default),
+        lookups => lookups.map(Result::unwrap_or_default),
     };
     if accepts_insecure {
         endpoints.extend(plain);
@@ -365,19 +367,25 @@ pub(crate) fn user_credentials(
 
 /// Returns the TLS settings, if any flag requires TLS. An `https` endpoint uses TLS regardless.
 fn parse_tls(flags: &ParsedArgs) -> Result<Option<tls::Settings>, CliFailure> {
-    let own = tls::Pair::of(flags.string("cert"), flags.string("key"));
-    let own = own.map_err(|error| CliFailure::bad_arguments(error.to_string()))?;
-    let trusted = Some(flags.string("cacert")).filter(|file| !file.is_empty()).map(Into::into);
+    let key_pair = tls::Pair::of(flags.string("cert"), flags.string("key"));
+    let key_pair = key_pair.map_err(|error| CliFailure::bad_arguments(error.to_string()))?;
+    let ca_file = Some(flags.string("cacert")).filter(|file| !file.is_empty()).map(Into::into);
     let trusts_any_server = flags.bool("insecure-skip-tls-verify");
-    // Only a certificate for the domain proves that the SRV records are not forged.
+    // Require a certificate for the discovery domain, which is the only proof that the SRV records
+    // are not forged.
     let server_name = Some(flags.string("discovery-srv").to_owned())
         .filter(|domain| !domain.is_empty() && !flags.bool("insecure-discovery"));
-    let needs_tls = own.is_some()
+    let needs_tls = key_pair.is_some()
         || server_name.is_some()
-        || trusted.is_some()
+        || ca_file.is_some()
         || trusts_any_server
         || !flags.bool("insecure-transport");
-    let settings =
-        tls::Settings { own, trusted, trusts_any_server, server_name, ..tls::Settings::default() };
+    let settings = tls::Settings {
+        own: key_pair,
+        trusted: ca_file,
+        trusts_any_server,
+        server_name,
+        ..tls::Settings::default()
+    };
     Ok(needs_tls.then_some(settings))
 }

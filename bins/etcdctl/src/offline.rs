@@ -1,12 +1,12 @@
-//! The `--snapshot` and `--data-dir` flags, which make a command read a snapshot, a backup
-//! directory or a stopped member's data instead of a cluster.
+//! The `--snapshot` and `--data-dir` flags, which make a command read an *offline source* instead
+//! of a cluster: a snapshot file, a backup directory or a stopped member's data directory.
 //!
 //! Only the commands that support offline data have these flags. The others reject them as unknown,
 //! so they never run against a cluster by mistake. The flags have no environment variables, because
 //! existing scripts may use those names for their own purposes.
 //!
-//! If the flags were global, `etcdctl snapshot restore --data-dir` in an old script would print the
-//! help and exit successfully.
+//! The flags cannot be global, because `etcdctl snapshot restore --data-dir` in a script for etcd
+//! 3.5 must fail. With a global flag, it would print the help and exit successfully.
 
 use std::path::{Path, PathBuf};
 
@@ -57,26 +57,27 @@ impl OfflineSource {
             Some(format!("{flag_prefix}{name}"))
                 .filter(|name| flags.has(name) && flags.is_set(name))
         };
-        let ([snapshot, directory, endpoints, domain], log) =
+        let ([snapshot, directory, endpoints, domain], wal_flag) =
             (SOURCE_FLAGS.map(flag_if_set), flag_if_set("wal-dir"));
-        if let (Some(log), None) = (&log, &directory) {
+        if let (Some(wal_flag), None) = (&wal_flag, &directory) {
             return Err(CliFailure::bad_arguments(format!(
-                "--{log} needs --{flag_prefix}data-dir"
+                "--{wal_flag} needs --{flag_prefix}data-dir"
             )));
         }
         let is_snapshot = snapshot.is_some();
-        let (flag, other) = match (snapshot, directory) {
-            (Some(flag), other) => (flag, other),
+        let (flag, conflicting_flag) = match (snapshot, directory) {
+            (Some(flag), conflicting_flag) => (flag, conflicting_flag),
             (None, Some(flag)) => (flag, None),
             (None, None) => return Ok(None),
         };
-        if let Some(other) = other.or(endpoints).or(domain) {
-            let mut why =
-                format!("`--{flag}` and `--{other}` cannot be set at the same time, choose one");
+        if let Some(conflicting_flag) = conflicting_flag.or(endpoints).or(domain) {
+            let mut message = format!(
+                "`--{flag}` and `--{conflicting_flag}` cannot be set at the same time, choose one"
+            );
             if flag_prefix.is_empty() && flags.has("to-endpoints") {
-                why += "; --to-endpoints, --to-snapshot or --to-data-dir names the new side";
+                message += "; --to-endpoints, --to-snapshot or --to-data-dir names the new side";
             }
-            return Err(CliFailure::bad_arguments(why));
+            return Err(CliFailure::bad_arguments(message));
         }
         // An empty name usually comes from an unset variable in a script.
         let path_of = |flag: String| match flags.string(&flag) {
@@ -85,7 +86,7 @@ impl OfflineSource {
             }
             path => Ok(PathBuf::from(path)),
         };
-        let (path, wal_dir) = (path_of(flag)?, log.map(path_of).transpose()?);
+        let (path, wal_dir) = (path_of(flag)?, wal_flag.map(path_of).transpose()?);
         let identity_file = Some(IDENTITY.name.to_owned()).filter(|name| flags.is_set(name));
         let identity_file = identity_file.map(path_of).transpose()?;
         Ok(Some(if is_snapshot {
@@ -115,8 +116,8 @@ impl OfflineSource {
         }
     }
 
-    /// Opens the source. For a backup directory, opens the newest backup, unless `revision` is
-    /// compacted in that one.
+    /// Opens the source. For a backup directory, opens the newest backup. If `revision` is already
+    /// compacted in that backup, restores `revision` from an earlier one instead.
     pub(crate) fn open(&self, runtime: &Runtime, revision: i64) -> Result<Client, CliFailure> {
         if let Some(store) = self.backups()? {
             let newest = runtime.block_on(backup::select(&store, RestorePoint::Newest))?.backup;
@@ -129,8 +130,8 @@ impl OfflineSource {
         open_with(runtime, || {
             Ok(Client::over(match self {
                 Self::Directory { path, wal_dir: None } => files::directory(path)?,
-                Self::Directory { path, wal_dir: Some(log) } => {
-                    files::directory_with_log(path, log)?
+                Self::Directory { path, wal_dir: Some(wal_dir) } => {
+                    files::directory_with_log(path, wal_dir)?
                 }
                 Self::Snapshot { path, .. } => files::snapshot(path)?,
             }))
@@ -160,7 +161,7 @@ fn open_with(
     open: impl FnOnce() -> Result<Client, CliFailure>,
 ) -> Result<Client, CliFailure> {
     if !FILES.is_enabled {
-        return Err(FILES.missing());
+        return Err(FILES.missing_error());
     }
     signals::on_fatal_signal(files::remove_copies_and_exit)?;
     // Copying a data directory keeps all of its files open at once.
@@ -169,7 +170,7 @@ fn open_with(
     Ok(open()?.with_timeout(None))
 }
 
-/// Whether the data in the snapshot `file` has this hash.
+/// Returns whether the data in the snapshot `file` has this hash.
 pub(crate) fn has_hash(file: &Path, hash: u32) -> Result<bool, Box<dyn std::error::Error>> {
     Ok(files::has_hash(file, hash)?)
 }

@@ -58,6 +58,7 @@ pub(crate) enum Printable<'a> {
     /// The response, the old leader's ID and the new leader's ID.
     MoveLeader(&'a MoveLeaderResponse, u64, u64),
     Put(&'a PutResponse),
+    /// The response and the lease ID.
     Revoke(&'a LeaseRevokeResponse, i64),
     /// The response and the role's name.
     Role(&'a AuthRoleGetResponse, &'a str),
@@ -134,14 +135,14 @@ impl OutputFormat {
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Rendered {
     /// The text for standard output.
-    pub(crate) out: Vec<u8>,
+    pub(crate) stdout: Vec<u8>,
     /// The text for standard error.
-    pub(crate) err: Vec<u8>,
+    pub(crate) stderr: Vec<u8>,
 }
 
 impl Rendered {
-    fn out(out: impl Into<Vec<u8>>) -> Self {
-        Self { out: out.into(), err: Vec::new() }
+    fn stdout(out: impl Into<Vec<u8>>) -> Self {
+        Self { stdout: out.into(), stderr: Vec::new() }
     }
 }
 
@@ -157,9 +158,9 @@ impl Printer {
     /// Formats and prints a response.
     pub(crate) fn show(self, printable: Printable<'_>) -> Result<(), CliFailure> {
         let rendered = self.render(printable)?;
-        write_stdout(&rendered.out)?;
+        write_stdout(&rendered.stdout)?;
         // A failure to write to standard error cannot be reported anywhere.
-        drop(std::io::stderr().write_all(&rendered.err));
+        drop(std::io::stderr().write_all(&rendered.stderr));
         Ok(())
     }
 
@@ -171,7 +172,9 @@ impl Printer {
             OutputFormat::Simple => simple::render(printable, self.hex),
             OutputFormat::Table => table::render(printable),
             OutputFormat::Yaml => match printable {
-                Printable::Get(response, _) => Some(Rendered::out(yaml::range(response))),
+                Printable::Get(response, _) => {
+                    Some(Rendered::stdout(yaml::format_range_response(response)))
+                }
                 _ => None,
             },
         };

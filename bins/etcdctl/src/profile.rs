@@ -11,8 +11,8 @@ use urls::Url;
 use crate::failure::CliFailure;
 use crate::flags::ParsedArgs;
 
-/// The flags that disable the machine's defaults, because the operator may want another cluster or
-/// user.
+/// The flags that disable the machine's defaults, because they suggest that the operator wants
+/// another cluster or user.
 const OVERRIDING_FLAGS: [&str; 6] =
     ["auth-jwt-token", "cacert", "cert", "discovery-srv", "key", "user"];
 
@@ -25,45 +25,46 @@ pub(crate) fn add_machine_defaults(
     flags: &ParsedArgs,
     mut env_vars: Vec<(String, String)>,
 ) -> Result<Vec<(String, String)>, CliFailure> {
-    let value = |key: &str| {
+    let env_value = |key: &str| {
         env_vars
             .iter()
-            .find(|(name, value)| name == key && !value.is_empty())
-            .map(|it| it.1.clone())
+            .find(|(name, env_value)| name == key && !env_value.is_empty())
+            .map(|entry| entry.1.clone())
     };
     let is_set = |flag: &str| {
         flags.is_set(flag)
-            || value(&format!("ETCDCTL_{}", flag.to_uppercase().replace('-', "_"))).is_some()
+            || env_value(&format!("ETCDCTL_{}", flag.to_uppercase().replace('-', "_"))).is_some()
     };
     let endpoints = flags
         .is_set("endpoints")
         .then(|| flags.strings("endpoints").join(","))
-        .or(value(ENDPOINTS_ENV));
-    let mut added = pki::Variables::new();
+        .or(env_value(ENDPOINTS_ENV));
+    let mut defaults = pki::Variables::new();
     if let Some(directory) = MachineDir::default_for_user(rustix::process::geteuid().as_raw())
         && !OVERRIDING_FLAGS.into_iter().any(is_set)
         && endpoints
             .iter()
             .flat_map(|list| list.split(','))
-            .all(|it| is_member(&directory, it.trim()) == Some(true))
-        && (directory.file(MachineDir::ETCDCTL).exists() || value("ETCDD_DIR").is_some())
+            .all(|entry| is_member(&directory, entry.trim()) == Some(true))
+        && (directory.file(MachineDir::ETCDCTL).exists() || env_value("ETCDD_DIR").is_some())
     {
-        added = pki::read_variables(&directory.file(MachineDir::ETCDCTL))
+        defaults = pki::read_variables(&directory.file(MachineDir::ETCDCTL))
             .map_err(CliFailure::bad_arguments)?;
-        added.retain(|name, _| name != ENDPOINTS_ENV || endpoints.is_none());
+        defaults.retain(|name, _| name != ENDPOINTS_ENV || endpoints.is_none());
     }
-    if let Some(path) = value("ETCDD_PASSWORD_FILE").filter(|_| !is_set("password")) {
-        added.insert(
+    if let Some(path) = env_value("ETCDD_PASSWORD_FILE").filter(|_| !is_set("password")) {
+        defaults.insert(
             "ETCDCTL_PASSWORD".into(),
             pki::read_password(Path::new(&path)).map_err(CliFailure::bad_arguments)?,
         );
     }
-    env_vars.extend(added);
+    env_vars.extend(defaults);
     Ok(env_vars)
 }
 
-/// Whether `endpoint` is a member of the machine's cluster, or a load balancer that is listed in
-/// its SANs. Returns `None` if a URL or the machine's files cannot be parsed.
+/// Returns whether `endpoint` is a member of the machine's cluster, or a load balancer that is
+/// listed in the SANs of the machine's certificate. Returns `None` if a URL or the machine's files
+/// cannot be parsed.
 fn is_member(directory: &MachineDir, endpoint: &str) -> Option<bool> {
     let address = endpoint.strip_prefix("https://").unwrap_or(endpoint);
     let url: Url = format!("https://{}", address.trim_end_matches('/')).parse().ok()?;
@@ -77,6 +78,7 @@ fn is_member(directory: &MachineDir, endpoint: &str) -> Option<bool> {
     let matches_peer = |peer: &Url| {
         [host, url.host()].contains(&peer.host()) && peer.port().checked_sub(1) == Some(url.port())
     };
+    // `address` differs from `endpoint` only if the endpoint has an explicit `https://` scheme.
     let is_load_balancer =
         address != endpoint && host != own_url.host() && directory.sans().contains(host);
     Some(is_load_balancer || directory.peers().ok()?.iter().any(matches_peer))

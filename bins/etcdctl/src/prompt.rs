@@ -5,7 +5,7 @@ use std::io::{IsTerminal, stderr, stdin};
 
 use crate::failure::CliFailure;
 
-/// Whether a user can see and reply to a prompt. If not, a script is running the command.
+/// Returns whether a user can see and reply to a prompt. If not, a script is running the command.
 pub(crate) fn is_interactive() -> bool {
     stdin().is_terminal() && stderr().is_terminal()
 }

@@ -16,8 +16,9 @@ pub(crate) async fn until_signal<T>(
     ShutdownSignals::new()?.run_until_signal(work).await.ok_or_else(canceled)?
 }
 
-/// Spawns a thread that calls `exit` on SIGHUP, SIGINT, SIGQUIT or SIGTERM, so that it works even
-/// while the command blocks. The exit code is 128 plus the signal number, as a shell reports it.
+/// Spawns a thread that calls `exit` on SIGHUP, SIGINT, SIGQUIT or SIGTERM. The separate thread
+/// reacts even while the command blocks. The exit code is 128 plus the signal number, as a shell
+/// reports it.
 pub(crate) fn on_fatal_signal(exit: fn(i32) -> !) -> io::Result<()> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let mut streams = Vec::new();
@@ -43,7 +44,8 @@ pub(crate) fn on_fatal_signal(exit: fn(i32) -> !) -> io::Result<()> {
     thread_handle.map(drop)
 }
 
-/// Whether the process ignores this signal, for example under `nohup`. Only Linux reports this.
+/// Returns whether the process ignores this signal, for example under `nohup`. Always returns
+/// `false` outside Linux.
 fn is_ignored(kind: SignalKind) -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

@@ -1,4 +1,7 @@
 //! The table of all commands, with their help texts.
+//!
+//! Any unambiguous prefix of a name selects a command. `abbreviation` and `alias` reserve a prefix
+//! for one command, even if other names start with it too.
 
 use cmdline::complete;
 
@@ -32,7 +35,7 @@ static GROUPS: [(&str, &[Command]); 8] = [
     ("Cluster and members:", &CLUSTER),
     ("Locks and elections:", &CONCURRENCY),
     ("Authentication and RBAC:", &AUTH),
-    ("Quotas and rate limits:", &TENANTS),
+    ("Quotas and rate limits:", &QUOTAS_AND_LIMITS),
     ("Other commands:", &OTHER),
 ];
 
@@ -573,7 +576,7 @@ static USER: [Command; 7] = [
         .examples(&["etcdctl user revoke-role shop app"]),
 ];
 
-static TENANTS: [Command; 2] = [
+static QUOTAS_AND_LIMITS: [Command; 2] = [
     Command::group(
         "limit",
         "Manages per-user rate limits and watcher limits.\n\n\
@@ -658,7 +661,7 @@ const fn if_backup(run: Run) -> Run {
     if features::BACKUP.is_enabled {
         run
     } else {
-        |_: &CommandCall| Err(features::BACKUP.missing())
+        |_: &CommandCall| Err(features::BACKUP.missing_error())
     }
 }
 
@@ -666,7 +669,7 @@ const fn if_checks(run: Run) -> Run {
     if features::CHECKS.is_enabled {
         run
     } else {
-        |_: &CommandCall| Err(features::CHECKS.missing())
+        |_: &CommandCall| Err(features::CHECKS.missing_error())
     }
 }
 
@@ -674,7 +677,7 @@ const fn if_console(run: Run) -> Run {
     if features::CONSOLE.is_enabled {
         run
     } else {
-        |_: &CommandCall| Err(features::CONSOLE.missing())
+        |_: &CommandCall| Err(features::CONSOLE.missing_error())
     }
 }
 
@@ -682,6 +685,6 @@ const fn if_mirror(run: Run) -> Run {
     if features::MIRROR.is_enabled {
         run
     } else {
-        |_: &CommandCall| Err(features::MIRROR.missing())
+        |_: &CommandCall| Err(features::MIRROR.missing_error())
     }
 }

@@ -38,12 +38,12 @@ pub(crate) fn run(arguments: &[Vec<u8>]) -> ExitCode {
 /// Probes whether the command's endpoints serve the v2 API. Returns `None` if the arguments are not
 /// a valid v2 command.
 pub(crate) fn probe_support(arguments: &[Vec<u8>], timeout: Duration) -> Option<V2Support> {
-    let global = V2Args::new(ROOT.flags, layout(&ROOT), arguments).ok()?;
+    let global = V2Args::new(ROOT.flags, flag_placement(&ROOT), arguments).ok()?;
     let (mut command, mut flags) = (&ROOT, global.clone());
     while let V2Action::Subcommands(commands) = command.action {
         let (name, rest) = flags.arguments.split_first()?;
         command = commands.iter().find(|command| command.name.as_bytes() == name)?;
-        flags = V2Args::new(command.flags, layout(command), rest).ok()?;
+        flags = V2Args::new(command.flags, flag_placement(command), rest).ok()?;
     }
     // Ignore invalid settings here, because the command itself reports them.
     let support = V2CommandCall::new(global, flags).and_then(|call| call.probe_support(timeout));
@@ -73,13 +73,13 @@ fn dispatch(arguments: &[Vec<u8>]) -> Result<(), V2Failure> {
             return print(help::text(command, &path));
         };
         let name = String::from_utf8_lossy(name).into_owned();
-        let Some(chosen) = commands.iter().find(|command| command.name == name) else {
+        let Some(subcommand) = commands.iter().find(|command| command.name == name) else {
             return Err(V2Failure::new(
                 V2Exit::UnknownCommand,
                 format!("No help topic for '{name}'"),
             ));
         };
-        command = chosen;
+        command = subcommand;
         path = format!("{path} {name}");
         flags = parse(command, &path, rest)?;
     }
@@ -87,17 +87,21 @@ fn dispatch(arguments: &[Vec<u8>]) -> Result<(), V2Failure> {
 
 /// Parses a command's flags. If they are invalid, prints the command's help and fails.
 fn parse(command: &V2Command, path: &str, arguments: &[Vec<u8>]) -> Result<V2Args, V2Failure> {
+    // etcd prints "Incorrect Usage:" for a command, and "Incorrect Usage." for a command group.
     let punctuation = if matches!(command.action, V2Action::Run(_)) { ':' } else { '.' };
-    match V2Args::new(command.flags, layout(command), arguments) {
+    match V2Args::new(command.flags, flag_placement(command), arguments) {
         Ok(parsed) => Ok(parsed),
-        Err(why) => {
-            print(format!("Incorrect Usage{punctuation} {why}\n\n{}", help::text(command, path)))?;
-            Err(V2Failure::plain(why))
+        Err(message) => {
+            print(format!(
+                "Incorrect Usage{punctuation} {message}\n\n{}",
+                help::text(command, path)
+            ))?;
+            Err(V2Failure::plain(message))
         }
     }
 }
 
-fn layout(command: &V2Command) -> FlagPlacement {
+fn flag_placement(command: &V2Command) -> FlagPlacement {
     match command.action {
         V2Action::Run(_) => FlagPlacement::Mixed,
         V2Action::Subcommands(_) => FlagPlacement::FlagsFirst,

@@ -1,8 +1,9 @@
 //! Decides whether to fall back to the v3 API although `ETCDCTL_API=2` is set.
 //!
 //! The variable is often left over from an old installation. etcd 3.7's `etcdctl` only warns about
-//! it, so v3 scripts may run with it set, while v2 scripts depend on it. Commands such as `get` and
-//! `member list` exist in both APIs, so this module probes whether the members serve the v2 API.
+//! it, so some v3 scripts run with it set, while v2 scripts depend on it. Commands such as `get`
+//! and `member list` exist in both APIs, so the arguments alone do not decide. This module
+//! therefore probes whether the members serve the v2 API.
 
 use std::time::Duration;
 
@@ -22,9 +23,9 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The v3 commands that contact no member, and so must not wait for a probe.
 const LOCAL_COMMANDS: [&str; 3] = ["completion", "options", "version"];
 
-/// Whether the arguments are a valid v3 command that should run as v3.
+/// Returns whether the arguments are a valid v3 command that should run as v3.
 pub(crate) fn should_run_as_v3(arguments: &[Vec<u8>]) -> bool {
-    // For a help request, decide as for the command itself.
+    // Decide a help request in the same way as the command that it is about.
     let arguments = match arguments {
         [first, rest @ ..] if first == b"help" => rest,
         [rest @ .., last] if last == b"--help" || last == b"-h" => rest,
@@ -36,11 +37,13 @@ pub(crate) fn should_run_as_v3(arguments: &[Vec<u8>]) -> bool {
     }
     // Each API has its own environment variables for endpoints and certificates, so both sets of
     // endpoints may have to be probed.
-    let at_v2_endpoints = if V2.is_enabled { v2::probe_support(arguments, TIMEOUT) } else { None };
-    match at_v2_endpoints {
+    let support_at_v2_endpoints =
+        if V2.is_enabled { v2::probe_support(arguments, TIMEOUT) } else { None };
+    match support_at_v2_endpoints {
         Some(V2Support::Served | V2Support::TimedOut) => false,
         Some(V2Support::Absent) => true,
         Some(_) => probe_v3_endpoints(&flags) == V2Support::Absent,
+        // The command cannot run as v2, so prefer v3 unless the members do serve the v2 API.
         None => probe_v3_endpoints(&flags) != V2Support::Served,
     }
 }

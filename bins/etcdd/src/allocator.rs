@@ -1,7 +1,7 @@
 //! The global allocator, mimalloc.
 //!
 //! A request's messages are allocated on one thread and freed on another. With the system
-//! allocator, this accounts for a fifth of the time of a put.
+//! allocator, these cross-thread allocations account for a fifth of the time of a put.
 
 #![expect(unsafe_code, reason = "implements an allocator")]
 
@@ -76,7 +76,10 @@ mod tests {
                 let layout = |size| Layout::from_size_align(size, align).unwrap();
                 let checked = |block: *mut u8| {
                     let is_aligned = black_box(block).addr().is_multiple_of(align);
-                    assert!(!block.is_null() && is_aligned, "{size} bytes, alignment {align}");
+                    assert!(
+                        !block.is_null() && is_aligned,
+                        "a block of {size} bytes must be non-null and aligned to {align}"
+                    );
                     block
                 };
                 // SAFETY: No size is 0, and the accessed byte is within both blocks.

@@ -36,7 +36,7 @@ fn run_subcommand(
     arguments: &[String],
 ) -> Result<(), CliFailure> {
     let CommandAction::Group([(_, commands)]) = group.action else {
-        unreachable!("{} has one list of subcommands", group.name)
+        unreachable!("the command group {} must have exactly one list of subcommands", group.name)
     };
     let raw_arguments: Vec<Vec<u8>> =
         arguments.iter().map(|word| word.as_bytes().to_vec()).collect();

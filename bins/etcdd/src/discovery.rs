@@ -25,11 +25,12 @@ pub(crate) async fn discover(
     flags: &ParsedArgs,
     ca_flag: &str,
 ) -> Result<Vec<WeightedUrl>, String> {
-    let name = flags.string("discovery-srv");
-    if name.is_empty() {
+    let domain_name = flags.string("discovery-srv");
+    if domain_name.is_empty() {
         return Ok(Vec::new());
     }
-    let domain = Domain { name: name.to_owned(), suffix: flags.string(SRV_NAME.name).to_owned() };
+    let domain =
+        Domain { name: domain_name.to_owned(), suffix: flags.string(SRV_NAME.name).to_owned() };
     let lookups = spawn_blocking(move || domain.records(Service::Clients)).await;
     let records: Vec<WeightedUrl> = match lookups.map_err(|error| error.to_string())? {
         [Err(secure), Err(plain)] => {
@@ -39,26 +40,26 @@ pub(crate) async fn discover(
         // fine.
         lookups => lookups.into_iter().flatten().flatten().collect(),
     };
-    info!("srv-server" = name, "endpoints" = ?urls_of(&records), "discovered cluster from SRV");
+    info!("srv-server" = domain_name, "endpoints" = ?urls_of(&records), "discovered cluster from SRV");
     if flags.bool(INSECURE.name) {
         return Ok(records);
     }
-    let trusted = Some(flags.string(ca_flag)).filter(|file| !file.is_empty()).map(PathBuf::from);
-    let server_name = Some(name.to_owned());
-    let settings = tls::Settings { trusted, server_name, ..tls::Settings::default() };
+    let ca_file = Some(flags.string(ca_flag)).filter(|file| !file.is_empty()).map(PathBuf::from);
+    let server_name = Some(domain_name.to_owned());
+    let settings = tls::Settings { trusted: ca_file, server_name, ..tls::Settings::default() };
     let connector = Connector::new(&settings, &[]);
     connector.config().map_err(|error| error.to_string())?;
-    Ok(retain_valid(records, name, &connector).await)
+    Ok(retain_valid(records, domain_name, &connector).await)
 }
 
 /// Returns the records whose endpoints complete a TLS handshake, and logs the other ones.
 async fn retain_valid(
     records: Vec<WeightedUrl>,
-    name: &str,
+    domain_name: &str,
     connector: &Connector,
 ) -> Vec<WeightedUrl> {
     let endpoints = urls_of(&records);
-    info!("srv-server" = name, "endpoints" = ?endpoints, "validating discovered SRV endpoints");
+    info!("srv-server" = domain_name, "endpoints" = ?endpoints, "validating discovered SRV endpoints");
     let (mut valid, mut errors) = (Vec::new(), Vec::new());
     for record in records {
         match validate(&record.url, connector).await {
@@ -69,13 +70,13 @@ async fn retain_valid(
     let endpoints = urls_of(&valid);
     if errors.is_empty() {
         info!(
-            "srv-server" = name,
+            "srv-server" = domain_name,
             "endpoints" = ?endpoints,
             "using validated discovered SRV endpoints"
         );
     } else {
         warn!(
-            "srv-server" = name,
+            "srv-server" = domain_name,
             "endpoints" = ?endpoints,
             "error" = errors.join(","),
             "failed to validate discovered endpoints"
@@ -85,13 +86,13 @@ async fn retain_valid(
 }
 
 async fn validate(endpoint: &str, connector: &Connector) -> Result<(), String> {
-    let failed = |why: String| format!("{endpoint:?} failed to dial ({why})");
-    let urls = Urls::parse(&[endpoint]).map_err(|error| failed(error.to_string()))?;
+    let dial_error = |reason: String| format!("{endpoint:?} failed to dial ({reason})");
+    let urls = Urls::parse(&[endpoint]).map_err(|error| dial_error(error.to_string()))?;
     let url = urls.iter().find(|url| url.is_secure());
     let url = url.ok_or_else(|| format!("{endpoint:?} is insecure"))?;
     let connected = timeout(HANDSHAKE_TIMEOUT, connector.connect(url.host(), url.port())).await;
-    let connected = connected.map_err(|elapsed| failed(elapsed.to_string()))?;
-    connected.map(drop).map_err(|error| failed(error.to_string()))
+    let connected = connected.map_err(|elapsed| dial_error(elapsed.to_string()))?;
+    connected.map(drop).map_err(|error| dial_error(error.to_string()))
 }
 
 pub(crate) fn urls_of(records: &[WeightedUrl]) -> Vec<String> {

@@ -37,6 +37,8 @@ pub fn run() -> ExitCode {
     if let Some(code) = crate::setup::run(&arguments) {
         return code;
     }
+    // Without a subcommand, run a member with the default components. `listing` adds the
+    // subcommands to its `--help`.
     let assembly = member::Assembly::usual().listing(COMMANDS).with_release(release::RELEASE);
     member::run_of(assembly, arguments, env_vars)
 }

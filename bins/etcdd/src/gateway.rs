@@ -49,13 +49,20 @@ fn start(flags: &ParsedArgs) -> Result<(), CliFailure> {
 async fn endpoints(flags: &ParsedArgs) -> Result<Vec<Endpoint>, String> {
     let records = discover(flags, "trusted-ca-file").await?;
     if records.is_empty() {
-        return flags.strings(ENDPOINTS.name).iter().map(|text| endpoint(text, 0, 0)).collect();
+        return flags
+            .strings(ENDPOINTS.name)
+            .iter()
+            .map(|text| parse_endpoint(text, 0, 0))
+            .collect();
     }
-    records.iter().map(|record| endpoint(&record.url, record.priority, record.weight)).collect()
+    records
+        .iter()
+        .map(|record| parse_endpoint(&record.url, record.priority, record.weight))
+        .collect()
 }
 
-fn endpoint(text: &str, priority: u16, weight: u16) -> Result<Endpoint, String> {
-    let invalid = |why: &str| format!("error parsing endpoint {text:?}: {why}");
+fn parse_endpoint(text: &str, priority: u16, weight: u16) -> Result<Endpoint, String> {
+    let invalid = |reason: &str| format!("error parsing endpoint {text:?}: {reason}");
     let target = EndpointTarget::parse(text, false).map_err(invalid)?;
     let urls = Urls::parse(&[&target.uri]).map_err(|error| invalid(&error.to_string()))?;
     let url = urls.iter().find(|url| target.socket.is_none() && url.port() != 0);

@@ -49,8 +49,8 @@ fn start(flags: &ParsedArgs) -> Result<(), CliFailure> {
 }
 
 async fn config(flags: &ParsedArgs) -> Result<Config, String> {
-    for (name, why) in IGNORED_FLAGS.into_iter().filter(|(name, _)| flags.is_set(name)) {
-        warn!("setting" = name, "reason" = why, "this setting has no effect");
+    for (name, reason) in IGNORED_FLAGS.into_iter().filter(|(name, _)| flags.is_set(name)) {
+        warn!("setting" = name, "reason" = reason, "this setting has no effect");
     }
     let registration = registration(flags)?;
     let streams_max = u32_flag(flags, "max-concurrent-streams")?;
@@ -83,6 +83,8 @@ async fn config(flags: &ParsedArgs) -> Result<Config, String> {
     Ok(config)
 }
 
+/// Returns the prefix and TTL with which the proxy registers itself in the cluster, so that proxies
+/// can find each other. Returns `None` if it does not register.
 fn registration(flags: &ParsedArgs) -> Result<Option<ProxyRegistration>, String> {
     match (flags.string("resolver-prefix"), flags.int("resolver-ttl")) {
         ("", ..=0) => Ok(None),
@@ -135,8 +137,8 @@ fn listen_tls(flags: &ParsedArgs) -> Result<Option<Settings>, String> {
         }
         None => return Ok(None),
     };
-    let revoked = non_empty_flag(flags, "client-crl-file").map(PathBuf::from);
-    let settings = Settings { revoked, protocol, ..files };
+    let crl_file = non_empty_flag(flags, "client-crl-file").map(PathBuf::from);
+    let settings = Settings { revoked: crl_file, protocol, ..files };
     info!("tls-info" = %settings, "gRPC proxy server TLS");
     Ok(Some(settings))
 }
@@ -155,10 +157,11 @@ fn self_signed_certificate(flags: &ParsedArgs) -> Result<Pair, String> {
 /// Builds TLS settings from the named CA, certificate and key flags. Returns `None` if all three
 /// are empty.
 fn tls_files(flags: &ParsedArgs, [ca, cert, key]: [&str; 3]) -> Result<Option<Settings>, String> {
-    let own = Pair::of(flags.string(cert), flags.string(key)).map_err(|error| error.to_string())?;
-    let trusted = non_empty_flag(flags, ca).map(PathBuf::from);
-    let is_set = own.is_some() || trusted.is_some();
-    Ok(is_set.then(|| Settings { own, trusted, ..Settings::default() }))
+    let key_pair =
+        Pair::of(flags.string(cert), flags.string(key)).map_err(|error| error.to_string())?;
+    let ca_file = non_empty_flag(flags, ca).map(PathBuf::from);
+    let is_set = key_pair.is_some() || ca_file.is_some();
+    Ok(is_set.then(|| Settings { own: key_pair, trusted: ca_file, ..Settings::default() }))
 }
 
 fn non_empty_flag<'a>(flags: &'a ParsedArgs, name: &str) -> Option<&'a str> {

@@ -1,6 +1,8 @@
-//! The `init`, `join` and `move` subcommands, which prepare this host's machine directory (its
-//! certificates and configuration) and start its member, and the `verify` subcommand, which checks
-//! that directory.
+//! The `init`, `join`, `move` and `verify` subcommands.
+//!
+//! A *machine* is a host that has run `init` or `join`. Its *machine directory* holds its
+//! certificates and its member's configuration. `init`, `join` and `move` prepare that directory
+//! and start the member, and `verify` checks it.
 //!
 //! Every step is idempotent, and the member's configuration is written last, so an interrupted
 //! command can be run again.
@@ -84,11 +86,11 @@ pub(crate) fn run(arguments: &[String]) -> Option<ExitCode> {
     let path = vec![&ROOT_COMMAND, command];
     let outcome = match (ParsedArgs::new(command.flags).parse(&raw_arguments), &command.action) {
         (Ok(flags), CommandAction::Run(run)) => run(&flags),
-        (Err(why @ FlagError::Unknown(_)), _) => {
+        (Err(error @ FlagError::Unknown(_)), _) => {
             let hint = format!("flags of the member follow `--`; see `etcdd {name} --help`");
-            Err(CliFailure::new(ExitKind::Error, format!("{why}; {hint}")))
+            Err(CliFailure::new(ExitKind::Error, format!("{error}; {hint}")))
         }
-        (Err(why @ FlagError::Invalid(_)), _) => Err(CliFailure::bad_flags(why, usage(&path))),
+        (Err(error @ FlagError::Invalid(_)), _) => Err(CliFailure::bad_flags(error, usage(&path))),
         _ => write_stdout(description(&path).as_bytes()),
     };
     Some(outcome.map_or_else(CliFailure::report, |()| ExitCode::SUCCESS))
@@ -111,5 +113,5 @@ fn prepare_and_start(
         drop(runtime);
         launch::start(&ctx)
     };
-    run().map_err(|why: String| CliFailure::new(ExitKind::Error, why))
+    run().map_err(|message: String| CliFailure::new(ExitKind::Error, message))
 }

@@ -9,7 +9,7 @@ use cmdline::flags::{Flag, FlagType, ParsedArgs};
 use datadir::{Conversion, Converted, Parts, etcd};
 use serde_json::json;
 
-use crate::call::{ResultFormat, non_empty, progress_printer, require, retry_while_locked};
+use crate::support::{ResultFormat, non_empty, progress_printer, require, retry_while_locked};
 
 /// The flags, sorted by name.
 pub(crate) static FLAGS: [Flag; 6] = [
@@ -38,30 +38,31 @@ pub(crate) static FLAGS: [Flag; 6] = [
     ),
 ];
 
-pub(crate) fn convert(call: &ParsedArgs) -> Result<(), CliFailure> {
-    if !call.arguments.is_empty() {
+pub(crate) fn convert(args: &ParsedArgs) -> Result<(), CliFailure> {
+    if !args.arguments.is_empty() {
         return Err(CliFailure::bad_arguments("convert command takes no arguments, only flags"));
     }
-    let format = ResultFormat::from_flags(call)?;
+    let format = ResultFormat::from_flags(args)?;
     if format == ResultFormat::Table {
         return Err(CliFailure::bad_feature("table not supported as output format"));
     }
     let required: &[&str] =
-        if call.string("to") == "etcd" { &["data-dir"] } else { &["data-dir", "output-dir"] };
-    require(call, required)?;
-    let flag = |name| non_empty(call, name);
+        if args.string("to") == "etcd" { &["data-dir"] } else { &["data-dir", "output-dir"] };
+    require(args, required)?;
+    let flag = |name| non_empty(args, name);
     let conversion = Conversion {
-        data_dir: PathBuf::from(call.string("data-dir")),
+        data_dir: PathBuf::from(args.string("data-dir")),
         wal_dir: flag("wal-dir").map(PathBuf::from),
-        output_dir: PathBuf::from(call.string("output-dir")),
+        output_dir: PathBuf::from(args.string("output-dir")),
         backend: flag("backend").map(str::to_owned),
         raft_log: flag("raft-log").map(str::to_owned),
     };
+    // `Parts` lists the storage engines and Raft logs that this binary supports.
     let (components, on_progress) = (Parts::compiled_in(), &mut progress_printer());
-    let converted = match call.string("to") {
+    let converted = match args.string("to") {
         "etcdd" => {
             let converted =
-                retry_while_locked(call, || conversion.run(components.clone(), on_progress))?;
+                retry_while_locked(args, || conversion.run(components.clone(), on_progress))?;
             let Converted { from, to, .. } = &converted;
             eprintln!(
                 "converted from --raft-log={} --backend={} to --raft-log={} --backend={}; both \
@@ -77,14 +78,14 @@ pub(crate) fn convert(call: &ParsedArgs) -> Result<(), CliFailure> {
         }
         "etcd" if flag("output-dir").is_none() => {
             let converted =
-                retry_while_locked(call, || conversion.to_etcd_in_place(&components, on_progress))?;
+                retry_while_locked(args, || conversion.to_etcd_in_place(&components, on_progress))?;
             eprintln!("{} is ready for etcd", conversion.data_dir.display());
             let Some(converted) = converted else { return Ok(()) };
             converted
         }
         "etcd" => {
             let converted =
-                retry_while_locked(call, || conversion.to_etcd(&components, on_progress))?;
+                retry_while_locked(args, || conversion.to_etcd(&components, on_progress))?;
             let versions = etcd::cluster_version(&conversion.output_dir)?
                 .map_or("3.4 to 3.7".to_owned(), |version| {
                     format!("{}.{}", version.major, version.minor)
@@ -98,10 +99,10 @@ pub(crate) fn convert(call: &ParsedArgs) -> Result<(), CliFailure> {
             )));
         }
     };
-    show(format, &converted)
+    print_result(format, &converted)
 }
 
-fn show(format: ResultFormat, converted: &Converted) -> Result<(), CliFailure> {
+fn print_result(format: ResultFormat, converted: &Converted) -> Result<(), CliFailure> {
     let Converted { from, to, revision, compacted, hash, records, entries, repaired } = converted;
     let text = match format {
         ResultFormat::Fields => format!(

@@ -17,11 +17,11 @@
 //!
 //! `tree.rs` is the table of all commands.
 
-mod call;
 mod convert;
 mod entry;
 mod maintenance;
 mod snapshot;
+mod support;
 mod tree;
 
 pub use entry::run;

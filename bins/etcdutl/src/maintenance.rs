@@ -8,7 +8,7 @@ use cmdline::flags::{Flag, FlagType, ParsedArgs};
 use datadir::Parts;
 use datadir::etcd::{MigrationOutcome, StorageMigration, defragment, remove_former_files};
 
-use crate::call::{log, require, retry_while_locked};
+use crate::support::{log, require, retry_while_locked};
 
 const DATA_DIR: Flag =
     Flag::new("data-dir", FlagType::String, "data directory of etcdd or of etcd");
@@ -24,72 +24,78 @@ pub(crate) static MIGRATE_FLAGS: [Flag; 3] = [
     Flag::new("target-version", FlagType::String, "version of etcd as X.Y, at least 3.5"),
 ];
 
-pub(crate) fn cleanup(call: &ParsedArgs) -> Result<(), CliFailure> {
-    if !call.arguments.is_empty() {
+/// Deletes the files that etcd left behind in a data directory that etcdd has converted.
+pub(crate) fn cleanup(args: &ParsedArgs) -> Result<(), CliFailure> {
+    if !args.arguments.is_empty() {
         return Err(CliFailure::bad_arguments("cleanup command takes no arguments, only flags"));
     }
-    require(call, &["data-dir"])?;
-    let root = call.string("data-dir");
-    let directories = remove_former_files(Path::new(root))?;
+    require(args, &["data-dir"])?;
+    let data_dir = args.string("data-dir");
+    let directories = remove_former_files(Path::new(data_dir))?;
     for directory in &directories {
         log("removed etcd's former files", &[("path", &directory.to_string_lossy())]);
     }
     if directories.is_empty() {
-        log("found no former files of etcd", &[("data-dir", root)]);
+        log("found no former files of etcd", &[("data-dir", data_dir)]);
     }
     Ok(())
 }
 
-/// Lets a fenced member start again. A member is fenced when it detects that its cluster was
-/// restored or force-started elsewhere.
-pub(crate) fn unfence(call: &ParsedArgs) -> Result<(), CliFailure> {
-    if !call.arguments.is_empty() {
+/// Lets a fenced member start again. Each bootstrap, restore or forced start begins a new
+/// *timeline* (one history of the cluster). A member is *fenced*, which means that it stops and
+/// refuses to start, when it detects that a newer timeline has replaced its own.
+pub(crate) fn unfence(args: &ParsedArgs) -> Result<(), CliFailure> {
+    if !args.arguments.is_empty() {
         return Err(CliFailure::bad_arguments("unfence command takes no arguments, only flags"));
     }
-    require(call, &["data-dir"])?;
-    let root = call.string("data-dir");
-    let files = datadir::RecoveryFiles::at(Path::new(root));
-    let mut record = files.timeline()?;
-    let Some(successor) = record.unfence() else {
+    require(args, &["data-dir"])?;
+    let data_dir = args.string("data-dir");
+    let files = datadir::RecoveryFiles::at(Path::new(data_dir));
+    let mut timeline_record = files.timeline()?;
+    let Some(successor) = timeline_record.unfence() else {
         // Do not report a mistyped path as a member that is not fenced.
-        if !Path::new(root).join("member").is_dir() {
+        if !Path::new(data_dir).join("member").is_dir() {
             return Err(CliFailure::new(
                 ExitKind::Error,
-                format!("{root} is not a data directory"),
+                format!("{data_dir} is not a data directory"),
             ));
         }
-        log("the member is not fenced", &[("data-dir", root)]);
+        log("the member is not fenced", &[("data-dir", data_dir)]);
         return Ok(());
     };
-    files.set_timeline(&record)?;
-    log("lifted the fence", &[("data-dir", root), ("ignored-timeline", &successor.to_string())]);
+    files.set_timeline(&timeline_record)?;
+    log(
+        "lifted the fence",
+        &[("data-dir", data_dir), ("ignored-timeline", &successor.to_string())],
+    );
     Ok(())
 }
 
-pub(crate) fn defrag(call: &ParsedArgs) -> Result<(), CliFailure> {
-    require(call, &["data-dir"])?;
-    let root = call.string("data-dir");
-    retry_while_locked(call, || defragment(&Parts::compiled_in(), Path::new(root))).map_err(
+/// Defragments the storage engine. `Parts` lists the engines that this binary supports.
+pub(crate) fn defrag(args: &ParsedArgs) -> Result<(), CliFailure> {
+    require(args, &["data-dir"])?;
+    let data_dir = args.string("data-dir");
+    retry_while_locked(args, || defragment(&Parts::compiled_in(), Path::new(data_dir))).map_err(
         |error| {
             CliFailure::new(
                 ExitKind::Error,
-                format!("Failed to defragment etcd data[{root}] ({error})"),
+                format!("Failed to defragment etcd data[{data_dir}] ({error})"),
             )
         },
     )?;
-    log("finished defragmenting directory", &[("path", root)]);
+    log("finished defragmenting directory", &[("path", data_dir)]);
     Ok(())
 }
 
-pub(crate) fn migrate(call: &ParsedArgs) -> Result<(), CliFailure> {
-    require(call, &["data-dir", "target-version"])?;
-    let version = call.string("target-version");
+pub(crate) fn migrate(args: &ParsedArgs) -> Result<(), CliFailure> {
+    require(args, &["data-dir", "target-version"])?;
+    let version = args.string("target-version");
     let migration = StorageMigration {
-        data_dir: call.string("data-dir").into(),
+        data_dir: args.string("data-dir").into(),
         target: parse_target_version(version).map_err(CliFailure::bad_arguments)?,
-        is_forced: call.bool("force"),
+        is_forced: args.bool("force"),
     };
-    match retry_while_locked(call, || migration.run(&Parts::compiled_in()))? {
+    match retry_while_locked(args, || migration.run(&Parts::compiled_in()))? {
         MigrationOutcome::Unchanged => {
             log("storage version up-to-date", &[("storage-version", version)])
         }

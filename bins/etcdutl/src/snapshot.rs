@@ -1,4 +1,7 @@
 //! Commands for snapshot files: `snapshot save`, `salvage`, `status` and `restore`, and `hashkv`.
+//!
+//! `Parts` lists the storage engines and Raft logs that this binary supports. A *journal* is a log
+//! in PostgreSQL that a cluster can use instead of Raft.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -13,7 +16,7 @@ use datadir::etcd::{
 use datadir::{JournalLocation, Journals, Parts, salvage_hint};
 use serde_json::json;
 
-use crate::call::{
+use crate::support::{
     ResultFormat, log, log_values, non_empty, progress_printer, require, retry_while_locked,
 };
 
@@ -60,7 +63,7 @@ pub(crate) static RESTORE_FLAGS: [Flag; 15] = [
     ),
 ];
 
-/// The flags of `snapshot restore` that select a journal: a log in PostgreSQL that replaces Raft.
+/// The flags of `snapshot restore` that select a journal.
 const JOURNAL_FLAGS: [&str; 3] = ["journal", "journal-cluster", "journal-password-file"];
 
 /// The flags of `snapshot restore` that describe a member. They do not apply to a journal, because
@@ -87,11 +90,11 @@ pub(crate) static SAVE_FLAGS: [Flag; 2] = [
 pub(crate) static HASH_FLAGS: [Flag; 1] =
     [Flag::new("rev", FlagType::Int, "newest revision to hash; 0 means all")];
 
-pub(crate) fn save(call: &ParsedArgs) -> Result<(), CliFailure> {
-    let save = save_arguments(call, "save")?;
-    let (compiled_in, on_progress) = (Parts::compiled_in(), &mut progress_printer());
+pub(crate) fn save(args: &ParsedArgs) -> Result<(), CliFailure> {
+    let save = save_arguments(args, "save")?;
+    let (components, on_progress) = (Parts::compiled_in(), &mut progress_printer());
     let saved =
-        retry_while_locked(call, || save.run(&compiled_in, on_progress)).map_err(
+        retry_while_locked(args, || save.run(&components, on_progress)).map_err(
             |error| match error {
                 datadir::Error::Engine(_) | datadir::Error::Raftlog(_) => {
                     let hint = salvage_hint(&save.data_dir, save.wal_dir.as_deref());
@@ -113,10 +116,12 @@ pub(crate) fn save(call: &ParsedArgs) -> Result<(), CliFailure> {
     write_stdout(format!("Snapshot saved at {}\n", save.file.display()).as_bytes())
 }
 
-pub(crate) fn salvage(call: &ParsedArgs) -> Result<(), CliFailure> {
-    let save = save_arguments(call, "salvage")?;
-    let (compiled_in, on_progress) = (Parts::compiled_in(), &mut progress_printer());
-    let salvaged = retry_while_locked(call, || save.salvage(&compiled_in, on_progress))
+/// Saves a snapshot from the intact data in a damaged data directory, and reports what may be
+/// missing.
+pub(crate) fn salvage(args: &ParsedArgs) -> Result<(), CliFailure> {
+    let save = save_arguments(args, "salvage")?;
+    let (components, on_progress) = (Parts::compiled_in(), &mut progress_printer());
+    let salvaged = retry_while_locked(args, || save.salvage(&components, on_progress))
         .map_err(save_failure)?;
     let SalvageReport { revision, index, replayed, committed, engine_damage, log_damage, .. } =
         salvaged;
@@ -135,13 +140,13 @@ pub(crate) fn salvage(call: &ParsedArgs) -> Result<(), CliFailure> {
     write_stdout((lines.join("\n") + "\n").as_bytes())
 }
 
-fn save_arguments(call: &ParsedArgs, command: &str) -> Result<Save, CliFailure> {
+fn save_arguments(args: &ParsedArgs, command: &str) -> Result<Save, CliFailure> {
     let usage =
         || CliFailure::bad_arguments(format!("snapshot {command} requires exactly one argument"));
-    let file = file_argument(call).ok_or_else(usage)?.to_owned();
-    require(call, &["data-dir"])?;
-    let wal_dir = non_empty(call, "wal-dir").map(PathBuf::from);
-    Ok(Save { data_dir: call.string("data-dir").into(), wal_dir, file })
+    let file = file_argument(args).ok_or_else(usage)?.to_owned();
+    require(args, &["data-dir"])?;
+    let wal_dir = non_empty(args, "wal-dir").map(PathBuf::from);
+    Ok(Save { data_dir: args.string("data-dir").into(), wal_dir, file })
 }
 
 fn save_failure(error: datadir::Error) -> CliFailure {
@@ -154,11 +159,11 @@ fn save_failure(error: datadir::Error) -> CliFailure {
     }
 }
 
-pub(crate) fn status(call: &ParsedArgs) -> Result<(), CliFailure> {
-    let path = file_argument(call).ok_or_else(|| {
+pub(crate) fn status(args: &ParsedArgs) -> Result<(), CliFailure> {
+    let path = file_argument(args).ok_or_else(|| {
         CliFailure::bad_arguments("snapshot status requires exactly one argument")
     })?;
-    let format = ResultFormat::from_flags(call)?;
+    let format = ResultFormat::from_flags(args)?;
     let SnapshotStatus { hash, revision, keys, bytes, version } = etcd::status(path)?;
     let version = version.map(|version| version.to_string()).unwrap_or_default();
     let size = go::format_size(bytes);
@@ -180,15 +185,15 @@ pub(crate) fn status(call: &ParsedArgs) -> Result<(), CliFailure> {
     write_stdout(text.as_bytes())
 }
 
-pub(crate) fn hash_kv(call: &ParsedArgs) -> Result<(), CliFailure> {
-    let path = file_argument(call).ok_or_else(|| {
+pub(crate) fn hash_kv(args: &ParsedArgs) -> Result<(), CliFailure> {
+    let path = file_argument(args).ok_or_else(|| {
         CliFailure::new(
             ExitKind::Error,
-            format!("accepts 1 arg(s), received {}", call.arguments.len()),
+            format!("accepts 1 arg(s), received {}", args.arguments.len()),
         )
     })?;
-    let format = ResultFormat::from_flags(call)?;
-    let FileHashKv { hash, revision, compacted } = etcd::hash_kv(path, call.int("rev"))?;
+    let format = ResultFormat::from_flags(args)?;
+    let FileHashKv { hash, revision, compacted } = etcd::hash_kv(path, args.int("rev"))?;
     let row = [hash.to_string(), revision.to_string(), compacted.to_string()];
     let text = match format {
         ResultFormat::Fields => format!(
@@ -204,48 +209,48 @@ pub(crate) fn hash_kv(call: &ParsedArgs) -> Result<(), CliFailure> {
     write_stdout(text.as_bytes())
 }
 
-pub(crate) fn restore(call: &ParsedArgs) -> Result<(), CliFailure> {
-    let path = file_argument(call).ok_or_else(|| {
+pub(crate) fn restore(args: &ParsedArgs) -> Result<(), CliFailure> {
+    let path = file_argument(args).ok_or_else(|| {
         CliFailure::bad_arguments("snapshot restore requires exactly one argument")
     })?;
-    let bump = call.int("bump-revision");
+    let bump = args.int("bump-revision");
     let bump = u64::try_from(bump).map_err(|_| {
         let text =
             format!("invalid argument \"{bump}\" for \"--bump-revision\" flag: it is negative");
         CliFailure::new(ExitKind::Error, text)
     })?;
-    if (bump > 0) != call.bool("mark-compacted") {
-        // etcd's message also misnames `--bump-revision`.
+    if (bump > 0) != args.bool("mark-compacted") {
+        // The flag is called `--bump-revision`, but the message repeats etcd's mistake.
         return Err(CliFailure::bad_arguments("--mark-compacted required if --revision-bump > 0"));
     }
-    if JOURNAL_FLAGS.iter().any(|flag| call.is_set(flag)) {
-        return restore_into_journal(call, path, bump);
+    if JOURNAL_FLAGS.iter().any(|flag| args.is_set(flag)) {
+        return restore_into_journal(args, path, bump);
     }
     let components =
-        Parts::compiled_in().choose(non_empty(call, "raft-log"), non_empty(call, "backend"));
+        Parts::compiled_in().choose(non_empty(args, "raft-log"), non_empty(args, "backend"));
     let components = components.map_err(datadir::Error::from)?;
-    let name = call.string("name");
+    let name = args.string("name");
     let data_dir =
-        non_empty(call, "data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned);
+        non_empty(args, "data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned);
     let restore = Restore {
         snapshot: path.to_owned(),
         data_dir: PathBuf::from(&data_dir),
-        wal_dir: non_empty(call, "wal-dir").map(PathBuf::from),
+        wal_dir: non_empty(args, "wal-dir").map(PathBuf::from),
         name: name.to_owned(),
-        peer_urls: call.string("initial-advertise-peer-urls").to_owned(),
-        cluster: call.string("initial-cluster").to_owned(),
-        token: call.string("initial-cluster-token").to_owned(),
-        skips_hash_check: call.bool("skip-hash-check"),
+        peer_urls: args.string("initial-advertise-peer-urls").to_owned(),
+        cluster: args.string("initial-cluster").to_owned(),
+        token: args.string("initial-cluster-token").to_owned(),
+        skips_hash_check: args.bool("skip-hash-check"),
         bump,
     };
     let wal_dir =
-        non_empty(call, "wal-dir").map_or_else(|| format!("{data_dir}/member/wal"), str::to_owned);
+        non_empty(args, "wal-dir").map_or_else(|| format!("{data_dir}/member/wal"), str::to_owned);
     let fields = [
         ("path", json!(path.to_string_lossy())),
         ("wal-dir", json!(wal_dir)),
         ("data-dir", json!(data_dir)),
         ("snap-dir", json!(format!("{data_dir}/member/snap"))),
-        ("initial-memory-map-size", json!(call.int("initial-memory-map-size"))),
+        ("initial-memory-map-size", json!(args.int("initial-memory-map-size"))),
     ];
     log_values("restoring snapshot", &fields);
     restore.run(&components, &mut progress_printer())?;
@@ -254,24 +259,28 @@ pub(crate) fn restore(call: &ParsedArgs) -> Result<(), CliFailure> {
     Ok(())
 }
 
-fn restore_into_journal(call: &ParsedArgs, path: &Path, bump: u64) -> Result<(), CliFailure> {
-    require(call, &["journal", "journal-cluster"])?;
-    if let Some(flag) = MEMBER_FLAGS.iter().find(|flag| call.is_set(flag)) {
+fn restore_into_journal(
+    args: &ParsedArgs,
+    path: &Path,
+    revision_bump: u64,
+) -> Result<(), CliFailure> {
+    require(args, &["journal", "journal-cluster"])?;
+    if let Some(flag) = MEMBER_FLAGS.iter().find(|flag| args.is_set(flag)) {
         return Err(CliFailure::bad_arguments(format!(
             "--{flag} cannot be used with --journal: the members start with empty data \
              directories, and register themselves"
         )));
     }
-    let [url, cluster, password_file] = JOURNAL_FLAGS.map(|flag| call.string(flag));
+    let [url, cluster, password_file] = JOURNAL_FLAGS.map(|flag| args.string(flag));
     let location = JournalLocation::new(url, cluster, password_file);
     let connector = Journals::compiled_in().connector(&location).map_err(datadir::Error::from)?;
-    let components = Parts::compiled_in().choose_for_journal(non_empty(call, "backend"));
+    let components = Parts::compiled_in().choose_for_journal(non_empty(args, "backend"));
     let components = components.map_err(datadir::Error::from)?;
     let restore = JournalRestore {
         snapshot: path.to_owned(),
         scratch: std::env::temp_dir(),
-        skips_hash_check: call.bool("skip-hash-check"),
-        bump,
+        skips_hash_check: args.bool("skip-hash-check"),
+        bump: revision_bump,
     };
     let mut fields = vec![
         ("path", json!(path.to_string_lossy())),
@@ -304,7 +313,7 @@ fn log_members(restore: &Restore) -> Result<(), CliFailure> {
 }
 
 /// Returns the only argument as a path, or `None` unless there is exactly one.
-fn file_argument(call: &ParsedArgs) -> Option<&Path> {
-    let [name] = &call.arguments[..] else { return None };
+fn file_argument(args: &ParsedArgs) -> Option<&Path> {
+    let [name] = &args.arguments[..] else { return None };
     Some(Path::new(OsStr::from_bytes(name)))
 }

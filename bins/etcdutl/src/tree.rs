@@ -27,9 +27,9 @@ static FLAGS: [Flag; 2] = [
 ];
 
 static GROUPS: [(&str, &[Command]); 2] =
-    [("Data directories:", &DATA), ("Other commands:", &OTHER)];
+    [("Data directories:", &DATA_DIR_COMMANDS), ("Other commands:", &OTHER_COMMANDS)];
 
-static DATA: [Command; 7] = [
+static DATA_DIR_COMMANDS: [Command; 7] = [
     Command::new(
         "cleanup",
         "",
@@ -71,7 +71,7 @@ static DATA: [Command; 7] = [
     Command::group(
         "snapshot",
         "Saves, checks and restores snapshots.",
-        &[("Commands:", &SNAPSHOT)],
+        &[("Commands:", &SNAPSHOT_COMMANDS)],
     ),
     Command::new(
         "unfence",
@@ -84,7 +84,7 @@ static DATA: [Command; 7] = [
     .flags(&maintenance::DEFRAG_FLAGS),
 ];
 
-static SNAPSHOT: [Command; 4] = [
+static SNAPSHOT_COMMANDS: [Command; 4] = [
     Command::new(
         "restore",
         "<filename>",
@@ -127,7 +127,7 @@ static SNAPSHOT: [Command; 4] = [
     .examples(&["etcdutl snapshot status backup.db -w table"]),
 ];
 
-static OTHER: [Command; 4] = [
+static OTHER_COMMANDS: [Command; 4] = [
     complete::command(completion)
         .examples(&["etcdutl completion bash > /etc/bash_completion.d/etcdutl"]),
     Command::help(),
@@ -137,8 +137,8 @@ static OTHER: [Command; 4] = [
         .examples(&["etcdutl version"]),
 ];
 
-pub(crate) fn completion(call: &ParsedArgs) -> Result<(), CliFailure> {
-    write_stdout(complete::script(ROOT.name, &call.arguments)?.as_bytes())
+pub(crate) fn completion(args: &ParsedArgs) -> Result<(), CliFailure> {
+    write_stdout(complete::script(ROOT.name, &args.arguments)?.as_bytes())
 }
 
 pub(crate) fn options(_: &ParsedArgs) -> Result<(), CliFailure> {

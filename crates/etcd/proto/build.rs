@@ -35,7 +35,8 @@ const FILES: [&str; 21] = [
 ];
 
 /// The packages that may gain methods and fields. Their methods are variants of `OwnMethod`,
-/// because `Method` is a released, exhaustive enum. Their messages are `#[non_exhaustive]`.
+/// because adding variants to the exhaustive public enum `Method` would be a breaking change. Their
+/// messages are `#[non_exhaustive]`.
 const EXTENSIBLE_PACKAGES: [&str; 5] = [
     "etcdd.autopilot.v1",
     "etcdd.history.v1",
@@ -53,7 +54,8 @@ const JSON_FILES: [&str; 5] = [
     "v3lockpb/v3lock.proto",
 ];
 
-/// The methods whose generated servers respond with the types in `crate::spliced`.
+/// The methods whose generated servers respond with the types in `crate::spliced`, which embed
+/// already encoded key-value records.
 const SPLICED_METHODS: [(&str, &str); 6] = [
     ("KV", "DeleteRange"),
     ("KV", "Put"),
@@ -110,21 +112,21 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 /// Writes enums of all RPC methods, so that the compiler can check that a server handles each one.
 fn write_methods(descriptors: &FileDescriptorSet) -> Result<(), Box<dyn Error>> {
-    let (own, released): (Vec<_>, Vec<_>) =
+    let (extensible_files, stable_files): (Vec<_>, Vec<_>) =
         descriptors.file.iter().partition(|file| EXTENSIBLE_PACKAGES.contains(&file.package()));
     let text = format!(
         "/// A method of one of etcd's services, or of `Inspect` or `Repair`.\n{}\n\
          /// A method of one of etcdd's later services.\n#[non_exhaustive]\n{}",
-        method_enum_source("Method", "PATHS", &released)?,
-        method_enum_source("OwnMethod", "OWN_PATHS", &own)?
+        method_enum_source("Method", "PATHS", &stable_files)?,
+        method_enum_source("OwnMethod", "OWN_PATHS", &extensible_files)?
     );
     Ok(fs::write(Path::new(&env::var("OUT_DIR")?).join("methods.rs"), text)?)
 }
 
 /// Returns the source code of an enum of the methods in `files`, and of a table of their paths.
 fn method_enum_source(
-    enumeration: &str,
-    table: &str,
+    enum_name: &str,
+    table_name: &str,
     files: &[&FileDescriptorProto],
 ) -> Result<String, Box<dyn Error>> {
     let (mut names, mut paths) = (String::new(), String::new());
@@ -138,14 +140,14 @@ fn method_enum_source(
                 let name = format!("{first}{rest}{}", method.name());
                 let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
                 writeln!(names, "    /// `{path}`\n    {name},")?;
-                writeln!(paths, "    ({enumeration}::{name}, {path:?}),")?;
+                writeln!(paths, "    ({enum_name}::{name}, {path:?}),")?;
             }
         }
     }
     Ok(format!(
         "#[derive(Clone, Copy, Debug, PartialEq, Eq)]\n\
-         pub enum {enumeration} {{\n{names}}}\n\n\
-         const {table}: &[({enumeration}, &str)] = &[\n{paths}];\n"
+         pub enum {enum_name} {{\n{names}}}\n\n\
+         const {table_name}: &[({enum_name}, &str)] = &[\n{paths}];\n"
     ))
 }
 
@@ -174,10 +176,10 @@ impl ServiceGenerator for ServiceCodegen {
         }
         if env::var_os("CARGO_FEATURE_SERVER").is_some() {
             for method in &mut service.methods {
-                let named = (service.proto_name.as_str(), method.proto_name.as_str());
-                if SPLICED_METHODS.contains(&named) {
-                    let plain = mem::take(&mut method.output_type);
-                    method.output_type = format!("crate::spliced::{plain}");
+                let service_and_method = (service.proto_name.as_str(), method.proto_name.as_str());
+                if SPLICED_METHODS.contains(&service_and_method) {
+                    let type_name = mem::take(&mut method.output_type);
+                    method.output_type = format!("crate::spliced::{type_name}");
                 }
             }
             tonic_builder().build_client(false).service_generator().generate(service, buffer);

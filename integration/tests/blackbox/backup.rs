@@ -152,8 +152,8 @@ impl BackupFixture {
 }
 
 fn parse_json_lines(lines: &[u8]) -> Vec<Value> {
-    let parse_json_lines = serde_json::Deserializer::from_slice(lines).into_iter();
-    parse_json_lines.collect::<Result<_, _>>().expect("the output is JSON")
+    let objects = serde_json::Deserializer::from_slice(lines).into_iter();
+    objects.collect::<Result<_, _>>().expect("the output is JSON")
 }
 
 fn check_point_in_time_restores(mut fixture: BackupFixture, after_compaction: &str) {

@@ -139,17 +139,17 @@ mod tests {
 
     #[test]
     fn std_is_allowed_only_in_tests_and_suites() {
-        let count_violations = |text| count_violations("crates/a/src/b.rs", text);
-        assert_eq!(count_violations("use std::fs;"), 1);
-        assert_eq!(count_violations("use {core::fmt, std::fs};"), 1);
-        assert_eq!(count_violations("fn a() { ::std::process::exit(1) }"), 1);
-        assert_eq!(count_violations("fn a() { b!(std::process::exit(1)) }"), 1);
-        assert_eq!(count_violations("extern crate std;"), 1);
-        assert_eq!(count_violations("fn a() { Timestamp::now(); }"), 1);
-        assert_eq!(count_violations("use alloc::vec::Vec; // std::vec"), 0);
-        assert_eq!(count_violations("#[cfg(feature = \"suite\")]\nextern crate std;"), 0);
-        assert_eq!(count_violations("#[cfg(test)]\nmod tests { use std::fs; }"), 0);
-        assert_eq!(count_violations("#[cfg(feature = \"std\")]\nuse std::fs;"), 1);
+        let violations = |text| count_violations("crates/a/src/b.rs", text);
+        assert_eq!(violations("use std::fs;"), 1);
+        assert_eq!(violations("use {core::fmt, std::fs};"), 1);
+        assert_eq!(violations("fn a() { ::std::process::exit(1) }"), 1);
+        assert_eq!(violations("fn a() { b!(std::process::exit(1)) }"), 1);
+        assert_eq!(violations("extern crate std;"), 1);
+        assert_eq!(violations("fn a() { Timestamp::now(); }"), 1);
+        assert_eq!(violations("use alloc::vec::Vec; // std::vec"), 0);
+        assert_eq!(violations("#[cfg(feature = \"suite\")]\nextern crate std;"), 0);
+        assert_eq!(violations("#[cfg(test)]\nmod tests { use std::fs; }"), 0);
+        assert_eq!(violations("#[cfg(feature = \"std\")]\nuse std::fs;"), 1);
     }
 
     #[test]

@@ -1,8 +1,11 @@
 //! The `autopilot` commands and `member drain`, which etcd's `etcdctl` does not have.
 //!
 //! The autopilot manages cluster membership automatically, and the registry is its replicated
-//! state. This module also has the RPC and output helpers that `ca`, `cert`, `config` and `token`
-//! share.
+//! state. A *replica* is a learner that serves clients. A *machine* is a host that has run `etcdd
+//! init` or `etcdd join`; it stays in the registry when its member is replaced. A member is
+//! *silent* if it does not respond (`MemberStatus::answers` is false).
+//!
+//! This module also has the RPC and output helpers that `ca`, `cert`, `config` and `token` share.
 
 use std::time::{Duration, Instant};
 
@@ -64,7 +67,8 @@ pub(crate) const DRAIN: Command = Command::new(
 .examples(&["etcdctl member drain m3"])
 .flags(&[Flag::new("undo", FlagType::Bool, "end the drain without a restart")]);
 
-/// The interval between polls of the cluster status. The leader takes about one step per second.
+/// The interval between polls of the cluster status. The autopilot on the leader takes about one
+/// step per second.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Calls an autopilot RPC, after checking that the output format is supported. The RPC may wait for
@@ -81,8 +85,9 @@ pub(super) fn call_rpc<T>(
         Error::Refused { code: Code::Unimplemented, message, .. }
             if message.starts_with("unknown") =>
         {
-            let is_newer = message.ends_with(".Ca") || message.ends_with(".Config");
-            let release = if is_newer { "0.1.4" } else { "0.1.3" };
+            // The `Ca` and `Config` services need a later release than the other services.
+            let needs_newer_release = message.ends_with(".Ca") || message.ends_with(".Config");
+            let release = if needs_newer_release { "0.1.4" } else { "0.1.3" };
             CliFailure::bad_feature(format!(
                 "this command needs etcdd {release} or later at the endpoint"
             ))
@@ -110,7 +115,7 @@ pub(super) fn try_call_rpc<T>(
 ) -> Result<Result<T, Error>, CliFailure> {
     let settings = call.settings()?;
     let timeout = settings.command_timeout * if settings.is_command_timeout_set { 1 } else { 4 };
-    call.wait(rpc(call.client()?.with_timeout(Some(timeout))))
+    call.block_on(rpc(call.client()?.with_timeout(Some(timeout))))
 }
 
 /// Fetches the registry and the status of each member.
@@ -122,7 +127,11 @@ pub(super) fn fetch_cluster(
 }
 
 /// Prints `json` with `--write-out=json`, and `simple` otherwise.
-pub(super) fn show(call: &CommandCall, simple: &str, json: &Value) -> Result<(), CliFailure> {
+pub(super) fn print_output(
+    call: &CommandCall,
+    simple: &str,
+    json: &Value,
+) -> Result<(), CliFailure> {
     let is_json = call.settings()?.format == OutputFormat::Json;
     let text = if is_json { json.to_string() } else { simple.trim_end().to_owned() };
     write_stdout((text + "\n").as_bytes())
@@ -140,6 +149,7 @@ pub(super) fn tabulate<const N: usize>(
     (table::draw(headings, rows.iter().map(cells)), rows.iter().map(object).collect())
 }
 
+/// Formats a Unix timestamp, or returns "never" if it is out of range.
 pub(super) fn format_time(seconds: i64) -> String {
     Timestamp::from_second(seconds).map_or_else(|_| "never".to_owned(), |time| time.to_string())
 }
@@ -147,7 +157,7 @@ pub(super) fn format_time(seconds: i64) -> String {
 fn status(call: &CommandCall) -> Result<(), CliFailure> {
     call.exact_arguments::<0>("autopilot status accepts no arguments")?;
     let (registry, mut members) = fetch_cluster(call)?;
-    members.sort_by(|one, other| one.name.cmp(&other.name));
+    members.sort_by(|a, b| a.name.cmp(&b.name));
     let row = |member: &MemberStatus| {
         let role = match member {
             MemberStatus { is_leader: true, .. } => "leader",
@@ -163,8 +173,12 @@ fn status(call: &CommandCall) -> Result<(), CliFailure> {
         [format!("{:x}", member.id), member.name.clone(), role.to_owned(), state.to_owned()]
     };
     let mut rows = Vec::from_iter(members.iter().map(row));
-    let absent = registry.machines.iter().filter(|it| !it.is_revoked);
-    for machine in absent.filter(|it| members.iter().all(|member| member.id != it.member)) {
+    // Also list the machines that currently have no member.
+    let known_machines = registry.machines.iter().filter(|entry| !entry.is_revoked);
+    for machine in
+        known_machines.filter(|entry| members.iter().all(|member| member.id != entry.member))
+    {
+        // `replaced` lists the members that the autopilot has removed, and that may rejoin.
         let (id, state) = match registry.replaced.contains(&machine.member) {
             true => (format!("{:x}", machine.member), "may return"),
             false => (format!("{:.16}", machine.hash), "absent"),
@@ -172,14 +186,14 @@ fn status(call: &CommandCall) -> Result<(), CliFailure> {
         rows.push([id, machine.name.clone(), "none".into(), state.into()]);
     }
     let (table, json_rows) = tabulate(["ID", "NAME", "ROLE", "STATE"], &rows);
-    let (voter_count, next_step) = (voters(&members), next_step(&registry, &members));
+    let (voter_count, next_step) = (count_voters(&members), next_step(&registry, &members));
     let Registry { voters: target_voters, names, .. } = &registry;
     let names_note = if names.is_empty() { String::new() } else { format!(", among {names:?}") };
     let json = json!({
         "members": json_rows, "voters": voter_count, "wanted_voters": target_voters,
         "wanted_members": names, "next": next_step,
     });
-    show(
+    print_output(
         call,
         &format!(
             "{table}voters: {voter_count}, wanted: {target_voters}{names_note}\nnext: {next_step}"
@@ -189,15 +203,18 @@ fn status(call: &CommandCall) -> Result<(), CliFailure> {
 }
 
 /// Describes what the autopilot or the operator has to do next.
+///
+/// `registry.voters` is the target number of voters, which is 0 until the autopilot becomes active.
+/// `registry.wants` checks a name against the list from `autopilot set --members`.
 fn next_step(registry: &Registry, members: &[MemberStatus]) -> &'static str {
-    let has = |predicate: fn(&MemberStatus) -> bool| members.iter().any(predicate);
-    let has_replica = has(|member| !member.is_voter && member.answers);
+    let any_member = |predicate: fn(&MemberStatus) -> bool| members.iter().any(predicate);
+    let has_replica = any_member(|member| !member.is_voter && member.answers);
     let allowed_members = members.iter().filter(|member| registry.wants(&member.name)).count();
-    if !has(|member| member.is_leader) {
+    if !any_member(|member| member.is_leader) {
         "start a majority of the voters; the autopilot does nothing without a quorum"
-    } else if has(|member| member.answers && !member.has_autopilot) {
+    } else if any_member(|member| member.answers && !member.has_autopilot) {
         "restart each member with --autopilot"
-    } else if registry.voters == 0 && has(|member| !member.answers) {
+    } else if registry.voters == 0 && any_member(|member| !member.answers) {
         "start or remove the silent member; otherwise the autopilot begins after \
          --autopilot-replace-after, if `etcdctl upgrade status` is done"
     } else if registry.voters == 0 {
@@ -206,12 +223,12 @@ fn next_step(registry: &Registry, members: &[MemberStatus]) -> &'static str {
         "too few members have the wanted names; start them, or correct `autopilot set --members`"
     } else if has_surplus_members(registry, members) {
         "surplus members leave, as far as the quorum allows"
-    } else if has(|member| member.is_voter && !member.answers) {
+    } else if any_member(|member| member.is_voter && !member.answers) {
         match has_replica {
             true => "a replica replaces the silent voter after --autopilot-replace-after",
             false => "start the silent voter, or add a machine that can replace it",
         }
-    } else if voters(members) < registry.voters as usize {
+    } else if count_voters(members) < registry.voters as usize {
         if has_replica {
             "a replica becomes a voter when it has caught up"
         } else {
@@ -245,7 +262,7 @@ pub(super) fn set(call: &CommandCall) -> Result<(), CliFailure> {
             Ok((registry, members))
                 if has_surplus_members(&registry, &members)
                     || has_pending_promotion(&registry, &members)
-                    || !members.iter().any(|it| it.is_leader) =>
+                    || !members.iter().any(|member| member.is_leader) =>
             {
                 CliFailure::new(
                     ExitKind::Error,
@@ -269,9 +286,9 @@ fn events(call: &CommandCall) -> Result<(), CliFailure> {
     let rows = events
         .into_iter()
         .rev()
-        .map(|it| [format_time(it.time_ms / 1_000), it.kind, it.text, it.reason]);
+        .map(|event| [format_time(event.time_ms / 1_000), event.kind, event.text, event.reason]);
     let (table, json) = tabulate(["TIME", "KIND", "EVENT", "REASON"], &Vec::from_iter(rows));
-    show(call, &table, &json)
+    print_output(call, &table, &json)
 }
 
 fn drain(call: &CommandCall) -> Result<(), CliFailure> {
@@ -280,7 +297,9 @@ fn drain(call: &CommandCall) -> Result<(), CliFailure> {
     let (id_or_name, undo) = (text(id_or_name), call.flags.bool("undo"));
     let mut members =
         call_rpc(call, async |client| client.members(Consistency::Serializable).await)?.members;
-    members.retain(|it| it.name == id_or_name || u64::from_str_radix(&id_or_name, 16) == Ok(it.id));
+    members.retain(|candidate| {
+        candidate.name == id_or_name || u64::from_str_radix(&id_or_name, 16) == Ok(candidate.id)
+    });
     let [member] = &members[..] else {
         return Err(CliFailure::bad_arguments(format!(
             "{} members have the ID or name {id_or_name:?}",
@@ -289,18 +308,18 @@ fn drain(call: &CommandCall) -> Result<(), CliFailure> {
     };
     let request = message!(DrainRequest { member: member.id, undo: undo });
     call_rpc(call, async |client| client.member_drain(request).await)?;
-    let (id, what) = (
+    let (id, result) = (
         format!("{:x}", member.id),
         if undo { "serves again" } else { "is drained, and can be stopped" },
     );
-    show(call, &format!("Member {id} {what}"), &json!({ "id": id, "drained": !undo }))
+    print_output(call, &format!("Member {id} {result}"), &json!({ "id": id, "drained": !undo }))
 }
 
-fn voters(members: &[MemberStatus]) -> usize {
+fn count_voters(members: &[MemberStatus]) -> usize {
     members.iter().filter(|member| member.is_voter).count()
 }
 
-/// Whether a voter is missing, and a running replica can take its place.
+/// Returns whether the cluster has too few voters, and a running replica can be promoted.
 fn has_pending_promotion(registry: &Registry, members: &[MemberStatus]) -> bool {
     let is_candidate = |member: &MemberStatus| {
         !member.is_voter
@@ -308,11 +327,11 @@ fn has_pending_promotion(registry: &Registry, members: &[MemberStatus]) -> bool 
             && member.has_autopilot
             && !registry.drained.contains(&member.id)
     };
-    voters(members) < registry.voters as usize && members.iter().any(is_candidate)
+    count_voters(members) < registry.voters as usize && members.iter().any(is_candidate)
 }
 
-/// Whether there are too many voters, or a member that `--members` does not allow.
+/// Returns whether there are too many voters, or a member that `--members` does not allow.
 fn has_surplus_members(registry: &Registry, members: &[MemberStatus]) -> bool {
-    voters(members) > registry.voters as usize
+    count_voters(members) > registry.voters as usize
         || members.iter().any(|member| !member.name.is_empty() && !registry.wants(&member.name))
 }

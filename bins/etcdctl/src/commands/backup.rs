@@ -1,8 +1,9 @@
 //! The `backup` commands, which etcd's `etcdctl` does not have.
 //!
-//! Backups are stored in a *target*: a directory or an S3 bucket. If a new backup may not continue
-//! the history of the earlier ones, it places a *hold* on them. Retention does not delete held
-//! backups until `--new-cluster` releases them.
+//! Backups are stored in a *target*: a directory or an S3 bucket. A *chain* is a full backup with
+//! the incremental backups that follow it. If it is uncertain that a new backup continues the
+//! history of the earlier ones, it places a *hold* on them. Retention does not delete held backups
+//! until `--new-cluster` releases them.
 
 use std::time::Duration;
 
@@ -80,7 +81,7 @@ const TIME: Flag = Flag::new(
 );
 
 pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
-    let (store, retention) = (store_from_argument(call, "save")?, retention(call)?);
+    let (store, retention) = (open_store_from_argument(call, "save")?, retention(call)?);
     let flags = &call.flags;
     let full_every = if flags.bool("full") { Duration::ZERO } else { flags.duration("full-every") };
     let options =
@@ -92,8 +93,8 @@ pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
         Recipients::parse(flags.strings("encrypt-to")).map_err(CliFailure::bad_arguments)?,
     );
     let (client, mut progress) = (call.client()?, DownloadProgress::new());
-    let saving = backup::save(&client, &store, options, move |at| progress.show(at));
-    let saved = run(call, async { Ok(saving.await) })?;
+    let saving = backup::save(&client, &store, options, move |download| progress.show(download));
+    let saved = run_interruptible(call, async { Ok(saving.await) })?;
     if let Err(error) = &saved
         && let Some(retention) = retention.filter(|_| error.is_out_of_space())
     {
@@ -101,35 +102,41 @@ pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
         apply_retention(call, &store, retention)?;
     }
     let saved = saved?;
-    show(call, format!("Saved {}", describe(&saved.backup)), saved.backup.to_json())?;
-    if let Some(why) = saved.hold_reason {
-        eprintln!("Warning: it is unknown whether this backup continues the earlier ones: {why}");
-        warn_about_holds(call, &run(call, backup::overview(&store))?)?;
-    }
-    if let Some(name) = saved.leaked_recipient {
+    print_output(call, format!("Saved {}", describe(&saved.backup)), saved.backup.to_json())?;
+    if let Some(reason) = saved.hold_reason {
         eprintln!(
-            "Warning: the private key of {name} has leaked, so this backup lacks the CAs, and its \
+            "Warning: it is unknown whether this backup continues the earlier ones: {reason}"
+        );
+        warn_about_holds(call, &run_interruptible(call, backup::overview(&store))?)?;
+    }
+    if let Some(recipient) = saved.leaked_recipient {
+        eprintln!(
+            "Warning: the private key of {recipient} has leaked, so this backup lacks the CAs, and its \
              data is exposed; use a new key in --encrypt-to"
         );
     }
-    if let Some(why) = saved.cleanup_error {
-        eprintln!("Warning: {why}");
+    if let Some(reason) = saved.cleanup_error {
+        eprintln!("Warning: {reason}");
     }
     retention.map_or(Ok(()), |retention| apply_retention(call, &store, retention))
 }
 
 pub(crate) fn list(call: &CommandCall) -> Result<(), CliFailure> {
-    let store = store_from_argument(call, "list")?;
-    let (mut outcome, backups) = (Ok(()), run(call, backup::list(&store))?);
-    let overview = call.wait(backup::overview(&store))?.unwrap_or_else(|error| {
+    let store = open_store_from_argument(call, "list")?;
+    let (mut outcome, backups) = (Ok(()), run_interruptible(call, backup::list(&store))?);
+    let overview = call.block_on(backup::overview(&store))?.unwrap_or_else(|error| {
         eprintln!("Warning: holds are not shown: {error}");
         StoreOverview::default()
     });
+    // Each manifest records the members that were found corrupt. Consecutive manifests often have
+    // the same list for the same timeline (cluster history), so keep only one of them.
     let mut corruption_reporters = Vec::from_iter(backups.iter().flatten());
-    corruption_reporters.dedup_by_key(|it| (it.timeline().id, it.provenance().corruptions.clone()));
+    corruption_reporters.dedup_by_key(|manifest| {
+        (manifest.timeline().id, manifest.provenance().corruptions.clone())
+    });
     for backup in &backups {
         match backup {
-            Ok(backup) => show_listed(call, backup, &overview, &corruption_reporters)?,
+            Ok(backup) => print_list_entry(call, backup, &overview, &corruption_reporters)?,
             Err(error) => {
                 eprintln!("Error: {error}");
                 outcome = Err(CliFailure::silent(ExitKind::Error));
@@ -141,17 +148,18 @@ pub(crate) fn list(call: &CommandCall) -> Result<(), CliFailure> {
 }
 
 pub(crate) fn prune(call: &CommandCall) -> Result<(), CliFailure> {
-    let store = store_from_argument(call, "prune")?;
+    let store = open_store_from_argument(call, "prune")?;
     let (retention, releases_holds) = (retention(call)?, call.flags.bool("new-cluster"));
     if !releases_holds && retention.is_none() {
         return Err(CliFailure::bad_arguments(
             "backup prune needs --keep or --keep-for, or --new-cluster",
         ));
     }
-    let released = if releases_holds { run(call, backup::release_holds(&store))? } else { 0 };
+    let released =
+        if releases_holds { run_interruptible(call, backup::release_holds(&store))? } else { 0 };
     let Some(retention) = retention else {
         let json = json!({"released": released}).to_string();
-        return show(call, format!("Released backups: {released}"), json);
+        return print_output(call, format!("Backups released from holds: {released}"), json);
     };
     apply_retention(call, &store, retention)
 }
@@ -172,41 +180,45 @@ pub(crate) fn restore(call: &CommandCall) -> Result<(), CliFailure> {
     } else if !call.flags.bool("skip-hash-check") {
         options.hash_check = Some((&has_hash, "--skip-hash-check"));
     }
-    let restored = run(call, backup::restore(&store, path(file), options))?;
+    let restored = run_interruptible(call, backup::restore(&store, path(file), options))?;
     let (number, revision) = (restored.backup.number, restored.revision);
     restored.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
-    let unknown = restored.unknown_leases;
-    if unknown > 0 {
-        eprintln!("Warning: leases with an unknown TTL: {unknown}; they get --lease-ttl={ttl_s}");
+    let unknown_leases = restored.unknown_leases;
+    if unknown_leases > 0 {
+        eprintln!(
+            "Warning: leases with an unknown TTL: {unknown_leases}; they get --lease-ttl={ttl_s}"
+        );
     }
-    show(
+    print_output(
         call,
         format!("Snapshot of revision {revision} from backup {number} saved at {}", quote(file)),
-        json!({"number": number, "revision": revision, "unknown_leases": unknown}).to_string(),
+        json!({"number": number, "revision": revision, "unknown_leases": unknown_leases})
+            .to_string(),
     )
 }
 
 pub(crate) fn verify(call: &CommandCall) -> Result<(), CliFailure> {
-    let backup::VerifyOutcome { restored, keys, hash, hash_compared } = run(
+    let backup::VerifyOutcome { restored, keys, hash, hash_compared } = run_interruptible(
         call,
         backup::verify(
-            &with_identities(call, store_from_argument(call, "verify")?)?,
+            &with_identities(call, open_store_from_argument(call, "verify")?)?,
             restore_point(call)?,
         ),
     )?;
     let (number, revision) = (restored.backup.number, restored.revision);
     restored.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
-    let verdict = if hash_compared { "equal to the cluster's" } else { "the cluster's is unknown" };
+    let comparison =
+        if hash_compared { "equal to the cluster's" } else { "the cluster's is unknown" };
     let json = json!({
         "number": number, "revision": revision, "keys": keys,
         "hash": hash, "hash_compared": hash_compared,
     });
-    let state = format!("revision {revision}, {keys} keys, HashKV {hash} ({verdict})");
-    show(call, format!("Verified backup {number}: {state}"), json.to_string())
+    let state = format!("revision {revision}, {keys} keys, HashKV {hash} ({comparison})");
+    print_output(call, format!("Verified backup {number}: {state}"), json.to_string())
 }
 
-/// Returns the problem that blocks retention in `target`, if any. The suggested command includes
-/// the S3 flags of this invocation, so that it reaches the same target.
+/// Returns the problem that keeps retention from deleting backups in `target`, if any. The problem
+/// suggests a command, to which this adds the current S3 flags so that it reaches the same target.
 pub(super) fn retention_problem(
     call: &CommandCall,
     target: &str,
@@ -229,22 +241,25 @@ fn warn_about_holds(call: &CommandCall, overview: &StoreOverview) -> Result<(), 
     let Some(problem) = retention_problem(call, &text(&call.arguments()[0]), overview) else {
         return Ok(());
     };
-    let (what, condition) = match problem.reason == BackupProblemKind::SecondWriter.name() {
-        true => ("two clusters save to this target", "Stop one of them. Then, against the other"),
+    let (summary, advice) = match problem.reason == BackupProblemKind::SecondWriter.name() {
+        true => (
+            "two clusters save to this target",
+            "Stop one of them. Then, with the other cluster as the endpoint",
+        ),
         false => ("some backups are held", "To let them expire"),
     };
     let arguments = Vec::from_iter(problem.arguments.iter().map(String::as_bytes));
     let command = tools::command_line(&call.settings()?.connection_flags(), &arguments);
     eprintln!(
-        "Warning: {what}:\n  {}\n{condition}, run `{command}`",
+        "Warning: {summary}:\n  {}\n{advice}, run `{command}`",
         problem.evidence.join("\n  ")
     );
     Ok(())
 }
 
-/// Prints one line of `backup list`. A manifest lists the members that were found corrupt, and
-/// `corruption_reporters` has one manifest for each distinct list.
-fn show_listed(
+/// Prints one line of `backup list`. The backup is marked as suspect if a manifest in
+/// `corruption_reporters` records that the member that saved it was corrupt or was repaired.
+fn print_list_entry(
     call: &CommandCall,
     backup: &Manifest,
     overview: &StoreOverview,
@@ -262,7 +277,7 @@ fn show_listed(
             json.insert_str(json.len() - 1, &format!(",\"{field}\":true"));
         }
     }
-    show(call, simple, json)
+    print_output(call, simple, json)
 }
 
 fn apply_retention(
@@ -270,28 +285,33 @@ fn apply_retention(
     store: &BackupStore,
     retention: RetentionPolicy,
 ) -> Result<(), CliFailure> {
-    let backup::PruneOutcome { deleted, held, .. } = run(call, backup::prune(store, retention))?;
+    let backup::PruneOutcome { deleted, held, .. } =
+        run_interruptible(call, backup::prune(store, retention))?;
     if held > 0 {
         eprintln!(
             "Warning: backups that are kept because a later one could not be compared with them: \
              {held}; if the cluster has not lost data, pass --new-cluster to delete them"
         );
     }
-    show(call, format!("Deleted backups: {deleted}"), json!({"deleted": deleted}).to_string())
+    print_output(
+        call,
+        format!("Deleted backups: {deleted}"),
+        json!({"deleted": deleted}).to_string(),
+    )
 }
 
 /// Checks the output format, and runs `work` until it completes or a signal arrives.
-fn run<T>(
+fn run_interruptible<T>(
     call: &CommandCall,
     work: impl Future<Output = Result<T, backup::Error>>,
 ) -> Result<T, CliFailure> {
     if !matches!(call.settings()?.format, OutputFormat::Simple | OutputFormat::Json) {
         return Err(CliFailure::bad_feature("backup supports the output formats simple and json"));
     }
-    call.wait(until_signal(async { Ok(work.await?) }))?
+    call.block_on(until_signal(async { Ok(work.await?) }))?
 }
 
-fn show(call: &CommandCall, simple: String, json: String) -> Result<(), CliFailure> {
+fn print_output(call: &CommandCall, simple: String, json: String) -> Result<(), CliFailure> {
     let line = if call.settings()?.format == OutputFormat::Json { json } else { simple };
     write_stdout((line + "\n").as_bytes())
 }
@@ -316,7 +336,7 @@ pub(super) fn with_identities(
 }
 
 /// Opens the store for a command whose only argument is `<target>`.
-fn store_from_argument(call: &CommandCall, command: &str) -> Result<BackupStore, CliFailure> {
+fn open_store_from_argument(call: &CommandCall, command: &str) -> Result<BackupStore, CliFailure> {
     let [target] =
         call.exact_arguments(&format!("backup {command} expects one argument <target>"))?;
     store(call, target)
@@ -324,8 +344,10 @@ fn store_from_argument(call: &CommandCall, command: &str) -> Result<BackupStore,
 
 pub(super) fn store(call: &CommandCall, target: &[u8]) -> Result<BackupStore, CliFailure> {
     match text(target).split_once("://") {
-        Some((scheme, location)) => BackupStore::in_bucket(scheme, location, &bucket_options(call))
-            .map_err(|error| CliFailure::bad_arguments(error.to_string())),
+        Some((scheme, location)) => {
+            BackupStore::in_bucket(scheme, location, &read_bucket_options(call))
+                .map_err(|error| CliFailure::bad_arguments(error.to_string()))
+        }
         None if !target.is_empty() => Ok(BackupStore::directory(path(target).to_owned())),
         None => {
             Err(CliFailure::bad_arguments("the target must be a directory or s3://bucket/prefix"))
@@ -335,7 +357,7 @@ pub(super) fn store(call: &CommandCall, target: &[u8]) -> Result<BackupStore, Cl
 
 /// Reads the S3 options from the environment and the flags. There are no flags for credentials,
 /// because other users can read a process's arguments.
-fn bucket_options(call: &CommandCall) -> BucketOptions {
+fn read_bucket_options(call: &CommandCall) -> BucketOptions {
     let mut options = BucketOptions::from_env();
     options.set("AWS_CA_BUNDLE", call.flags.string("s3-cacert"));
     options.set("AWS_ENDPOINT_URL_S3", call.flags.string("s3-endpoint"));
@@ -371,7 +393,7 @@ fn restore_point(call: &CommandCall) -> Result<RestorePoint, CliFailure> {
             Ok(RestorePoint::Revision(revision, number.map(i64::unsigned_abs)))
         }
         (number, None, Some(text)) => {
-            let invalid = |why| CliFailure::bad_arguments(format!("--time {text:?} {why}"));
+            let invalid = |reason| CliFailure::bad_arguments(format!("--time {text:?} {reason}"));
             let time = PastTime::parse_past(text, &Zoned::now()).map_err(invalid)?;
             Ok(RestorePoint::Time(time, number.map(i64::unsigned_abs)))
         }

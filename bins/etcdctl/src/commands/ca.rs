@@ -2,7 +2,12 @@
 //! have them.
 //!
 //! A rotation has three steps: `start` makes the members trust new CAs, `reissue` replaces the
-//! members' certificates, and `finish` drops the old CAs.
+//! members' certificates, and `finish` drops the old CAs. The cluster reports its phase as `idle`,
+//! `trusting` (after `start`) or `reissuing` (after `reissue`). Flags and fields call a CA an
+//! "authority".
+//!
+//! A lost machine or a leaked backup key could be used to obtain the new CA keys too. `start`
+//! therefore first removes such machines and replaces such keys.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -14,7 +19,7 @@ use proto::autopilotpb::{CaRotateRequest, CaStatusResponse};
 use proto::message;
 use serde_json::json;
 
-use super::autopilot::{call_rpc, show, tabulate};
+use super::autopilot::{call_rpc, print_output, tabulate};
 use super::credentials::retry_at_voter;
 use crate::call::CommandCall;
 use crate::failure::{CliFailure, ExitKind};
@@ -122,7 +127,7 @@ fn fetch_status(call: &CommandCall) -> Result<CaStatusResponse, CliFailure> {
 
 fn bundle(call: &CommandCall) -> Result<(), CliFailure> {
     let bundle = fetch_status(call)?.authority_pem;
-    show(call, &bundle, &json!({ "bundle": bundle }))
+    print_output(call, &bundle, &json!({ "bundle": bundle }))
 }
 
 fn rotate(call: &CommandCall, step: Step) -> Result<(), CliFailure> {
@@ -145,15 +150,16 @@ fn rotate(call: &CommandCall, step: Step) -> Result<(), CliFailure> {
             ));
         }
     }
-    let before = fetch_status(call)?;
-    match (step, &*before.phase) {
-        (Step::Start, _) => collect_leaks(call, &before, &mut request)?,
-        (Step::Finish, "reissuing") => confirm_unverified_clients(call, &before)?,
+    let status_before = fetch_status(call)?;
+    match (step, &*status_before.phase) {
+        (Step::Start, _) => collect_leaks(call, &status_before, &mut request)?,
+        (Step::Finish, "reissuing") => confirm_unverified_clients(call, &status_before)?,
         _ => {}
     }
     let rotate = async |client: &Client| {
-        // An older release would ignore the fields that list leaks, so check for support first. The
-        // check is repeated when a read replica's rejection makes the request go to a voter.
+        // An older release would ignore the fields that list leaks, so check for support first. If
+        // the endpoint is a read replica, `retry_at_voter` runs this closure again at a voter, so
+        // the voter is checked too.
         match request.has_compromised_keys()
             && !client.ca_status(Default::default()).await?.handles_leaks
         {
@@ -169,7 +175,7 @@ fn rotate(call: &CommandCall, step: Step) -> Result<(), CliFailure> {
         })?;
     status.notes.iter().for_each(|note| eprintln!("{note}"));
     status.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
-    match step == Step::Finish && before.phase != "idle" {
+    match step == Step::Finish && status_before.phase != "idle" {
         true => print_with_next_step(call, &status, AFTER_FINISH),
         false => print_status(call, &status),
     }
@@ -216,9 +222,10 @@ fn prompt_for_leaks(
     request: &mut CaRotateRequest,
 ) -> Result<(), CliFailure> {
     let read_list = |message: &str| -> Result<Vec<String>, CliFailure> {
-        let no_reply = || CliFailure::new(ExitKind::Error, "no reply, so nothing was changed");
+        let no_reply =
+            || CliFailure::new(ExitKind::Error, "no input was entered, so nothing was changed");
         let reply = prompt::read_reply(message)?.ok_or_else(no_reply)?;
-        Ok(reply.split([',', ' ']).filter(|it| !it.is_empty()).map(str::to_owned).collect())
+        Ok(reply.split([',', ' ']).filter(|item| !item.is_empty()).map(str::to_owned).collect())
     };
     request.lost_machines = read_list(
         "Which machines are lost or stolen? They are removed. Enter their names, or nothing:",
@@ -228,7 +235,7 @@ fn prompt_for_leaks(
     }
     request.leaked_recipients =
         read_list("Which backup keys have leaked? Enter their public keys (age1…), or nothing:")?;
-    if request.leaked_recipients.iter().any(|it| status.recipients.contains(it)) {
+    if request.leaked_recipients.iter().any(|item| status.recipients.contains(item)) {
         request.new_recipients = read_list("Enter the public key that replaces them:")?;
     }
     Ok(())
@@ -241,8 +248,8 @@ fn confirm_unverified_clients(
     call: &CommandCall,
     status: &CaStatusResponse,
 ) -> Result<(), CliFailure> {
-    let unverified = status.dependents.iter().filter(|it| it.kind == "unverified");
-    let users = BTreeSet::from_iter(unverified.map(|it| &it.name));
+    let unverified = status.dependents.iter().filter(|dependent| dependent.kind == "unverified");
+    let users = BTreeSet::from_iter(unverified.map(|dependent| &dependent.name));
     if users.is_empty() {
         return Ok(());
     }
@@ -257,30 +264,37 @@ fn confirm_unverified_clients(
 }
 
 fn print_status(call: &CommandCall, status: &CaStatusResponse) -> Result<(), CliFailure> {
-    let next = match &*status.phase {
+    let next_step = match &*status.phase {
         "trusting" => AFTER_START,
         "reissuing" => AFTER_REISSUE,
         _ => "No rotation is in progress. `etcdctl ca start` begins one.",
     };
-    print_with_next_step(call, status, next)
+    print_with_next_step(call, status, next_step)
 }
 
+/// Prints the members and clients that still depend on the old CAs, followed by `next_step`.
 fn print_with_next_step(
     call: &CommandCall,
     status: &CaStatusResponse,
-    next: &str,
+    next_step: &str,
 ) -> Result<(), CliFailure> {
-    let rows =
-        status.dependents.iter().map(|it| [&it.kind, &it.name, &it.reason].map(String::clone));
+    let rows = status
+        .dependents
+        .iter()
+        .map(|dependent| [&dependent.kind, &dependent.name, &dependent.reason].map(String::clone));
     let (table, json_rows) = tabulate(["KIND", "NAME", "STATE"], &Vec::from_iter(rows));
     let text = match &*status.phase {
-        _ if status.dependents.is_empty() => next.to_owned(),
+        _ if status.dependents.is_empty() => next_step.to_owned(),
         "idle" => format!(
             "After a missed rotation, a member needs `etcdd join` with a new token. Until then, \
-             stop it, or the old keys can read its data:\n{table}{next}"
+             stop it, or the old keys can read its data:\n{table}{next_step}"
         ),
-        _ => format!("These depend on the old CAs:\n{table}{next}"),
+        _ => format!("These depend on the old CAs:\n{table}{next_step}"),
     };
-    let is_ready = status.dependents.iter().all(|it| !it.blocks);
-    show(call, &text, &json!({ "phase": status.phase, "ready": is_ready, "dependents": json_rows }))
+    let is_ready = status.dependents.iter().all(|dependent| !dependent.blocks);
+    print_output(
+        call,
+        &text,
+        &json!({ "phase": status.phase, "ready": is_ready, "dependents": json_rows }),
+    )
 }

@@ -15,28 +15,30 @@ use crate::global::GlobalSettings;
 use crate::progress;
 use crate::signals::{ShutdownSignals, canceled, until_signal};
 
-pub(crate) static PERF_FLAGS: [Flag; 4] = flags("/etcdctl-check-perf/");
-pub(crate) static DATASCALE_FLAGS: [Flag; 4] = flags("/etcdctl-check-datascale/");
+pub(crate) static PERF_FLAGS: [Flag; 4] = check_flags("/etcdctl-check-perf/");
+pub(crate) static DATASCALE_FLAGS: [Flag; 4] = check_flags("/etcdctl-check-datascale/");
 
 pub(crate) fn perf(call: &CommandCall) -> Result<(), CliFailure> {
     let size = load_size(call)?;
-    let check = prepare(call, "'")?;
-    let results = Runtime::new()?.block_on(run(&check, size.perf()))?;
-    call.wait(until_signal(async {
-        match check.delete().await {
-            Ok(revision) => compact(call, &check, revision).await?,
-            Err(why) => print(&format!("FAIL: Cleanup failed during key deletion: ERROR({why})"))?,
+    let load_test = prepare(call, "'")?;
+    let results = Runtime::new()?.block_on(run_load(&load_test, size.perf()))?;
+    call.block_on(until_signal(async {
+        match load_test.delete().await {
+            Ok(revision) => compact(call, &load_test, revision).await?,
+            Err(error) => {
+                print(&format!("FAIL: Cleanup failed during key deletion: ERROR({error})"))?
+            }
         }
-        defragment(call, &check).await
+        defragment(call, &load_test).await
     }))??;
-    let verdict = results.evaluate(size.rate());
-    let report = verdict.to_string();
-    if verdict.has_passed() { print(&report) } else { Err(fail(&report)) }
+    let evaluation = results.evaluate(size.rate());
+    let report = evaluation.to_string();
+    if evaluation.has_passed() { print(&report) } else { Err(report_failure(&report)) }
 }
 
 pub(crate) fn datascale(call: &CommandCall) -> Result<(), CliFailure> {
     let size = load_size(call)?;
-    let check = prepare(call, "")?;
+    let load_test = prepare(call, "")?;
     let before = resident_bytes(call, "before")?;
     let load = size.datascale();
     print(&format!(
@@ -46,24 +48,24 @@ pub(crate) fn datascale(call: &CommandCall) -> Result<(), CliFailure> {
         load.key_bytes + load.value_bytes,
         load.clients
     ))?;
-    let results = Runtime::new()?.block_on(run(&check, load))?;
+    let results = Runtime::new()?.block_on(run_load(&load_test, load))?;
     let after = match results.is_interrupted() {
         true => Err(canceled()),
         false => resident_bytes(call, "after"),
     };
     // The keys are deleted even if the measurement has failed.
-    call.wait(until_signal(async {
-        compact(call, &check, check.delete().await?).await?;
-        defragment(call, &check).await
+    call.block_on(until_signal(async {
+        compact(call, &load_test, load_test.delete().await?).await?;
+        defragment(call, &load_test).await
     }))??;
     let used_mib = (after? - before) / f64::from(1 << 20);
     match results.failed() {
-        Some(failed) => Err(fail(&failed.to_string())),
+        Some(failures) => Err(report_failure(&failures.to_string())),
         None => print(&format!("PASS: Approximate system memory used : {used_mib:.2} MB.")),
     }
 }
 
-const fn flags(prefix: &'static str) -> [Flag; 4] {
+const fn check_flags(prefix: &'static str) -> [Flag; 4] {
     [
         Flag::new("auto-compact", FlagType::Bool, "discard the history of all keys afterwards"),
         Flag::new("auto-defrag", FlagType::Bool, "defragment each endpoint afterwards"),
@@ -80,12 +82,12 @@ fn load_size(call: &CommandCall) -> Result<LoadSize, CliFailure> {
     LoadSize::from_name(name).ok_or_else(unknown)
 }
 
-/// Prepares a check, and fails if `--prefix` already contains keys. `quote_mark` surrounds the
-/// command that the error message suggests.
+/// Prepares a load test, and fails if `--prefix` already contains keys. The error message suggests
+/// a command, which it wraps in `quote_mark`.
 fn prepare(call: &CommandCall, quote_mark: &str) -> Result<LoadTest, CliFailure> {
     let (client, prefix) = (call.client()?, call.flags.string("prefix"));
     let timeout = call.settings()?.command_timeout;
-    call.wait(LoadTest::prepare(&client, prefix, timeout))?.map_err(|error| match error {
+    call.block_on(LoadTest::prepare(&client, prefix, timeout))?.map_err(|error| match error {
         CheckError::PrefixInUse(_) => CliFailure::invalid_input(format!(
             "{error}. Delete with {quote_mark}etcdctl del --prefix {}{quote_mark} first",
             prefix.escape_debug()
@@ -97,13 +99,13 @@ fn prepare(call: &CommandCall, quote_mark: &str) -> Result<LoadTest, CliFailure>
 
 /// Runs `load` with a progress bar. After the first signal, it still waits for in-flight puts. A
 /// second signal makes it fail immediately.
-async fn run(check: &LoadTest, load: Load) -> Result<LoadResults, CliFailure> {
+async fn run_load(load_test: &LoadTest, load: Load) -> Result<LoadResults, CliFailure> {
     // Large loads need more than the usual soft limit of 1,024 open files.
     let limit = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
         eprintln!("Warning: cannot raise the limit of open files: {error}");
     }
-    let mut running = check.start(load).await?;
+    let mut running = load_test.start(load).await?;
     let mut signals = ShutdownSignals::new()?;
     let (mut bar, mut redraw) = (ProgressBar::new(running.total()), interval(progress::INTERVAL));
     loop {
@@ -124,33 +126,40 @@ async fn run(check: &LoadTest, load: Load) -> Result<LoadResults, CliFailure> {
     }
 }
 
-async fn compact(call: &CommandCall, check: &LoadTest, revision: i64) -> Result<(), CliFailure> {
+async fn compact(
+    call: &CommandCall,
+    load_test: &LoadTest,
+    revision: i64,
+) -> Result<(), CliFailure> {
     if call.flags.bool("auto-compact") {
         print(&format!("Compacting with revision {revision}"))?;
-        check.compact(revision).await?;
+        load_test.compact(revision).await?;
         print(&format!("Compacted with revision {revision}"))?;
     }
     Ok(())
 }
 
-async fn defragment(call: &CommandCall, check: &LoadTest) -> Result<(), CliFailure> {
+async fn defragment(call: &CommandCall, load_test: &LoadTest) -> Result<(), CliFailure> {
     if call.flags.bool("auto-defrag") {
         for endpoint in &call.settings()?.endpoints {
             let name = quote(endpoint.as_bytes());
             print(&format!("Defragmenting {name}"))?;
-            check.defragment(endpoint).await?;
+            load_test.defragment(endpoint).await?;
             print(&format!("Defragmented {name}"))?;
         }
     }
     Ok(())
 }
 
-/// Returns the resident memory of the member at the first endpoint.
+/// Returns the resident memory of the member at the first endpoint. `stage` is "before" or "after",
+/// for the error message.
 fn resident_bytes(call: &CommandCall, stage: &str) -> Result<f64, CliFailure> {
     let GlobalSettings { endpoints, tls, command_timeout, .. } = call.settings()?;
     let bytes = checks::resident_bytes(&endpoints[0], tls.as_ref(), *command_timeout);
-    call.wait(bytes)?.map_err(|why| {
-        fail(&format!("{why}\nFAIL: Could not read {MEMORY_METRIC} {stage} the put operations."))
+    call.block_on(bytes)?.map_err(|error| {
+        report_failure(&format!(
+            "{error}\nFAIL: Could not read {MEMORY_METRIC} {stage} the put operations."
+        ))
     })
 }
 
@@ -158,7 +167,8 @@ fn print(lines: &str) -> Result<(), CliFailure> {
     write_stdout(format!("{lines}\n").as_bytes())
 }
 
-/// Prints the report of a failed check to standard output, as etcd does.
-fn fail(report: &str) -> CliFailure {
+/// Prints the report of a failed check to standard output, as etcd does, and returns the failure to
+/// exit with.
+fn report_failure(report: &str) -> CliFailure {
     print(report).err().unwrap_or(CliFailure::silent(ExitKind::Error))
 }

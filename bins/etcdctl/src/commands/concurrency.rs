@@ -1,5 +1,5 @@
-//! The `elect` and `lock` commands, which hold the leadership of an election, or a lock, until a
-//! signal arrives.
+//! The `elect` and `lock` commands. `elect` campaigns in an election or observes it, and `lock`
+//! acquires a lock. Both run until a signal arrives, unless `lock` has a command to run.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -30,11 +30,11 @@ pub(crate) fn elect(call: &CommandCall) -> Result<(), CliFailure> {
     match (call.arguments(), call.flags.bool("listen")) {
         ([name], true) => {
             let (client, printer) = (call.client()?, call.printer()?);
-            call.wait(observe(&client, name, printer))?
+            call.block_on(observe(&client, name, printer))?
         }
         ([name, value], false) => {
             let (client, printer) = (call.client()?, call.printer()?);
-            call.wait(campaign(&client, name, value, printer))?
+            call.block_on(campaign(&client, name, value, printer))?
         }
         ([_], false) => reject("no proposal argument but -l not set"),
         ([_, _], true) => reject("proposal given but -l is set"),
@@ -50,13 +50,13 @@ pub(crate) fn lock(call: &CommandCall) -> Result<(), CliFailure> {
     let ttl_s = Some(call.flags.int("ttl")).filter(|ttl| *ttl > 0).unwrap_or(DEFAULT_TTL_S);
     let (client, printer) = (call.client()?, call.printer()?);
     if command.is_empty() {
-        return call.wait(hold_lock(&client, name, ttl_s, printer))?;
+        return call.block_on(hold_lock(&client, name, ttl_s, printer))?;
     }
-    match call.wait(run_with_lock(&client, name, ttl_s, command))?? {
+    match call.block_on(run_with_lock(&client, name, ttl_s, command))?? {
         Ok(()) => Ok(()),
-        Err(ChildFailure { code, reason: why, .. }) => {
-            eprintln!("Error: {why}");
-            // Exit with the child's code. `Failure` can only represent etcd's own exit codes.
+        Err(ChildFailure { code, reason, .. }) => {
+            eprintln!("Error: {reason}");
+            // Exit with the child's code. `CliFailure` can only represent etcd's own exit codes.
             exit(code)
         }
     }
@@ -68,9 +68,9 @@ async fn observe(client: &Client, name: &[u8], printer: Printer) -> Result<(), C
     let mut leaders = client.observe(name);
     while let Some(leader) = signals.run_until_signal(leaders.next()).await {
         let leader = leader.map_err(|error| {
-            let logged = Some(error.to_string());
+            let cause = Some(error.to_string());
             CliFailure {
-                log_lines: logged,
+                log_lines: cause,
                 ..CliFailure::new(ExitKind::Error, "elect: observer lost")
             }
         })?;
@@ -145,11 +145,11 @@ async fn run_with_lock(
     let lock = signals.run_until_signal(session.lock(name)).await;
     let outcome = async {
         let lock = lock.ok_or_else(canceled)??;
-        let variables = [
+        let env_vars = [
             ("ETCD_LOCK_KEY", OsString::from_vec(lock.key().to_vec())),
             ("ETCD_LOCK_REV", lock.revision().to_string().into()),
         ];
-        let outcome = child::run(command, variables).await;
+        let outcome = child::run(command, env_vars).await;
         match lock.release().await {
             // The exit code must be the child's, so a lost lock is only a warning.
             Err(error @ Error::NotOwner { .. }) => eprintln!("Warning: {error}"),

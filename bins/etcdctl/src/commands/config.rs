@@ -7,7 +7,7 @@ use go::parse_duration;
 use proto::autopilotpb::{ConfigConsequence, ConfigResponse, ConfigSetRequest};
 use proto::message;
 
-use super::autopilot::{call_if_supported, call_rpc, show, tabulate};
+use super::autopilot::{call_if_supported, call_rpc, print_output, tabulate};
 use crate::call::CommandCall;
 use crate::commands::exact_name;
 use crate::failure::{CliFailure, ExitKind};
@@ -43,7 +43,7 @@ const YES: Flag = Flag::new(
 
 fn get(call: &CommandCall) -> Result<(), CliFailure> {
     let response = call_rpc(call, async |client| client.config_get(Default::default()).await)?;
-    print(call, &response, &text_arguments(call)?)
+    print_settings(call, &response, &text_arguments(call)?)
 }
 
 fn set(call: &CommandCall) -> Result<(), CliFailure> {
@@ -52,11 +52,12 @@ fn set(call: &CommandCall) -> Result<(), CliFailure> {
         [name, value] if !name.contains('=') => Some([(name.clone(), value.clone())].into()),
         pairs => pairs
             .iter()
-            .map(|it| it.split_once('=').map(|(name, value)| (name.into(), value.into())))
+            .map(|pair| pair.split_once('=').map(|(name, value)| (name.into(), value.into())))
             .collect(),
     };
     let values =
         values.ok_or_else(|| CliFailure::bad_arguments("config set expects <name>=<value>..."))?;
+    // If a name is repeated, the map has fewer entries than there are arguments.
     if call.arguments()[0].contains(&b'=') && values.len() < call.arguments().len() {
         return Err(CliFailure::bad_arguments(
             "a name is repeated; separate a list's values by commas",
@@ -75,7 +76,11 @@ fn unset(call: &CommandCall) -> Result<(), CliFailure> {
 fn apply_change(call: &CommandCall, request: ConfigSetRequest) -> Result<(), CliFailure> {
     let names = Vec::from_iter(request.set.keys().chain(&request.unset).cloned());
     confirm(call, &request)?;
-    print(call, &call_rpc(call, async |client| client.config_set(request).await)?, &names)?;
+    print_settings(
+        call,
+        &call_rpc(call, async |client| client.config_set(request).await)?,
+        &names,
+    )?;
     if names.iter().any(|name| name == "quota-backend-bytes")
         && !call_rpc(call, async |client| client.alarms().await)?.alarms.is_empty()
     {
@@ -94,46 +99,48 @@ fn confirm(call: &CommandCall, request: &ConfigSetRequest) -> Result<(), CliFail
         None => {
             vec![guess_consequence(
                 request,
-                &call_rpc(call, async |it| it.config_get(Default::default()).await)?,
+                &call_rpc(call, async |item| item.config_get(Default::default()).await)?,
             )]
         }
     };
-    consequences.iter().for_each(|it| eprintln!("Warning: {}", it.text));
+    consequences.iter().for_each(|item| eprintln!("Warning: {}", item.text));
     let is_accepted = if consequences.is_empty() || call.flags.bool(YES.name) {
         true
     } else if prompt::is_interactive() {
         prompt::confirm("Change the settings?")?
     } else {
-        consequences.iter().all(|it| !it.is_severe)
+        consequences.iter().all(|item| !item.is_severe)
     };
-    let why = "not confirmed, so nothing was changed; in a script, pass --yes";
-    is_accepted.then_some(()).ok_or_else(|| CliFailure::new(ExitKind::Error, why))
+    let message = "not confirmed, so nothing was changed; in a script, pass --yes";
+    is_accepted.then_some(()).ok_or_else(|| CliFailure::new(ExitKind::Error, message))
 }
 
 /// Estimates the consequence of a change for release 0.1.4, which has no preview RPC. Any change
 /// that might disable backup encryption or shorten retention counts as severe.
 fn guess_consequence(request: &ConfigSetRequest, current: &ConfigResponse) -> ConfigConsequence {
-    let may_lose = |name: &str, is_less: fn(&str, &str) -> bool| {
+    let may_weaken = |name: &str, is_weaker: fn(&str, &str) -> bool| {
         let values = current.members.iter().filter_map(|member| member.settings.get(name));
         values.filter(|old| !old.is_empty()).any(|old| match request.set.get(name) {
-            Some(new) => is_less(new, old),
-            None => request.unset.iter().any(|it| it == name),
+            Some(new) => is_weaker(new, old),
+            None => request.unset.iter().any(|unset_name| unset_name == name),
         })
     };
-    let is_severe = may_lose("backup-encrypt-to", |new, _| new.is_empty())
-        || may_lose("backup-keep-for", |new, old| {
+    let is_severe = may_weaken("backup-encrypt-to", |new, _| new.is_empty())
+        || may_weaken("backup-keep-for", |new, old| {
             parse_duration(new).ok() < parse_duration(old).ok()
         });
-    let text = "the endpoint runs an older release, which cannot say what this change destroys";
+    let text =
+        "the endpoint runs an older release, which cannot preview the effects of this change";
     message!(ConfigConsequence { text: text.to_owned(), is_severe: is_severe })
 }
 
 fn text_arguments(call: &CommandCall) -> Result<Vec<String>, CliFailure> {
-    call.arguments().iter().map(|word| exact_name(word).map(str::to_owned)).collect()
+    call.arguments().iter().map(|argument| exact_name(argument).map(str::to_owned)).collect()
 }
 
-/// Prints one row per distinct value of each setting in `names`, or of all settings if it is empty.
-fn print(
+/// Prints one row per distinct value of each setting in `names`. An empty `names` selects all
+/// settings.
+fn print_settings(
     call: &CommandCall,
     response: &ConfigResponse,
     names: &[String],
@@ -146,7 +153,7 @@ fn print(
         member
             .settings
             .iter()
-            .for_each(|it| members_by_value.entry(it).or_default().push(&member.name));
+            .for_each(|setting| members_by_value.entry(setting).or_default().push(&member.name));
     }
     let known = BTreeSet::from_iter(members_by_value.keys().map(|(name, _)| *name));
     if let Some(name) = names.iter().find(|name| !known.contains(name)) {
@@ -160,5 +167,5 @@ fn print(
         [name.clone(), value.clone(), source.to_owned(), members.join(", ")]
     });
     let (table, json) = tabulate(["NAME", "VALUE", "SOURCE", "MEMBERS"], &Vec::from_iter(rows));
-    show(call, &table, &json)
+    print_output(call, &table, &json)
 }

@@ -25,18 +25,18 @@ pub(crate) fn console(call: &CommandCall) -> Result<(), CliFailure> {
     let address: SocketAddr = address.parse().map_err(|_| {
         CliFailure::bad_arguments(format!("--listen={address} is not an IP address with a port"))
     })?;
-    let local = call.wait(LocalConsole::listen(address))??;
+    let server = call.block_on(LocalConsole::listen(address))??;
     let (client, settings) = (call.client()?, call.settings()?);
     let user = user(settings)?;
-    call.wait(async {
+    call.block_on(async {
         let source = match &settings.offline {
             Some(offline) => ConsoleSource::file(&offline.name(), client),
             None => ConsoleSource::cluster(client, settings.tls.clone(), user),
         };
         let mut signals = ShutdownSignals::new()?;
         eprintln!("Open this URL in a browser. It grants your rights until this command ends.");
-        write_stdout(format!("{}\n", local.url()).as_bytes())?;
-        let serving = local.serve(source.with_etcdctl_flags(settings.connection_flags()));
+        write_stdout(format!("{}\n", server.url()).as_bytes())?;
+        let serving = server.serve(source.with_etcdctl_flags(settings.connection_flags()));
         if settings.offline.is_some() {
             // For offline data, another thread handles signals: it removes the temporary copy of
             // the data, and exits the process.
@@ -48,13 +48,14 @@ pub(crate) fn console(call: &CommandCall) -> Result<(), CliFailure> {
     })?
 }
 
-/// Returns the user that the members will authenticate, if the credentials reveal the name.
+/// Returns the name of the user as whom the client logs in, if the credentials reveal it.
 fn user(settings: &GlobalSettings) -> Result<Option<String>, CliFailure> {
-    let pair = settings.tls.as_ref().and_then(|tls| tls.own.as_ref());
-    Ok(match (&settings.credentials, pair) {
+    // Without a password or a token, the user is the common name of the client's own certificate.
+    let key_pair = settings.tls.as_ref().and_then(|tls| tls.own.as_ref());
+    Ok(match (&settings.credentials, key_pair) {
         (Some(Credentials::User { name, .. }), _) => Some(name.clone()),
-        (None, Some(pair)) => {
-            let certificate = Expiry::of_file(&pair.certificate)?.into_iter().next();
+        (None, Some(key_pair)) => {
+            let certificate = Expiry::of_file(&key_pair.certificate)?.into_iter().next();
             certificate.map(|certificate| certificate.common_name).filter(|name| !name.is_empty())
         }
         (Some(Credentials::Token(token)), _) => user_of_jwt(token),

@@ -1,5 +1,8 @@
 //! The `token` and `cert` commands, which manage join tokens and client certificates. etcd's
 //! `etcdctl` does not have them.
+//!
+//! A join token lets a new machine join the cluster. The cluster records tokens and issued
+//! certificates in its replicated *registry*. Fields and output call a CA an "authority".
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -13,7 +16,7 @@ use proto::message;
 use serde_json::json;
 use tls::ParsedCertificate;
 
-use super::autopilot::{call_rpc, fetch_cluster, format_time, show, tabulate};
+use super::autopilot::{call_rpc, fetch_cluster, format_time, print_output, tabulate};
 use super::revocation;
 use crate::call::CommandCall;
 use crate::commands::{exact_name, text};
@@ -84,34 +87,35 @@ fn create_token(call: &CommandCall) -> Result<(), CliFailure> {
     call.exact_arguments::<0>("token create accepts no arguments")?;
     let request = message!(pb::TokenCreateRequest { life_seconds: lifetime_seconds(call) });
     let token = call_rpc(call, async |client| client.token_create(request).await)?.token;
-    show(call, &token, &json!({ "token": token }))
+    print_output(call, &token, &json!({ "token": token }))
 }
 
 fn list_tokens(call: &CommandCall) -> Result<(), CliFailure> {
     call.exact_arguments::<0>("token list accepts no arguments")?;
-    let tokens = fetch_cluster(call)?.0.tokens.into_iter().filter(|token| is_future(token.expires));
+    let tokens =
+        fetch_cluster(call)?.0.tokens.into_iter().filter(|token| is_in_future(token.expires));
     let rows =
         Vec::from_iter(tokens.map(|token| [token.id().to_owned(), format_time(token.expires)]));
     let (table, json) = tabulate(["ID", "EXPIRES"], &rows);
-    show(call, &table, &json)
+    print_output(call, &table, &json)
 }
 
 fn revoke_token(call: &CommandCall) -> Result<(), CliFailure> {
     let [id_or_token] = call.exact_arguments("token revoke expects one argument <id | token>")?;
     let hash = text(id_or_token)
         .parse::<pki::JoinToken>()
-        .map_or_else(|_| text(id_or_token).into(), |it| pki::hash(it.secret));
+        .map_or_else(|_| text(id_or_token).into(), |token| pki::hash(token.secret));
     let id = message!(pb::Token { hash: hash }).id().to_owned();
     call_rpc(call, async |client| {
         client.token_revoke(message!(RevokeRequest { name: id.clone() })).await
     })?;
-    show(call, &format!("Token {id} revoked"), &json!({ "revoked": 1 }))
+    print_output(call, &format!("Token {id} revoked"), &json!({ "revoked": 1 }))
 }
 
 fn issue(call: &CommandCall) -> Result<(), CliFailure> {
     let [user] = call.exact_arguments("cert issue expects one argument <user>")?;
     let (user, flags) = (exact_name(user)?, &call.flags);
-    let paths = paths(call, user);
+    let paths = file_paths(call, user);
     let (request, key) = build_request(call, user, &paths)?;
     let issued = call_rpc(call, async |client| {
         // Check that the roles exist before issuing anything.
@@ -125,15 +129,17 @@ fn issue(call: &CommandCall) -> Result<(), CliFailure> {
         }
         retry_at_voter(&client, async |voter| voter.cert_issue(request.clone()).await).await
     })?;
+    // The PEM is empty if a renewal is not due yet.
     let (record, is_new) =
         (issued.certificate.clone().unwrap_or_default(), !issued.certificate_pem.is_empty());
-    let written = write_files(&paths, &issued, Some(&key).filter(|_| !request.is_renewal));
+    let write_result = write_files(&paths, &issued, Some(&key).filter(|_| !request.is_renewal));
     // Do not leave a valid certificate behind if its files could not be written.
-    if written.is_err() && is_new {
+    if write_result.is_err() && is_new {
         let request = message!(RevokeRequest { name: record.serial.clone() });
         call_rpc(call, async |client| client.cert_revoke(request).await)?;
     }
-    let has_changed = written?;
+    let has_changed = write_result?;
+    // Tell the cluster that the renewed certificate has been written. This request issues nothing.
     if record.is_unconfirmed {
         let request = message!(pb::CertIssueRequest { confirms: record.serial.clone() });
         call_rpc(call, async |client| client.cert_issue(request).await)?;
@@ -150,8 +156,12 @@ fn issue(call: &CommandCall) -> Result<(), CliFailure> {
         eprintln!("Warning: the user has no role yet; see `etcdctl user grant-role`");
     }
     let [ca_file, key, certificate] = paths.map(|path| path.display().to_string());
+    // `ca_expires` is set only if the CA expires before the certificate.
     if issued.ca_expires > 0 {
-        eprintln!("Warning: its CA expires first; replace that with `etcdctl ca start`");
+        eprintln!(
+            "Warning: \
+                 the CA expires before this certificate; replace the CA with `etcdctl ca start`"
+        );
     }
     let expires = if issued.ca_expires > 0 { issued.ca_expires } else { record.expires };
     let (serial, expires) = (record.serial, format_time(expires));
@@ -164,7 +174,7 @@ fn issue(call: &CommandCall) -> Result<(), CliFailure> {
         "serial": serial, "expires": expires, "cacert": ca_file, "cert": certificate, "key": key,
         "changed": has_changed,
     });
-    show(call, &simple, &json)
+    print_output(call, &simple, &json)
 }
 
 /// Builds the request, and returns it with the private key. A renewal reuses the existing key, so
@@ -186,24 +196,26 @@ fn build_request(
         is_anonymous: flags.bool("no-common-name"),
         is_renewal: flags.bool("renew")
     });
-    if request.is_anonymous && ["kubeadm", "prefix", "role"].iter().any(|it| flags.is_set(it)) {
+    if request.is_anonymous && ["kubeadm", "prefix", "role"].iter().any(|item| flags.is_set(item)) {
         return Err(CliFailure::bad_arguments(
             "a certificate with --no-common-name has no permissions",
         ));
     }
+    // Send the existing certificate, if any, so that the cluster knows which one is replaced.
     let chain = ParsedCertificate::from_file(certificate);
     request.former_pem = bundle::encode(chain.iter().flatten());
     let old_cert = chain.map(|mut chain| chain.swap_remove(0));
-    // Different user names can map to the same file name.
-    let owner = old_cert.as_ref().map(|it| it.names().common_name).unwrap_or_default();
+    // Different user names can map to the same file name, so do not overwrite the certificate of
+    // another user.
+    let owner = old_cert.as_ref().map(|item| item.names().common_name).unwrap_or_default();
     if !["", user].contains(&&*owner) && !flags.bool("kubeadm") {
-        let why = format!("{} belongs to the user {owner:?}", certificate.display());
-        return Err(CliFailure::bad_arguments(format!("{why}; choose another --dir")));
+        let reason = format!("{} belongs to the user {owner:?}", certificate.display());
+        return Err(CliFailure::bad_arguments(format!("{reason}; choose another --dir")));
     }
 
     let key = if request.is_renewal {
-        let old_cert = old_cert.map_err(|why| {
-            CliFailure::bad_arguments(format!("there is nothing to renew: {why}; check --dir"))
+        let old_cert = old_cert.map_err(|reason| {
+            CliFailure::bad_arguments(format!("there is nothing to renew: {reason}; check --dir"))
         })?;
         request.is_anonymous = old_cert.names().common_name.is_empty();
         if !flags.is_set(LIFETIME.name) {
@@ -224,16 +236,18 @@ fn build_request(
 }
 
 /// Returns the paths of the CA bundle, the private key and the certificate.
-fn paths(call: &CommandCall, user: &str) -> [PathBuf; 3] {
+fn file_paths(call: &CommandCall, user: &str) -> [PathBuf; 3] {
     let (ca_file, stem) = match call.flags.bool("kubeadm") {
         true => ("etcd/ca.crt", "apiserver-etcd-client".to_owned()),
         // The `client-` prefix keeps a user named `ca` from overwriting the CA's files.
-        false => {
-            ("ca.crt", format!("client-{}", user.replace(|it: char| !it.is_alphanumeric(), "-")))
-        }
+        false => (
+            "ca.crt",
+            format!("client-{}", user.replace(|character: char| !character.is_alphanumeric(), "-")),
+        ),
     };
     let directory = Path::new(call.flags.string("dir"));
-    [ca_file.to_owned(), format!("{stem}.key"), format!("{stem}.crt")].map(|it| directory.join(it))
+    [ca_file.to_owned(), format!("{stem}.key"), format!("{stem}.crt")]
+        .map(|character| directory.join(character))
 }
 
 /// Writes the CA bundle, the key and the certificate, and returns whether any file changed.
@@ -244,39 +258,39 @@ fn write_files(
     key: Option<&pki::PrivateKey>,
 ) -> Result<bool, CliFailure> {
     let chain = bundle::parse(&issued.certificate_pem);
-    if key.is_none() && chain.iter().any(|it| it.validity()[0] > SystemTime::now()) {
+    if key.is_none() && chain.iter().any(|cert| cert.validity()[0] > SystemTime::now()) {
         return Err(CliFailure::bad_arguments(
             "the renewed certificate is not valid yet; check the clocks",
         ));
     }
-    let existing = if ca_file.exists() { pki::read(ca_file)? } else { String::new() };
-    let known = bundle::parse(&[&*issued.authority_pem, &issued.retired_pem].concat());
-    let (known_cas, foreign_cas): (Vec<_>, Vec<_>) = bundle::parse(&existing)
+    let existing_pem = if ca_file.exists() { pki::read(ca_file)? } else { String::new() };
+    let cluster_cas = bundle::parse(&[&*issued.authority_pem, &issued.retired_pem].concat());
+    let (known_cas, foreign_cas): (Vec<_>, Vec<_>) = bundle::parse(&existing_pem)
         .into_iter()
-        .partition(|ca| known.iter().any(|it| it.public_key() == ca.public_key()));
-    // Two clusters can share a root CA, so a matching issuer does not prove that the files belong
-    // to this cluster.
-    let is_issuer = |ca: &ParsedCertificate| {
-        known.iter().any(|it| it.public_key() != ca.public_key() && it.is_signed_by(ca))
+        .partition(|ca| cluster_cas.iter().any(|cert| cert.public_key() == ca.public_key()));
+    // Two clusters can share a root CA. If the file has foreign CAs, and its only known CAs are
+    // parents of this cluster's CAs, then it belongs to another cluster.
+    let is_parent_ca = |ca: &ParsedCertificate| {
+        cluster_cas.iter().any(|cert| cert.public_key() != ca.public_key() && cert.is_signed_by(ca))
     };
-    if !existing.is_empty()
-        && (known_cas.is_empty() || !foreign_cas.is_empty() && known_cas.iter().all(is_issuer))
+    if !existing_pem.is_empty()
+        && (known_cas.is_empty() || !foreign_cas.is_empty() && known_cas.iter().all(is_parent_ca))
     {
-        let why = format!("{} has another authority; choose another --dir", ca_file.display());
-        return Err(CliFailure::bad_arguments(why));
+        let message = format!("{} has another authority; choose another --dir", ca_file.display());
+        return Err(CliFailure::bad_arguments(message));
     }
     ca_file.parent().map_or(Ok(()), pki::make_directory)?;
-    let trusted = bundle::update(
-        &bundle::without_chains(&existing, &issued.retired_pem),
+    let updated_pem = bundle::update(
+        &bundle::without_chains(&existing_pem, &issued.retired_pem),
         &issued.authority_pem,
         "",
     );
-    // In a machine's own directory (from `etcdd init` or `join`), the CA bundle controls who can
-    // log in. The member maintains that file, so leave it alone.
+    // In a directory that `etcdd init` or `etcdd join` created, the CA bundle controls who can log
+    // in to the member. The member maintains that file, so leave it alone.
     let is_machine_dir =
-        ca_file.with_file_name(pki::MachineDir::CONFIGURATION).exists() && !existing.is_empty();
+        ca_file.with_file_name(pki::MachineDir::CONFIGURATION).exists() && !existing_pem.is_empty();
     let files = [
-        (ca_file, Some(trusted).filter(|text| *text != existing && !is_machine_dir)),
+        (ca_file, Some(updated_pem).filter(|text| *text != existing_pem && !is_machine_dir)),
         (key_file, key.map(pki::PrivateKey::to_pem)),
         (certificate, Some(issued.certificate_pem.clone()).filter(|text| !text.is_empty())),
     ];
@@ -286,8 +300,8 @@ fn write_files(
     Ok(files.iter().any(|(_, text)| text.is_some()))
 }
 
-/// Calls `rpc`, and retries at the voters if the endpoint is a read replica, which cannot sign
-/// certificates.
+/// Calls `rpc`. If the endpoint is a read replica (a learner), which cannot sign certificates,
+/// calls `rpc` again with a client for the voters.
 pub(super) async fn retry_at_voter<T>(
     client: &Client,
     rpc: impl AsyncFn(&Client) -> Result<T, Error>,
@@ -295,7 +309,8 @@ pub(super) async fn retry_at_voter<T>(
     match rpc(client).await {
         Err(Error::Refused { code: Code::FailedPrecondition, .. }) => {
             let members = client.members(Consistency::Linearizable).await?.members.into_iter();
-            let urls = members.filter(|it| !it.is_learner).flat_map(|voter| voter.client_urls);
+            let urls =
+                members.filter(|member| !member.is_learner).flat_map(|voter| voter.client_urls);
             rpc(&client.separate(urls.collect())?).await
         }
         outcome => outcome,
@@ -317,7 +332,8 @@ async fn grant_roles(
     roles.extend(call.flags.bool("kubeadm").then(|| "root".to_owned()));
     let prefixes = call.flags.strings("prefix");
     if prefixes.len() > 1 {
-        // A comma separates prefixes, which can grant more than was meant.
+        // The flag is split at commas. Show the result, because a single prefix that contains a
+        // comma would grant more than the user intended.
         eprintln!("Granting each of these prefixes: {prefixes:?}");
     }
     for prefix in prefixes {
@@ -329,10 +345,15 @@ async fn grant_roles(
     Ok(client.user(user).await?.roles)
 }
 
-/// Finds or creates a role for this user that grants read and write access to exactly `prefix`. An
-/// existing role is never modified, because an operator may have edited it or granted it to others.
+/// Finds or creates a role for this user that grants read and write access to exactly `prefix`, and
+/// returns its name. An existing role is never modified, because an operator may have edited it or
+/// granted it to others.
+///
+/// The names tried are `prefix:<prefix>`, `prefix:<prefix>:<user>`, `prefix:<prefix>:<user>:2`, and
+/// so on.
 async fn ensure_prefix_role(client: &Client, user: &str, prefix: &str) -> Result<String, Error> {
-    let (granted, end) = (client.user(user).await?.roles, client::prefix_end(prefix.as_bytes()));
+    let (user_roles, range_end) =
+        (client.user(user).await?.roles, client::prefix_end(prefix.as_bytes()));
     let mut role = format!("prefix:{prefix}");
     for attempt in 1_u64.. {
         match client.role_add(&role).await {
@@ -344,19 +365,20 @@ async fn ensure_prefix_role(client: &Client, user: &str, prefix: &str) -> Result
             Err(error) if error.reason() != Reason::RoleAlreadyExists => return Err(error),
             // The plain name `prefix:<prefix>` belongs to the first user who was granted the
             // prefix.
-            Err(_) if attempt == 1 && !granted.contains(&role) => {}
+            Err(_) if attempt == 1 && !user_roles.contains(&role) => {}
             Err(_) => match &client.role(&role).await?.perm[..] {
-                [it] if it.perm_type() == Access::Readwrite
-                    && it.key == prefix
-                    && it.range_end == end =>
+                [permission]
+                    if permission.perm_type() == Access::Readwrite
+                        && permission.key == prefix
+                        && permission.range_end == range_end =>
                 {
                     break;
                 }
                 _ => {}
             },
         }
-        let number = if attempt == 1 { String::new() } else { format!(":{attempt}") };
-        role = format!("prefix:{prefix}:{user}{number}");
+        let suffix = if attempt == 1 { String::new() } else { format!(":{attempt}") };
+        role = format!("prefix:{prefix}:{user}{suffix}");
     }
     Ok(role)
 }
@@ -365,21 +387,21 @@ fn list_certificates(call: &CommandCall) -> Result<(), CliFailure> {
     call.exact_arguments::<0>("cert list accepts no arguments")?;
     let status = call_rpc(call, async |client| client.autopilot_status(Default::default()).await)?;
     let registry = status.registry.unwrap_or_default();
-    let in_use = BTreeSet::from_iter(registry.certificates_in_use().map(|it| &it.serial));
-    let row = |it: &pb::Certificate| {
-        let expires = status.ca_expiries.get(&it.serial).copied().unwrap_or(it.expires);
-        let state = match (is_future(expires), in_use.contains(&it.serial)) {
+    let in_use = BTreeSet::from_iter(registry.certificates_in_use().map(|cert| &cert.serial));
+    let row = |cert: &pb::Certificate| {
+        let expires = status.ca_expiries.get(&cert.serial).copied().unwrap_or(cert.expires);
+        let state = match (is_in_future(expires), in_use.contains(&cert.serial)) {
             (false, _) if !call.flags.bool("all") => return None,
-            _ if it.is_revoked => "revoked",
+            _ if cert.is_revoked => "revoked",
             (_, false) if call.flags.bool("all") => "replaced",
             (false, _) => "expired",
             (true, _) => "valid",
         };
-        Some([it.serial.clone(), it.user.clone(), format_time(expires), state.to_owned()])
+        Some([cert.serial.clone(), cert.user.clone(), format_time(expires), state.to_owned()])
     };
     let rows = Vec::from_iter(registry.certificates.iter().filter_map(row));
     let (table, json) = tabulate(["SERIAL", "USER", "EXPIRES", "STATE"], &rows);
-    show(call, &table, &json)
+    print_output(call, &table, &json)
 }
 
 fn lifetime_seconds(call: &CommandCall) -> i64 {
@@ -390,6 +412,6 @@ fn seconds(duration: Duration) -> i64 {
     duration.as_secs().try_into().unwrap_or(i64::MAX)
 }
 
-fn is_future(seconds: i64) -> bool {
+fn is_in_future(seconds: i64) -> bool {
     seconds > Timestamp::now().as_second()
 }

@@ -25,7 +25,7 @@ pub(crate) static FLAGS: [Flag; 4] = [
 
 /// The command's entry point, or a stub that fails if the feature is not compiled in.
 pub(crate) const RUN: Run =
-    if DOCTOR.is_enabled { run } else { |_: &CommandCall| Err(DOCTOR.missing()) };
+    if DOCTOR.is_enabled { run } else { |_: &CommandCall| Err(DOCTOR.missing_error()) };
 
 fn run(call: &CommandCall) -> Result<(), CliFailure> {
     call.exact_arguments::<0>("doctor accepts no arguments")?;
@@ -44,7 +44,7 @@ fn run(call: &CommandCall) -> Result<(), CliFailure> {
     if settings.is_command_timeout_set {
         access = access.with_timeout(settings.command_timeout);
     }
-    let report = call.wait(doctor::examine(&access, &options))?;
+    let report = call.block_on(doctor::examine(&access, &options))?;
     let mut report = report.map_err(|error| member_list_failure(&error))?;
     report.findings.retain(|finding| !ignored.contains(&finding.id));
     let text =
@@ -53,8 +53,9 @@ fn run(call: &CommandCall) -> Result<(), CliFailure> {
     if report.needs_action() {
         return Err(CliFailure::silent(ExitKind::Error));
     }
-    // An empty report means nothing unless at least one member returned its status.
-    let mut members = report.survey.iter().flat_map(|survey| &survey.members);
+    // A report without findings proves health only if at least one member returned its status.
+    // `sample` has the state of each member.
+    let mut members = report.survey.iter().flat_map(|sample| &sample.members);
     match members.any(|member| member.status.is_some()) {
         true => Ok(()),
         false => Err(CliFailure::new(ExitKind::BadConnection, "no member could be examined")),
@@ -62,13 +63,13 @@ fn run(call: &CommandCall) -> Result<(), CliFailure> {
 }
 
 fn member_list_failure(error: &Error) -> CliFailure {
-    let why = match error.reason() {
+    let reason = match error.reason() {
         Reason::NotSupportedForLearner => {
             "a learner does not list them; add a voter to --endpoints".to_owned()
         }
         _ => doctor::describe_error(error),
     };
-    CliFailure::new(ExitKind::BadConnection, format!("the members cannot be listed: {why}"))
+    CliFailure::new(ExitKind::BadConnection, format!("the members cannot be listed: {reason}"))
 }
 
 fn options(call: &CommandCall) -> Result<DoctorOptions, CliFailure> {
@@ -101,13 +102,14 @@ fn ignored_checks(call: &CommandCall) -> Result<Vec<Check>, CliFailure> {
     call.flags.strings("ignore").iter().map(check).collect()
 }
 
+/// Reads the facts that `doctor` checks about the backups in the directory or bucket of `--backup`.
 fn inspect_backups(call: &CommandCall) -> Result<BackupTargetInfo, CliFailure> {
     if !BACKUP.is_enabled {
-        return Err(BACKUP.missing());
+        return Err(BACKUP.missing_error());
     }
     let target = call.flags.string("backup");
     let store = store(call, target.as_bytes())?;
-    let mut backups = match call.wait(backup::newest_complete(&store))? {
+    let mut backups = match call.block_on(backup::newest_complete(&store))? {
         Ok(newest) => BackupTargetInfo::new(target.to_owned(), Ok(newest.time.into()))
             .with_cluster_id(newest.cluster_id())
             .with_timeline(newest.timeline()),
@@ -115,7 +117,7 @@ fn inspect_backups(call: &CommandCall) -> Result<BackupTargetInfo, CliFailure> {
             BackupTargetInfo::new(target.to_owned(), Err(tools::QueryError::other(error)))
         }
     };
-    let overview = call.wait(backup::overview(&store))?.map_err(|error| error.to_string());
+    let overview = call.block_on(backup::overview(&store))?.map_err(|error| error.to_string());
     let newest = overview.iter().flat_map(backup::StoreOverview::newest);
     backups.revision = newest.clone().map(|newest| newest.revision).fold(0, i64::max);
     let encryption = newest.flat_map(|newest| backup::encryption_flags(newest.recipients()));
@@ -142,12 +144,14 @@ fn as_text(report: &DoctorReport) -> String {
     }
     lines.extend(report.facts.iter().cloned());
     lines.extend(report.unchecked.iter().map(|unchecked| format!("not checked: {unchecked}")));
-    let count = |severity| report.findings.iter().filter(|one| one.severity == severity).count();
+    let count =
+        |severity| report.findings.iter().filter(|entry| entry.severity == severity).count();
     let [critical, warning, info] =
         [Severity::Critical, Severity::Warning, Severity::Info].map(count);
-    let verdict = if report.needs_action() { "action needed" } else { "no action needed" };
+    let conclusion = if report.needs_action() { "action needed" } else { "no action needed" };
     let plural = if warning == 1 { "" } else { "s" };
-    lines.push(format!("{verdict}: {critical} critical, {warning} warning{plural}, {info} info"));
+    lines
+        .push(format!("{conclusion}: {critical} critical, {warning} warning{plural}, {info} info"));
     // Names and errors come from the members, so replace control characters before printing them.
     let lines: Vec<String> =
         lines.iter().map(|line| line.replace(char::is_control, "\u{fffd}")).collect();

@@ -8,24 +8,24 @@ use crate::failure::CliFailure;
 use crate::print::Printable;
 
 pub(crate) fn validate(call: &CommandCall) -> Result<(), CliFailure> {
-    send(call, DowngradeAction::Validate, target(call)?)
+    send(call, DowngradeAction::Validate, target_version(call)?)
 }
 
 pub(crate) fn enable(call: &CommandCall) -> Result<(), CliFailure> {
-    send(call, DowngradeAction::Enable, target(call)?)
+    send(call, DowngradeAction::Enable, target_version(call)?)
 }
 
 pub(crate) fn cancel(call: &CommandCall) -> Result<(), CliFailure> {
     send(call, DowngradeAction::Cancel, String::new())
 }
 
-fn target(call: &CommandCall) -> Result<String, CliFailure> {
+fn target_version(call: &CommandCall) -> Result<String, CliFailure> {
     match call.arguments() {
         [] => Err(CliFailure::bad_arguments("TARGET_VERSION not provided")),
-        [target] if target.is_empty() => {
+        [target_version] if target_version.is_empty() => {
             Err(CliFailure::bad_arguments("target version not provided"))
         }
-        [target] => Ok(text(target).into_owned()),
+        [target_version] => Ok(text(target_version).into_owned()),
         _ => Err(CliFailure::bad_arguments("too many arguments")),
     }
 }

@@ -54,8 +54,8 @@ pub(crate) fn status(call: &CommandCall) -> Result<(), CliFailure> {
         }
     }
     call.show(Printable::Statuses(&statuses))?;
-    // By default, show releases only with tables. Scripts parse the other formats, often with
-    // standard error merged in.
+    // By default, show the etcdd releases only in the `table` format. Scripts parse the other
+    // formats, often with standard error merged in.
     if call.flags.bool("release") || call.settings()?.format == OutputFormat::Table {
         let endpoints: Vec<&str> = statuses.iter().map(|(endpoint, _)| endpoint.as_str()).collect();
         show_releases(call, &endpoints)?;
@@ -69,13 +69,13 @@ fn show_releases(call: &CommandCall, endpoints: &[&str]) -> Result<(), CliFailur
     let settings = call.settings()?;
     let fetch_release =
         |endpoint| probe::release(endpoint, settings.tls.as_ref(), settings.dial_timeout);
-    let releases = call.wait(join_all(endpoints.iter().copied().map(fetch_release)))?;
+    let releases = call.block_on(join_all(endpoints.iter().copied().map(fetch_release)))?;
     for (endpoint, release) in endpoints.iter().zip(releases) {
         match release {
             Ok(Some(release)) => eprintln!("{endpoint} runs etcdd {release}"),
             _ if !call.flags.bool("release") => {}
             Ok(None) => eprintln!("{endpoint} runs etcd, or etcdd 0.1.2 or earlier"),
-            Err(why) => eprintln!("{endpoint} runs an unknown release: {why}"),
+            Err(error) => eprintln!("{endpoint} runs an unknown release: {error}"),
         }
     }
     Ok(())
@@ -86,12 +86,12 @@ pub(crate) fn hashkv(call: &CommandCall) -> Result<(), CliFailure> {
     let mut failure = None;
     for endpoint in endpoints(call)? {
         let (client, revision) = (call.client_at(&endpoint)?, call.flags.int("rev"));
-        let hashed = if call.flags.bool("cached") {
+        let result = if call.flags.bool("cached") {
             call.try_request(client.cached_hash(revision))
         } else {
             call.try_request(client.hash_kv(revision))
         };
-        match hashed? {
+        match result? {
             Ok(hash) => hashes.push((endpoint, hash)),
             Err(error) => {
                 eprintln!("Failed to get the hash of endpoint {endpoint} ({error})");
@@ -122,9 +122,9 @@ pub(crate) fn health(call: &CommandCall) -> Result<(), CliFailure> {
             EndpointHealth { endpoint, took: started.elapsed(), error }
         });
     }
-    let healths: Vec<EndpointHealth> = call.wait(checks.collect())?;
-    call.show(Printable::EndpointHealth(&healths))?;
-    if healths.iter().any(|health| health.error.is_some()) {
+    let results: Vec<EndpointHealth> = call.block_on(checks.collect())?;
+    call.show(Printable::EndpointHealth(&results))?;
+    if results.iter().any(|health| health.error.is_some()) {
         return Err(CliFailure::new(ExitKind::Error, "unhealthy cluster"));
     }
     Ok(())
@@ -142,8 +142,8 @@ async fn check_health(client: &Client) -> Result<(), String> {
     if alarms.is_empty() {
         return Ok(());
     }
-    let words = alarms.iter().map(|alarm| format!("{} ", alarm_name(alarm.alarm)));
-    Err(format!("Active Alarm(s): {}", words.collect::<String>()))
+    let names = alarms.iter().map(|alarm| format!("{} ", alarm_name(alarm.alarm)));
+    Err(format!("Active Alarm(s): {}", names.collect::<String>()))
 }
 
 /// Returns `--endpoints`, or the client URLs of all members if `--cluster` is set.
@@ -153,8 +153,8 @@ pub(crate) fn endpoints(call: &CommandCall) -> Result<Vec<String>, CliFailure> {
     }
     let members = call.try_request(call.client()?.members(Consistency::Linearizable))?;
     let members = members.map_err(|error| {
-        let what = "failed to fetch endpoints from etcd cluster member list";
-        CliFailure::new(ExitKind::Error, format!("{what}: {error}"))
+        let context = "failed to fetch endpoints from etcd cluster member list";
+        CliFailure::new(ExitKind::Error, format!("{context}: {error}"))
     })?;
     Ok(members.members.into_iter().flat_map(|member| member.client_urls).collect())
 }

@@ -1,5 +1,5 @@
-//! The commands that inspect and copy keys, and their shared helpers. etcd's `etcdctl` does not
-//! have these commands.
+//! The `diff`, `du`, `export`, `history`, `import`, `rollback`, `top` and `tree` commands, which
+//! inspect and copy keys, and their shared helpers. etcd's `etcdctl` does not have these commands.
 
 pub(crate) mod diff;
 pub(crate) mod export;
@@ -33,7 +33,7 @@ pub(crate) const fn if_inspect(run: CommandFn<CommandCall>) -> CommandFn<Command
     if features::INSPECT.is_enabled {
         run
     } else {
-        |_: &CommandCall| Err(features::INSPECT.missing())
+        |_: &CommandCall| Err(features::INSPECT.missing_error())
     }
 }
 
@@ -75,8 +75,8 @@ fn limit(call: &CommandCall, flag: &str) -> Result<usize, CliFailure> {
     int_flag(call, flag, 0..=i64::MAX).map(|limit| if limit == 0 { usize::MAX } else { limit })
 }
 
-/// Opens a view of the cluster or offline source at `time`, or else at `revision`. Revision 0 means
-/// the current one.
+/// Opens a consistent view of the cluster, or of offline data such as a snapshot file. The view is
+/// at `time` if that is set, and otherwise at `revision`, where 0 means the current one.
 fn open_view(
     call: &CommandCall,
     prefix: &Bytes,
@@ -92,20 +92,23 @@ fn read<T>(
     call: &CommandCall,
     work: impl Future<Output = Result<T, KeyReadError>>,
 ) -> Result<T, CliFailure> {
-    call.wait(work)?.map_err(read_failure)
+    call.block_on(work)?.map_err(read_failure)
 }
 
 fn read_failure(error: KeyReadError) -> CliFailure {
-    let logged = match &error {
+    let cause = match &error {
         KeyReadError::Lease(source) | KeyReadError::Range { source, .. } => timeout_cause(source),
         _ => None,
     };
-    CliFailure { log_lines: logged, ..CliFailure::from(error) }
+    CliFailure { log_lines: cause, ..CliFailure::from(error) }
 }
 
 /// Prefixes the message of `failure` with `context`.
 fn with_context(context: &str, failure: CliFailure) -> CliFailure {
-    CliFailure { message: failure.message.map(|why| format!("{context}: {why}")), ..failure }
+    CliFailure {
+        message: failure.message.map(|message| format!("{context}: {message}")),
+        ..failure
+    }
 }
 
 /// Tells the user that each Kubernetes object is written in its own revision, and warns about
@@ -113,13 +116,13 @@ fn with_context(context: &str, failure: CliFailure) -> CliFailure {
 fn warn_about_objects(
     call: &CommandCall,
     client: &client::Client,
-    objects: u64,
-    keys: &tools::inspect::EncryptionKeys,
+    object_count: u64,
+    encryption_keys: &tools::inspect::EncryptionKeys,
 ) -> Result<(), CliFailure> {
-    if objects > 0 {
-        eprintln!("Kubernetes objects: {objects}; each gets a revision of its own");
+    if object_count > 0 {
+        eprintln!("Kubernetes objects: {object_count}; each gets a revision of its own");
     }
-    for warning in call.wait(keys.warnings(client))? {
+    for warning in call.block_on(encryption_keys.warnings(client))? {
         eprintln!("Warning: {warning}");
     }
     Ok(())

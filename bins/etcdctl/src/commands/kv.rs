@@ -104,9 +104,9 @@ pub(crate) fn get(call: &CommandCall) -> Result<(), CliFailure> {
     } else {
         call.request(client.get(get))?
     };
-    let show =
+    let output =
         if flags.bool("print-value-only") { RangeOutput::Values } else { RangeOutput::Pairs };
-    call.show(Printable::Get(&response, show))
+    call.show(Printable::Get(&response, output))
 }
 
 pub(crate) fn put(call: &CommandCall) -> Result<(), CliFailure> {
@@ -172,12 +172,12 @@ pub(crate) fn parse_get(flags: &ParsedArgs) -> Result<Get, CliFailure> {
     if flags.bool("count-only") {
         get = get.count_only();
     }
-    let bounds = |what: &str| {
-        let name = what.to_ascii_lowercase();
+    let bounds = |field: &str| {
+        let name = field.to_ascii_lowercase();
         let (min, max) =
             (flags.int(&format!("min-{name}-rev")), flags.int(&format!("max-{name}-rev")));
         if max > 0 && min > max {
-            let message = format!("getMin{what}Rev(={min}) > getMax{what}Rev(={max})");
+            let message = format!("getMin{field}Rev(={min}) > getMax{field}Rev(={max})");
             return Err(CliFailure::bad_feature(message));
         }
         Ok((min, max))

@@ -37,7 +37,7 @@ pub(crate) fn revoke(call: &CommandCall) -> Result<(), CliFailure> {
 pub(crate) fn timetolive(call: &CommandCall) -> Result<(), CliFailure> {
     let [id] = call.exact_arguments("lease timetolive command needs lease ID as argument")?;
     let id = lease_id(id)?;
-    // etcd's `etcdctl` ignores `--command-timeout` here too.
+    // As in etcd's `etcdctl`, this command ignores `--command-timeout`.
     let client = call.client()?.with_timeout(None);
     let (response, keys) = if call.flags.bool("keys") {
         (call.try_request(client.time_to_live_with_keys(id))?, AttachedKeys::Requested)
@@ -61,7 +61,7 @@ pub(crate) fn keep_alive(call: &CommandCall) -> Result<(), CliFailure> {
         let response = call.try_request(client.keep_alive_once(id))?.map_err(bad_connection)?;
         return call.show(Printable::KeepAlive(&response));
     }
-    let mut keeper = match call.wait(client.with_timeout(None).keep_alive(id))? {
+    let mut keeper = match call.block_on(client.with_timeout(None).keep_alive(id))? {
         Ok(keeper) => keeper,
         Err(error) if error.reason() == Reason::LeaseNotFound => return report_expired(call, id),
         Err(error) => return Err(bad_connection(error)),
@@ -71,9 +71,10 @@ pub(crate) fn keep_alive(call: &CommandCall) -> Result<(), CliFailure> {
         match renewal {
             Ok(response) => call.show(Printable::KeepAlive(&response))?,
             Err(Lost::Refused(error)) => return Err(bad_connection(error)),
+            // The lease is gone, or no member has renewed it within its TTL.
             Err(Lost::Ended | Lost::Unanswered) => return report_expired(call, id),
         }
-        renewal = call.wait(keeper.renewed())?;
+        renewal = call.block_on(keeper.renewed())?;
     }
 }
 
@@ -91,6 +92,7 @@ fn lease_id(argument: &[u8]) -> Result<i64, CliFailure> {
     })
 }
 
+/// Converts an error into a failure with the exit code of a failed connection.
 pub(crate) fn bad_connection(error: client::Error) -> CliFailure {
     CliFailure::new(ExitKind::BadConnection, error.to_string())
 }

@@ -70,12 +70,12 @@ fn set_quota(call: &CommandCall) -> Result<(), CliFailure> {
     if bytes.or(keys).is_none() {
         return Err(CliFailure::bad_arguments("quota set needs --bytes or --keys"));
     }
-    let before = limits_before(call, [bytes, keys])?.quotas;
+    let previous = previous_limits(call, [bytes, keys])?.quotas;
     let mut list =
-        send(call, &LimitChange::SetQuota(PrefixQuota::new(prefix.clone(), bytes, keys)))?;
-    if let Some(before) = before.iter().find(|quota| quota.prefix == prefix) {
-        warn_if_removed("bytes", before.bytes_max, bytes);
-        warn_if_removed("keys", before.keys_max, keys);
+        send_change(call, &LimitChange::SetQuota(PrefixQuota::new(prefix.clone(), bytes, keys)))?;
+    if let Some(previous) = previous.iter().find(|quota| quota.prefix == prefix) {
+        warn_if_removed("bytes", previous.bytes_max, bytes);
+        warn_if_removed("keys", previous.keys_max, keys);
     }
     list.quotas.retain(|quota| quota.prefix == prefix);
     show_quotas(call, list)
@@ -88,7 +88,7 @@ fn list_quotas(call: &CommandCall) -> Result<(), CliFailure> {
 
 fn delete_quota(call: &CommandCall) -> Result<(), CliFailure> {
     let prefix = prefix(call, "delete")?;
-    send(call, &LimitChange::DeleteQuota(prefix.clone()))?;
+    send_change(call, &LimitChange::DeleteQuota(prefix.clone()))?;
     show_deleted(call, "Quota", "prefix", &prefix)
 }
 
@@ -101,11 +101,12 @@ fn set_limit(call: &CommandCall) -> Result<(), CliFailure> {
             "limit set needs --requests-per-second or --watchers",
         ));
     }
-    let before = limits_before(call, [rate, watchers])?.users;
-    let mut list = send(call, &LimitChange::SetUserLimit(UserLimit::new(user, rate, watchers)))?;
-    if let Some(before) = before.iter().find(|limit| limit.user == user) {
-        warn_if_removed("requests-per-second", before.requests_per_second, rate);
-        warn_if_removed("watchers", before.watchers_max, watchers);
+    let previous = previous_limits(call, [rate, watchers])?.users;
+    let mut list =
+        send_change(call, &LimitChange::SetUserLimit(UserLimit::new(user, rate, watchers)))?;
+    if let Some(previous) = previous.iter().find(|limit| limit.user == user) {
+        warn_if_removed("requests-per-second", previous.requests_per_second, rate);
+        warn_if_removed("watchers", previous.watchers_max, watchers);
     }
     list.users.retain(|limit| limit.user == user);
     show_limits(call, list)
@@ -118,12 +119,13 @@ fn list_limits(call: &CommandCall) -> Result<(), CliFailure> {
 
 fn delete_limit(call: &CommandCall) -> Result<(), CliFailure> {
     let user = user(call, "delete")?;
-    send(call, &LimitChange::DeleteUserLimit(user.to_owned()))?;
+    send_change(call, &LimitChange::DeleteUserLimit(user.to_owned()))?;
     show_deleted(call, "Limits", "user", user.as_bytes())
 }
 
-/// Reads the current limits, unless `set` has both values and so cannot remove one.
-fn limits_before(call: &CommandCall, values: [Option<u64>; 2]) -> Result<LimitList, CliFailure> {
+/// Reads the current limits, so that `set` can warn if it removes one. The request is skipped if
+/// both new `values` are set, because then no limit is removed.
+fn previous_limits(call: &CommandCall, values: [Option<u64>; 2]) -> Result<LimitList, CliFailure> {
     if values.contains(&None) {
         call.request(call.client()?.limits())
     } else {
@@ -131,16 +133,16 @@ fn limits_before(call: &CommandCall, values: [Option<u64>; 2]) -> Result<LimitLi
     }
 }
 
-fn warn_if_removed(flag: &str, before: Option<u64>, after: Option<u64>) {
-    if let (Some(before), None) = (before, after) {
+fn warn_if_removed(flag: &str, previous: Option<u64>, new: Option<u64>) {
+    if let (Some(previous), None) = (previous, new) {
         eprintln!(
-            "Warning: this removed the earlier limit --{flag}={before}; to keep it, run the \
+            "Warning: this removed the earlier limit --{flag}={previous}; to keep it, run the \
              command again with that flag too"
         );
     }
 }
 
-fn send(call: &CommandCall, change: &LimitChange) -> Result<LimitList, CliFailure> {
+fn send_change(call: &CommandCall, change: &LimitChange) -> Result<LimitList, CliFailure> {
     call.request(call.client()?.change_limit(change))
 }
 
@@ -148,8 +150,9 @@ fn prefix(call: &CommandCall, command: &str) -> Result<Bytes, CliFailure> {
     let [prefix] =
         call.exact_arguments::<1>(&format!("quota {command} needs one argument <prefix>"))?;
     if prefix.len() > NAME_BYTES_MAX {
-        let why = format!("the prefix has {} bytes; the most is {NAME_BYTES_MAX}", prefix.len());
-        return Err(CliFailure::bad_arguments(why));
+        let message =
+            format!("the prefix has {} bytes; the most is {NAME_BYTES_MAX}", prefix.len());
+        return Err(CliFailure::bad_arguments(message));
     }
     Ok(Bytes::copy_from_slice(prefix))
 }
@@ -191,20 +194,20 @@ fn show_quotas(call: &CommandCall, mut list: LimitList) -> Result<(), CliFailure
         list.users.clear();
         return write_stdout(&list.encode_to_vec());
     }
-    let mut report = RowPrinter::new(call, ["prefix", "bytes", "bytes_max", "keys", "keys_max"])?;
+    let mut printer = RowPrinter::new(call, ["prefix", "bytes", "bytes_max", "keys", "keys_max"])?;
     for PrefixQuota { prefix, bytes, bytes_max, keys, keys_max, .. } in list.quotas {
         let line = format!(
             "\"{}\": bytes {} of {}, keys {keys} of {}",
-            report.format_key(&prefix),
+            printer.format_key(&prefix),
             format_size(bytes),
             or_unlimited(bytes_max.map(format_size)),
             or_unlimited(keys_max)
         );
         let [bytes, bytes_max, keys, keys_max] =
             [Some(bytes), bytes_max, Some(keys), keys_max].map(cell);
-        report.row(&line, [Cell::Bytes(&prefix), bytes, bytes_max, keys, keys_max])?;
+        printer.row(&line, [Cell::Bytes(&prefix), bytes, bytes_max, keys, keys_max])?;
     }
-    report.finish()
+    printer.finish()
 }
 
 fn show_limits(call: &CommandCall, mut list: LimitList) -> Result<(), CliFailure> {
@@ -212,7 +215,7 @@ fn show_limits(call: &CommandCall, mut list: LimitList) -> Result<(), CliFailure
         list.quotas.clear();
         return write_stdout(&list.encode_to_vec());
     }
-    let mut report = RowPrinter::new(call, ["user", "requests_per_second", "watchers_max"])?;
+    let mut printer = RowPrinter::new(call, ["user", "requests_per_second", "watchers_max"])?;
     for UserLimit { user, requests_per_second, watchers_max, .. } in list.users {
         let line = format!(
             "{}: requests per second {}, watchers {}",
@@ -220,14 +223,14 @@ fn show_limits(call: &CommandCall, mut list: LimitList) -> Result<(), CliFailure
             or_unlimited(requests_per_second),
             or_unlimited(watchers_max)
         );
-        report.row(&line, [Cell::Text(&user), cell(requests_per_second), cell(watchers_max)])?;
+        printer.row(&line, [Cell::Text(&user), cell(requests_per_second), cell(watchers_max)])?;
     }
-    report.finish()
+    printer.finish()
 }
 
 fn show_deleted(
     call: &CommandCall,
-    what: &str,
+    label: &str,
     column: &'static str,
     name: &[u8],
 ) -> Result<(), CliFailure> {
@@ -235,10 +238,10 @@ fn show_deleted(
     if call.printer()?.format == OutputFormat::Protobuf {
         return Ok(());
     }
-    let mut report = RowPrinter::new(call, [column, "deleted"])?;
-    let line = format!("{what} of {column} {} deleted", quote(name));
-    report.row(&line, [Cell::Bytes(name), Cell::Bool(true)])?;
-    report.finish()
+    let mut printer = RowPrinter::new(call, [column, "deleted"])?;
+    let line = format!("{label} of {column} {} deleted", quote(name));
+    printer.row(&line, [Cell::Bytes(name), Cell::Bool(true)])?;
+    printer.finish()
 }
 
 fn cell<'a>(number: Option<u64>) -> Cell<'a> {

@@ -16,8 +16,8 @@ pub(crate) fn alarm_list(call: &CommandCall) -> Result<(), CliFailure> {
     call.show(Printable::Alarms(&response))
 }
 
-/// Disarms each alarm with a separate request, and prints them as one response. That response has
-/// no header, because it merges several.
+/// Disarms each alarm with a separate request, and prints the disarmed alarms as one merged
+/// response, which has no header.
 pub(crate) fn alarm_disarm(call: &CommandCall) -> Result<(), CliFailure> {
     let [] = call.exact_arguments("alarm disarm command accepts no arguments")?;
     let client = call.client()?;

@@ -65,9 +65,12 @@ pub(crate) fn remove(call: &CommandCall) -> Result<(), CliFailure> {
         call.show(Printable::MemberRemove(&response, id))?;
         Ok(response.header.unwrap_or_default().member_id)
     };
+    // Also report the certificates that the removal revokes. `responder` is the ID of the member
+    // that served the request.
     with_report(call, remove, |before, responder| before.removal_report(call, id, responder))
 }
 
+/// Replaces a member's data with a copy from a healthy member. etcd does not have this command.
 pub(crate) fn repair(call: &CommandCall) -> Result<(), CliFailure> {
     let id = member_id(call)?;
     let mut client = call.client()?;
@@ -79,9 +82,9 @@ pub(crate) fn repair(call: &CommandCall) -> Result<(), CliFailure> {
     }
     let header = match call.try_request(client.member_repair(id))? {
         Err(Error::Refused { code: Code::Unimplemented, .. }) => {
-            let why =
+            let message =
                 "the endpoint cannot repair members: it is etcd, or an older version of etcdd";
-            return Err(CliFailure::new(ExitKind::Error, why));
+            return Err(CliFailure::new(ExitKind::Error, message));
         }
         response => response?.header,
     };

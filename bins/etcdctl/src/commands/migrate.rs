@@ -79,7 +79,7 @@ fn check(call: &CommandCall) -> Result<(), CliFailure> {
     if let Some((free, limits)) = space {
         (options.free_bytes, options.reserved_bytes) = (Some(free), limits.required_to_start());
     }
-    let mut findings = run(call, migrate::check(&call.client()?, &options))?;
+    let mut findings = run_to_completion(call, migrate::check(&call.client()?, &options))?;
     if findings.iter().all(|finding| finding.severity != MigrationSeverity::Problem) {
         findings.extend(try_load_snapshot(call)?.map(MigrationFinding::problem));
     }
@@ -110,13 +110,15 @@ fn check(call: &CommandCall) -> Result<(), CliFailure> {
 /// message if it cannot be loaded.
 fn try_load_snapshot(call: &CommandCall) -> Result<Option<String>, CliFailure> {
     let client = call.client()?;
+    // The closure saves the snapshot at a temporary path, from which it is then loaded as a member
+    // of a mixed cluster would load it.
     let loaded = files::check_beside_etcd(|path| {
         let file = PendingFile::for_target(path)?;
         let download = async {
             client.snapshot().await?.download(file.buffered(), |_| {}).await?;
             Ok::<(), CliFailure>(())
         };
-        call.wait(until_signal(download))??;
+        call.block_on(until_signal(download))??;
         Ok::<(), CliFailure>(file.replace(path)?)
     })?;
     Ok(loaded.err().map(|error| format!("a snapshot of the cluster cannot be loaded: {error}")))
@@ -124,11 +126,14 @@ fn try_load_snapshot(call: &CommandCall) -> Result<Option<String>, CliFailure> {
 
 fn status(call: &CommandCall) -> Result<(), CliFailure> {
     let (options, format) = prepare(call)?;
-    let progress = run(call, migrate::status(&call.client()?, &options))?;
+    let progress = run_to_completion(call, migrate::status(&call.client()?, &options))?;
     if progress.members.iter().all(|member| member.hash.is_err()) {
-        let why = progress.members.iter().find_map(|member| member.hash.clone().err());
-        let why = why.map(|why| why.to_string()).unwrap_or_default();
-        return Err(CliFailure::new(ExitKind::Error, format!("no member has given a hash: {why}")));
+        let reason = progress.members.iter().find_map(|member| member.hash.clone().err());
+        let reason = reason.map(|reason| reason.to_string()).unwrap_or_default();
+        return Err(CliFailure::new(
+            ExitKind::Error,
+            format!("no member has given a hash: {reason}"),
+        ));
     }
     let text = if format == OutputFormat::Json { as_json(&progress) } else { as_text(&progress) };
     print_line(&text)?;
@@ -137,7 +142,7 @@ fn status(call: &CommandCall) -> Result<(), CliFailure> {
 
 fn finish(call: &CommandCall) -> Result<(), CliFailure> {
     let (options, format) = prepare(call)?;
-    run(call, migrate::finish(&call.client()?, &options))?;
+    run_to_completion(call, migrate::finish(&call.client()?, &options))?;
     match format {
         OutputFormat::Json => print_line(&json!({ "open": null }).to_string()),
         _ => print_line("the cluster is closed"),
@@ -148,14 +153,15 @@ fn reopen(call: &CommandCall) -> Result<(), CliFailure> {
     let (options, format) = prepare(call)?;
     let is_set = call.flags.is_set("etcd-version");
     let requested = if is_set { call.flags.string("etcd-version") } else { "" };
-    let version = run(call, migrate::reopen(&call.client()?, requested, &options))?;
+    let version = run_to_completion(call, migrate::reopen(&call.client()?, requested, &options))?;
     match format {
         OutputFormat::Json => print_line(&json!({ "open": version }).to_string()),
         _ => print_line(&format!("the cluster is open for etcd {version}")),
     }
 }
 
-/// Checks the arguments and the format before a request is sent.
+/// Checks the arguments and the output format before any request is sent. Returns the options that
+/// all `migrate` commands share, and the format.
 fn prepare(call: &CommandCall) -> Result<(MigrateOptions, OutputFormat), CliFailure> {
     call.exact_arguments::<0>("the commands of migrate accept no arguments")?;
     let settings = call.settings()?;
@@ -173,11 +179,11 @@ fn prepare(call: &CommandCall) -> Result<(MigrateOptions, OutputFormat), CliFail
     Ok((options, settings.format))
 }
 
-fn run<T>(
+fn run_to_completion<T>(
     call: &CommandCall,
     work: impl Future<Output = Result<T, MigrateError>>,
 ) -> Result<T, CliFailure> {
-    call.wait(work)?.map_err(|error| match error {
+    call.block_on(work)?.map_err(|error| match error {
         MigrateError::Client(error) => request_failure(error),
         error => error.into(),
     })
@@ -189,11 +195,11 @@ fn disk_space(directory: &str) -> Result<(u64, SpaceLimits), CliFailure> {
     let disk = rustix::fs::statvfs(directory)
         .map_err(|error| CliFailure::bad_arguments(format!("--data-dir {directory:?}: {error}")))?;
     let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-    // The converted data is no larger than etcd's database file. If that file is missing, assume
-    // the largest size.
+    // Estimate the size of the data after its conversion to etcdd's format, which is no larger than
+    // etcd's database file. If that file is missing, assume the largest size.
     let database = std::path::Path::new(directory).join("member/snap/db").metadata();
-    let demand = SpaceDemand::idle(database.map_or(u64::MAX, |file| file.len()));
-    Ok((bytes(disk.f_bavail), SpaceLimits::new(bytes(disk.f_blocks), demand)))
+    let usage = SpaceDemand::idle(database.map_or(u64::MAX, |file| file.len()));
+    Ok((bytes(disk.f_bavail), SpaceLimits::new(bytes(disk.f_blocks), usage)))
 }
 
 fn as_text(progress: &MigrationProgress) -> String {
@@ -235,7 +241,7 @@ fn as_json(progress: &MigrationProgress) -> String {
         MigrationState::Mixed(version) => Some(version),
         _ => None,
     };
-    let all = json!({
+    let report = json!({
         "open": open,
         "revision": progress.revision,
         "hashesEqual": progress.has_equal_states(),
@@ -243,7 +249,7 @@ fn as_json(progress: &MigrationProgress) -> String {
         "next": progress.next_step(),
         "members": members,
     });
-    all.to_string()
+    report.to_string()
 }
 
 fn print_line(text: &str) -> Result<(), CliFailure> {
@@ -252,5 +258,5 @@ fn print_line(text: &str) -> Result<(), CliFailure> {
 
 /// Returns `run`, or a stub that reports the missing feature if `migrate` is not compiled in.
 const fn if_migrate(run: Run) -> Run {
-    if MIGRATE.is_enabled { run } else { |_: &CommandCall| Err(MIGRATE.missing()) }
+    if MIGRATE.is_enabled { run } else { |_: &CommandCall| Err(MIGRATE.missing_error()) }
 }

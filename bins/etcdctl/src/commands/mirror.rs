@@ -57,17 +57,17 @@ pub(crate) fn make_mirror(call: &CommandCall) -> Result<(), CliFailure> {
     options.new_prefix = new_prefix.to_owned().into();
     options.operations_max = operations_max;
     options.start_revision = call.flags.int("rev");
-    let destination =
-        call.request(verify_and_remove_timeout(&destination(call, &text(endpoint))?))?;
+    let destination_client =
+        call.request(verify_and_remove_timeout(&destination_client(call, &text(endpoint))?))?;
     let mirror = Mirror::new(
         call.request(verify_and_remove_timeout(&call.client()?))?,
-        destination,
+        destination_client,
         options,
     );
-    let retrying = |why: &str| eprintln!("Warning: still retrying: {why}");
-    call.wait(async {
+    let on_retry = |reason: &str| eprintln!("Warning: still retrying: {reason}");
+    call.block_on(async {
         tokio::select! {
-            result = mirror.run(retrying) => result.map(drop).map_err(CliFailure::from),
+            result = mirror.run(on_retry) => result.map(drop).map_err(CliFailure::from),
             failed = report_progress(&mirror) => failed,
         }
     })?
@@ -84,17 +84,22 @@ fn operations_max(flags: &ParsedArgs) -> Result<Option<NonZero<usize>>, CliFailu
 
 /// Returns a client for the destination cluster. It inherits neither the TLS files nor the
 /// credentials of the source.
-fn destination(call: &CommandCall, endpoint: &str) -> Result<Client, CliFailure> {
+fn destination_client(call: &CommandCall, endpoint: &str) -> Result<Client, CliFailure> {
     let [cert, key, cacert, user, password] =
         ["dest-cert", "dest-key", "dest-cacert", "dest-user", "dest-password"]
             .map(|name| call.flags.string(name));
-    let own =
+    let key_pair =
         tls::Pair::of(cert, key).map_err(|error| CliFailure::bad_arguments(error.to_string()))?;
-    let trusted = (!cacert.is_empty()).then(|| cacert.into());
-    let has_tls = own.is_some() || trusted.is_some() || !call.flags.bool("dest-insecure-transport");
+    let ca_file = (!cacert.is_empty()).then(|| cacert.into());
+    let has_tls =
+        key_pair.is_some() || ca_file.is_some() || !call.flags.bool("dest-insecure-transport");
     call.client_with(&GlobalSettings {
         endpoints: vec![endpoint.to_owned()],
-        tls: has_tls.then(|| tls::Settings { own, trusted, ..tls::Settings::default() }),
+        tls: has_tls.then(|| tls::Settings {
+            own: key_pair,
+            trusted: ca_file,
+            ..tls::Settings::default()
+        }),
         credentials: user_credentials(user.into(), password.into(), password::prompt_destination)?,
         ..call.settings()?.clone()
     })

@@ -56,14 +56,18 @@ impl<const N: usize> RowPrinter<N> {
         }
     }
 
-    /// Prints a row, or buffers it in the `table` format. `simple` is the row's line in the
-    /// `simple` format, and must already be escaped.
-    pub(super) fn row(&mut self, simple: &str, cells: [Cell<'_>; N]) -> Result<(), CliFailure> {
-        let named = self.columns.into_iter().zip(cells);
+    /// Prints a row, or buffers it in the `table` format. `simple_line` is the row's text in the
+    /// `simple_line` format, and must already be escaped.
+    pub(super) fn row(
+        &mut self,
+        simple_line: &str,
+        cells: [Cell<'_>; N],
+    ) -> Result<(), CliFailure> {
+        let named_cells = self.columns.into_iter().zip(cells);
         let text = match self.printer.format {
-            OutputFormat::Json => json_line(named),
+            OutputFormat::Json => json_line(named_cells),
             OutputFormat::Fields => {
-                named.map(|(name, cell)| self.format_field(name, cell)).collect()
+                named_cells.map(|(name, cell)| self.format_field(name, cell)).collect()
             }
             OutputFormat::Table => {
                 self.buffered_rows
@@ -74,7 +78,9 @@ impl<const N: usize> RowPrinter<N> {
                     Ok(())
                 };
             }
-            OutputFormat::Simple | OutputFormat::Protobuf | OutputFormat::Yaml => simple.to_owned(),
+            OutputFormat::Simple | OutputFormat::Protobuf | OutputFormat::Yaml => {
+                simple_line.to_owned()
+            }
         };
         write_stdout((text + "\n").as_bytes())
     }

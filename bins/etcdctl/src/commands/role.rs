@@ -64,9 +64,9 @@ pub(crate) fn revoke_permission(call: &CommandCall) -> Result<(), CliFailure> {
     let (key, end) = permission_range(&call.flags, key_argument, more.first())?;
     let keys = Keys::range(key, end.clone());
     let response = call.request(call.client()?.role_revoke_permission(role, keys))?;
-    let what = if end.is_empty() { "key" } else { "range" };
+    let kind = if end.is_empty() { "key" } else { "range" };
     let line = [
-        format!("Permission of {what} ").as_bytes(),
+        format!("Permission of {kind} ").as_bytes(),
         &print::format_range(key_argument, &end),
         format!(" is revoked from role {role}").as_bytes(),
     ]

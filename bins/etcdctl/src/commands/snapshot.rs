@@ -20,9 +20,10 @@ pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
     let interrupted = |failure| CliFailure { exit: ExitKind::Interrupted, ..failure };
     let settings = call.settings()?;
     let [endpoint] = &settings.endpoints[..] else {
-        let all = settings.endpoints.join(" ");
-        let why = format!("snapshot must be requested to one selected node, not multiple [{all}]");
-        return Err(CliFailure::new(ExitKind::Interrupted, why));
+        let endpoints = settings.endpoints.join(" ");
+        let message =
+            format!("snapshot must be requested to one selected node, not multiple [{endpoints}]");
+        return Err(CliFailure::new(ExitKind::Interrupted, message));
     };
     let client = call.client().map_err(interrupted)?;
     let download = async {
@@ -34,7 +35,7 @@ pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
         let result = timeout(settings.command_timeout, download).await;
         result.map_err(|_| Error::Deadline { last: None })?
     };
-    let version = call.wait(until_signal(download))?.map_err(interrupted)?;
+    let version = call.block_on(until_signal(download))?.map_err(interrupted)?;
     write_stdout(&[b"Snapshot saved at ", &name[..], b"\n"].concat())?;
     if version.is_empty() {
         return Ok(());

@@ -4,8 +4,12 @@
 //! With `podManagementPolicy: Parallel`, a rolling update restarts a pod even while one with a
 //! lower ordinal is down. These commands enforce one rule: **a ready pod restarts only while all
 //! pods are ready.** The first hook, `pause`, suspends updates before the pod template changes. The
-//! second hook, `resume`, rolls the new template out to the broken pods first, and then to one
-//! ready pod at a time. Neither command keeps any state outside the StatefulSet.
+//! second hook, `resume`, rolls the new template out to the broken (unready) pods first, and then
+//! to one ready pod at a time. Neither command keeps any state outside the StatefulSet.
+//!
+//! The hooks also set the *target members*: the pod names and the number of voters that the
+//! autopilot, etcdd's automatic membership management, should converge on. The chart calls the
+//! bootstrap members "founders".
 
 mod api;
 
@@ -63,12 +67,12 @@ const VOTERS: Flag = Flag::new("voters", FlagType::Int, "target number of voters
 const WAIT: Flag = Flag::new("wait", FlagType::Duration, "how long to wait for the members");
 
 /// The advice to print if the first hook cannot set the target members.
-const SKIP_HOOKS_HINT: &str = "If the members refuse this hook or need this change to start, keep \
-    their number, and skip the hooks once: with --no-hooks, or in Argo CD with hook.enabled=false.";
+const SKIP_HOOKS_HINT: &str = "If \
+    the members reject this hook, or cannot start without this change, keep the member count and skip the hooks once: with --no-hooks, or in Argo CD with hook.enabled=false.";
 
-/// The annotation that distinguishes a hook's pause from an operator's own update strategy. Its
-/// value is the `--run` ID, because the hook of an interrupted upgrade may still be running during
-/// a later upgrade.
+/// The annotation that marks a pause as set by a hook, and not by an operator. Its value is the
+/// upgrade's `--run` ID. A hook from an interrupted upgrade may still be running, and must not act
+/// on the pause of a later upgrade.
 const PAUSED_ANNOTATION: &str = "etcdd/paused";
 
 /// The environment variable that lists the bootstrap members according to the chart's values.
@@ -105,49 +109,51 @@ struct PodState {
 /// The pre-upgrade hook: sets the target members, and suspends rolling updates.
 fn pause(call: &CommandCall) -> Result<(), CliFailure> {
     let api = KubernetesApi::in_pod(call)?;
-    let Some(set) = api.statefulset(Method::GET, None)? else {
+    let Some(statefulset) = api.statefulset(Method::GET, None)? else {
         return check_orphaned_pods(call, &api);
     };
     // The bootstrap members must not change. Helm checks this earlier, but `helm template` cannot.
-    if let Some(bootstrap) = set["metadata"]["annotations"]["etcdd/founders"].as_str()
-        && env::var(BOOTSTRAP_MEMBERS_ENV).is_ok_and(|it| it != bootstrap)
+    if let Some(bootstrap_members) =
+        statefulset["metadata"]["annotations"]["etcdd/founders"].as_str()
+        && env::var(BOOTSTRAP_MEMBERS_ENV).is_ok_and(|value| value != bootstrap_members)
     {
         let advice = "keep founders, clusterDomain and peer TLS as they are; to undo a change of \
                    those, skip the hooks once";
         return Err(CliFailure::bad_arguments(format!(
-            "the founders must stay {bootstrap}: {advice}"
+            "the founders must stay {bootstrap_members}: {advice}"
         )));
     }
     let size = format!("{} of {}", call.flags.int("voters"), call.flags.strings("members").len());
-    // Setting the target members needs a quorum. Skip that if the size is unchanged and no pod is
+    // Setting the target members needs a quorum. Skip it if the size is unchanged and no pod is
     // ready, so that an upgrade can repair a broken cluster.
-    if set["metadata"]["annotations"]["etcdd/size"] != size
-        || pods(call, &api, &set)?.iter().any(|pod| pod.is_ready)
+    if statefulset["metadata"]["annotations"]["etcdd/size"] != size
+        || pods(call, &api, &statefulset)?.iter().any(|pod| pod.is_ready)
     {
-        let current = &set["metadata"]["annotations"]["etcdd/size"];
+        let current_size = &statefulset["metadata"]["annotations"]["etcdd/size"];
         let hint = format!(
-            "Without a quorum, keep the voters and replicas at {current}. {SKIP_HOOKS_HINT}"
+            "Without a quorum, keep the voters and replicas at {current_size}. {SKIP_HOOKS_HINT}"
         );
         autopilot::set(call).inspect_err(|_| eprintln!("{hint}"))?;
     }
-    // `kubectl apply` starts both hooks after the change. The second hook may already have
-    // finished, so a pause could last forever.
-    if set["metadata"]["annotations"][PAUSED_ANNOTATION].is_null()
+    // `kubectl apply` ignores the order of hooks, and starts both after it has changed the
+    // template. The second hook may already have finished, and then nothing would end a pause.
+    if statefulset["metadata"]["annotations"][PAUSED_ANNOTATION].is_null()
         && can_read_jobs()
         && were_hooks_created_together(call, &api)?
     {
         return write_stdout(b"Both hooks run after the change, so updates are not paused.\n");
     }
-    let is_default = partition(&set) == Some(0);
-    if !is_default && set["metadata"]["annotations"][PAUSED_ANNOTATION].is_null() {
+    let has_default_strategy = partition(&statefulset) == Some(0);
+    if !has_default_strategy && statefulset["metadata"]["annotations"][PAUSED_ANNOTATION].is_null()
+    {
         return write_stdout(b"The StatefulSet has its own update strategy, which stays.\n");
     }
-    let pods = pods(call, &api, &set)?;
+    let pods = pods(call, &api, &statefulset)?;
     let strategy = match pods.iter().position(|pod| !pod.is_ready) {
         None => UpdateStrategy::Partition(pods.len()),
         // An earlier update failed at its first pod, the one with the highest ordinal. Keep the
         // partition, so that Kubernetes repairs that pod even if Helm gives up early.
-        Some(last) if last + 1 == pods.len() && partition(&set) == Some(last) => {
+        Some(last) if last + 1 == pods.len() && partition(&statefulset) == Some(last) => {
             UpdateStrategy::Partition(last)
         }
         Some(_) => UpdateStrategy::OnDelete,
@@ -158,21 +164,22 @@ fn pause(call: &CommandCall) -> Result<(), CliFailure> {
 /// Handles `pause` when there is no StatefulSet. Nothing can be paused then, so this fails if an
 /// existing pod would have to restart.
 ///
-/// There are two such cases: Argo CD runs the first hook before an installation, and operators
-/// delete a StatefulSet but keep its pods in order to change the volume template.
+/// The StatefulSet is missing in two cases. Argo CD runs the first hook before the initial
+/// installation. Operators also delete a StatefulSet but keep its pods, in order to change the
+/// volume template.
 fn check_orphaned_pods(call: &CommandCall, api: &KubernetesApi<'_>) -> Result<(), CliFailure> {
-    let template = |object: &Value| object["metadata"]["annotations"]["etcdd/template"].clone();
+    let template_of = |object: &Value| object["metadata"]["annotations"]["etcdd/template"].clone();
     let own_job = if can_read_jobs() { job(call, api, "members")? } else { None };
-    let (new_template, mut has_pods) = (template(&own_job.unwrap_or_default()), false);
+    let (new_template, mut has_pods) = (template_of(&own_job.unwrap_or_default()), false);
     for name in call.flags.strings("members") {
         let Some(pod) = live_pod(api, name)? else { continue };
-        if template(&pod) != new_template {
-            let why = format!(
+        if template_of(&pod) != new_template {
+            let message = format!(
                 "this would restart {name}, but without the StatefulSet nothing can guard the \
                  quorum; first recreate it with the deployed chart and pod settings, and then \
                  upgrade again"
             );
-            return Err(CliFailure::new(ExitKind::Error, why));
+            return Err(CliFailure::new(ExitKind::Error, message));
         }
         has_pods = true;
     }
@@ -183,32 +190,33 @@ fn check_orphaned_pods(call: &CommandCall, api: &KubernetesApi<'_>) -> Result<()
     }
 }
 
-/// Returns the reason why the pod `restarting` cannot restart safely, if there is one:
+/// Returns the reason why `restarting_pod` cannot restart safely, if there is one:
 ///
-/// - One of the `others` cannot reach some other voter.
+/// - One of the `other_pods` cannot reach a voter other than `restarting_pod`.
 /// - A pod that is already updated fails this hook's request.
-/// - None of the `others` responds.
+/// - None of the `other_pods` responds.
 ///
 /// Each pod is queried directly, because the readiness probes do not test client certificates, and
 /// the Service may route to any pod.
 fn find_restart_blocker(
     call: &CommandCall,
-    others: &[&PodState],
-    restarting: &str,
+    other_pods: &[&PodState],
+    restarting_pod: &str,
 ) -> Option<String> {
     let mut errors = Vec::new();
-    for pod in others {
-        match members_at(call, pod) {
+    for pod in other_pods {
+        match fetch_members_from(call, pod) {
             Ok(members) => {
-                let mut unreachable = members.iter().filter(|it| it.is_voter && !it.answers);
-                if let Some(voter) = unreachable.find(|it| it.name != restarting) {
+                let mut unreachable =
+                    members.iter().filter(|member| member.is_voter && !member.answers);
+                if let Some(voter) = unreachable.find(|member| member.name != restarting_pod) {
                     return Some(format!("the voter {} does not respond", voter.name));
                 }
             }
             Err(failure) => {
-                let (name, why) = (&pod.name, failure.message.unwrap_or_default());
-                let advice = "if this lasts, check its TLS settings";
-                errors.push(format!("{name} does not serve this hook: {why}; {advice}"));
+                let (name, reason) = (&pod.name, failure.message.unwrap_or_default());
+                let advice = "if this persists, check its TLS settings";
+                errors.push(format!("{name} does not serve this hook: {reason}; {advice}"));
                 // Tolerate a failure of an outdated pod, because the update may fix it.
                 if !pod.is_outdated {
                     return errors.pop();
@@ -216,15 +224,15 @@ fn find_restart_blocker(
             }
         }
     }
-    (errors.len() == others.len()).then(|| errors.pop()).flatten()
+    (errors.len() == other_pods.len()).then(|| errors.pop()).flatten()
 }
 
 /// Fetches the status of all members from one pod. Connects to the pod's IP address, but verifies
 /// its certificate against the Service's host name.
-fn members_at(call: &CommandCall, pod: &PodState) -> Result<Vec<MemberStatus>, CliFailure> {
+fn fetch_members_from(call: &CommandCall, pod: &PodState) -> Result<Vec<MemberStatus>, CliFailure> {
     let mut settings = call.settings()?.clone();
     let invalid =
-        |what: &str| CliFailure::bad_arguments(format!("{what:?} is not a valid address"));
+        |text: &str| CliFailure::bad_arguments(format!("{text:?} is not a valid address"));
     let endpoint = &settings.endpoints[0];
     let service: Url = endpoint.parse().map_err(|_| invalid(endpoint))?;
     let host = pod.address.parse().map_err(|_| invalid(&pod.address))?;
@@ -234,26 +242,31 @@ fn members_at(call: &CommandCall, pod: &PodState) -> Result<Vec<MemberStatus>, C
     Ok(call.request(call.client_with(&settings)?.autopilot_status(Default::default()))?.members)
 }
 
-/// Whether the second hook's job was created together with the first hook's, as `kubectl apply`
-/// does. Helm and Argo CD create it only after the first hook, so if it exists under them, it is an
-/// older job from a previous upgrade.
+/// Returns whether the jobs of both hooks were created together, as `kubectl apply` does.
+///
+/// Helm and Argo CD create the second job only after the first hook has finished. With them, an
+/// existing second job is left over from a previous upgrade, so it is older than the first job.
 fn were_hooks_created_together(
     call: &CommandCall,
     api: &KubernetesApi<'_>,
 ) -> Result<bool, CliFailure> {
-    let created = |suffix: &str| -> Result<Option<String>, CliFailure> {
+    let created_at = |suffix: &str| -> Result<Option<String>, CliFailure> {
         let job = job(call, api, suffix)?;
-        Ok(job.and_then(|it| it["metadata"]["creationTimestamp"].as_str().map(str::to_owned)))
+        Ok(job
+            .and_then(|object| object["metadata"]["creationTimestamp"].as_str().map(str::to_owned)))
     };
-    Ok(created("members")?.zip(created("resume")?).is_some_and(|(first, second)| first <= second))
+    Ok(created_at("members")?
+        .zip(created_at("resume")?)
+        .is_some_and(|(first, second)| first <= second))
 }
 
-/// Whether the chart lets this hook read jobs. The chart of release 0.1.4 does not, and it also
-/// does not set this environment variable.
+/// Returns whether the chart lets this hook read jobs. The chart of release 0.1.4 does not, and can
+/// be recognized because it does not set [`BOOTSTRAP_MEMBERS_ENV`].
 fn can_read_jobs() -> bool {
     env::var_os(BOOTSTRAP_MEMBERS_ENV).is_some()
 }
 
+/// Fetches a hook's job. `suffix` is "members" for the first hook, and "resume" for the second.
 fn job(
     call: &CommandCall,
     api: &KubernetesApi<'_>,
@@ -282,12 +295,12 @@ fn resize(call: &CommandCall) -> Result<(), CliFailure> {
 /// The post-upgrade hook: advances the update until it is complete or `--wait` has elapsed.
 fn resume(call: &CommandCall) -> Result<(), CliFailure> {
     let (api, started) = (KubernetesApi::in_pod(call)?, Instant::now());
-    while let Some(why) = advance(call, &api)? {
+    while let Some(blocker) = advance(call, &api)? {
         if started.elapsed() >= call.flags.duration("wait") {
             let advice = "fix that or raise hook.timeoutSeconds, and repeat the upgrade";
             return Err(CliFailure::new(
                 ExitKind::Error,
-                format!("updates stay paused: {why}; {advice}"),
+                format!("updates stay paused: {blocker}; {advice}"),
             ));
         }
         sleep(POLL_INTERVAL);
@@ -298,53 +311,57 @@ fn resume(call: &CommandCall) -> Result<(), CliFailure> {
 /// Takes the next step of the update, if that is safe. Returns what the update is waiting for, or
 /// `None` if this hook has nothing left to do.
 fn advance(call: &CommandCall, api: &KubernetesApi<'_>) -> Result<Option<String>, CliFailure> {
-    let set = api.statefulset(Method::GET, None)?.unwrap_or_default();
-    if set["metadata"]["annotations"][PAUSED_ANNOTATION] != call.flags.string("run") {
+    let statefulset = api.statefulset(Method::GET, None)?.unwrap_or_default();
+    if statefulset["metadata"]["annotations"][PAUSED_ANNOTATION] != call.flags.string("run") {
         return Ok(None);
     }
     // With `resourceVersion`, the patch has no effect if the StatefulSet has changed meanwhile. The
     // next step sees the result.
     let set_strategy = |strategy: UpdateStrategy| {
         let mut patch = strategy.patch(call);
-        patch["metadata"]["resourceVersion"] = set["metadata"]["resourceVersion"].clone();
+        patch["metadata"]["resourceVersion"] = statefulset["metadata"]["resourceVersion"].clone();
         api.statefulset(Method::PATCH, Some(patch))
     };
-    if set["status"]["observedGeneration"] != set["metadata"]["generation"] {
+    if statefulset["status"]["observedGeneration"] != statefulset["metadata"]["generation"] {
         return Ok(Some("Kubernetes has not observed the new template".to_owned()));
     }
-    let (pods, partition) = (pods(call, api, &set)?, partition(&set));
-    let next = pods.iter().rposition(|pod| pod.is_outdated);
+    let (pods, partition) = (pods(call, api, &statefulset)?, partition(&statefulset));
+    let next_to_update = pods.iter().rposition(|pod| pod.is_outdated);
     let mut updated = pods.iter().skip(partition.unwrap_or(usize::MAX));
     // A missing pod below the partition would be recreated from the old template.
     let are_all_present = partition.is_none() || pods.iter().all(|pod| !pod.uid.is_null());
-    if next.is_none() && are_all_present && updated.all(|pod| pod.is_ready) {
+    if next_to_update.is_none() && are_all_present && updated.all(|pod| pod.is_ready) {
         if !pods.iter().any(|pod| pod.is_ready) {
             return Ok(Some("no pod is ready".to_owned()));
         }
         // The pod with the lowest ordinal is updated last, so no step has checked it yet.
         let first_ready = pods.iter().find(|pod| pod.is_ready);
         if partition.is_none() {
-            // The first hook may have skipped this for lack of a quorum.
+            // The first hook may have skipped setting the target members, for lack of a quorum.
             autopilot::set(call)?;
-        } else if let Some(failure) = first_ready.and_then(|pod| members_at(call, pod).err()) {
+        } else if let Some(failure) =
+            first_ready.and_then(|pod| fetch_members_from(call, pod).err())
+        {
             return Ok(Some(failure.message.unwrap_or_default()));
         }
         let is_done = set_strategy(UpdateStrategy::Unpaused)?.is_some();
         return Ok((!is_done).then(|| "the StatefulSet keeps changing".to_owned()));
     }
-    if let Some(next) = next.filter(|_| pods.iter().all(|pod| pod.is_ready)) {
+    if let Some(next_to_update) = next_to_update.filter(|_| pods.iter().all(|pod| pod.is_ready)) {
         // Readiness is not enough: the pods on a dead node count as ready for about a minute.
-        let others = Vec::from_iter(pods.iter().filter(|pod| pod.name != pods[next].name));
-        if let Some(why) = find_restart_blocker(call, &others, &pods[next].name) {
-            return Ok(Some(why));
+        let other_pods =
+            Vec::from_iter(pods.iter().filter(|pod| pod.name != pods[next_to_update].name));
+        if let Some(blocker) = find_restart_blocker(call, &other_pods, &pods[next_to_update].name) {
+            return Ok(Some(blocker));
         }
-        set_strategy(UpdateStrategy::Partition(next))?;
-        return Ok(Some(format!("{} is restarting", pods[next].name)));
+        set_strategy(UpdateStrategy::Partition(next_to_update))?;
+        return Ok(Some(format!("{} is restarting", pods[next_to_update].name)));
     }
     // Delete the broken pods explicitly. With the `MaxUnavailableStatefulSet` feature gate,
     // Kubernetes does not replace them.
-    let is_in_partition =
-        |pod: &&PodState| pods.iter().skip(partition.unwrap_or(0)).any(|it| it.name == pod.name);
+    let is_in_partition = |pod: &&PodState| {
+        pods.iter().skip(partition.unwrap_or(0)).any(|other| other.name == pod.name)
+    };
     for pod in replaceable_pods(&pods, call.flags.int("voters")).into_iter().filter(is_in_partition)
     {
         let options = json!({ "preconditions": { "uid": pod.uid } });
@@ -355,10 +372,13 @@ fn advance(call: &CommandCall, api: &KubernetesApi<'_>) -> Result<Option<String>
 }
 
 /// Returns the unready, outdated pods that can be replaced without endangering the quorum.
+///
+/// An unready pod whose member is running may still vote. Such a pod is replaced only if the
+/// unready pods are a minority of the voters, or if no pod is ready.
 fn replaceable_pods(pods: &[PodState], voters: i64) -> Vec<&PodState> {
     let broken = Vec::from_iter(pods.iter().filter(|pod| !pod.is_ready));
-    let can_restart_all =
-        broken.len() == pods.len() || i64::try_from(2 * broken.len()).is_ok_and(|it| it < voters);
+    let can_restart_all = broken.len() == pods.len()
+        || i64::try_from(2 * broken.len()).is_ok_and(|doubled| doubled < voters);
     broken
         .into_iter()
         .filter(|pod| pod.is_outdated && (can_restart_all || !pod.is_running))
@@ -369,25 +389,26 @@ fn replaceable_pods(pods: &[PodState], voters: i64) -> Vec<&PodState> {
 fn pods(
     call: &CommandCall,
     api: &KubernetesApi<'_>,
-    set: &Value,
+    statefulset: &Value,
 ) -> Result<Vec<PodState>, CliFailure> {
     let state = |(name, _): (&String, u64)| {
-        let (name, found) = (name.clone(), live_pod(api, name)?);
-        let Some(pod) = found else { return Ok(PodState { name, ..PodState::default() }) };
+        let (name, live) = (name.clone(), live_pod(api, name)?);
+        let Some(pod) = live else { return Ok(PodState { name, ..PodState::default() }) };
         let list = |field: &str| pod["status"][field].as_array().into_iter().flatten();
         Ok(PodState {
             name,
             address: pod["status"]["podIP"].as_str().unwrap_or_default().to_owned(),
-            is_ready: list("conditions").any(|it| it["type"] == "Ready" && it["status"] == "True"),
+            is_ready: list("conditions")
+                .any(|entry| entry["type"] == "Ready" && entry["status"] == "True"),
             is_running: list("containerStatuses")
-                .any(|it| it["name"] == "etcdd" && it["state"]["running"].is_object()),
+                .any(|entry| entry["name"] == "etcdd" && entry["state"]["running"].is_object()),
             is_outdated: pod["metadata"]["labels"]["controller-revision-hash"]
-                != set["status"]["updateRevision"],
+                != statefulset["status"]["updateRevision"],
             uid: pod["metadata"]["uid"].clone(),
         })
     };
     let names = call.flags.strings("members").iter();
-    names.zip(0..set["spec"]["replicas"].as_u64().unwrap_or(0)).map(state).collect()
+    names.zip(0..statefulset["spec"]["replicas"].as_u64().unwrap_or(0)).map(state).collect()
 }
 
 /// Returns the pod with this name, unless it is missing or terminating.
@@ -397,8 +418,8 @@ fn live_pod(api: &KubernetesApi<'_>, name: &str) -> Result<Option<Value>, CliFai
 }
 
 /// Returns the lowest ordinal that Kubernetes updates automatically, or `None` for `OnDelete`.
-fn partition(set: &Value) -> Option<usize> {
-    let strategy = &set["spec"]["updateStrategy"];
+fn partition(statefulset: &Value) -> Option<usize> {
+    let strategy = &statefulset["spec"]["updateStrategy"];
     let ordinal = strategy["rollingUpdate"]["partition"].as_u64().unwrap_or(0);
     usize::try_from(ordinal).ok().filter(|_| strategy["type"] != "OnDelete")
 }
@@ -439,8 +460,8 @@ mod tests {
                 is_outdated: letter != 'n',
                 ..PodState::default()
             }));
-            let chosen = replaceable_pods(&pods, letters.len().try_into().unwrap());
-            assert_eq!(String::from_iter(chosen.iter().map(|pod| &*pod.name)), expected);
+            let replaceable = replaceable_pods(&pods, letters.len().try_into().unwrap());
+            assert_eq!(String::from_iter(replaceable.iter().map(|pod| &*pod.name)), expected);
         }
     }
 }

@@ -1,7 +1,9 @@
 //! The `--time`, `--from-time` and `--to-time` flags, which select a past revision by wall-clock
 //! time.
 //!
-//! Members and backups record a *time map*: samples of which revision was current at which time.
+//! Members and backups record a *time map*: samples of which revision was current at which time. An
+//! *offline source* is a backup, a snapshot file or a data directory, which is read instead of a
+//! live cluster.
 
 use backup::{BackupSelection, BackupStore, PastTime, RestorePoint};
 use client::Client;
@@ -36,9 +38,11 @@ pub(crate) struct TimeFlag {
 
 /// The result of looking up a time in a time map.
 pub(crate) struct TimeLookup {
+    /// The revision that was current at the requested time, if the map determines it.
     pub(crate) revision: Result<i64, AmbiguousTime>,
-    second: i64,
-    now: i64,
+    /// The requested time, in Unix seconds.
+    requested_s: i64,
+    now_s: i64,
     flag_prefix: &'static str,
 }
 
@@ -60,8 +64,8 @@ pub(crate) fn open(
     match (time, offline.backups()?) {
         (None, _) => Ok((offline.open(call.runtime()?, revision)?, revision)),
         (Some(time), Some(store)) => {
-            let chosen = time.resolve_in_backups(call, &store, None, None)?;
-            Ok((open_backup(call.runtime()?, &store, chosen.point())?, chosen.revision))
+            let selection = time.resolve_in_backups(call, &store, None, None)?;
+            Ok((open_backup(call.runtime()?, &store, selection.point())?, selection.revision))
         }
         (Some(time), None) => Err(time.unsupported(&offline.name())),
     }
@@ -75,13 +79,13 @@ pub(crate) fn fetch_all_time_maps(
 ) -> Result<Vec<TimesResponse>, CliFailure> {
     let timeout = Some(call.settings()?.dial_timeout);
     let endpoints = client.endpoints().iter().filter(|_| client.endpoints().len() > 1);
-    let requests =
-        endpoints.map(async |it| client.at(it)?.with_timeout(timeout).revision_times().await);
-    Ok(call.wait(join_all(requests))?.into_iter().flatten().flatten().collect())
+    let requests = endpoints
+        .map(async |endpoint| client.at(endpoint)?.with_timeout(timeout).revision_times().await);
+    Ok(call.block_on(join_all(requests))?.into_iter().flatten().flatten().collect())
 }
 
 /// Formats a Unix time in the local time zone, in a form that the time flags accept.
-pub(crate) fn format(second: i64) -> String {
+pub(crate) fn format_time(second: i64) -> String {
     Timestamp::from_second(second).map_or_else(
         |_| second.to_string(),
         |time| time.display_with_offset(TimeZone::system().to_offset(time)).to_string(),
@@ -104,7 +108,7 @@ impl TimeFlag {
             )));
         }
         let text = call.flags.string(&flag);
-        let invalid = |why| CliFailure::bad_arguments(format!("--{flag} {text:?} {why}"));
+        let invalid = |reason| CliFailure::bad_arguments(format!("--{flag} {text:?} {reason}"));
         Ok(Some(Self { time: PastTime::parse(text, &Zoned::now()).map_err(invalid)?, flag_prefix }))
     }
 
@@ -115,20 +119,22 @@ impl TimeFlag {
         call: &CommandCall,
         client: &Client,
     ) -> Result<TimeLookup, CliFailure> {
-        let first = call.request(client.revision_times())?;
+        let first_response = call.request(client.revision_times())?;
         let now = Timestamp::now().as_second();
         let look_up = |response: TimesResponse| {
             let lookup =
                 self.resolve_in_map(&TimeMap::decode(&response.time_map), response.now_seconds);
             (lookup, (now - response.now_seconds).abs())
         };
-        let mut lookups = Vec::from_iter(first.map(look_up));
+        let mut lookups = Vec::from_iter(first_response.map(look_up));
         if lookups.iter().all(|(lookup, skew_s)| lookup.revision.is_err() || *skew_s > TOLERANCE_S)
         {
             lookups.extend(fetch_all_time_maps(call, client)?.into_iter().map(look_up));
         }
-        let best =
-            lookups.into_iter().min_by_key(|it| (it.1 > TOLERANCE_S, it.0.revision.is_err()));
+        // Prefer a member whose clock is accurate, and then one that has found a revision.
+        let best = lookups
+            .into_iter()
+            .min_by_key(|candidate| (candidate.1 > TOLERANCE_S, candidate.0.revision.is_err()));
         let (lookup, skew_s) = best.ok_or_else(|| self.unsupported("this server"))?;
         if skew_s > TOLERANCE_S {
             eprintln!("Warning: times follow the member's clock, which is {skew_s}s off this one");
@@ -148,38 +154,45 @@ impl TimeFlag {
     ) -> Result<BackupSelection, CliFailure> {
         let now = Timestamp::from_second(now.unwrap_or_else(|| Timestamp::now().as_second()))?;
         let time = self.time.resolve(now);
-        let chosen = call.wait(backup::select(store, RestorePoint::Time(time, last_backup)))??;
+        let selection =
+            call.block_on(backup::select(store, RestorePoint::Time(time, last_backup)))??;
         let (revision, number, time) =
-            (chosen.revision, chosen.backup.number, format(time.as_second()));
+            (selection.revision, selection.backup.number, format_time(time.as_second()));
         // Reject an approximate match, because the user can pass `--rev` instead. The exception is
-        // a history from before a restore, which `--rev` cannot select: there, use the last backup
-        // before the time, with a warning.
-        if chosen.is_approximate && !chosen.is_of_earlier_history {
-            let map = call.wait(backup::times(store, last_backup))??;
+        // a time before the cluster was last restored, because `--rev` cannot select a revision
+        // from that earlier history. In that case, use the last backup before the time, and print a
+        // warning.
+        if selection.is_approximate && !selection.is_of_earlier_history {
+            let map = call.block_on(backup::times(store, last_backup))??;
             if map.last().is_none() {
                 return Err(self.unsupported("this backup target"));
             }
             let lookup = self.resolve_in_map(&map, now.as_second());
             return Err(lookup.revision.as_ref().map_or_else(
                 |ambiguous| lookup.failure(ambiguous),
-                |_| CliFailure::new(ExitKind::Error, "a backup was added meanwhile; try again"),
+                |_| {
+                    CliFailure::new(
+                        ExitKind::Error,
+                        "a backup was added during the lookup; try again",
+                    )
+                },
             ));
         }
-        chosen.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
-        if chosen.is_of_earlier_history {
+        selection.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
+        if selection.is_of_earlier_history {
             eprintln!("Using revision {revision} for {time}, in the history of backup {number}");
         } else {
             eprintln!("Using revision {revision} for {time}");
         }
-        Ok(chosen)
+        Ok(selection)
     }
 
     fn resolve_in_map(self, map: &TimeMap, now: i64) -> TimeLookup {
-        let (second, revision) = match self.time {
+        let (requested_s, revision) = match self.time {
             PastTime::Ago(seconds) => (now - seconds, map.revision_by_current_clock(now - seconds)),
             PastTime::At(time) => (time.as_second(), map.revision_of_date(time.as_second())),
         };
-        TimeLookup { revision, second, now, flag_prefix: self.flag_prefix }
+        TimeLookup { revision, requested_s, now_s: now, flag_prefix: self.flag_prefix }
     }
 
     fn unsupported(self, source: &str) -> CliFailure {
@@ -196,13 +209,13 @@ impl TimeLookup {
     /// revisions.
     pub(crate) fn report(self) -> Result<i64, CliFailure> {
         let revision = *self.revision.as_ref().map_err(|ambiguous| self.failure(ambiguous))?;
-        eprintln!("Using revision {revision} for {}", format(self.second));
+        eprintln!("Using revision {revision} for {}", format_time(self.requested_s));
         Ok(revision)
     }
 
     fn failure(&self, AmbiguousTime { cause, nearest }: &AmbiguousTime) -> CliFailure {
-        let why = match cause {
-            AmbiguityCause::AfterEnd if self.second > self.now => "is in the future",
+        let reason = match cause {
+            AmbiguityCause::AfterEnd if self.requested_s > self.now_s => "is in the future",
             cause => cause.description(),
         };
         let lines = String::from_iter(nearest.iter().map(|sample| {
@@ -210,10 +223,13 @@ impl TimeLookup {
                 "\n  --{}rev {}  ({})",
                 self.flag_prefix,
                 sample.revision,
-                format(sample.second)
+                format_time(sample.second)
             )
         }));
-        let time = format(self.second);
-        CliFailure::new(ExitKind::Error, format!("{time} {why}; the nearest revisions are:{lines}"))
+        let time = format_time(self.requested_s);
+        CliFailure::new(
+            ExitKind::Error,
+            format!("{time} {reason}; the nearest revisions are:{lines}"),
+        )
     }
 }

@@ -60,8 +60,8 @@ fn output_format(call: &CommandCall) -> Result<OutputFormat, CliFailure> {
     }
 }
 
-/// Returns the request timeout. The default is four times the usual one, because the member waits
-/// longer than that for an unresponsive peer.
+/// Returns the request timeout. The default is four times the usual one, because the member may
+/// wait for an unresponsive peer for longer than the usual timeout.
 fn timeout(call: &CommandCall) -> Result<Option<std::time::Duration>, CliFailure> {
     let settings = call.settings()?;
     Ok(Some(settings.command_timeout * if settings.is_command_timeout_set { 1 } else { 4 }))
@@ -72,22 +72,22 @@ fn call_with_fallback<T>(
     call: &CommandCall,
     rpc: impl AsyncFn(Client) -> Result<T, Error>,
 ) -> Result<T, CliFailure> {
-    match call.wait(rpc(call.client()?.with_timeout(timeout(call)?)))? {
+    match call.block_on(rpc(call.client()?.with_timeout(timeout(call)?)))? {
         Err(Error::Refused { code: Code::Unimplemented, .. }) => {}
         result => return result.map_err(request_failure),
     }
-    let mut why = "no endpoint runs etcdd 0.1.3 or later; use one that is upgraded".to_owned();
+    let mut message = "no endpoint runs etcdd 0.1.3 or later; use one that is upgraded".to_owned();
     for endpoint in &call.settings()?.endpoints {
         let client = call.lazy_client_at(endpoint)?.with_timeout(timeout(call)?);
-        match call.wait(rpc(client))? {
+        match call.block_on(rpc(client))? {
             Err(Error::Refused { code: Code::Unimplemented, .. }) => {}
             Err(error @ (Error::Connect { .. } | Error::Deadline { .. })) => {
-                why += &format!("; {endpoint}: {error}");
+                message += &format!("; {endpoint}: {error}");
             }
             result => return result.map_err(request_failure),
         }
     }
-    Err(CliFailure::bad_feature(why))
+    Err(CliFailure::bad_feature(message))
 }
 
 fn as_text(status: &StatusResponse) -> String {
@@ -98,16 +98,18 @@ fn as_text(status: &StatusResponse) -> String {
         };
         [format!("{:x}", member.id), member.name.escape_debug().to_string(), release, level]
     };
-    let are_all_known = status.members.iter().all(|member| !member.release.is_empty());
-    let next = match (status.obstacles.is_empty(), status.waiting.is_empty()) {
+    let are_all_releases_known = status.members.iter().all(|member| !member.release.is_empty());
+    // `obstacles` lists what blocks `upgrade finish`, and `waiting` lists the features that it
+    // would enable.
+    let next_step = match (status.obstacles.is_empty(), status.waiting.is_empty()) {
         (false, _) => status.obstacles.join("; ").replace(char::is_control, " "),
-        (true, true) if are_all_known => "nothing".to_owned(),
+        (true, true) if are_all_releases_known => "nothing".to_owned(),
         (true, true) => "repeat this command when all members answer".to_owned(),
         (true, false) => "`etcdctl upgrade finish`; until then, each member can go back".to_owned(),
     };
     let waiting: String = status.waiting.iter().map(|item| format!("waiting: {item}\n")).collect();
     let members = table::draw(["ID", "NAME", "RELEASE", "LEVEL"], status.members.iter().map(row));
-    format!("{members}command level: {}\n{waiting}next: {next}", status.level)
+    format!("{members}command level: {}\n{waiting}next: {next_step}", status.level)
 }
 
 fn as_json(status: &StatusResponse) -> String {

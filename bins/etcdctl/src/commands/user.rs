@@ -39,6 +39,7 @@ pub(crate) fn delete(call: &CommandCall) -> Result<(), CliFailure> {
         let response = call.request(call.client()?.user_delete(&name))?;
         call.show(Printable::Changed(response.header, format!("User {name} deleted").as_bytes()))
     };
+    // Also report the client certificates that the deletion revokes.
     with_report(call, delete, |before, ()| Ok(before.user_report(&name)))
 }
 

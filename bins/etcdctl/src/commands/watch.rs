@@ -38,18 +38,18 @@ pub(crate) static FLAGS: [Flag; 5] = [
     Flag::new("rev", FlagType::Int, "first revision to print; 0 means only new changes"),
 ];
 
-/// The capacity of the queue of input lines. Any small number would do.
+/// The capacity of the queue of input lines. The exact number is unimportant.
 const QUEUED_LINES_MAX: usize = 16;
 
 pub(crate) fn watch(call: &CommandCall) -> Result<(), CliFailure> {
     let env = WatchEnv::read();
     if call.flags.bool("interactive") {
         let client = call.client()?.requiring_leader();
-        return call.wait(run_interactive(&client, &env, call.printer()?))?;
+        return call.block_on(run_interactive(&client, &env, call.printer()?))?;
     }
     let spec = WatchSpec::from_arguments(&call.flags, &env)?;
     let client = call.client()?.requiring_leader();
-    call.wait(run_watch(client, spec, call.printer()?))??;
+    call.block_on(run_watch(client, spec, call.printer()?))??;
     Err(CliFailure::new(ExitKind::Interrupted, "watch is canceled by the server"))
 }
 
@@ -98,15 +98,15 @@ async fn run_for_event(
     let kv = event.kv.clone().unwrap_or_default();
     let kind =
         EventType::try_from(event.r#type).map_or("UNKNOWN", |event_type| event_type.as_str_name());
-    let variables = [
+    let env_vars = [
         ("ETCD_WATCH_REVISION", revision.to_string()),
         // etcd's `etcdctl` formats these values with `%q`, so existing scripts expect the quotes.
         ("ETCD_WATCH_EVENT_TYPE", quote(kind.as_bytes())),
         ("ETCD_WATCH_KEY", quote(&kv.key)),
         ("ETCD_WATCH_VALUE", quote(&kv.value)),
     ];
-    child::run(command, variables).await.map_err(|ChildFailure { reason: why, .. }| {
-        eprintln!("command {} error ({why})", quote_each(command));
+    child::run(command, env_vars).await.map_err(|ChildFailure { reason, .. }| {
+        eprintln!("command {} error ({reason})", quote_each(command));
         CliFailure::silent(ExitKind::Error)
     })
 }
@@ -119,14 +119,14 @@ async fn run_interactive(
     printer: Printer,
 ) -> Result<(), CliFailure> {
     let mut lines = read_lines();
-    let mut running: FuturesUnordered<LocalBoxFuture<'_, Result<(), CliFailure>>> =
+    let mut watches: FuturesUnordered<LocalBoxFuture<'_, Result<(), CliFailure>>> =
         FuturesUnordered::new();
     loop {
         tokio::select! {
             // Watches are polled first, so that a new one sends its request before the next line
             // is read.
             biased;
-            Some(outcome) = running.next() => outcome?,
+            Some(outcome) = watches.next() => outcome?,
             line = lines.recv() => {
                 let Some(line) = line else {
                     return Err(CliFailure::invalid_input("error reading watch request line: EOF"));
@@ -135,7 +135,7 @@ async fn run_interactive(
                     InteractiveLine::Invalid(message) => eprintln!("{message}"),
                     InteractiveLine::Progress => client.request_progress(),
                     InteractiveLine::Watch(spec) => {
-                        running.push(Box::pin(run_watch(client.clone(), spec, printer)));
+                        watches.push(Box::pin(run_watch(client.clone(), spec, printer)));
                     }
                 }
             }

@@ -31,19 +31,21 @@ pub(super) fn render(printable: Printable<'_>, hex: bool) -> Option<Rendered> {
         Printable::Get(response, _) => fields.get(response),
         Printable::Grant(response) => {
             fields.header(response.header.as_ref());
-            fields.lease("ID", response.id);
+            fields.lease_id("ID", response.id);
             fields.field("TTL", response.ttl);
         }
         Printable::Hashes(hashes) => hashes.iter().for_each(|(url, hash)| fields.hash(url, hash)),
-        Printable::EndpointHealth(all) => all.iter().for_each(|health| fields.health(health)),
+        Printable::EndpointHealth(healths) => {
+            healths.iter().for_each(|health| fields.health(health))
+        }
         Printable::KeepAlive(response) => {
             fields.header(response.header.as_ref());
-            fields.lease("ID", response.id);
+            fields.lease_id("ID", response.id);
             fields.field("TTL", response.ttl);
         }
         Printable::Leases(response) => {
             fields.header(response.header.as_ref());
-            response.leases.iter().for_each(|lease| fields.lease("ID", lease.id));
+            response.leases.iter().for_each(|lease| fields.lease_id("ID", lease.id));
         }
         Printable::Members(response) => {
             fields.header(response.header.as_ref());
@@ -65,7 +67,7 @@ pub(super) fn render(printable: Printable<'_>, hex: bool) -> Option<Rendered> {
         }
         Printable::TimeToLive(response, _) => {
             fields.header(response.header.as_ref());
-            fields.lease("ID", response.id);
+            fields.lease_id("ID", response.id);
             fields.field("TTL", response.ttl);
             fields.field("GrantedTTL", response.granted_ttl);
             response.keys.iter().for_each(|key| fields.bytes("Key", key));
@@ -82,7 +84,7 @@ pub(super) fn render(printable: Printable<'_>, hex: bool) -> Option<Rendered> {
         | Printable::User(..)
         | Printable::Users(_) => return None,
     }
-    Some(Rendered::out(fields.out))
+    Some(Rendered::stdout(fields.out))
 }
 
 struct FieldWriter {
@@ -92,7 +94,7 @@ struct FieldWriter {
 
 impl FieldWriter {
     fn field(&mut self, name: impl Display, value: impl Display) {
-        writeln!(self.out, "\"{name}\" : {value}").expect("a string accepts any text");
+        writeln!(self.out, "\"{name}\" : {value}").expect("writing to a String cannot fail");
     }
 
     fn bytes(&mut self, name: impl Display, value: &[u8]) {
@@ -106,7 +108,7 @@ impl FieldWriter {
         }
     }
 
-    fn lease(&mut self, name: impl Display, value: i64) {
+    fn lease_id(&mut self, name: impl Display, value: i64) {
         match self.hex {
             true => self.field(name, hex16(value)),
             false => self.field(name, value),
@@ -128,31 +130,31 @@ impl FieldWriter {
         self.field("RaftTerm", header.raft_term);
     }
 
-    fn pair(&mut self, prefix: &str, kv: &KeyValue) {
+    fn key_value(&mut self, prefix: &str, kv: &KeyValue) {
         self.bytes(format_args!("{prefix}Key"), &kv.key);
         self.field(format_args!("{prefix}CreateRevision"), kv.create_revision);
         self.field(format_args!("{prefix}ModRevision"), kv.mod_revision);
         self.field(format_args!("{prefix}Version"), kv.version);
         self.bytes(format_args!("{prefix}Value"), &kv.value);
-        self.lease(format_args!("{prefix}Lease"), kv.lease);
+        self.lease_id(format_args!("{prefix}Lease"), kv.lease);
     }
 
     fn get(&mut self, response: &RangeResponse) {
         self.header(response.header.as_ref());
-        response.kvs.iter().for_each(|kv| self.pair("", kv));
+        response.kvs.iter().for_each(|kv| self.key_value("", kv));
         self.field("More", response.more);
         self.field("Count", response.count);
     }
 
     fn put(&mut self, response: &PutResponse) {
         self.header(response.header.as_ref());
-        response.prev_kv.iter().for_each(|kv| self.pair("Prev", kv));
+        response.prev_kv.iter().for_each(|kv| self.key_value("Prev", kv));
     }
 
     fn delete(&mut self, response: &DeleteRangeResponse) {
         self.header(response.header.as_ref());
         self.field("Deleted", response.deleted);
-        response.prev_kvs.iter().for_each(|kv| self.pair("Prev", kv));
+        response.prev_kvs.iter().for_each(|kv| self.key_value("Prev", kv));
     }
 
     fn txn(&mut self, response: &TxnResponse) {
@@ -174,13 +176,13 @@ impl FieldWriter {
         for event in &response.events {
             let kind = EventType::try_from(event.r#type);
             self.field("Type", kind.map_or("UNKNOWN", |kind| kind.as_str_name()));
-            event.prev_kv.iter().for_each(|kv| self.pair("Prev", kv));
-            event.kv.iter().for_each(|kv| self.pair("", kv));
+            event.prev_kv.iter().for_each(|kv| self.key_value("Prev", kv));
+            event.kv.iter().for_each(|kv| self.key_value("", kv));
         }
     }
 
     fn permission(&mut self, permission: &Permission) {
-        // Scripts may expect the second space, which etcd's `etcdctl` prints, too.
+        // etcd's `etcdctl` prints two spaces after this colon, and scripts may depend on that.
         let access = permission.perm_type().as_str_name();
         self.field("PermType", format_args!(" {access}"));
         self.bytes("Key", &permission.key);

@@ -68,18 +68,20 @@ pub(super) fn render(printable: Printable<'_>, hex: bool) -> Option<Rendered> {
         Printable::Role(response, _) => with_header(response.header.as_ref())
             .list("perm", response.perm.iter().map(permission))
             .finish(),
-        Printable::Roles(response) => names(response.header.as_ref(), "roles", &response.roles),
+        Printable::Roles(response) => name_list(response.header.as_ref(), "roles", &response.roles),
         Printable::Statuses(statuses) => list(statuses.iter().map(|(endpoint, response)| {
             let object = JsonObject::new().field("Endpoint", string(endpoint));
             object.field("Status", status(response)).finish()
         })),
         Printable::TimeToLive(response, _) => time_to_live(response),
         Printable::Txn(response) => txn(response),
-        Printable::User(response, _) => names(response.header.as_ref(), "roles", &response.roles),
-        Printable::Users(response) => names(response.header.as_ref(), "users", &response.users),
+        Printable::User(response, _) => {
+            name_list(response.header.as_ref(), "roles", &response.roles)
+        }
+        Printable::Users(response) => name_list(response.header.as_ref(), "users", &response.users),
         Printable::Watch(response) => watch(response),
     };
-    Some(Rendered::out(text + "\n"))
+    Some(Rendered::stdout(text + "\n"))
 }
 
 /// A builder for a JSON object. Callers add the fields in the order of the protobuf message.
@@ -192,7 +194,7 @@ fn with_header(header: Option<&ResponseHeader>) -> JsonObject {
     JsonObject::new().optional("header", header.map(|header| header_fields(Some(header)).finish()))
 }
 
-fn pair(kv: &KeyValue) -> String {
+fn key_value(kv: &KeyValue) -> String {
     JsonObject::new()
         .bytes("key", &kv.key)
         .number("create_revision", kv.create_revision)
@@ -205,7 +207,7 @@ fn pair(kv: &KeyValue) -> String {
 
 fn range(response: &RangeResponse) -> String {
     with_header(response.header.as_ref())
-        .list("kvs", response.kvs.iter().map(pair))
+        .list("kvs", response.kvs.iter().map(key_value))
         .boolean("more", response.more)
         .number("count", response.count)
         .finish()
@@ -213,14 +215,14 @@ fn range(response: &RangeResponse) -> String {
 
 fn put(response: &PutResponse) -> String {
     with_header(response.header.as_ref())
-        .optional("prev_kv", response.prev_kv.as_ref().map(pair))
+        .optional("prev_kv", response.prev_kv.as_ref().map(key_value))
         .finish()
 }
 
 fn delete(response: &DeleteRangeResponse) -> String {
     with_header(response.header.as_ref())
         .number("deleted", response.deleted)
-        .list("prev_kvs", response.prev_kvs.iter().map(pair))
+        .list("prev_kvs", response.prev_kvs.iter().map(key_value))
         .finish()
 }
 
@@ -249,8 +251,8 @@ fn watch(response: &WatchResponse) -> String {
     let event = |event: &Event| {
         JsonObject::new()
             .number("type", event.r#type)
-            .optional("kv", event.kv.as_ref().map(pair))
-            .optional("prev_kv", event.prev_kv.as_ref().map(pair))
+            .optional("kv", event.kv.as_ref().map(key_value))
+            .optional("prev_kv", event.prev_kv.as_ref().map(key_value))
             .finish()
     };
     let events = match &response.events[..] {
@@ -311,7 +313,7 @@ fn membership(
 }
 
 /// Encodes a response that lists users or roles.
-fn names(header: Option<&ResponseHeader>, field: &str, names: &[String]) -> String {
+fn name_list(header: Option<&ResponseHeader>, field: &str, names: &[String]) -> String {
     with_header(header).list(field, names.iter().map(|name| string(name))).finish()
 }
 

@@ -43,5 +43,5 @@ pub(super) fn render(printable: Printable<'_>) -> Option<Rendered> {
             return None;
         }
     };
-    Some(Rendered::out(bytes))
+    Some(Rendered::stdout(bytes))
 }

@@ -27,13 +27,13 @@ pub(super) fn render(printable: Printable<'_>, hex: bool) -> Option<Rendered> {
         Printable::Changed(_, line) => lines.raw(line),
         Printable::Delete(response) => {
             lines.line(&response.deleted.to_string());
-            response.prev_kvs.iter().for_each(|kv| lines.pair(kv));
+            response.prev_kvs.iter().for_each(|kv| lines.key_value(kv));
         }
         Printable::Downgrade(response, action) => {
             let version = response.version.escape_debug();
             lines.line(&format!("Downgrade {action} success, cluster version {version}"));
         }
-        Printable::Get(response, show) => lines.pairs(response, show),
+        Printable::Get(response, output) => lines.range(response, output),
         Printable::Grant(response) => {
             let id = hex16(response.id);
             lines.line(&format!("lease {id} granted with TTL({}s)", response.ttl));
@@ -53,13 +53,13 @@ pub(super) fn render(printable: Printable<'_>, hex: bool) -> Option<Rendered> {
         }
         Printable::MemberAdd(response, name) => lines.member_add(response, name),
         Printable::MemberPromote(response, id) => {
-            lines.member(id, "promoted in", response.header.as_ref());
+            lines.member_change(id, "promoted in", response.header.as_ref());
         }
         Printable::MemberRemove(response, id) => {
-            lines.member(id, "removed from", response.header.as_ref());
+            lines.member_change(id, "removed from", response.header.as_ref());
         }
         Printable::MemberUpdate(response, id) => {
-            lines.member(id, "updated in", response.header.as_ref());
+            lines.member_change(id, "updated in", response.header.as_ref());
         }
         Printable::Members(response) => {
             response.members.iter().for_each(|member| lines.line(&member_row(member).join(", ")));
@@ -84,7 +84,7 @@ pub(super) fn render(printable: Printable<'_>, hex: bool) -> Option<Rendered> {
         Printable::Users(response) => response.users.iter().for_each(|user| lines.line(user)),
         Printable::Watch(response) => lines.watch(response),
     }
-    Some(Rendered::out(lines.out))
+    Some(Rendered::stdout(lines.out))
 }
 
 struct LineWriter {
@@ -111,15 +111,15 @@ impl LineWriter {
         }
     }
 
-    fn pair(&mut self, kv: &KeyValue) {
+    fn key_value(&mut self, kv: &KeyValue) {
         self.bytes(&kv.key);
         self.bytes(&kv.value);
     }
 
-    fn pairs(&mut self, response: &RangeResponse, show: RangeOutput) {
+    fn range(&mut self, response: &RangeResponse, output: RangeOutput) {
         for kv in &response.kvs {
-            match show {
-                RangeOutput::Pairs => self.pair(kv),
+            match output {
+                RangeOutput::Pairs => self.key_value(kv),
                 RangeOutput::Values => self.bytes(&kv.value),
             }
         }
@@ -127,7 +127,7 @@ impl LineWriter {
 
     fn put(&mut self, response: &PutResponse) {
         self.line("OK");
-        response.prev_kv.iter().for_each(|kv| self.pair(kv));
+        response.prev_kv.iter().for_each(|kv| self.key_value(kv));
     }
 
     fn txn(&mut self, response: &TxnResponse) {
@@ -135,11 +135,11 @@ impl LineWriter {
         for ResponseOp { response } in &response.responses {
             self.line("");
             match response {
-                Some(Response::ResponseRange(response)) => self.pairs(response, RangeOutput::Pairs),
+                Some(Response::ResponseRange(response)) => self.range(response, RangeOutput::Pairs),
                 Some(Response::ResponsePut(response)) => self.put(response),
                 Some(Response::ResponseDeleteRange(response)) => {
                     self.line(&response.deleted.to_string());
-                    response.prev_kvs.iter().for_each(|kv| self.pair(kv));
+                    response.prev_kvs.iter().for_each(|kv| self.key_value(kv));
                 }
                 Some(Response::ResponseTxn(response)) => self.txn(response),
                 None => {}
@@ -150,8 +150,8 @@ impl LineWriter {
     fn watch(&mut self, response: &WatchResponse) {
         for Event { r#type, kv, prev_kv } in &response.events {
             self.line(EventType::try_from(*r#type).map_or("UNKNOWN", |kind| kind.as_str_name()));
-            prev_kv.iter().for_each(|kv| self.pair(kv));
-            kv.iter().for_each(|kv| self.pair(kv));
+            prev_kv.iter().for_each(|kv| self.key_value(kv));
+            kv.iter().for_each(|kv| self.key_value(kv));
         }
     }
 
@@ -212,7 +212,7 @@ impl LineWriter {
         self.line("");
     }
 
-    fn member(&mut self, id: u64, action: &str, header: Option<&ResponseHeader>) {
+    fn member_change(&mut self, id: u64, action: &str, header: Option<&ResponseHeader>) {
         let cluster = header.map_or(0, |header| header.cluster_id);
         self.line(&format!("Member {id:>16x} {action} cluster {cluster:>16x}"));
     }
@@ -221,7 +221,7 @@ impl LineWriter {
     fn member_add(&mut self, response: &MemberAddResponse, name: &str) {
         let Some(added) = &response.member else { return };
         let action = if added.is_learner { "added as learner to" } else { "added to" };
-        self.member(added.id, action, response.header.as_ref());
+        self.member_change(added.id, action, response.header.as_ref());
         let initial_cluster: Vec<String> = response
             .members
             .iter()
@@ -252,11 +252,11 @@ fn health(healths: &[EndpointHealth]) -> Rendered {
                 let line = format!(
                     "{endpoint} is healthy: successfully committed proposal: took = {took}\n"
                 );
-                rendered.out.extend(line.as_bytes());
+                rendered.stdout.extend(line.as_bytes());
             }
             Some(error) => {
                 let line = format!("{endpoint} is unhealthy: failed to commit proposal: {error}\n");
-                rendered.err.extend(line.as_bytes());
+                rendered.stderr.extend(line.as_bytes());
             }
         }
     }

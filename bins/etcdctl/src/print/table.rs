@@ -51,7 +51,7 @@ pub(super) fn render(printable: Printable<'_>) -> Option<Rendered> {
         ),
         _ => return None,
     };
-    Some(Rendered::out(text))
+    Some(Rendered::stdout(text))
 }
 
 /// Returns the cells for one member. The `simple` format uses them too.

@@ -43,11 +43,11 @@ fn render(format: OutputFormat, hex: bool, printable: Printable<'_>) -> Rendered
 }
 
 fn text(format: OutputFormat, printable: Printable<'_>) -> String {
-    String::from_utf8(render(format, false, printable).out).expect("the output is UTF-8")
+    String::from_utf8(render(format, false, printable).stdout).expect("the output is UTF-8")
 }
 
 fn hex(format: OutputFormat, printable: Printable<'_>) -> String {
-    String::from_utf8(render(format, true, printable).out).expect("the output is UTF-8")
+    String::from_utf8(render(format, true, printable).stdout).expect("the output is UTF-8")
 }
 
 fn simple(printable: Printable<'_>) -> String {
@@ -477,8 +477,8 @@ fn health_output_matches_etcd() {
     assert_eq!(
         render(OutputFormat::Simple, false, Printable::EndpointHealth(&bad)),
         Rendered {
-            out: vec![],
-            err:
+            stdout: vec![],
+            stderr:
                 "10.0.0.1:2379 is unhealthy: failed to commit proposal: Active Alarm(s): NOSPACE \n"
                     .into(),
         }
@@ -568,7 +568,7 @@ fn status_output_matches_etcd() {
 #[test]
 fn protobuf_output_is_the_encoded_message() {
     let put = PutResponse { header: HEADER, prev_kv: None };
-    let bytes = |printable| render(OutputFormat::Protobuf, false, printable).out;
+    let bytes = |printable| render(OutputFormat::Protobuf, false, printable).stdout;
     assert_eq!(bytes(Printable::Put(&put)), [10, 10, 8, 215, 8, 16, 174, 17, 24, 7, 32, 2]);
     let grant = LeaseGrantResponse { header: HEADER, id: 1, ttl: 2, error: String::new() };
     assert_eq!(bytes(Printable::Grant(&grant)), [8, 215, 8, 16, 174, 17, 24, 7, 32, 2]);

@@ -7,19 +7,19 @@ use proto::etcdserverpb::RangeResponse;
 use proto::mvccpb::KeyValue;
 use tools::inspect::as_text;
 
-pub(super) fn range(response: &RangeResponse) -> String {
+pub(super) fn format_range_response(response: &RangeResponse) -> String {
     let revision = response.header.unwrap_or_default().revision;
     let (count, more) = (response.count, response.more);
     let mut text = format!("revision: {revision}\ncount: {count}\nmore: {more}\n");
     text += if response.kvs.is_empty() { "kvs: []\n" } else { "kvs:\n" };
-    text.extend(response.kvs.iter().map(item));
+    text.extend(response.kvs.iter().map(format_record));
     text
 }
 
-fn item(record: &KeyValue) -> String {
+fn format_record(record: &KeyValue) -> String {
     let mut text = format!(
         "- key: {}\n  create_revision: {}\n  mod_revision: {}\n  version: {}\n",
-        scalar(&record.key),
+        format_scalar(&record.key),
         record.create_revision,
         record.mod_revision,
         record.version
@@ -32,12 +32,12 @@ fn item(record: &KeyValue) -> String {
         text.extend(fields.lines().map(|line| format!("    {line}\n")));
     } else if !record.value.is_empty() {
         // As in JSON, an empty value is omitted, because `--keys-only` makes every value empty.
-        text += &format!("  value: {}\n", scalar(&record.value));
+        text += &format!("  value: {}\n", format_scalar(&record.value));
     }
     text
 }
 
-fn scalar(bytes: &[u8]) -> String {
+fn format_scalar(bytes: &[u8]) -> String {
     match as_text(bytes) {
         Some(text) => objects::scalar(text),
         None => format!("!!binary {}", STANDARD.encode(bytes)),

@@ -43,13 +43,13 @@ impl V2CommandCall {
 
     /// Probes whether the endpoints serve the v2 API.
     pub(super) fn probe_support(self, timeout: Duration) -> Result<V2Support, V2Failure> {
-        let support = self.wait(v2_support(&self.endpoints()?, self.tls()?.as_ref(), timeout));
+        let support = self.block_on(v2_support(&self.endpoints()?, self.tls()?.as_ref(), timeout));
         self.runtime.shutdown_background();
         Ok(support)
     }
 
     /// Runs a future to completion.
-    pub(super) fn wait<F: Future>(&self, future: F) -> F::Output {
+    pub(super) fn block_on<F: Future>(&self, future: F) -> F::Output {
         self.runtime.block_on(future)
     }
 
@@ -58,7 +58,7 @@ impl V2CommandCall {
         &self,
         work: impl Future<Output = Result<(), V2Failure>>,
     ) -> Result<(), V2Failure> {
-        self.wait(async {
+        self.block_on(async {
             let mut signals = ShutdownSignals::new().map_err(V2Failure::plain)?;
             signals.run_until_signal(work).await.unwrap_or(Ok(()))
         })
@@ -106,7 +106,7 @@ impl V2CommandCall {
     fn sync(&self, client: &mut Client) -> Result<(), V2Failure> {
         let configured = client.endpoints().join(",");
         self.debug(&format!("start to sync cluster using endpoints({configured})"));
-        let urls = self.wait(Members::new(client).client_urls());
+        let urls = self.block_on(Members::new(client).client_urls());
         match urls.and_then(|urls| client.set_endpoints(&urls)) {
             Ok(()) => {}
             Err(error @ Error::NoEndpoints) => {
@@ -135,7 +135,7 @@ impl V2CommandCall {
         }
         options.total_timeout = self.global.duration("total-timeout").or(options.total_timeout);
         if self.global.is_on("debug") {
-            options.trace = Some(trace);
+            options.trace = Some(print_curl_command);
         }
         options.tls = self.tls()?;
         if let Some(user) = self.setting("username") {
@@ -160,10 +160,10 @@ impl V2CommandCall {
         let Some(name) = self.setting("discovery-srv") else { return Ok(Vec::new()) };
         let suffix = self.setting("discovery-srv-name").unwrap_or_default();
         let mut diagnostics = Vec::new();
-        let found =
+        let result =
             lookup_srv(&Domain { name, suffix }, self.accepts_insecure_records(), &mut diagnostics);
         diagnostics.iter().for_each(|line| eprintln!("{line}"));
-        found.map_err(V2Failure::plain)
+        result.map_err(V2Failure::plain)
     }
 
     fn accepts_insecure_records(&self) -> bool {
@@ -173,12 +173,18 @@ impl V2CommandCall {
     fn tls(&self) -> Result<Option<tls::Settings>, V2Failure> {
         let [certificate, key] =
             ["cert-file", "key-file"].map(|name| self.setting(name).unwrap_or_default());
-        let own = tls::Pair::of(&certificate, &key).map_err(V2Failure::plain)?;
-        let trusted = self.setting("ca-file").map(Into::into);
-        // Only a certificate for the domain proves that the SRV records are not forged.
+        let key_pair = tls::Pair::of(&certificate, &key).map_err(V2Failure::plain)?;
+        let ca_file = self.setting("ca-file").map(Into::into);
+        // Require a certificate for the discovery domain, which is the only proof that the SRV
+        // records are not forged.
         let server_name =
             self.setting("discovery-srv").filter(|_| !self.accepts_insecure_records());
-        let settings = tls::Settings { own, trusted, server_name, ..tls::Settings::default() };
+        let settings = tls::Settings {
+            own: key_pair,
+            trusted: ca_file,
+            server_name,
+            ..tls::Settings::default()
+        };
         let needs_tls =
             settings.own.is_some() || settings.trusted.is_some() || settings.server_name.is_some();
         Ok(needs_tls.then_some(settings))
@@ -222,7 +228,8 @@ pub(super) fn prompt_password(prompt: &str) -> Result<String, V2Failure> {
     Ok(line.unwrap_or_default())
 }
 
-/// Whether no endpoint accepted a connection in time. A failed TLS handshake does not count.
+/// Returns whether no endpoint accepted a connection in time. A failed TLS handshake does not
+/// count.
 fn is_connection_error(error: &Error) -> bool {
     match error {
         Error::Unavailable(attempts) => attempts.iter().all(|attempt| attempt.is_unreachable),
@@ -230,6 +237,6 @@ fn is_connection_error(error: &Error) -> bool {
     }
 }
 
-fn trace(command: &str) {
+fn print_curl_command(command: &str) {
     eprintln!("cURL Command: {command}");
 }

@@ -46,8 +46,8 @@ impl V2Failure {
         Self::new(exit, format!("Error:  {text}"))
     }
 
-    /// Like [`Self::labeled`], for a client error. As in etcd, the failed attempts are listed a
-    /// second time.
+    /// Like [`Self::labeled`], for a client error. As in etcd, each failed attempt is listed again
+    /// after the error message.
     pub(super) fn detailed(exit: V2Exit, error: &Error) -> Self {
         let mut text = error.to_string();
         if let Error::Unavailable(attempts) = error {

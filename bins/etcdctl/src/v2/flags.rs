@@ -93,10 +93,10 @@ impl V2Args {
         Ok(parsed)
     }
 
-    /// Fails if a word after the first `used` arguments looks like a flag.
-    pub(super) fn reject_unknown_flags(&self, used: usize) -> Result<(), String> {
+    /// Fails if a word after the first `expected_count` arguments looks like a flag.
+    pub(super) fn reject_unknown_flags(&self, expected_count: usize) -> Result<(), String> {
         let before_separator = self.arguments.iter().take(self.separator.unwrap_or(usize::MAX));
-        match before_separator.skip(used).find_map(|word| split_flag(word)) {
+        match before_separator.skip(expected_count).find_map(|word| split_flag(word)) {
             Some((name, _)) => Err(not_defined(&name)),
             None => Ok(()),
         }
@@ -159,7 +159,7 @@ fn split_flag(word: &[u8]) -> Option<(String, Option<&[u8]>)> {
 
 fn parse_value(kind: V2FlagType, name: &str, bytes: &[u8]) -> Result<V2FlagValue, String> {
     let (text, quoted) = (String::from_utf8_lossy(bytes), quote(bytes));
-    let invalid = |why: &str| format!("invalid value {quoted} for flag -{name}: {why}");
+    let invalid = |reason: &str| format!("invalid value {quoted} for flag -{name}: {reason}");
     match kind {
         V2FlagType::Switch => parse_bool(&text)
             .map(V2FlagValue::Switch)

@@ -8,7 +8,7 @@ use super::table::{ROOT, V2Action, V2Command};
 /// Returns a command's help. `path` is the full command name, such as `etcdctl member add`.
 pub(super) fn text(command: &V2Command, path: &str) -> String {
     let mut sections = vec![("NAME", format!("   {path} - {}\n", command.summary))];
-    let mut flags: Vec<_> = command.flags.iter().map(row).collect();
+    let mut flags: Vec<_> = command.flags.iter().map(flag_row).collect();
     let is_root = path == ROOT.name;
     match command.action {
         V2Action::Run(_) => {
@@ -31,20 +31,20 @@ pub(super) fn text(command: &V2Command, path: &str) -> String {
                 let summary = "Shows a list of commands or help for one command";
                 rows.push(("help, h".to_owned(), summary.to_owned()));
             }
-            sections.push(("COMMANDS", columns(&rows)));
+            sections.push(("COMMANDS", format_columns(&rows)));
             // List `--help` second to last, just before `--version`.
-            flags.insert(flags.len().saturating_sub(1), row(&HELP));
+            flags.insert(flags.len().saturating_sub(1), flag_row(&HELP));
         }
     }
     if is_root {
-        sections.push(("GLOBAL OPTIONS", columns(&flags)));
+        sections.push(("GLOBAL OPTIONS", format_columns(&flags)));
     } else if !flags.is_empty() {
-        sections.push(("OPTIONS", columns(&flags) + "   \n"));
+        sections.push(("OPTIONS", format_columns(&flags) + "   \n"));
     }
     sections.iter().map(|(title, body)| format!("{title}:\n{body}")).collect::<Vec<_>>().join("\n")
 }
 
-fn row(flag: &V2Flag) -> (String, String) {
+fn flag_row(flag: &V2Flag) -> (String, String) {
     let value = match flag.kind {
         V2FlagType::Switch => "",
         _ if flag.names[0] == "output" => " simple",
@@ -57,7 +57,7 @@ fn row(flag: &V2Flag) -> (String, String) {
     (forms.join(", "), format!("{}{default}", flag.help))
 }
 
-fn columns(rows: &[(String, String)]) -> String {
+fn format_columns(rows: &[(String, String)]) -> String {
     let width = rows.iter().map(|(left, _)| left.len()).max().unwrap_or(0);
     let lines = rows.iter().map(|(left, right)| format!("   {left:width$}  {right}\n"));
     lines.collect::<Vec<_>>().concat()

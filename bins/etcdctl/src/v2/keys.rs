@@ -137,13 +137,13 @@ pub(super) fn exec_watch(call: &V2CommandCall) -> Result<(), V2Failure> {
 
 /// Runs the command of `exec-watch` for one event. Fails only if the command cannot be started.
 async fn run_child(command: Vec<Vec<u8>>, event: Response) -> Result<(), V2Failure> {
-    let variables = [
+    let env_vars = [
         ("ETCD_WATCH_ACTION", event.action),
         ("ETCD_WATCH_MODIFIED_INDEX", event.node.modified_index.to_string()),
         ("ETCD_WATCH_KEY", event.node.key),
         ("ETCD_WATCH_VALUE", event.node.value),
     ];
-    match child::run(&command, variables).await {
+    match child::run(&command, env_vars).await {
         Err(failure) if !failure.has_started => Err(V2Failure::plain(failure.reason)),
         _ => Ok(()),
     }
@@ -155,19 +155,20 @@ fn read(call: &V2CommandCall, key: &[u8]) -> Result<Response, V2Failure> {
     options.sorted = call.flags.is_on("sort");
     options.quorum = call.flags.is_on("quorum");
     let client = call.client()?;
-    call.wait(Keys::new(&client).get(key, &options)).map_err(server_failure)
+    call.block_on(Keys::new(&client).get(key, &options)).map_err(server_failure)
 }
 
-/// Writes a key. If `exists` is set, it is a precondition on whether the key already exists.
+/// Writes a key. `Some(true)` for `exists` requires that the key exists, and `Some(false)` that it
+/// does not.
 fn write(call: &V2CommandCall, exists: Option<bool>) -> Result<(), V2Failure> {
     let key = key_to_change(call, 2)?;
     // Create the client first, because a password comes before the value on standard input.
     let client = call.client()?;
     let (keys, value, options) = (Keys::new(&client), read_value(call)?, set_options(call, exists));
     let response = if call.flags.is_on("in-order") {
-        call.wait(keys.append(key, &value, options.ttl))
+        call.block_on(keys.append(key, &value, options.ttl))
     } else {
-        call.wait(keys.set(key, &value, &options))
+        call.block_on(keys.set(key, &value, &options))
     };
     show(call, &response.map_err(server_failure)?)
 }
@@ -176,14 +177,15 @@ fn write_directory(call: &V2CommandCall, exists: Option<bool>) -> Result<(), V2F
     let key = key_to_change(call, 1)?;
     let (client, options) = (call.client()?, set_options(call, exists));
     let response =
-        call.wait(Keys::new(&client).set_directory(key, &options)).map_err(server_failure)?;
+        call.block_on(Keys::new(&client).set_directory(key, &options)).map_err(server_failure)?;
     show_change(call, &response)
 }
 
 fn delete(call: &V2CommandCall, options: &DeleteOptions) -> Result<(), V2Failure> {
     let key = key_to_change(call, 1)?;
     let client = call.client()?;
-    let response = call.wait(Keys::new(&client).delete(key, options)).map_err(server_failure)?;
+    let response =
+        call.block_on(Keys::new(&client).delete(key, options)).map_err(server_failure)?;
     show_change(call, &response)
 }
 
@@ -192,10 +194,11 @@ fn key_argument(call: &V2CommandCall) -> Result<&[u8], V2Failure> {
     key.ok_or_else(|| V2Failure::labeled(V2Exit::Error, "key required"))
 }
 
-/// Returns the key of a write command that takes `used` arguments. Unlike etcd, it rejects unknown
-/// flags after them, because a misspelled condition would make the write unconditional.
-fn key_to_change(call: &V2CommandCall, used: usize) -> Result<&[u8], V2Failure> {
-    call.flags.reject_unknown_flags(used).map_err(V2Failure::plain)?;
+/// Returns the key of a write command that takes `argument_count` arguments. Unlike etcd, this
+/// rejects unknown flags after the arguments, because a misspelled condition would make the write
+/// unconditional.
+fn key_to_change(call: &V2CommandCall, argument_count: usize) -> Result<&[u8], V2Failure> {
+    call.flags.reject_unknown_flags(argument_count).map_err(V2Failure::plain)?;
     key_argument(call)
 }
 
@@ -205,13 +208,13 @@ fn read_value(call: &V2CommandCall) -> Result<Vec<u8>, V2Failure> {
         return Ok(value.clone());
     }
     let mut value = Vec::new();
-    let why = match stdin().take(VALUE_BYTES_MAX as u64 + 1).read_to_end(&mut value) {
+    let message = match stdin().take(VALUE_BYTES_MAX as u64 + 1).read_to_end(&mut value) {
         Ok(0) => "value required".to_owned(),
         Ok(length) if length <= VALUE_BYTES_MAX => return Ok(value),
         Ok(_) => format!("the value is longer than {VALUE_BYTES_MAX} bytes"),
         Err(error) => format!("failed to read the value: {error}"),
     };
-    Err(V2Failure::labeled(V2Exit::Error, why))
+    Err(V2Failure::labeled(V2Exit::Error, message))
 }
 
 fn set_options(call: &V2CommandCall, exists: Option<bool>) -> SetOptions {

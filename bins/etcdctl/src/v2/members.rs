@@ -14,8 +14,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) fn list(call: &V2CommandCall) -> Result<(), V2Failure> {
     call.no_arguments()?;
     let client = call.client()?;
-    let members = call.wait(Members::new(&client).list()).map_err(V2Failure::plain)?;
-    let leader = call.wait(Members::new(&client).leader());
+    let members = call.block_on(Members::new(&client).list()).map_err(V2Failure::plain)?;
+    let leader = call.block_on(Members::new(&client).leader());
     let leader =
         leader.map_err(|error| V2Failure::plain(format!("Failed to get leader:  {error}")))?;
     for Member { id, name, peer_urls, client_urls, .. } in members {
@@ -36,24 +36,24 @@ pub(super) fn add(call: &V2CommandCall) -> Result<(), V2Failure> {
     let [name, url] = call.exact_arguments::<2>("Provide a name and a single member peerURL")?;
     let client = call.client()?;
     let members = Members::new(&client);
-    let added = call.wait(members.add(&[url.as_str()])).map_err(V2Failure::plain)?;
+    let added = call.block_on(members.add(&[url.as_str()])).map_err(V2Failure::plain)?;
     print(format!("Added member named {name} with ID {} to cluster\n", added.id))?;
-    let mut cluster = Vec::new();
-    for member in call.wait(members.list()).map_err(V2Failure::plain)? {
+    let mut initial_cluster = Vec::new();
+    for member in call.block_on(members.list()).map_err(V2Failure::plain)? {
         let member_name = if member.id == added.id { &name } else { &member.name };
-        cluster.extend(member.peer_urls.iter().map(|url| format!("{member_name}={url}")));
+        initial_cluster.extend(member.peer_urls.iter().map(|url| format!("{member_name}={url}")));
     }
     print(format!(
         "\nETCD_NAME={}\nETCD_INITIAL_CLUSTER={}\nETCD_INITIAL_CLUSTER_STATE=\"existing\"\n",
         quote(name.as_bytes()),
-        quote(cluster.join(",").as_bytes()),
+        quote(initial_cluster.join(",").as_bytes()),
     ))
 }
 
 pub(super) fn remove(call: &V2CommandCall) -> Result<(), V2Failure> {
     let [id] = call.exact_arguments::<1>("Provide a single member ID")?;
     let client = call.client()?;
-    let members = call.wait(Members::new(&client).list()).map_err(|error| {
+    let members = call.block_on(Members::new(&client).list()).map_err(|error| {
         V2Failure::plain(format!("Error while verifying ID against known members: {error}"))
     })?;
     if !members.iter().any(|member| member.id == id) {
@@ -64,7 +64,7 @@ pub(super) fn remove(call: &V2CommandCall) -> Result<(), V2Failure> {
         let message = format!("Couldn't find a member in the cluster with an ID of {id}.");
         return Err(V2Failure::plain(message));
     }
-    call.wait(Members::new(&client).remove(&id)).map_err(|error| {
+    call.block_on(Members::new(&client).remove(&id)).map_err(|error| {
         V2Failure::plain(format!("Received an error trying to remove member {id}: {error}"))
     })?;
     print(format!("Removed member {id} from cluster\n"))
@@ -77,14 +77,14 @@ pub(super) fn update(call: &V2CommandCall) -> Result<(), V2Failure> {
     )?;
     let urls: Vec<&str> = urls.split(',').collect();
     let client = call.client()?;
-    call.wait(Members::new(&client).update(&id, &urls)).map_err(V2Failure::plain)?;
+    call.block_on(Members::new(&client).update(&id, &urls)).map_err(V2Failure::plain)?;
     print(format!("Updated member with ID {id} in cluster\n"))
 }
 
 pub(super) fn cluster_health(call: &V2CommandCall) -> Result<(), V2Failure> {
     let client = call.client_without_sync()?;
-    let cluster = Members::new(&client);
-    let members = match call.wait(cluster.list()) {
+    let api = Members::new(&client);
+    let members = match call.block_on(api.list()) {
         Ok(members) => members,
         Err(error) => {
             print("cluster may be unhealthy: failed to list members\n")?;
@@ -92,12 +92,12 @@ pub(super) fn cluster_health(call: &V2CommandCall) -> Result<(), V2Failure> {
         }
     };
     if !call.flags.is_on("forever") {
-        let is_healthy = call.wait(check_all(cluster, &members))?;
+        let is_healthy = call.block_on(check_all(api, &members))?;
         return if is_healthy { Ok(()) } else { Err(V2Failure::silent(V2Exit::NotHealthy)) };
     }
     call.until_signal(async {
         loop {
-            check_all(cluster, &members).await?;
+            check_all(api, &members).await?;
             print(format!("\nnext check after {} second...\n\n", CHECK_INTERVAL.as_secs()))?;
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
@@ -113,24 +113,24 @@ pub(super) fn backup(_: &V2CommandCall) -> Result<(), V2Failure> {
 }
 
 /// Prints the health of each member and of the cluster. Returns whether all members are healthy.
-async fn check_all(cluster: Members<'_>, members: &[Member]) -> Result<bool, V2Failure> {
-    let mut healthy = 0;
+async fn check_all(api: Members<'_>, members: &[Member]) -> Result<bool, V2Failure> {
+    let mut healthy_count = 0;
     for member in members {
-        healthy += usize::from(check(cluster, member).await?);
+        healthy_count += usize::from(check_member(api, member).await?);
     }
-    print(match healthy {
+    print(match healthy_count {
         all if all == members.len() => "cluster is healthy\n",
         0 => "cluster is unavailable\n",
         _ => "cluster is degraded\n",
     })?;
-    Ok(healthy == members.len())
+    Ok(healthy_count == members.len())
 }
 
 /// Prints a member's health, as reported by the first of its client URLs that responds.
-async fn check(cluster: Members<'_>, member: &Member) -> Result<bool, V2Failure> {
+async fn check_member(api: Members<'_>, member: &Member) -> Result<bool, V2Failure> {
     let Member { id, client_urls, .. } = member;
     for url in client_urls {
-        match cluster.is_healthy(url).await {
+        match api.is_healthy(url).await {
             Ok(is_healthy) => {
                 let state = if is_healthy { "healthy" } else { "unhealthy" };
                 print(format!("member {id} is {state}: got {state} result from {url}\n"))?;
@@ -141,11 +141,11 @@ async fn check(cluster: Members<'_>, member: &Member) -> Result<bool, V2Failure>
             }
         }
     }
-    let why = if client_urls.is_empty() {
+    let reason = if client_urls.is_empty() {
         "no available published client urls".to_owned()
     } else {
         format!("[{}] are all unreachable", client_urls.join(" "))
     };
-    print(format!("member {id} is unreachable: {why}\n"))?;
+    print(format!("member {id} is unreachable: {reason}\n"))?;
     Ok(false)
 }

@@ -84,7 +84,7 @@ pub(super) fn add_role(call: &V2CommandCall) -> Result<(), V2Failure> {
     let auth = Auth::new(&client);
     // This read only improves the error message. The member also rejects the write if the role
     // exists.
-    if call.wait(auth.role(&name)).is_ok() {
+    if call.block_on(auth.role(&name)).is_ok() {
         return Err(V2Failure::plain(format!("Role {name} already exists")));
     }
     send_request(call, auth.add_role(&name))?;
@@ -174,5 +174,5 @@ fn send_request<T>(
     call: &V2CommandCall,
     request: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, V2Failure> {
-    call.wait(request).map_err(V2Failure::plain)
+    call.block_on(request).map_err(V2Failure::plain)
 }

@@ -1,5 +1,7 @@
-//! Loads a machine's configuration exactly as its member will see it. The configuration consists of
-//! `ETCD_*` environment variables, and every setup command reads it through this module.
+//! Loads a machine's configuration exactly as its member will see it. A *machine* is a host that
+//! has run `etcdd init` or `etcdd join`, and its *machine directory* holds its certificates and
+//! settings. The configuration consists of `ETCD_*` environment variables, and every setup command
+//! (`init`, `join`, `move` and `verify`) reads it through this module.
 //!
 //! Later sources override earlier ones:
 //!
@@ -66,13 +68,14 @@ pub(super) struct ConfigLoader {
 }
 
 impl ConfigLoader {
-    /// Reads the system file immediately, because `etcdd verify` drops root privileges afterwards.
+    /// Creates a loader. It reads [`SYSTEM_CONFIG_PATH`] immediately, because `etcdd verify` drops
+    /// root privileges afterwards.
     pub(super) fn new(directory: &MachineDir) -> Result<Self, String> {
         let (path, mut base) = (Path::new(SYSTEM_CONFIG_PATH), Variables::new());
         if unit::uses_directory(directory) && path.exists() {
             let ignored;
             (base, ignored) = pki::read_valid_variables(path)?;
-            ignored.iter().for_each(|why| eprintln!("Warning: {why}"));
+            ignored.iter().for_each(|warning| eprintln!("Warning: {warning}"));
         }
         if !unit::runs_member(directory) {
             base.extend(process_env());
@@ -121,10 +124,12 @@ impl ConfigLoader {
     /// is an error, whereas an unknown environment variable is ignored, as it is by the member.
     pub(super) fn config_with(&self, flags: &MemberFlags) -> Result<Config, String> {
         let (mut variables, stored) = (self.env_vars()?, self.stored_flags()?);
-        let changed =
-            Vec::from_iter(flags.iter().filter(|(name, it)| stored.get(*name) != Some(it)));
-        // The packaged system file has bootstrap flags for a static cluster. Drop them, because a
-        // member that has data ignores them.
+        let changed = Vec::from_iter(
+            flags.iter().filter(|(name, new_value)| stored.get(*name) != Some(new_value)),
+        );
+        // The packaged system file has bootstrap flags for a manually configured cluster. Drop
+        // them, because a member that has data ignores them. Also drop the variables that `flags`
+        // overrides.
         let unused = RESERVED_FLAGS.into_iter().chain(["initial-cluster-state"]);
         for name in unused.chain(changed.iter().map(|(name, _)| name.as_str())) {
             variables.remove(&env_var_name(name));
@@ -144,20 +149,21 @@ impl ConfigLoader {
         self.config_with(&MemberFlags::new())
     }
 
-    /// Re-executes this command with the member's object storage credentials in its environment,
-    /// unless it already has variables for that provider. A running process cannot safely change
-    /// its own environment.
+    /// Re-executes this command with the member's object storage credentials added to its
+    /// environment. Credentials are added only for providers for which this process has no
+    /// variables, and nothing happens if there are none to add. This needs a new process image,
+    /// because a running process cannot safely change its own environment.
     pub(super) fn reexec_with_cloud_credentials(&self) -> Result<(), String> {
         let (process_vars, mut variables) = (process_env(), self.env_vars()?);
         let is_missing = |prefix: &&str| process_vars.keys().all(|name| !name.starts_with(prefix));
-        let missing = Vec::from_iter(CLOUD_ENV_PREFIXES.into_iter().filter(is_missing));
-        variables.retain(|name, _| missing.iter().any(|prefix| name.starts_with(prefix)));
+        let missing_prefixes = Vec::from_iter(CLOUD_ENV_PREFIXES.into_iter().filter(is_missing));
+        variables.retain(|name, _| missing_prefixes.iter().any(|prefix| name.starts_with(prefix)));
         if variables.is_empty() {
             return Ok(());
         }
         let executable = env::current_exe().map_err(|error| error.to_string())?;
         let error = Command::new(executable).args(env::args_os().skip(1)).envs(variables).exec();
-        Err(format!("cannot run with the variables for the bucket: {error}"))
+        Err(format!("cannot re-execute with the object storage credentials: {error}"))
     }
 
     /// Writes the environment files for `etcdctl` and for the member, and marks the configuration
@@ -167,7 +173,7 @@ impl ConfigLoader {
         self.directory.set(UNVERIFIED_MARKER, Some(""))?;
         // Keep the file's other variables, such as object storage credentials.
         let mut variables = self.file_vars()?;
-        variables.extend(flags.iter().map(|(name, it)| (env_var_name(name), it.clone())));
+        variables.extend(flags.iter().map(|(name, value)| (env_var_name(name), value.clone())));
         let comment = "The flags of this machine's member. Restart it after a change. Values from \
                        `etcdctl config set` override them.";
         pki::write_variables(&self.directory.file(ORIGINAL_COPY), comment, &variables)?;
@@ -182,7 +188,8 @@ impl ConfigLoader {
         }
         let variables = pki::read_variables(&path)?;
         let mut names = REQUIRED_FLAGS.into_iter().map(env_var_name);
-        let Some(missing) = names.find(|it| variables.get(it).is_none_or(String::is_empty)) else {
+        let Some(missing) = names.find(|name| variables.get(name).is_none_or(String::is_empty))
+        else {
             return Ok(variables);
         };
         let restore_source = match self.directory.file(ORIGINAL_COPY) {
@@ -204,6 +211,6 @@ fn env_var_name(flag: &str) -> String {
 /// UTF-8.
 fn process_env() -> Variables {
     env::vars_os()
-        .filter_map(|(name, it)| name.into_string().ok().zip(it.into_string().ok()))
+        .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
         .collect()
 }

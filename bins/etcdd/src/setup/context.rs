@@ -1,5 +1,9 @@
-//! The state and helpers that the setup commands share: where this machine keeps its files, the
-//! address at which others reach it, and its member's flags.
+//! The state and helpers that the setup commands (`init`, `join` and `move`) share: where this
+//! machine keeps its files, the address at which others reach it, and its member's flags.
+//!
+//! The *machine directory* (`--dir`) holds the certificates and the member's configuration. It also
+//! holds the machine's *credential*: its name, its peer URL, and a secret that identifies it to the
+//! cluster.
 
 use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
@@ -63,19 +67,19 @@ pub(super) struct SetupContext<'a> {
 impl<'a> SetupContext<'a> {
     /// Creates the context for `init` or `join`.
     pub(super) fn new(flags: &'a ParsedArgs) -> Result<Self, String> {
-        let mut this = Self::locate(flags)?;
+        let mut ctx = Self::locate(flags)?;
         if flags.is_set(TLS_SAN.name) {
-            let list = this
+            let list = ctx
                 .extra_flags
                 .remove(TLS_SAN.name)
                 .into_iter()
                 .chain(flags.strings(TLS_SAN.name).to_vec());
-            this.extra_flags.insert(TLS_SAN.name.into(), Vec::from_iter(list).join(","));
+            ctx.extra_flags.insert(TLS_SAN.name.into(), Vec::from_iter(list).join(","));
         }
-        if flags.is_set(DATA_DIR.name) && !this.config_path().exists() {
-            this.data_dir = absolute(flags.string(DATA_DIR.name))?;
+        if flags.is_set(DATA_DIR.name) && !ctx.config_path().exists() {
+            ctx.data_dir = absolute(flags.string(DATA_DIR.name))?;
         }
-        Ok(this)
+        Ok(ctx)
     }
 
     /// Creates the context for a command that takes no positional arguments, and needs a machine
@@ -84,15 +88,16 @@ impl<'a> SetupContext<'a> {
         if !flags.arguments.is_empty() {
             return Err("this command takes no arguments; see --help".to_owned());
         }
-        let this = Self::locate(flags)?;
-        let path = this.config_path();
-        let why = || {
+        let ctx = Self::locate(flags)?;
+        let path = ctx.config_path();
+        let missing_message = || {
             format!("{} does not exist; set --dir, or run `etcdd init` or `join`", path.display())
         };
-        let advice = this.loader.lost_file_advice();
-        path.exists().then_some(this).ok_or_else(|| advice.unwrap_or_else(why))
+        let advice = ctx.loader.lost_file_advice();
+        path.exists().then_some(ctx).ok_or_else(|| advice.unwrap_or_else(missing_message))
     }
 
+    /// Parses the arguments, and determines the machine directory and the data directory.
     fn locate(flags: &'a ParsedArgs) -> Result<Self, String> {
         let mut arguments: Vec<String> =
             flags.arguments.iter().map(|arg| String::from_utf8_lossy(arg).into()).collect();
@@ -110,13 +115,13 @@ impl<'a> SetupContext<'a> {
         let directory = MachineDir(absolute(directory)?);
         let data_dir = directory.file("data");
         let loader = ConfigLoader::new(&directory)?;
-        let mut this = Self { flags, arguments, extra_flags, directory, data_dir, loader };
-        if let Some(path) = this.loader.stored_flags()?.remove("data-dir") {
-            this.data_dir = path.into();
-        } else if this.is_system_dir() {
-            this.data_dir = "/var/lib/etcdd".into();
+        let mut ctx = Self { flags, arguments, extra_flags, directory, data_dir, loader };
+        if let Some(path) = ctx.loader.stored_flags()?.remove("data-dir") {
+            ctx.data_dir = path.into();
+        } else if ctx.is_system_dir() {
+            ctx.data_dir = "/var/lib/etcdd".into();
         }
-        Ok(this)
+        Ok(ctx)
     }
 
     /// Returns whether the machine directory is the one that the packaged systemd unit uses.
@@ -128,31 +133,33 @@ impl<'a> SetupContext<'a> {
         self.loader.path()
     }
 
-    /// Returns the flags after `--` that machines inherit when they join.
+    /// Returns those flags after `--` that other machines inherit when they join the cluster.
     pub(super) fn shared_flags(&self) -> MemberFlags {
-        let given = self.merged_extra_flags(&defaults()).into_iter();
-        given.filter(|(name, value)| config::is_inherited(name, value)).collect()
+        let flags = self.merged_extra_flags(&default_member_flags()).into_iter();
+        flags.filter(|(name, value)| config::is_inherited(name, value)).collect()
     }
 
     /// Returns the flags after `--`. Feature gates and SANs are merged with the lists in `base`,
     /// instead of replacing them.
     fn merged_extra_flags(&self, base: &MemberFlags) -> MemberFlags {
-        let mut given = self.extra_flags.clone();
+        let mut flags = self.extra_flags.clone();
         for name in ["feature-gates", TLS_SAN.name] {
-            let (Some(list), Some(added)) = (base.get(name), given.get_mut(name)) else { continue };
-            let key = |item: &str| item.split('=').next().unwrap_or(item).trim().to_owned();
-            let retained =
-                list.split(',').filter(|item| added.split(',').all(|it| key(it) != key(item)));
-            *added =
-                Vec::from_iter(retained.chain([&**added]).filter(|it| !it.is_empty())).join(",");
+            let (Some(list), Some(added)) = (base.get(name), flags.get_mut(name)) else { continue };
+            let name_of = |item: &str| item.split('=').next().unwrap_or(item).trim().to_owned();
+            let retained = list
+                .split(',')
+                .filter(|item| added.split(',').all(|entry| name_of(entry) != name_of(item)));
+            *added = Vec::from_iter(retained.chain([&**added]).filter(|entry| !entry.is_empty()))
+                .join(",");
         }
-        given
+        flags
     }
 
     pub(super) fn has_data(&self) -> bool {
         self.data_dir.join("member").exists()
     }
 
+    /// Fails if the data directory or the WAL directory already contains a member's data.
     pub(super) fn check_no_data(&self) -> Result<(), String> {
         let directories = ["member", "member.replaced"].map(|name| self.data_dir.join(name));
         let wal_dir = self
@@ -161,18 +168,18 @@ impl<'a> SetupContext<'a> {
             .cloned()
             .or(self.loader.setting("wal-dir")?)
             .map(PathBuf::from);
-        let found = directories.into_iter().find(|directory| directory.exists());
-        let Some(found) = found.or(wal_dir.filter(|wal_dir| has_files(wal_dir))) else {
+        let data_path = directories.into_iter().find(|directory| directory.exists());
+        let Some(data_path) = data_path.or(wal_dir.filter(|wal_dir| has_files(wal_dir))) else {
             return Ok(());
         };
         let stop_hint = if self.is_system_dir() { " (`systemctl stop etcdd`)" } else { "" };
-        let path = found.display();
-        let why = format!(
+        let path = data_path.display();
+        let message = format!(
             "{path} has the data of a member; stop that member{stop_hint}, and move it away"
         );
         Err(match self.loader.lost_file_advice() {
-            Some(advice) => format!("{advice}. Or, to start over: {why}"),
-            None => why,
+            Some(advice) => format!("{advice}. Or, to start over: {message}"),
+            None => message,
         })
     }
 
@@ -207,6 +214,8 @@ impl<'a> SetupContext<'a> {
 
     /// Returns the machine's stored credential (name, peer URL and secret), or generates one.
     /// Without `--address`, a new credential gets the local address that routes to `peer`.
+    ///
+    /// Fails if `--name`, `--address` or `--port` contradicts the stored credential.
     pub(super) fn credential(&self, peer: Option<&Url>) -> Result<MachineCredential, String> {
         let (address, port) =
             (self.flags.string(ADDRESS.name).trim_matches(['[', ']']), self.flags.int(PORT.name));
@@ -219,13 +228,13 @@ impl<'a> SetupContext<'a> {
             let (path, name) = (self.directory.0.display(), &stored.name);
             let advice = match self.config_path().exists() || self.has_data() {
                 true => {
-                    "another member needs another --dir; `etcdd move` changes the address, or \
-                     `etcdd join` with a token and the same name and port"
+                    "for \
+                     a second member, choose another --dir; to change the address, run `etcdd move`, or `etcdd join` with a token and the same name and port"
                 }
                 false => "its setup is unfinished, so move it away; `join` then needs --replace",
             };
-            let why = format!("{path} belongs to {name} at {url}; {advice}");
-            return if is_mismatch { Err(why) } else { Ok(stored) };
+            let message = format!("{path} belongs to {name} at {url}; {advice}");
+            return if is_mismatch { Err(message) } else { Ok(stored) };
         }
         let host =
             if address.is_empty() { detect_address(peer)?.to_string() } else { address.into() };
@@ -238,7 +247,8 @@ impl<'a> SetupContext<'a> {
         Ok(MachineCredential { secret: pki::new_secret(), name, peer_url })
     }
 
-    /// Returns all of the member's flags. The saved flags and those after `--` override `shared`.
+    /// Returns all of the member's flags. `shared` has the flags that are inherited from the
+    /// cluster. The saved flags and those after `--` override them.
     pub(super) fn member_flags(
         &self,
         credential: &MachineCredential,
@@ -267,12 +277,16 @@ impl<'a> SetupContext<'a> {
         if let Some(name) = reserved.find(|name| self.extra_flags.contains_key(**name)) {
             return Err(format!("--{name} cannot follow `--`, because this command decides it"));
         }
-        let mut flags = defaults();
+        let mut flags = default_member_flags();
         flags.extend(fixed.into_iter().map(|(name, value)| (name.to_owned(), value)));
         // Filter the shared flags, because a cluster created by release 0.1.3 also stores flags
         // that are specific to its first machine.
-        flags
-            .extend(shared.clone().into_iter().filter(|(name, it)| config::is_inherited(name, it)));
+        flags.extend(
+            shared
+                .clone()
+                .into_iter()
+                .filter(|(name, shared_value)| config::is_inherited(name, shared_value)),
+        );
         flags.extend(self.loader.stored_flags()?);
         flags.extend(self.merged_extra_flags(&flags));
         config::check_retention(&self.extra_flags).map_err(|error| error.to_string())?;
@@ -305,26 +319,26 @@ pub(super) fn peer_url(host: &str, port: i64) -> Result<String, String> {
     Ok(format!("https://{}:{}", bracket_ipv6(host), port + 1))
 }
 
-fn defaults() -> MemberFlags {
+fn default_member_flags() -> MemberFlags {
     config::INIT_DEFAULTS.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
 }
 
 /// Binds the member's client and peer ports. Fails if either is in use.
-pub(super) fn bind(credential: &MachineCredential) -> Result<Vec<TcpListener>, String> {
-    let bind = |address: SocketAddr| {
-        let why = |error| {
+pub(super) fn bind_ports(credential: &MachineCredential) -> Result<Vec<TcpListener>, String> {
+    let bind_one = |address: SocketAddr| {
+        let describe_error = |error| {
             format!(
                 "cannot listen on {address}: {error}; stop that member or program, or set --port"
             )
         };
-        TcpListener::bind(address).map_err(why)
+        TcpListener::bind(address).map_err(describe_error)
     };
-    listen_addresses(&parse_peer_url(credential)?)?.into_iter().map(bind).collect()
+    listen_addresses(&parse_peer_url(credential)?)?.into_iter().map(bind_one).collect()
 }
 
 /// Checks that the ports are free, and that the advertised address reaches this machine.
 pub(super) async fn check_reachable(credential: &MachineCredential) -> Result<(), String> {
-    let (url, _listeners) = (parse_peer_url(credential)?, bind(credential)?);
+    let (url, _listeners) = (parse_peer_url(credential)?, bind_ports(credential)?);
     let connecting = tokio::net::TcpStream::connect((url.host(), url.port()));
     match tokio::time::timeout(std::time::Duration::from_secs(5), connecting).await {
         Ok(Ok(_)) => Ok(()),
@@ -336,8 +350,8 @@ pub(super) fn print_line(text: &str) -> Result<(), String> {
     writeln!(io::stdout(), "{text}").map_err(|error| format!("cannot print: {error}"))
 }
 
-/// Makes a path absolute, so that it does not depend on the member's working directory. A bucket
-/// URL only loses its trailing slashes.
+/// Makes a path, such as a backup target, absolute, so that it does not depend on the member's
+/// working directory. For a bucket URL, only removes trailing slashes.
 pub(super) fn absolute_target(target: &str) -> Result<String, String> {
     let is_path = !target.is_empty() && !target.contains("://");
     Ok(if is_path {
@@ -402,6 +416,7 @@ pub(super) fn bracket_ipv6(host: &str) -> String {
 /// Returns whether a directory contains anything other than `lost+found` and hidden files, which an
 /// empty mount point may have.
 fn has_files(directory: &Path) -> bool {
-    let mut names = directory.read_dir().into_iter().flatten().flatten().map(|it| it.file_name());
+    let mut names =
+        directory.read_dir().into_iter().flatten().flatten().map(|entry| entry.file_name());
     names.any(|name| name != "lost+found" && !name.as_encoded_bytes().starts_with(b"."))
 }

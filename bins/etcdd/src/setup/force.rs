@@ -1,5 +1,6 @@
-//! Handles `-- --force-new-cluster` in the setup commands: after quorum is lost, restarts the
-//! cluster from this machine's data, with its member as the only voter.
+//! Handles `-- --force-new-cluster` in the setup commands (`etcdd init` and `etcdd join`). After
+//! quorum is lost, it restarts the cluster from this machine's data, with this machine's member as
+//! the only voter.
 //!
 //! A temporary member runs with the flag inside this process, so the flag is never saved in the
 //! configuration.
@@ -11,9 +12,9 @@ use super::launch;
 
 const FLAG: &str = "force-new-cluster";
 
-/// A marker file that records that the previous command had the flag and ran the member itself. A
-/// container reruns its command at every restart, and the marker makes the flag take effect only
-/// once.
+/// A marker file that records that the previous command had the flag, and ran the member in its own
+/// process instead of through systemd. A container reruns its command at every restart, and the
+/// marker makes the flag take effect only once.
 const FORCE_USED_MARKER: &str = "force-used";
 
 /// Removes the marker after a command without the flag, so that the flag takes effect the next
@@ -44,38 +45,43 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     if !ctx.has_data() {
         return Err(format!("--{FLAG} needs this member's data; or restore a backup"));
     }
+    // The only voter must have the CA keys.
     if !directory.can_sign() {
         return Err(certificates::KEYS_MISSING.into());
     }
-    let runs_member = ctx.flags.bool(context::START.name) && !launch::has_systemd_unit(ctx);
+    let runs_member_in_process =
+        ctx.flags.bool(context::START.name) && !launch::has_systemd_unit(ctx);
+    // Do not force a new cluster while a known peer still has a quorum.
     if let Ok((url, info)) =
         enrolment::find_cluster(&directory.peers()?, &directory.ca_state()?.fingerprints()).await
         && info.has_quorum
     {
-        // Mark the flag as used. Otherwise a container would rerun the command until the next
-        // outage, and then force a new cluster from stale data.
-        if runs_member && context::bind(&credential).is_ok() {
+        // Mark the flag as used. Otherwise a container would keep rerunning this command, and at
+        // the next outage it would force a new cluster from stale data.
+        if runs_member_in_process && context::bind_ports(&credential).is_ok() {
             directory.set(FORCE_USED_MARKER, Some(FLAG))?;
         }
         return Err(format!("the cluster still works at {url}; omit --{FLAG}"));
     }
-    let (mut other_flags, flags) = (ctx.extra_flags.clone(), [(FLAG.into(), "true".into())].into());
+    let (mut other_flags, overrides) =
+        (ctx.extra_flags.clone(), [(FLAG.into(), "true".into())].into());
     other_flags.remove(FLAG);
     ctx.warn_about_ignored(&other_flags)?;
-    let mut config = ctx.loader.config_with(&flags)?;
+    let mut config = ctx.loader.config_with(&overrides)?;
     // Disable the autopilot for this run. Until the registry (the autopilot's replicated state) is
     // updated below, it would treat the other machines as removed by an operator.
     let settings = &mut config.cluster.autopilot;
     (settings.is_on, settings.machine_dir, settings.backups) = (false, None, None);
     config.initial_cluster_token = pki::new_secret();
+    // The forced start counts as interrupted until `finish_force` is called below.
     config.cluster.force_has_more_steps = true;
     launch::stop_unit(ctx)?;
-    context::bind(&credential)?;
+    context::bind_ports(&credential)?;
     let member = launch::start_in_process(config.clone()).await?;
     let (pilot, own_id) = (Pilot::new(member.handle(), &config), member.handle().identity().node.0);
     // List the other members as replaced, which allows their machines to rejoin.
     let updated = pilot.update_registry(|registry, _| {
-        for machine in registry.machines.iter().filter(|it| !it.is_revoked) {
+        for machine in registry.machines.iter().filter(|entry| !entry.is_revoked) {
             if ![0, own_id].contains(&machine.member)
                 && !registry.replaced.contains(&machine.member)
             {
@@ -86,10 +92,12 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     });
     updated.await.map_err(|status| status.message().to_owned())?;
 
-    if runs_member {
+    if runs_member_in_process {
         directory.set(FORCE_USED_MARKER, Some(FLAG))?;
     }
     pilot.finish_force().map_err(|error| error.to_string())?;
+    // A timeline identifies one history of the cluster. Data from older releases has none, so other
+    // machines cannot compare their history with this one.
     if member.handle().published().timeline().is_unknown() {
         eprintln!(
             "Warning: this data is from before `etcdctl upgrade finish`, so other machines with \

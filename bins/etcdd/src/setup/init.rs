@@ -1,10 +1,15 @@
 //! `etcdd init`: bootstraps a single-member cluster, either empty or from a backup.
 //!
 //! All checks run first, so a rejected command changes nothing. A temporary member then runs inside
-//! this process as the only bootstrap member, until the users and the registry (the autopilot's
-//! replicated list of machines, tokens and settings) are stored. The machine's saved configuration
-//! lists no bootstrap members, so its member never bootstraps a second cluster after losing its
-//! disk.
+//! this process as the only bootstrap member. It stops once it has stored the `root` user and the
+//! registry, which is the cluster's replicated list of machines, join tokens and settings. The
+//! autopilot (automatic membership management) uses the registry to admit new machines.
+//!
+//! The configuration that `init` saves lists no bootstrap members, so the member never bootstraps a
+//! second cluster after losing its disk.
+//!
+//! A *machine* is a host that has run `etcdd init` or `join`. A *backup target* is the directory or
+//! S3 prefix in which a cluster saves its backups.
 
 use std::path::Path;
 use std::time::Duration;
@@ -86,71 +91,76 @@ const RESTORE_FLAGS: [&str; 7] = [
     "time",
 ];
 
+/// Runs `etcdd init`. The member is started afterwards, by the caller.
 pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
-    let (directory, target) =
+    let (directory, restore_target) =
         (&ctx.directory, context::absolute_target(ctx.flags.string("restore"))?);
     check_arguments(ctx)?;
-    let marker = restore_marker(ctx, &target);
+    let marker = restore_marker(ctx, &restore_target);
     let has_marker = |file| pki::read(&directory.file(file)).is_ok_and(|text| text == marker);
     // Resume an interrupted run only if the data directory has never served. After a failed
     // restore, the operator may have put the old data back.
     let is_resumed = has_marker(MachineDir::UNFINISHED) && !lineage::has_served(&ctx.data_dir);
-    // A restore drill saves backups to a different target. Mark its result, so that a later, real
-    // restore does not mistake the drill's data for its own.
-    let is_drill = ctx.extra_flags.get("backup-target").is_some_and(|own| *own != target);
+    // A restore drill (a test restore) saves its own backups to a different target. Record that in
+    // the marker file, so that a later, real restore does not mistake the drill's data for its own.
+    let is_drill = ctx
+        .extra_flags
+        .get("backup-target")
+        .is_some_and(|new_target| *new_target != restore_target);
     let done_marker = if is_drill { format!("{marker}\ndrill") } else { marker.clone() };
     let is_restored = pki::read(&directory.file(RESTORED_MARKER))
         .is_ok_and(|it| it == marker || it == done_marker);
-    // A container may rerun the same command at every start, so a completed restore of the newest
-    // backup is not repeated. With an explicit restore point, the existing data is not what the
-    // operator is asking for.
-    let is_snapshot = backups::is_snapshot(&target);
-    let is_newest = marker == target && !is_snapshot;
-    let is_done = target.is_empty() || is_newest && is_restored && ctx.has_data();
-    if ctx.config_path().exists() && !is_resumed && is_done {
+    // A container may rerun the same command at every start, so do not repeat a completed restore
+    // of the newest backup. An explicit restore point or a snapshot file is never treated as
+    // already restored, because the existing data is not what the operator requests.
+    let is_snapshot = backups::is_snapshot(&restore_target);
+    let restores_newest = marker == restore_target && !is_snapshot;
+    let needs_no_restore =
+        restore_target.is_empty() || restores_newest && is_restored && ctx.has_data();
+    if ctx.config_path().exists() && !is_resumed && needs_no_restore {
         return handle_rerun(ctx);
     }
     // An interrupted restore can leave a WAL in `--wal-dir`.
-    if !is_resumed || !target.is_empty() && !ctx.data_dir.join("member").exists() {
+    if !is_resumed || !restore_target.is_empty() && !ctx.data_dir.join("member").exists() {
         ctx.check_no_data()?;
     }
-    let (mut credential, mut shared) = (ctx.credential(None)?, ctx.shared_flags());
-    if !target.is_empty() && !is_snapshot {
-        shared.entry("backup-target".into()).or_insert(target.clone());
+    let (mut credential, mut inherited_flags) = (ctx.credential(None)?, ctx.shared_flags());
+    if !restore_target.is_empty() && !is_snapshot {
+        inherited_flags.entry("backup-target".into()).or_insert(restore_target.clone());
     }
     let mut overrides = directory.cache().settings;
     overrides.retain(|name, value| {
         name == "backup-target" && !value.is_empty() && !ctx.extra_flags.contains_key(name)
     });
-    let config = ctx.loader.config_with(&ctx.member_flags(&credential, &shared)?)?;
+    let config = ctx.loader.config_with(&ctx.member_flags(&credential, &inherited_flags)?)?;
     let config = config.with_live_settings(&overrides).map_err(|error| error.to_string())?;
-    let source = restore::select_backup(ctx, &config, &target).await?;
-    let keyring = choose_cas(ctx, source.as_ref()).await?;
-    // A machine that was removed from the cluster can restore it. Give it a new secret, so that its
-    // old certificates stay revoked.
-    let (hash, secrets) =
-        (pki::hash(&credential.secret), source.as_ref().and_then(|it| it.secrets.as_ref()));
-    if keyring.state.excludes(&hash)
-        || secrets.is_some_and(|it| it.revoked_machines.contains(&hash))
+    let restore_source = restore::select_backup(ctx, &config, &restore_target).await?;
+    let keyring = choose_cas(ctx, restore_source.as_ref()).await?;
+    // Even a machine that was removed from the cluster may restore it. Such a machine gets a new
+    // secret, so that its old certificates stay revoked.
+    let (secret_hash, secrets) =
+        (pki::hash(&credential.secret), restore_source.as_ref().and_then(|it| it.secrets.as_ref()));
+    if keyring.state.is_machine_removed(&secret_hash)
+        || secrets.is_some_and(|it| it.revoked_machines.contains(&secret_hash))
     {
         credential.secret = pki::new_secret();
     }
     let profile = autopilot::profile(&config, &credential)?;
     keyring.check_can_issue(&credential, &profile)?;
     match launch::check_backup_target(ctx, &config).await {
-        Err(why) if source.is_some() => eprintln!("Warning: {why}"),
+        Err(reason) if restore_source.is_some() => eprintln!("Warning: {reason}"),
         checked => checked?,
     }
-    if let Some(source) = &source {
-        source.check_recipients(&keyring.state)?;
-        restore::check_takeover(ctx, source, &credential)?;
-        // Check the ports early, unless the systemd unit may hold them. The unit is stopped only
-        // after the reservation, so that it keeps waiting, and then joins, if another machine
-        // restores first.
+    if let Some(restore_source) = &restore_source {
+        restore_source.check_recipients(&keyring.state)?;
+        restore::check_takeover(ctx, restore_source, &credential)?;
+        // Check the ports before reserving the restore, unless the systemd unit may have bound
+        // them. The unit must keep running until the reservation succeeds: if another machine
+        // restores first, this machine's waiting member then joins the restored cluster.
         if !launch::has_systemd_unit(ctx) || !ctx.config_path().exists() {
             context::check_reachable(&credential).await?;
         }
-        restore::reserve(&config, source, &credential).await?;
+        restore::reserve(&config, restore_source, &credential).await?;
     }
     if ctx.config_path().exists() {
         launch::stop_unit(ctx)?;
@@ -164,8 +174,8 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     if !ctx.config_path().exists() {
         directory.set_peers(std::slice::from_ref(&credential.peer_url))?;
     }
-    bootstrap(ctx, &config, &shared, source.as_ref()).await?;
-    directory.set(RESTORED_MARKER, source.is_some().then_some(&done_marker))?;
+    bootstrap(ctx, &config, &inherited_flags, restore_source.as_ref()).await?;
+    directory.set(RESTORED_MARKER, restore_source.is_some().then_some(&done_marker))?;
     Ok(directory.set(MachineDir::UNFINISHED, None)?)
 }
 
@@ -188,9 +198,9 @@ fn handle_rerun(ctx: &SetupContext<'_>) -> Result<(), String> {
         && directory.can_sign()
         && directory.ca_state().is_ok_and(|it| it.has_expired())
     {
-        // Even if the given CA is unusable, the member must start, so that it can fetch the new CA
-        // from another machine.
-        let Ok(ca) = ca_from_flags(ctx).inspect_err(|why| eprintln!("Warning: {why}")) else {
+        // Do not fail if the CA in the flags is unusable. The member must still start, so that it
+        // can fetch the new CA from another machine.
+        let Ok(ca) = ca_from_flags(ctx).inspect_err(|reason| eprintln!("Warning: {reason}")) else {
             return ctx.report_already_set_up();
         };
         let mut keyring = directory.keyring()?.with_client_ca(ca)?;
@@ -213,21 +223,22 @@ fn ca_from_flags(ctx: &SetupContext<'_>) -> Result<CertificateAuthority, pki::Er
 async fn bootstrap(
     ctx: &SetupContext<'_>,
     config: &Config,
-    shared: &MemberFlags,
+    inherited_flags: &MemberFlags,
     source: Option<&RestoreSource>,
 ) -> Result<(), String> {
     launch::make_directories(config)?;
     let member = launch::start_in_process(bootstrap_config(config, source)).await?;
     let (pilot, credential) = (Pilot::new(member.handle(), config), ctx.directory.credential()?);
     enable_features_and_auth(&member).await?;
-    let (shared, settings) = register(ctx, &pilot, (&credential, config, shared), source).await?;
+    let (inherited_flags, settings) =
+        register(ctx, &pilot, (&credential, config, inherited_flags), source).await?;
     let request =
         proto::message!(TokenCreateRequest { life_seconds: TOKEN_TTL.as_secs().cast_signed() });
     let token = pilot.token_create(&Caller::default(), request).await;
     let token = token.map_err(|status| status.message().to_owned())?.token;
     member.stop().await.map_err(|error| error.to_string())?;
 
-    let flags = ctx.member_flags(&credential, &shared)?;
+    let flags = ctx.member_flags(&credential, &inherited_flags)?;
     ctx.directory.set_cache(&ClusterCache { settings, has_unique_serials: true })?;
     // A restore can add SANs, so the certificates may need to be reissued.
     certificates::renew_if_due(&ctx.directory, &ctx.loader.config_with(&flags)?)
@@ -253,6 +264,7 @@ fn check_arguments(
     } else if RESTORE_FLAGS.iter().any(|name| flags.is_set(name))
         && flags.string("restore").is_empty()
     {
+        // A restore flag was passed without a backup location.
         "--restore must name the backups".into()
     } else if flags.bool(restore::SKIP_KEY_FLAG)
         && !extra_flags.contains_key(config::RECIPIENTS_FLAG)
@@ -263,19 +275,25 @@ fn check_arguments(
     })
 }
 
-/// Returns the CAs to use: the newer of the backup's and this machine's, or newly generated ones.
-/// Fails if the cluster that uses them still has a quorum.
+/// Returns the CAs to use: those of the backup or of this machine, whichever are newer. If neither
+/// has any, generates new ones. Fails if a cluster that uses these CAs still has a quorum.
 async fn choose_cas(
     ctx: &SetupContext<'_>,
     source: Option<&RestoreSource>,
 ) -> Result<Keyring, String> {
     let (directory, secrets) = (&ctx.directory, source.and_then(|it| it.secrets.as_ref()));
-    let own = directory.ca_state().ok();
+    let own_ca_state = directory.ca_state().ok();
     let custom_ca = ctx.flags.is_set("authority-cert").then(|| ca_from_flags(ctx)).transpose()?;
     let mut keyring = match secrets.map(autopilot::BackupSecrets::keyring) {
-        Some(saved) if own.as_ref().is_none_or(|own| !own.is_successor_of(&saved.state)) => saved,
-        saved if directory.can_sign() => {
-            if saved.is_some() {
+        Some(backup_keyring)
+            if own_ca_state.as_ref().is_none_or(|own_ca_state| {
+                !own_ca_state.is_successor_of(&backup_keyring.state)
+            }) =>
+        {
+            backup_keyring
+        }
+        backup_keyring if directory.can_sign() => {
+            if backup_keyring.is_some() {
                 eprintln!(
                     "Warning: using this machine's CAs, which are newer than the backup's; if \
                      they are from a drill, restore again without {}",
@@ -309,16 +327,16 @@ async fn choose_cas(
     let newest_peers = source.iter().flat_map(|it| it.newest.peer_urls());
     let peers = secrets.iter().flat_map(|it| &it.peers).chain(newest_peers);
     let mut peers = Vec::from_iter(peers.filter_map(|url| url.parse().ok()));
-    if let Some(own) = own
+    if let Some(own_ca_state) = own_ca_state
         .filter(|_| ctx.config_path().exists() || !directory.file(MachineDir::UNFINISHED).exists())
     {
-        if secrets.is_some() && !fingerprints.contains(&own.fingerprint()?) {
+        if secrets.is_some() && !fingerprints.contains(&own_ca_state.fingerprint()?) {
             return Err(format!(
                 "{} belongs to another cluster than the backup",
                 directory.0.display()
             ));
         }
-        fingerprints.extend(own.fingerprints());
+        fingerprints.extend(own_ca_state.fingerprints());
         peers.extend(directory.peers()?);
     }
     match enrolment::find_cluster(&peers, &fingerprints).await {
@@ -344,8 +362,8 @@ fn bootstrap_config(config: &Config, source: Option<&RestoreSource>) -> Config {
     settings.founders = config.advertise_peer_urls.iter().cloned().collect();
     (settings.peers, settings.machine_dir) = (Vec::new(), None);
     let mut target = settings.backups.take().filter(|_| source.is_some_and(|it| it.is_snapshot));
-    // When restoring a snapshot file, read the machine's backup target without writing to it. The
-    // new revision must also exceed the revisions in that target.
+    // When restoring a snapshot file, keep the machine's backup target, but read-only. The restored
+    // cluster must start at a higher revision than any backup in that target.
     target.iter_mut().for_each(|target| target.saves = false);
     settings.backups = target.or(source.map(|it| it.config.clone()));
     settings.restores = source.is_some();
@@ -376,34 +394,38 @@ async fn enable_features_and_auth(member: &Member) -> Result<(), String> {
 }
 
 /// Records this machine and the cluster's settings in the registry. Returns the flags that joining
-/// machines inherit, and the shared settings.
+/// machines inherit, and the shared settings, which override the flags of every member.
 async fn register(
     ctx: &SetupContext<'_>,
     pilot: &Pilot,
-    (credential, config, shared): (&MachineCredential, &Config, &MemberFlags),
+    (credential, config, inherited_flags): (&MachineCredential, &Config, &MemberFlags),
     source: Option<&RestoreSource>,
 ) -> Result<(MemberFlags, MemberFlags), String> {
-    let voters = u32::try_from(ctx.flags.int("voters")).expect("the number is checked");
-    let own = ctx.directory.ca_state()?;
+    let voters = u32::try_from(ctx.flags.int("voters"))
+        .expect("`check_arguments` has checked the range of --voters");
+    let own_ca_state = ctx.directory.ca_state()?;
     let registered = pilot.update_registry(|registry, _| {
         if ctx.flags.is_set("voters") || registry.machines.is_empty() {
             registry.voters = voters;
         }
+        // An empty list of member names lets a member with any name join.
         registry.names.clear();
         machines::register(registry, credential);
-        let stored = serde_json::from_str::<CaState>(&registry.ca_state).unwrap_or_default();
-        if stored.is_successor_of(&own) {
+        let stored_ca_state =
+            serde_json::from_str::<CaState>(&registry.ca_state).unwrap_or_default();
+        if stored_ca_state.is_successor_of(&own_ca_state) {
             eprintln!("Warning: this machine has missed a CA rotation, so the old CAs return.");
         }
         if let Some(source) = source {
-            // Check the backup keys again, because only the restored data may record that one has
-            // leaked. The operator then reruns the command with another key.
-            source.check_recipients(&stored).map_err(Status::failed_precondition)?;
-            let restored = restore::update_registry(ctx, source, config, registry);
-            settings::store(registry, config, restored)?;
+            // Check the backup encryption keys again, because the restored registry may be the only
+            // place that records a key as leaked. The operator then reruns the command with another
+            // key.
+            source.check_recipients(&stored_ca_state).map_err(Status::failed_precondition)?;
+            let restored_settings = restore::update_registry(ctx, source, config, registry);
+            settings::store(registry, config, restored_settings)?;
         }
-        machines::adopt_ca_state(registry, &own);
-        registry.flags.extend(shared.clone());
+        machines::adopt_ca_state(registry, &own_ca_state);
+        registry.flags.extend(inherited_flags.clone());
         Ok((registry.flags.clone(), registry.settings.clone()))
     });
     registered.await.map_err(|status| status.message().to_owned())

@@ -1,5 +1,9 @@
 //! `etcdd join`: uses a join token to fetch this machine's certificates and flags from a cluster.
 //! Once the member starts, its autopilot (automatic membership management) adds it to the cluster.
+//!
+//! The token contains peer URLs, a secret, and the fingerprint of the cluster's peer CA. On a
+//! machine that is already set up, the command can also renew the certificates after a missed CA
+//! rotation, or change the machine's address.
 
 use std::fs;
 use std::path::Path;
@@ -37,20 +41,20 @@ pub(super) static FLAGS: [Flag; 10] = [
 
 pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     let (directory, deadline) = (&ctx.directory, Instant::now() + ctx.flags.duration("timeout"));
-    let file = Path::new(ctx.flags.string("token-file"));
+    let token_file = Path::new(ctx.flags.string("token-file"));
     let is_set_up = ctx.config_path().exists();
-    if is_set_up && ctx.arguments.is_empty() && !file.exists() {
+    if is_set_up && ctx.arguments.is_empty() && !token_file.exists() {
         return launch::verify_if_new(ctx).and_then(|()| ctx.report_already_set_up());
     }
     let token: JoinToken = match (&ctx.arguments[..], ctx.flags.is_set("token-file")) {
         ([text], false) => text.parse()?,
-        ([], true) => retry_until(deadline, async || Ok(pki::read(file)?))
+        ([], true) => retry_until(deadline, async || Ok(pki::read(token_file)?))
             .await
             .map_err(join_error)?
             .parse()?,
         _ => {
-            let why = "join needs one token or --token-file; see `etcdctl token create`";
-            return Err(ctx.loader.lost_file_advice().unwrap_or(why.to_owned()));
+            let message = "join needs one token or --token-file; see `etcdctl token create`";
+            return Err(ctx.loader.lost_file_advice().unwrap_or(message.to_owned()));
         }
     };
     let has_missed_rotation = check_cluster(ctx, &token, deadline).await?;
@@ -65,22 +69,24 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
                 .map_err(|error| error.to_string())?;
             let moved = moved_credential(ctx)?;
             // The machine may have missed only the last steps of a CA rotation, or of its rollback.
-            let is_behind =
+            let has_outdated_cas =
                 has_missed_rotation || directory.ca_state()?.fingerprint()? != token.ca_fingerprint;
+            // Enroll again if anything may have changed, or if the member is not running, which
+            // leaves its ports free.
             let mut is_renewed = false;
-            if is_behind
+            if has_outdated_cas
                 || !ctx.has_data()
                 || moved.is_some()
-                || context::bind(&ctx.credential(None)?).is_ok()
+                || context::bind_ports(&ctx.credential(None)?).is_ok()
             {
                 is_renewed = refresh_enrollment(ctx, &token).await?;
             }
-            // Move only now, because the refresh has updated the peer addresses that the move
-            // needs.
+            // Change the address only after the refresh, which updates the list of peers that the
+            // move must contact.
             if let Some(moved) = moved {
                 return relocate::move_to(ctx, moved, MoveQuorum::Required).await;
             }
-            if is_behind && is_renewed {
+            if has_outdated_cas && is_renewed {
                 return launch::verify_if_new(ctx)
                     .and_then(|()| print_line("This machine has new certificates."));
             }
@@ -97,8 +103,9 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     enroll(ctx, &token, deadline).await
 }
 
-/// Returns the machine's credential with the new `--address`, if the command requests a move. A
-/// different name or port is not a move, because it more likely means a second member.
+/// Returns the machine's credential with the new `--address`, if the command requests a change of
+/// address. Returns `None` if the name or port differs too, because the operator then more likely
+/// wants a second member on this host.
 fn moved_credential(ctx: &SetupContext<'_>) -> Result<Option<MachineCredential>, String> {
     let (current, flags) = (ctx.directory.credential()?, ctx.flags);
     if flags.string(context::ADDRESS.name).is_empty()
@@ -127,7 +134,7 @@ async fn enroll(
     let sans = ctx.loader.config_with(&local_flags)?.cluster.autopilot.sans;
 
     // Store the credential before sending it, so that the cluster recognizes a retry.
-    let is_new = !directory.0.exists();
+    let is_new_directory = !directory.0.exists();
     pki::make_directory(&directory.0)?;
     directory.set(MachineDir::PEER_CA, Some(&info.authority))?;
     directory.set_credential(Some(&credential))?;
@@ -141,7 +148,7 @@ async fn enroll(
     if matches!(response, Err(EnrolmentError::Refused(_) | EnrolmentError::Revoked)) {
         directory.set_credential(None)?;
         directory.set(MachineDir::PEER_CA, None)?;
-        if is_new {
+        if is_new_directory {
             fs::remove_dir(&directory.0).map_err(|error| error.to_string())?;
         }
     }
@@ -152,16 +159,16 @@ async fn enroll(
         eprintln!("Warning: a value from `etcdctl config set` overrides --{name}");
     }
     // Only warn, because the cluster may need this member while the backup target is down.
-    if let Err(why) = launch::check_backup_target(
+    if let Err(reason) = launch::check_backup_target(
         ctx,
         &config.with_live_settings(&settings).map_err(|error| error.to_string())?,
     )
     .await
     {
-        eprintln!("Warning: {why}");
+        eprintln!("Warning: {reason}");
     }
-    // Reissue the certificates, because the first ones lack the SANs that the machine has just
-    // inherited.
+    // Reissue the certificates, because the first ones were requested before the machine inherited
+    // the cluster's extra SANs.
     retry_until(deadline, async || certificates::renew_if_due(directory, &config).await)
         .await
         .map_err(join_error)?;
@@ -177,7 +184,7 @@ async fn enroll(
     Ok(())
 }
 
-/// Finds a member that presents the CA that the token pins.
+/// Finds a member whose peer CA matches the fingerprint in the token.
 async fn find_member(
     token: &JoinToken,
     deadline: Instant,
@@ -186,9 +193,9 @@ async fn find_member(
         enrolment::find_cluster(&token.peers, slice::from_ref(&token.ca_fingerprint)).await
     };
     let (peer, info) = retry_until(deadline, attempt).await.map_err(join_error)?;
-    let why = "cannot join: the token is from before a CA rotation; `etcdctl token create` prints \
+    let message = "cannot join: the token is from before a CA rotation; `etcdctl token create` prints \
                a new one";
-    info.is_pinned_by(&token.ca_fingerprint).then_some((peer, info)).ok_or(why.to_owned())
+    info.is_pinned_by(&token.ca_fingerprint).then_some((peer, info)).ok_or(message.to_owned())
 }
 
 /// Fails if the machine directory belongs to another cluster. If the machine has missed a CA
@@ -198,26 +205,26 @@ async fn check_cluster(
     token: &JoinToken,
     deadline: Instant,
 ) -> Result<bool, String> {
-    let (directory, pinned) = (&ctx.directory, ctx.directory.file(MachineDir::PEER_CA));
-    if !directory.has_credential() || !pinned.exists() {
+    let (directory, peer_ca_file) = (&ctx.directory, ctx.directory.file(MachineDir::PEER_CA));
+    if !directory.has_credential() || !peer_ca_file.exists() {
         return Ok(false);
     }
-    let known = match directory.ca_state() {
+    let known_fingerprints = match directory.ca_state() {
         Ok(state) => state.fingerprints(),
         // After an interrupted join, only the pinned peer CA is on disk.
-        Err(_) => vec![CertificateAuthority::fingerprint(&pki::read(&pinned)?)?],
+        Err(_) => vec![CertificateAuthority::fingerprint(&pki::read(&peer_ca_file)?)?],
     };
-    if known.contains(&token.ca_fingerprint) {
+    if known_fingerprints.contains(&token.ca_fingerprint) {
         return Ok(false);
     }
     let (_, info) = find_member(token, deadline).await?;
-    if !known.iter().any(|own| info.fingerprints.contains(own)) {
+    if !known_fingerprints.iter().any(|fingerprint| info.fingerprints.contains(fingerprint)) {
         let path = directory.0.display();
         return Err(format!(
             "{path} belongs to another cluster than the token; move it away first"
         ));
     }
-    pki::replace(&pinned, &info.authority)?;
+    pki::replace(&peer_ca_file, &info.authority)?;
     print_line("This machine has missed a CA rotation, and asks for new certificates.")
         .map(|()| true)
 }
@@ -232,8 +239,10 @@ async fn refresh_enrollment(ctx: &SetupContext<'_>, token: &JoinToken) -> Result
         .await
     {
         Ok(_) => return Ok(true),
-        Err(EnrolmentError::Unavailable(why)) => print_line(&format!("No member answers: {why}"))?,
-        Err(EnrolmentError::Refused(why)) if ctx.has_data() => eprintln!("Warning: {why}"),
+        Err(EnrolmentError::Unavailable(reason)) => {
+            print_line(&format!("No member answers: {reason}"))?
+        }
+        Err(EnrolmentError::Refused(reason)) if ctx.has_data() => eprintln!("Warning: {reason}"),
         Err(error) => {
             let paths = [&ctx.directory.0, &ctx.data_dir].map(|it| it.display().to_string());
             let paths = paths.join(" and ");

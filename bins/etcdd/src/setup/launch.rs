@@ -18,8 +18,8 @@ use super::configuration::UNVERIFIED_MARKER;
 use super::context::{self, START, SetupContext, print_line};
 use super::unit::{self, SERVICE, systemctl};
 
-/// Creates the data and WAL directories. If the member created them, their parent directories would
-/// be inaccessible to other users.
+/// Creates the data and WAL directories in advance. The member would create any missing parent
+/// directories with permissions that lock out other users.
 pub(super) fn make_directories(config: &Config) -> Result<(), String> {
     Ok([&config.data_dir]
         .into_iter()
@@ -34,14 +34,14 @@ pub(super) async fn start_in_process(mut config: Config) -> Result<Member, Strin
     Member::start(config).await.map_err(|error| error.to_string())
 }
 
-/// Runs `etcdd verify` if the configuration is new, or has not passed the check yet.
+/// Runs `etcdd verify`, unless the configuration has already passed that check.
 pub(super) fn verify_if_new(ctx: &SetupContext<'_>) -> Result<(), String> {
     if !ctx.directory.file(UNVERIFIED_MARKER).exists() {
         return Ok(());
     }
     make_directories(&ctx.loader.stored_config()?)?;
     chown_to_service_user(ctx)?;
-    verify(ctx).map_err(|why| format!("{why}; fix that, and repeat this command"))?;
+    verify(ctx).map_err(|error| format!("{error}; fix that, and repeat this command"))?;
     Ok(ctx.directory.set(UNVERIFIED_MARKER, None)?)
 }
 
@@ -53,13 +53,13 @@ fn verify(ctx: &SetupContext<'_>) -> Result<(), String> {
     let output = env::current_exe()
         .and_then(run)
         .map_err(|error| format!("cannot run `etcdd verify`: {error}"))?;
-    let why =
+    let error_message =
         || String::from_utf8_lossy(&output.stderr).trim().trim_start_matches("Error: ").to_owned();
-    output.status.success().then_some(()).ok_or_else(why)
+    output.status.success().then_some(()).ok_or_else(error_message)
 }
 
-/// Starts the systemd unit, or replaces this process with the member (`exec`). That also removes
-/// the join token from the process's arguments.
+/// Starts the systemd unit. Without one, replaces this process with the member (`exec`), which also
+/// removes the join token from the process's arguments.
 pub(super) fn start(ctx: &SetupContext<'_>) -> Result<(), String> {
     let owner = chown_to_service_user(ctx)?;
     settings::ignored_lines(&ctx.directory).iter().for_each(|line| eprintln!("Warning: {line}"));
@@ -77,8 +77,9 @@ pub(super) fn start(ctx: &SetupContext<'_>) -> Result<(), String> {
         verify(ctx)?;
         return print_line("The member serves clients.");
     }
-    context::bind(&ctx.directory.credential()?)
-        .map_err(|why| format!("the member may run already: {why}"))?;
+    // If the ports are in use, the member may already be running.
+    context::bind_ports(&ctx.directory.credential()?)
+        .map_err(|reason| format!("the member may run already: {reason}"))?;
     let mut member = Command::new(env::current_exe().map_err(|error| error.to_string())?);
     member.envs(ctx.loader.env_vars()?).env_remove("ETCD_CONFIG_FILE");
     if let Some(owner) = owner {
@@ -112,9 +113,10 @@ pub(super) async fn check_backup_target(
 ) -> Result<(), String> {
     let backups = config.cluster.autopilot.backups.as_ref();
     let Some(backups) = backups.filter(|it| !it.target.contains("://")) else { return Ok(()) };
-    let (target, unusable) =
-        (&backups.target, |why: String| format!("--backup-target is unusable: {why}"));
-    backups::has_backup(backups).await.map_err(|error| unusable(error.to_string()))?;
+    let (target, unusable_error) =
+        (&backups.target, |reason: String| format!("--backup-target is unusable: {reason}"));
+    backups::has_backup(backups).await.map_err(|error| unusable_error(error.to_string()))?;
+    // Run `test -w` as the member's user, to check that it can write to the target.
     let (mut probe, mut uid) = (Command::new("test"), geteuid());
     if let (Some(user), Ok(metadata)) = (service_user(ctx)?, fs::metadata(target)) {
         let group = Group::from_gid(Gid::from_raw(metadata.gid())).ok().flatten();
@@ -124,7 +126,7 @@ pub(super) async fn check_backup_target(
     }
     // Ignore a failure to run `test`, because the container image does not have that binary.
     if probe.args(["-w", target]).status().is_ok_and(|status| !status.success()) {
-        return Err(unusable(format!(
+        return Err(unusable_error(format!(
             "the member's user, with the ID {uid}, cannot write to {target}; it needs the same ID \
              on all machines"
         )));
@@ -141,7 +143,8 @@ pub(super) fn has_systemd_unit(ctx: &SetupContext<'_>) -> bool {
     unit::runs_member(&ctx.directory)
 }
 
-/// Returns the service user that the member runs as, or `None` if it runs as the current user.
+/// Returns the service user (the `etcdd` system account) if the member runs as that user, or `None`
+/// if it runs as the current user.
 pub(super) fn service_user(ctx: &SetupContext<'_>) -> Result<Option<User>, String> {
     if !ctx.is_system_dir() || !geteuid().is_root() {
         return Ok(None);

@@ -30,8 +30,8 @@ pub(super) static FLAGS: [Flag; 6] = [
     context::TIMEOUT,
 ];
 
-/// Whether a quorum of the other voters must commit a move before it takes effect. `--force` skips
-/// that.
+/// Whether a quorum of the other voters must commit an address change before it takes effect.
+/// `--force` selects `Skipped`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum MoveQuorum {
     Required,
@@ -43,6 +43,8 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     move_to(ctx, moved_credential(ctx, &ctx.directory.credential()?)?, quorum).await
 }
 
+/// Moves this machine to the address in the `moved` credential. Stops the systemd unit, records the
+/// address in the cluster, and then rewrites the machine's certificates and flags.
 pub(super) async fn move_to(
     ctx: &SetupContext<'_>,
     moved: MachineCredential,
@@ -63,39 +65,39 @@ pub(super) async fn move_to(
         check_forced_move(directory, &peers, &moved)?;
     }
     let skips_peers = peers.is_empty() || quorum == MoveQuorum::Skipped;
-    let request = async |step: MoveStep| {
+    let request_step = async |step: MoveStep| {
         if skips_peers {
             return Ok(());
         }
         let attempt =
             async || enrolment::request_move(directory, &ctx.data_dir, &peers, &moved, step).await;
         retry_until(deadline, attempt).await.map_err(|error| match error {
-            EnrolmentError::Unavailable(why) => format!(
-                "cannot move: {why}; if the others have no quorum without this voter, use `etcdd \
+            EnrolmentError::Unavailable(reason) => format!(
+                "cannot move: {reason}; if the others have no quorum without this voter, use `etcdd \
                  move` and add --force; if they have moved, use `etcdd join` with a token \
                  and --address"
             ),
             error => format!("cannot move: {error}"),
         })
     };
-    request(MoveStep::Check).await?;
+    request_step(MoveStep::Check).await?;
     launch::stop_unit(ctx)?;
-    let moving = async {
+    let move_attempt = async {
         // In a forced move, no peer checks that the member has stopped, so check it here.
         if skips_peers && is_serving(directory, &old_credential).await? {
             return Err("this machine's member still runs; stop it first".to_owned());
         }
         context::check_reachable(&moved).await?;
         check_reachable_from_peers(directory, &peers, (&old_credential, &moved), quorum).await?;
-        request(MoveStep::Commit).await
+        request_step(MoveStep::Commit).await
     };
     // Restart the unit on failure, so that a mistyped address does not leave the member stopped.
-    moving.await.or_else(|why| launch::resume_unit(ctx).and(Err(why)))?;
+    move_attempt.await.or_else(|reason| launch::resume_unit(ctx).and(Err(reason)))?;
 
     directory.set_peers(&Vec::from_iter(peers.iter().map(Url::to_string)))?;
     directory.set_credential(Some(&moved))?;
-    // If no peer has recorded the move, this marker makes the member record it once there is a
-    // leader.
+    // If the peers were skipped, the cluster does not know the new address yet. The marker file
+    // tells the member to record the address once there is a leader.
     directory.set(MachineDir::MOVING, skips_peers.then_some(""))?;
     let renewed =
         retry_until(deadline, async || certificates::renew_if_due(directory, &config).await);
@@ -121,40 +123,48 @@ async fn is_serving(
     Ok(enrolment::find_cluster(&[url], &directory.ca_state()?.fingerprints()).await.is_ok())
 }
 
-/// Has the peers connect to the new address. A firewall can block it even if it is reachable from
-/// this machine.
+/// Requests that the peers connect to the new address. A firewall can block them even if the
+/// address is reachable from this machine.
 async fn check_reachable_from_peers(
     directory: &MachineDir,
     peers: &[Url],
     (old, moved): (&MachineCredential, &MachineCredential),
     quorum: MoveQuorum,
 ) -> Result<(), String> {
-    let mut listeners = context::bind(moved)?;
-    // Also listen on the old ports, for comparison. Ignore a failure, which happens if the ports
-    // are unchanged or the old address is gone.
-    listeners.extend(context::bind(old).into_iter().flatten());
+    let mut listeners = context::bind_ports(moved)?;
+    // Also listen on the old ports, so that the peers can compare the new client port with the old
+    // one. Ignore a failure to bind, which happens if the ports are unchanged or the old address is
+    // gone.
+    listeners.extend(context::bind_ports(old).into_iter().flatten());
     let results = reachability::request_probes(directory, peers, moved, listeners).await;
     let (url, mut is_reached, mut failures) = (context::parse_peer_url(moved)?, false, Vec::new());
     let (host, port) = (url.host(), url.port());
-    // Unless the move is forced, a peer has just responded, so require one to confirm the address.
-    // A peer with an older release cannot run this check, which waives the requirement.
+    // Unless the move is forced, a peer has just responded to a request, so require at least one
+    // peer to confirm the address. The requirement is waived if a peer's release is too old to run
+    // this check.
     let mut needs_confirmation = quorum == MoveQuorum::Required && !peers.is_empty();
     for (peer, result) in peers.iter().zip(results.map_err(|error| error.to_string())?) {
-        let failure =
-            |port: u16, why: String| format!("{peer} cannot reach {host} at port {port}: {why}");
+        let describe_failure = |port: u16, reason: String| {
+            format!("{peer} cannot reach {host} at port {port}: {reason}")
+        };
+        // Each field is the error for one port, or `None` if the peer reached it. The client port
+        // is one below the peer port. An unreachable client port counts as a failure only if the
+        // peer can reach the old one, because a firewall may admit only applications there.
         match result.map(|it| (it.peer_port, it.client_port, it.former_client_port)) {
-            Ok((Some(why), ..)) => failures.push(failure(port, why)),
-            Ok((None, Some(why), None)) => failures.push(failure(port - 1, why)),
+            Ok((Some(reason), ..)) => failures.push(describe_failure(port, reason)),
+            Ok((None, Some(reason), None)) => failures.push(describe_failure(port - 1, reason)),
             Ok((None, client_port, _)) => {
                 is_reached = true;
-                client_port
-                    .into_iter()
-                    .for_each(|why| eprintln!("Warning: {}", failure(port - 1, why)));
+                client_port.into_iter().for_each(|reason| {
+                    eprintln!("Warning: {}", describe_failure(port - 1, reason))
+                });
             }
-            Err(why @ ReachabilityError::Revoked) => return Err(format!("cannot move: {why}")),
-            Err(why) => {
-                needs_confirmation &= !matches!(why, ReachabilityError::Unsupported);
-                eprintln!("Warning: {peer} has not tried the new address: {why}");
+            Err(reason @ ReachabilityError::Revoked) => {
+                return Err(format!("cannot move: {reason}"));
+            }
+            Err(reason) => {
+                needs_confirmation &= !matches!(reason, ReachabilityError::Unsupported);
+                eprintln!("Warning: {peer} has not tried the new address: {reason}");
             }
         }
     }
@@ -164,17 +174,18 @@ async fn check_reachable_from_peers(
     if !is_reached && needs_confirmation {
         return Err("nothing was changed: no peer has tried the new address; repeat this".into());
     }
-    failures.iter().for_each(|failure| eprintln!("Warning: {failure}"));
+    failures.iter().for_each(|describe_failure| eprintln!("Warning: {describe_failure}"));
     Ok(())
 }
 
-/// Validates a forced move locally, because the cluster does not. Two voters that swapped URLs
-/// would wait for each other.
+/// Validates a forced move locally, because the cluster does not see the request. The new URL must
+/// not belong to another machine: two voters that swapped URLs would wait for each other.
 fn check_forced_move(
     directory: &MachineDir,
     peers: &[Url],
     moved: &MachineCredential,
 ) -> Result<(), String> {
+    // Only voters have the CA keys.
     if !directory.can_sign() {
         return Err("--force is only for voters; move those first".to_owned());
     }
@@ -210,16 +221,16 @@ fn moved_flags(mut flags: MemberFlags, moved: &MachineCredential) -> Result<Memb
     for ((name, old), (_, new)) in
         context::address_flags(&old_credential)?.into_iter().zip(context::address_flags(moved)?)
     {
-        let list = flags.entry(name.to_owned()).or_insert(old.clone());
-        *list = Vec::from_iter(list.split(',').map(|url| if url == old { &*new } else { url }))
+        let urls = flags.entry(name.to_owned()).or_insert(old.clone());
+        *urls = Vec::from_iter(urls.split(',').map(|url| if url == old { &*new } else { url }))
             .join(",");
     }
     let [old, new] = [old_credential.host()?, moved.host()?]
         .map(|host| format!("//{}:", context::bracket_ipv6(&host)));
-    for (_, list) in
+    for (_, urls) in
         flags.iter_mut().filter(|(name, _)| name.ends_with("-urls") && old != "//127.0.0.1:")
     {
-        *list = list.replace(&old, &new);
+        *urls = urls.replace(&old, &new);
     }
     Ok(flags)
 }

@@ -1,5 +1,9 @@
 //! The restore steps of `etcdd init --restore`: selects the backup, recovers the CAs and settings
 //! from it, and checks that restoring is safe.
+//!
+//! A *target* is the directory or S3 prefix in which a cluster saves its numbered backups. Backups
+//! can be encrypted with age, whose public keys are called *recipients*. A *history ID* is a random
+//! ID in each backup that changes whenever the cluster is restored.
 
 use autopilot::{BackupSecrets, backups};
 use backup::{BackupStore, Manifest, RestorePoint};
@@ -16,20 +20,23 @@ pub(super) const SKIP_KEY_FLAG: &str = "skip-newest-key";
 
 /// The backup selected for a restore, and the information recovered from its target.
 pub(super) struct RestoreSource {
+    /// The configuration for reading the target that contains `backup`.
     pub(super) config: BackupConfig,
     pub(super) backup: Manifest,
     /// The revision to restore from `backup`.
     pub(super) revision: i64,
+    /// The newest readable backup in the same target.
     pub(super) newest: Manifest,
     pub(super) restore: RestoreConfig,
-    /// Whether the source is a single snapshot file, which does not imply a target for new backups.
+    /// Whether the source is a single snapshot file. Unlike a target, a file cannot also receive
+    /// the new cluster's backups.
     pub(super) is_snapshot: bool,
     /// The CAs, revocations and settings. They come from the newest backup that has the CAs, so
     /// that restoring an earlier point does not undo a CA rotation.
     pub(super) secrets: Option<BackupSecrets>,
-    /// The public keys (age recipients) to which new backups are encrypted, comma-separated. They
-    /// come from the command line, or else from the newest backup that this restore has decrypted,
-    /// so the operator is known to have one of the private keys.
+    /// The comma-separated public keys (age recipients) to which new backups are encrypted. They
+    /// come from the command line, or else from the newest backup that this restore has decrypted.
+    /// Decrypting it proves that the operator has one of the private keys.
     recipients: String,
 }
 
@@ -55,15 +62,19 @@ pub(super) async fn select_backup(
 ) -> Result<Option<RestoreSource>, String> {
     let is_snapshot = backups::is_snapshot(target);
     let overrides = is_snapshot.then(|| ("backup-target".into(), target.into())).into_iter();
-    let config = config.with_live_settings(&overrides.collect()).map_err(|why| why.to_string())?;
+    let config =
+        config.with_live_settings(&overrides.collect()).map_err(|reason| reason.to_string())?;
     let Some(mut config) = config.cluster.autopilot.backups else {
         return if target.is_empty() { Ok(None) } else { Err("--backup-target is empty".into()) };
     };
-    let unusable = |why| format!("{why}; to use another target, add `-- --backup-target=TARGET`");
+    let add_advice =
+        |reason| format!("{reason}; to use another target, add `-- --backup-target=TARGET`");
     if config.target != target
         && !ctx.has_data()
-        && backups::has_backup(&config).await.map_err(unusable)?
+        && backups::has_backup(&config).await.map_err(add_advice)?
     {
+        // The new cluster's target already has backups, and is not the target being restored.
+        // Refuse to mix new backups with them.
         let advice = match target {
             "" => "continue from them with --restore, or choose another target",
             _ => {
@@ -105,7 +116,7 @@ pub(super) async fn select_backup(
         );
     }
     let (secrets, recipients) = read_secrets(ctx, &store, &backup, &newest).await?;
-    let recipients = given_recipients_or(ctx, recipients);
+    let recipients = recipients_from_flag_or(ctx, recipients);
     Ok(Some(RestoreSource {
         config,
         backup,
@@ -118,13 +129,13 @@ pub(super) async fn select_backup(
     }))
 }
 
-fn given_recipients_or(ctx: &SetupContext<'_>, previous: String) -> String {
-    let Some(given) = ctx.extra_flags.get(RECIPIENTS_FLAG) else { return previous };
+fn recipients_from_flag_or(ctx: &SetupContext<'_>, previous: String) -> String {
+    let Some(flag_value) = ctx.extra_flags.get(RECIPIENTS_FLAG) else { return previous };
     // Warn, because an empty value may come from an unset shell variable.
-    if given.is_empty() && !previous.is_empty() {
+    if flag_value.is_empty() && !previous.is_empty() {
         eprintln!("Warning: --{RECIPIENTS_FLAG} is empty, so new backups are not encrypted");
     }
-    given.clone()
+    flag_value.clone()
 }
 
 fn requested_restore(SetupContext { flags, .. }: &SetupContext<'_>) -> RestoreConfig {
@@ -151,11 +162,11 @@ async fn read_secrets(
         let all = backup::list(store).await?.into_iter().flatten().rev();
         candidates = all.filter(|it| it.history() == newest.history()).collect();
     }
-    let mut found = None;
+    let mut decrypted = None;
     for backup in candidates.iter().chain([restored]) {
         match store.decrypt_cas(backup) {
             Ok(text) if text.is_empty() => continue,
-            Ok(text) => found = Some((text, backup)),
+            Ok(text) => decrypted = Some((text, backup)),
             Err(_) if backup.number < restored.number || ctx.flags.bool(SKIP_KEY_FLAG) => continue,
             Err(error) => {
                 return Err(format!(
@@ -166,24 +177,29 @@ async fn read_secrets(
         }
         break;
     }
-    if found.as_ref().map_or(restored, |(_, backup)| backup).number != newest.number {
+    // CAs from an older backup may predate a rotation. Restoring them would make removed machines
+    // trusted again.
+    if decrypted.as_ref().map_or(restored, |(_, backup)| backup).number != newest.number {
         eprintln!(
             "Warning: the CAs cannot come from the newest backup; if this machine has missed a \
              rotation, the old CAs and removed machines return, so rotate them again"
         );
     }
-    let Some((text, backup)) = found else { return Ok((None, restored.recipients().join(","))) };
+    let Some((text, backup)) = decrypted else {
+        return Ok((None, restored.recipients().join(",")));
+    };
     let mut secrets: BackupSecrets =
         serde_json::from_str(&text).map_err(|_| "the CAs in the backup are malformed")?;
     let is_older = backup.number < restored.number;
     secrets.configuration.take_if(|_| is_older);
-    let newer = if is_older && !restored.recipients().is_empty() { restored } else { backup };
-    Ok((Some(secrets), newer.recipients().join(",")))
+    let recipients_source =
+        if is_older && !restored.recipients().is_empty() { restored } else { backup };
+    Ok((Some(secrets), recipients_source.recipients().join(",")))
 }
 
-/// Requires an explicit `--backup-target` on a machine that was not in the backed-up cluster.
-/// Otherwise a restore drill could take over the target of a cluster that is still running but
-/// unreachable.
+/// Fails if this machine was not in the backed-up cluster, and the operator passed no explicit
+/// `--backup-target`. Otherwise a restore drill (a test restore) could take over the target of a
+/// cluster that is unreachable but still running.
 pub(super) fn check_takeover(
     ctx: &SetupContext<'_>,
     source: &RestoreSource,
@@ -201,8 +217,8 @@ pub(super) fn check_takeover(
     ))
 }
 
-/// Reserves the restore in the backup target, so that only one machine restores a backup. Each
-/// restore would bootstrap a separate cluster.
+/// Records in the backup target that this machine is restoring, so that no other machine restores
+/// the same backup. Two restores would bootstrap two separate clusters.
 pub(super) async fn reserve(
     config: &Config,
     source: &RestoreSource,
@@ -213,10 +229,13 @@ pub(super) async fn reserve(
     };
     let store = backups::open(target).map_err(|error| error.to_string())?;
     let reserve = async {
-        let in_target =
+        let newest_in_target =
             if source.is_snapshot { backup::newest_readable(&store).await? } else { None };
         store
-            .reserve_restore(in_target.as_ref().unwrap_or(&source.newest), &credential.peer_url)
+            .reserve_restore(
+                newest_in_target.as_ref().unwrap_or(&source.newest),
+                &credential.peer_url,
+            )
             .await
     };
     match reserve.await {
@@ -240,8 +259,9 @@ pub(super) fn update_registry(
 ) -> MemberFlags {
     let (RestoreSource { backup, newest, secrets, .. }, mut settings) =
         (source, registry.settings.clone());
-    // Record the newest backup's history ID. This fences the members of an earlier restore, whose
-    // history is not an ancestor of the restored one.
+    // Record the history ID of the newest backup, even if an older backup is restored. The newest
+    // backup may belong to the cluster from an earlier restore. That cluster's members can then
+    // detect that they have been replaced, and stop.
     if !source.is_snapshot {
         newest.history().clone_into(&mut registry.restored_from);
     }
@@ -254,27 +274,29 @@ pub(super) fn update_registry(
     if backup.number != newest.number {
         registry.tokens.clear();
     }
-    if let Some(list) = Some(source.recipients.clone()).filter(|it| !it.is_empty()) {
-        // Also store the recipients as a shared setting, which overrides the old key in the flags
-        // of the old cluster's machines.
+    if let Some(recipients) = Some(source.recipients.clone()).filter(|it| !it.is_empty()) {
+        // The old cluster's machines still have the old key in their flags. So also store the
+        // recipients as a shared setting, which overrides the flags of every member.
         if settings.contains_key(RECIPIENTS_FLAG)
             || config
                 .live_settings()
                 .get(RECIPIENTS_FLAG)
-                .is_some_and(|it| !it.is_empty() && *it != list)
+                .is_some_and(|it| !it.is_empty() && *it != recipients)
         {
-            settings.insert(RECIPIENTS_FLAG.to_owned(), list.clone());
+            settings.insert(RECIPIENTS_FLAG.to_owned(), recipients.clone());
         }
-        registry.flags.insert(RECIPIENTS_FLAG.to_owned(), list);
+        registry.flags.insert(RECIPIENTS_FLAG.to_owned(), recipients);
     }
     for (name, value) in config.live_settings() {
-        let is_given = |it: &String| {
+        // Any `--auto-compaction-*` flag counts as setting all of them.
+        let sets_this_setting = |it: &String| {
             *it == name || [it, &name].iter().all(|it| it.starts_with("auto-compaction-"))
         };
         let is_replaced = match &*name {
-            // The old cluster's machines still have the old target in their flags.
+            // The old cluster's machines still have the old target in their flags, so a new target
+            // must be stored as a shared setting.
             "backup-target" => settings.get(&name).or(registry.flags.get(&name)) != Some(&value),
-            _ => settings.contains_key(&name) && ctx.extra_flags.keys().any(is_given),
+            _ => settings.contains_key(&name) && ctx.extra_flags.keys().any(sets_this_setting),
         };
         if is_replaced {
             settings.insert(name, value);

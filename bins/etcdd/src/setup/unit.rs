@@ -8,7 +8,8 @@ use pki::MachineDir;
 /// The name of the unit, and of the user that it runs as.
 pub(super) const SERVICE: &str = "etcdd";
 
-/// Returns whether this is the machine directory that the unit uses.
+/// Returns whether the unit uses `directory`, which holds a member's certificates and
+/// configuration.
 pub(super) fn uses_directory(directory: &MachineDir) -> bool {
     directory.0.as_os_str() == MachineDir::SYSTEM_PATH
 }
@@ -21,6 +22,7 @@ pub(super) fn runs_member(directory: &MachineDir) -> bool {
         && systemctl(&["cat"]).is_ok()
 }
 
+/// Runs `systemctl` with `arguments` on the unit. On failure, returns its standard error.
 pub(super) fn systemctl(arguments: &[&str]) -> Result<(), String> {
     let output = Command::new("systemctl").args(arguments).arg(SERVICE).output();
     let output = output.map_err(|error| format!("cannot run systemctl: {error}"))?;

@@ -28,7 +28,7 @@ pub(super) fn run(flags: &ParsedArgs) -> Result<(), String> {
     print_line(
         runtime
             .block_on(check(&ctx))
-            .map_err(|why| format!("the member cannot work{user_suffix}: {why}"))?,
+            .map_err(|reason| format!("the member cannot work{user_suffix}: {reason}"))?,
     )
 }
 
@@ -39,13 +39,14 @@ fn switch_to(user: &User) -> Result<(), String> {
     switched.map_err(|error| format!("cannot become the user {}: {error}", user.name))
 }
 
+/// Runs all checks, and returns the success message to print.
 async fn check(ctx: &SetupContext<'_>) -> Result<&'static str, String> {
     let (directory, config) = (&ctx.directory, ctx.loader.stored_config()?);
     directory.check_readable()?;
     for path in [&directory.0, &config.data_dir].into_iter().chain(&config.wal_dir) {
         check_writable(path)?;
     }
-    let (root, credential) = (directory.file(MachineDir::ROOT), directory.credential()?);
+    let (root_pem, credential) = (directory.file(MachineDir::ROOT), directory.credential()?);
     for (_, key) in config.auth_token.split(',').filter_map(|it| it.split_once("-key=")) {
         fs::File::open(key).map_err(|error| format!("--auth-token needs {key}: {error}"))?;
     }
@@ -55,11 +56,12 @@ async fn check(ctx: &SetupContext<'_>) -> Result<&'static str, String> {
         return Err("its CA has expired; pass a new one to `etcdd init --authority-cert`".into());
     }
     let root_tls = tls::Settings {
-        own: Some(tls::Pair { certificate: root.clone(), key: root }),
+        own: Some(tls::Pair { certificate: root_pem.clone(), key: root_pem }),
         trusted: Some(directory.file(MachineDir::CLIENT_CA)),
         ..tls::Settings::default()
     };
-    let listeners = match context::bind(&credential) {
+    // If the ports are in use, the member is probably running, so test it with a real request.
+    let listeners = match context::bind_ports(&credential) {
         Ok(listeners) => listeners,
         Err(_) => {
             let options = client::Options {
@@ -71,9 +73,9 @@ async fn check(ctx: &SetupContext<'_>) -> Result<&'static str, String> {
             let Err(error) = list_members.await else {
                 return Ok("The member serves clients over TLS.");
             };
-            // Try again, because an `etcdd verify` left over from a killed command can hold the
-            // ports briefly.
-            context::bind(&credential)
+            // Try to bind again, because an `etcdd verify` that is left over from a killed command
+            // can occupy the ports briefly.
+            context::bind_ports(&credential)
                 .map_err(|_| format!("its ports are in use, but a request fails: {error}"))?
         }
     };
@@ -81,7 +83,7 @@ async fn check(ctx: &SetupContext<'_>) -> Result<&'static str, String> {
         [("client", &config.client_tls, &root_tls), ("peer", &config.peer_tls, &config.peer_tls)];
     for (listener, (side, server, client)) in listeners.into_iter().zip(sides) {
         let result = check_handshake(listener, &credential.host()?, server, client).await;
-        result.map_err(|why| format!("a TLS connection to the {side} port fails: {why}"))?;
+        result.map_err(|reason| format!("a TLS connection to the {side} port fails: {reason}"))?;
     }
     Ok("The directories and certificates work. The member is not running.")
 }
@@ -110,8 +112,8 @@ async fn check_handshake(
         (Connector::new(client, &[ALPN_PROTOCOL]), listener.local_addr()?.port());
     let mut tasks = JoinSet::new();
     tasks.spawn(async move {
-        // Keep accepting, because other machines and clients may also connect. They offer a
-        // different ALPN protocol.
+        // Keep accepting, because other machines and clients may connect before the test client
+        // does. They offer a different ALPN protocol than the test client.
         while let Ok((stream, _)) = listener.accept().await {
             let acceptor = acceptor.clone();
             tokio::spawn(

@@ -32,7 +32,7 @@ const LEASE_TTL_S: i64 = 60;
 pub fn with_locks_and_elections(mut services: Services) -> Services {
     let locks = Arc::new(ConcurrencyService {
         services: Arc::new(services.clone()),
-        unfinished: PendingLockRequests::default(),
+        pending_requests: PendingLockRequests::default(),
         runtime: Runtime::current(),
     });
     services.lock = locks.clone();
@@ -44,7 +44,7 @@ pub fn with_locks_and_elections(mut services: Services) -> Services {
 #[derive(Clone)]
 struct ConcurrencyService {
     services: Arc<Services>,
-    unfinished: PendingLockRequests,
+    pending_requests: PendingLockRequests,
     runtime: Runtime,
 }
 
@@ -62,7 +62,7 @@ impl Lock for ConcurrencyService {
         caller: &Caller,
         request: UnlockRequest,
     ) -> Result<UnlockResponse, Status> {
-        // As in etcd, the request can name any key, even one that does not exist.
+        // As in etcd, the request can delete any key, and succeeds even if the key does not exist.
         let request = DeleteRangeRequest { key: request.key, ..DeleteRangeRequest::default() };
         let deleted =
             self.services.kv.delete_range(caller, request).await.map_err(relayed_status)?;
@@ -90,7 +90,7 @@ impl Election for ConcurrencyService {
         caller: &Caller,
         request: ProclaimRequest,
     ) -> Result<ProclaimResponse, Status> {
-        let leader = ownership(request.leader)?;
+        let leader = ownership_from_leader_key(request.leader)?;
         let proclaimed = locks::proclaim(&self.keyspace_for(caller), &leader, request.value).await;
         Ok(ProclaimResponse { header: Some(proclaimed.map_err(lock_error_status)?) })
     }
@@ -121,7 +121,9 @@ impl Election for ConcurrencyService {
         caller: &Caller,
         request: ResignRequest,
     ) -> Result<ResignResponse, Status> {
-        let resigned = locks::resign(&self.keyspace_for(caller), &ownership(request.leader)?).await;
+        let resigned =
+            locks::resign(&self.keyspace_for(caller), &ownership_from_leader_key(request.leader)?)
+                .await;
         Ok(ResignResponse { header: Some(resigned.map_err(lock_error_status)?) })
     }
 }
@@ -188,11 +190,11 @@ impl Keyspace for CallerKeyspace {
     }
 
     fn pending_requests(&self) -> &PendingLockRequests {
-        &self.0.0.unfinished
+        &self.0.0.pending_requests
     }
 }
 
-fn ownership(leader: Option<LeaderKey>) -> Result<Ownership, Status> {
+fn ownership_from_leader_key(leader: Option<LeaderKey>) -> Result<Ownership, Status> {
     let leader = leader.ok_or_else(|| Status::unknown("\"leader\" field must be provided"))?;
     let LeaderKey { key, rev, lease, .. } = leader;
     Ok(Ownership { key, revision: rev, lease })
@@ -206,8 +208,8 @@ fn lock_error_status(error: locks::Error<Status>) -> Status {
 }
 
 /// Converts the error of an underlying request into the status for the caller. etcd makes these
-/// requests through an in-process client, which keeps the message but loses the code. Errors from
-/// limits that only etcdd has keep their code.
+/// requests through an in-process client, which keeps the message but changes the code to
+/// `Unknown`. This function does the same, except for shutdown and for limits that only etcdd has.
 fn relayed_status(status: Status) -> Status {
     match Reason::of(status.message()) {
         Reason::Other if status.code() == Code::ResourceExhausted => status,

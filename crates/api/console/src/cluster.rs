@@ -57,6 +57,8 @@ pub(crate) struct TransferRequest {
     target: String,
 }
 
+/// Samples the traffic of all members for one interval, and returns the busiest key prefixes and
+/// clients.
 pub(crate) async fn top(
     login: &RequestLogin,
     request: TrafficRequest,
@@ -73,38 +75,43 @@ pub(crate) async fn top(
         SortBy::Requests => RankBy::Requests,
         SortBy::Watchers => RankBy::Watchers,
     };
-    let list = members(login).await?;
+    let member_list = members(login).await?;
     // Connect to all members first, so that their sampling intervals start together.
-    let clients: Vec<_> =
-        list.members.iter().map(|member| connect_to_member(login, &list, member)).collect();
+    let clients: Vec<_> = member_list
+        .members
+        .iter()
+        .map(|member| connect_to_member(login, &member_list, member))
+        .collect();
     let clients = join_all(clients).await;
-    let (mut monitor, mut missing, mut last_error) =
+    let (mut monitor, mut unavailable_members, mut last_error) =
         (TrafficMonitor::new(options), Vec::new(), None);
-    for (member, client) in list.members.iter().zip(clients) {
+    for (member, client) in member_list.members.iter().zip(clients) {
         let name = display_name(member);
         match client {
-            Err(reason) => missing.push(format!("{name}: {reason}")),
+            Err(reason) => unavailable_members.push(format!("{name}: {reason}")),
             Ok(client) => {
                 if let Err(error) = monitor.add(&name, client).await {
-                    missing.push(error.to_string());
+                    unavailable_members.push(error.to_string());
                     last_error = Some(top_error(error));
                 }
             }
         }
     }
-    if missing.len() == list.members.len() {
-        return Err(last_error.unwrap_or_else(|| Status::unavailable(missing.join("; ")).into()));
+    if unavailable_members.len() == member_list.members.len() {
+        return Err(last_error
+            .unwrap_or_else(|| Status::unavailable(unavailable_members.join("; ")).into()));
     }
     let period = monitor.next().await.map_err(top_error)?;
     Ok(json!({
         "members": period.members,
-        "missing": missing,
+        "missing": unavailable_members,
         "elapsed_ms": period.elapsed_ms,
         "prefixes": traffic_rows(&period.prefixes),
         "clients": traffic_rows(&period.clients),
     }))
 }
 
+/// Returns the prefix quotas and the per-user limits.
 pub(crate) async fn quotas(login: &RequestLogin) -> Result<Value, ConsoleError> {
     require_cluster(login)?;
     let list = login.client.limits().await?;
@@ -127,6 +134,7 @@ pub(crate) async fn quotas(login: &RequestLogin) -> Result<Value, ConsoleError> 
     Ok(json!({"quotas": quotas.collect::<Value>(), "users": users.collect::<Value>()}))
 }
 
+/// Returns the cluster's event log.
 pub(crate) async fn events(login: &RequestLogin) -> Result<Value, ConsoleError> {
     require_cluster(login)?;
     let list = login.client.events(Default::default()).await.map_err(|error| match error {
@@ -147,11 +155,11 @@ pub(crate) async fn move_leader(
 ) -> Result<Value, ConsoleError> {
     let target = u64::from_str_radix(&request.target, 16)
         .map_err(|_| Status::invalid_argument("console: the target is not a hexadecimal ID"))?;
-    let list = members(login).await?;
-    let id = login.client.status().await?.leader;
-    let leader = list.members.iter().find(|member| member.id == id);
+    let member_list = members(login).await?;
+    let leader_id = login.client.status().await?.leader;
+    let leader = member_list.members.iter().find(|member| member.id == leader_id);
     let leader = leader.ok_or_else(|| Status::unavailable("console: there is no leader"))?;
-    let client = connect_to_member(login, &list, leader).await.map_err(|reason| {
+    let client = connect_to_member(login, &member_list, leader).await.map_err(|reason| {
         Status::unavailable(format!(
             "console: cannot reach the leader {}: {reason}",
             display_name(leader)
@@ -164,11 +172,12 @@ pub(crate) async fn move_leader(
 pub(crate) async fn snapshot(login: &RequestLogin) -> Result<Response, ConsoleError> {
     require_cluster(login)?;
     let mut snapshot = login.client.snapshot().await?;
-    // Read the first chunk before sending the headers, because etcd reports a rejection only there.
+    // Read the first chunk before sending the headers, because etcd reports a rejected request only
+    // when the stream is first read.
     let first = snapshot.next().await?.map(|chunk| Ok(chunk.blob));
     let chunks = stream::iter(first).chain(stream::try_unfold(snapshot, next_chunk));
-    let kind = [(header::CONTENT_TYPE, "application/octet-stream")];
-    Ok((kind, Body::from_stream(chunks)).into_response())
+    let headers = [(header::CONTENT_TYPE, "application/octet-stream")];
+    Ok((headers, Body::from_stream(chunks)).into_response())
 }
 
 /// Fails if the console is showing a file rather than a running cluster.
@@ -193,10 +202,11 @@ async fn members(login: &RequestLogin) -> Result<MemberListResponse, ConsoleErro
 /// does.
 async fn connect_to_member(
     login: &RequestLogin,
-    list: &MemberListResponse,
+    member_list: &MemberListResponse,
     member: &Member,
 ) -> Result<Client, UnreachableMember> {
-    let is_responder = list.header.as_ref().is_some_and(|header| header.member_id == member.id);
+    let is_responder =
+        member_list.header.as_ref().is_some_and(|header| header.member_id == member.id);
     if is_responder && matches!(login.source.kind, SourceKind::Member(..)) {
         return Ok(login.client.clone());
     }
@@ -204,8 +214,8 @@ async fn connect_to_member(
     for url in &member.client_urls {
         let client = match login.client_at(url) {
             Ok(client) => client,
-            Err(message) => {
-                reason = message;
+            Err(client_error) => {
+                reason = client_error;
                 continue;
             }
         };
@@ -215,8 +225,8 @@ async fn connect_to_member(
             Ok(status) if status.header.unwrap_or_default().member_id != member.id => {
                 reason = UnreachableMember::OtherMember { url: url.clone() };
             }
-            // A permission error still shows that the member is reachable. The real call will
-            // report it.
+            // A permission error still shows that the member is reachable. The caller's own request
+            // will report that error.
             Ok(_) | Err(Error::Refused { code: Code::PermissionDenied, .. }) => return Ok(client),
             Err(error) => reason = UnreachableMember::Status(ConsoleError::from(error).0),
         }

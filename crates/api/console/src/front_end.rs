@@ -71,16 +71,16 @@ impl Console {
 
     async fn route(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response {
         let path = request.uri().path().strip_prefix(ROOT).map(str::to_owned);
-        let call = path.as_deref().and_then(|path| path.strip_prefix("api/"));
-        let mut checked = self.guard.check_host(&request, connection.is_secure);
-        if checked.is_ok() && call.is_some() {
-            checked = self.guard.check_call(&request);
+        let call_name = path.as_deref().and_then(|path| path.strip_prefix("api/"));
+        let mut guard_result = self.guard.check_host(&request, connection.is_secure);
+        if guard_result.is_ok() && call_name.is_some() {
+            guard_result = self.guard.check_call(&request);
         }
-        if let Err(status) = checked {
+        if let Err(status) = guard_result {
             drain_body(request).await;
             return error_response(&status);
         }
-        let outcome = match (path.as_deref(), call) {
+        let outcome = match (path.as_deref(), call_name) {
             (None, _) => return redirect(request, ROOT).await,
             (Some(path), None) => return serve_asset(path, request).await,
             (_, Some(name)) if name.starts_with("v3/") => {
@@ -91,6 +91,7 @@ impl Console {
         outcome.unwrap_or_else(|ConsoleError(status)| error_response(&status))
     }
 
+    /// Forwards a `v3/...` call to etcd's JSON gateway.
     async fn serve_etcd_call(
         &self,
         name: &str,
@@ -108,34 +109,36 @@ impl Console {
         request: Request<Body>,
     ) -> Result<Response, ConsoleError> {
         let token = Caller::new(connection, request.headers()).token;
-        // The body's size is not known yet, so reserve the maximum.
+        // Reserve memory for the request from the connection's budget. The body's size is not known
+        // yet, so reserve the maximum.
         let permit = connection.budget.for_a_message(REQUEST_BYTES_MAX).await?;
-        let text = to_bytes(request.into_body(), REQUEST_BYTES_MAX).await.map_err(|error| {
+        let json = to_bytes(request.into_body(), REQUEST_BYTES_MAX).await.map_err(|error| {
             Status::invalid_argument(format!("console: cannot read the request: {error}"))
         })?;
         drop(permit);
+        // Wait until the connection is below its limit on unsent response bytes.
         connection.budget.to_send(PayloadKind::Answer).await;
         let login = RequestLogin::new(&self.source, connection, token)?;
         let result = match name {
             "doctor" => health::doctor(&login).await?,
             "events" => cluster::events(&login).await?,
-            "info" => info::info(&login, parse(&text)?).await?,
-            "move-leader" => cluster::move_leader(&login, parse(&text)?).await?,
-            "object" => keys::object(&login.client, parse(&text)?).await?,
+            "info" => info::info(&login, parse(&json)?).await?,
+            "move-leader" => cluster::move_leader(&login, parse(&json)?).await?,
+            "object" => keys::object(&login.client, parse(&json)?).await?,
             "ping" => info::ping(&login).await?,
             "quotas" => cluster::quotas(&login).await?,
-            "sizes" => keys::sizes(&login.client, parse(&text)?).await?,
+            "sizes" => keys::sizes(&login.client, parse(&json)?).await?,
             "snapshot" => return cluster::snapshot(&login).await,
             "survey" => health::cluster_report(&login).await?,
-            "times" => times::times(&login.client, parse(&text)?).await?,
-            "top" => cluster::top(&login, parse(&text)?).await?,
-            "tree" => keys::tree(&login.client, parse(&text)?).await?,
-            "usage" => keys::usage(&login.client, parse(&text)?).await?,
+            "times" => times::times(&login.client, parse(&json)?).await?,
+            "top" => cluster::top(&login, parse(&json)?).await?,
+            "tree" => keys::tree(&login.client, parse(&json)?).await?,
+            "usage" => keys::usage(&login.client, parse(&json)?).await?,
             _ => return Err(unknown_call(name).into()),
         };
-        let text = result.to_string();
-        let unsent = Unsent::new(connection, PayloadKind::Answer, text.len());
-        let body = Bytes::from_owner(BudgetedJson { text, _unsent: unsent });
+        let json = result.to_string();
+        let unsent = Unsent::new(connection, PayloadKind::Answer, json.len());
+        let body = Bytes::from_owner(BudgetedJson { text: json, _unsent: unsent });
         Ok(([(header::CONTENT_TYPE, JSON)], body).into_response())
     }
 }
@@ -153,15 +156,14 @@ impl AsRef<[u8]> for BudgetedJson {
 }
 
 async fn serve_asset(path: &str, request: Request<Body>) -> Response {
-    let Some((_, kind, content)) = ASSETS.into_iter().find(|serve_asset| serve_asset.0 == path)
-    else {
+    let Some((_, content_type, content)) = ASSETS.into_iter().find(|asset| asset.0 == path) else {
         return not_found(request).await;
     };
     if request.method() != Method::GET && request.method() != Method::HEAD {
         drain_body(request).await;
         return text_response(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n".to_owned());
     }
-    ([(header::CONTENT_TYPE, kind)], content).into_response()
+    ([(header::CONTENT_TYPE, content_type)], content).into_response()
 }
 
 fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, Status> {

@@ -41,7 +41,8 @@ pub(crate) enum RequestGuard {
     /// A member's console accepts only same-origin calls. Without TLS, the host must be an IP
     /// address, `localhost` or one of `hosts`.
     Member { hosts: Vec<String> },
-    /// A local console accepts only loopback hosts, and only same-origin calls that carry `secret`.
+    /// A local console (`etcdctl console`) accepts only loopback hosts, and only same-origin calls
+    /// that carry `secret`.
     Local { secret: String },
 }
 
@@ -61,11 +62,11 @@ impl RequestGuard {
         is_secure: bool,
     ) -> Result<(), Status> {
         // Any port is accepted, because a tunnel may use a different port than the console.
-        let value = authority(request).and_then(|message| message.parse::<Authority>().ok());
-        let host = value.as_ref().map_or("", Authority::host);
+        let parsed_authority = authority(request).and_then(|text| text.parse::<Authority>().ok());
+        let host = parsed_authority.as_ref().map_or("", Authority::host);
         let address = host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
-        let is_local = host == "localhost" || address.is_some_and(|one| one.is_loopback());
-        let (is_accepted, message) = match self {
+        let is_local = host == "localhost" || address.is_some_and(|ip| ip.is_loopback());
+        let (is_accepted, text) = match self {
             Self::Local { .. } => {
                 (is_local, "console: the host must be localhost or a loopback address")
             }
@@ -78,9 +79,11 @@ impl RequestGuard {
                 )
             }
         };
-        if is_accepted { Ok(()) } else { Err(Status::permission_denied(message)) }
+        if is_accepted { Ok(()) } else { Err(Status::permission_denied(text)) }
     }
 
+    /// Rejects an API call unless it is a same-origin POST with the [`CALL_HEADER`]. For a local
+    /// console, the header's value must be the secret.
     pub(crate) fn check_call<B>(&self, request: &Request<B>) -> Result<(), Status> {
         let value = request.headers().get(CALL_HEADER);
         let Some(value) = value.filter(|_| request.method() == Method::POST) else {
@@ -157,13 +160,13 @@ mod tests {
     #[test]
     fn a_call_must_be_a_post_with_the_exact_secret() {
         let local = RequestGuard::Local { secret: "abc".to_owned() };
-        let with = |secret| post("localhost", &[(CALL_HEADER, secret)]);
-        assert!(local.check_call(&with("abc")).is_ok());
+        let post_with_secret = |secret| post("localhost", &[(CALL_HEADER, secret)]);
+        assert!(local.check_call(&post_with_secret("abc")).is_ok());
         for secret in ["", "ab", "abd", "abcd"] {
-            assert!(local.check_call(&with(secret)).is_err(), "{secret}");
+            assert!(local.check_call(&post_with_secret(secret)).is_err(), "{secret}");
         }
         assert!(RequestGuard::member(&[]).check_call(&post("localhost", &[])).is_err());
-        let mut get = with("abc");
+        let mut get = post_with_secret("abc");
         *get.method_mut() = Method::GET;
         assert!(local.check_call(&get).is_err());
     }

@@ -18,6 +18,7 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 const MS_PER_SECOND: f64 = 1e3;
 
+/// Serves the `survey` call: returns the status of every member, and the age of the newest backup.
 pub(crate) async fn cluster_report(login: &RequestLogin) -> Result<Value, ConsoleError> {
     let access = access(login)?.with_timeout(POLL_TIMEOUT);
     let report = doctor::sample_cluster(&access).await?;
@@ -42,6 +43,8 @@ pub(crate) async fn doctor(login: &RequestLogin) -> Result<Value, ConsoleError> 
     }))
 }
 
+/// Returns the means by which the `doctor` module connects to each member, using the request's
+/// credentials.
 fn access(login: &RequestLogin) -> Result<ClusterAccess, ConsoleError> {
     require_cluster(login)?;
     let tls = match &login.source.kind {

@@ -20,9 +20,10 @@ pub(crate) struct InfoRequest {
     user: Option<String>,
 }
 
-/// A user's permissions. The UI uses them only to avoid calls that would fail.
+/// A user's permissions. The UI uses them only to avoid calls that would fail. By default,
+/// `readable` and `writable` contain all keys.
 #[derive(Default)]
-struct UserRights {
+struct UserPermissions {
     auth_enabled: bool,
     needs_login: bool,
     is_root: bool,
@@ -38,24 +39,25 @@ pub(crate) async fn info(
 ) -> Result<Value, ConsoleError> {
     let source = &login.source;
     let user = if login.token.is_some() { request.user } else { source.user.clone() };
-    let (mode, rights) = match source.kind {
-        SourceKind::Member(..) => ("member", rights(login, user.as_deref()).await?),
-        SourceKind::Cluster(_) => ("cluster", rights(login, user.as_deref()).await?),
-        SourceKind::File => {
-            ("snapshot", UserRights { is_root: true, writable: no_keys(), ..UserRights::default() })
-        }
+    let (mode, permissions) = match source.kind {
+        SourceKind::Member(..) => ("member", permissions(login, user.as_deref()).await?),
+        SourceKind::Cluster(_) => ("cluster", permissions(login, user.as_deref()).await?),
+        SourceKind::File => (
+            "snapshot",
+            UserPermissions { is_root: true, writable: no_keys(), ..UserPermissions::default() },
+        ),
     };
     Ok(json!({
         "mode": mode,
         "source": source.name,
         "etcdctl_flags": source.etcdctl_flags,
-        "auth_enabled": rights.auth_enabled,
-        "needs_login": rights.needs_login,
-        "user": user.filter(|_| rights.auth_enabled && !rights.needs_login),
-        "is_root": rights.is_root,
-        "is_guess": rights.is_guess,
-        "readable": rights.readable.to_json(),
-        "writable": rights.writable.to_json(),
+        "auth_enabled": permissions.auth_enabled,
+        "needs_login": permissions.needs_login,
+        "user": user.filter(|_| permissions.auth_enabled && !permissions.needs_login),
+        "is_root": permissions.is_root,
+        "is_guess": permissions.is_guess,
+        "readable": permissions.readable.to_json(),
+        "writable": permissions.writable.to_json(),
     }))
 }
 
@@ -96,33 +98,34 @@ async fn can_read_first_key(client: &Client) -> Result<Option<bool>, Error> {
     }
 }
 
-async fn rights(login: &RequestLogin, user: Option<&str>) -> Result<UserRights, Error> {
+async fn permissions(login: &RequestLogin, user: Option<&str>) -> Result<UserPermissions, Error> {
     let client = &login.client;
     if needs_login(login).await? {
-        return Ok(UserRights {
+        return Ok(UserPermissions {
             auth_enabled: true,
             needs_login: true,
             readable: no_keys(),
             writable: no_keys(),
-            ..UserRights::default()
+            ..UserPermissions::default()
         });
     }
-    match query_rights(&client.with_timeout(Some(AUTH_QUERY_TIMEOUT)), user).await {
-        // Fall back to a guess from a read: few users other than root may read the lowest key.
+    match query_permissions(&client.with_timeout(Some(AUTH_QUERY_TIMEOUT)), user).await {
+        // Guess the permissions from a read instead. A user who may read the lowest key is probably
+        // root.
         Err(error) if is_auth_query_unavailable(&error) => {
             let reads_first_key = can_read_first_key(client).await? == Some(true);
-            Ok(UserRights {
+            Ok(UserPermissions {
                 auth_enabled: user.is_some() || !reads_first_key,
                 is_root: reads_first_key,
                 is_guess: true,
-                ..UserRights::default()
+                ..UserPermissions::default()
             })
         }
         outcome => outcome,
     }
 }
 
-async fn query_rights(client: &Client, user: Option<&str>) -> Result<UserRights, Error> {
+async fn query_permissions(client: &Client, user: Option<&str>) -> Result<UserPermissions, Error> {
     let auth_enabled = match client.auth_status().await {
         Ok(status) => status.enabled,
         // Some etcd releases allow this call only for root.
@@ -131,24 +134,25 @@ async fn query_rights(client: &Client, user: Option<&str>) -> Result<UserRights,
         Err(Error::Refused { code: Code::Unimplemented, .. }) if user.is_some() => true,
         Err(error) => return Err(error),
     };
-    let all = UserRights { auth_enabled, is_root: true, ..UserRights::default() };
+    let root_permissions =
+        UserPermissions { auth_enabled, is_root: true, ..UserPermissions::default() };
     if !auth_enabled {
-        return Ok(all);
+        return Ok(root_permissions);
     }
     let Some(user) = user else {
         // A token does not reveal its user name, which is needed to look up roles. So only test
         // whether the user is root.
         return match client.roles().await {
-            Ok(_) => Ok(all),
+            Ok(_) => Ok(root_permissions),
             Err(error) if error.reason() == Reason::PermissionDenied => {
-                Ok(UserRights { is_root: false, ..all })
+                Ok(UserPermissions { is_root: false, ..root_permissions })
             }
             Err(error) => Err(error),
         };
     };
     let roles = client.user(user).await?.roles;
     if roles.iter().any(|role| role == "root") {
-        return Ok(all);
+        return Ok(root_permissions);
     }
     let (mut readable, mut writable) = (Vec::new(), Vec::new());
     for role in roles {
@@ -163,7 +167,12 @@ async fn query_rights(client: &Client, user: Option<&str>) -> Result<UserRights,
             }
         }
     }
-    Ok(UserRights { is_root: false, readable: readable.into(), writable: writable.into(), ..all })
+    Ok(UserPermissions {
+        is_root: false,
+        readable: readable.into(),
+        writable: writable.into(),
+        ..root_permissions
+    })
 }
 
 fn no_keys() -> KeySet {

@@ -33,6 +33,7 @@ impl From<Error> for ConsoleError {
     }
 }
 
+/// Encodes `bytes` as Base64.
 pub(crate) fn encode(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }

@@ -29,18 +29,19 @@ const LISTING_TIME_MAX: Duration = Duration::from_secs(1);
 /// A page also ends when its names reach this size, because a single key can be a megabyte long.
 const PAGE_BYTES_MAX: usize = 1 << 20;
 
-/// etcd counts every key in the range on each read, which takes a second for ten million keys.
-/// After a read that reaches both this count and this duration, a listing switches to narrow
-/// ranges.
+/// The thresholds for a slow read. etcd counts every key in the range on each read, which takes a
+/// second for ten million keys. After a read that reaches both thresholds, a listing reads only
+/// narrow ranges around its current position.
 const SLOW_READ_KEYS: i64 = 200_000;
 const SLOW_READ_TIME: Duration = Duration::from_millis(20);
 
-/// How many bytes after the prefix the keys of the narrowest range share. Widening it again can
-/// cost one empty read per byte.
-const DEPTH_MAX: usize = 24;
+/// The maximum narrowing depth. At depth `n`, a read covers only the keys that share about `n`
+/// bytes after the listed prefix with the current position. Widening the range again can cost one
+/// empty read per byte.
+const NARROWING_DEPTH_MAX: usize = 24;
 
-/// The minimum limit of a read. This many keys cost little more than one, and often cover several
-/// small prefixes.
+/// The smallest `limit` that a listing puts in a range request. This many keys cost little more
+/// than one, and often cover several small prefixes.
 const READ_KEYS_MIN: usize = 16;
 
 /// The maximum number of entries in a `sizes` call. Each costs one request to the cluster.
@@ -49,9 +50,12 @@ const SIZES_MAX: usize = 100;
 /// How many entries are measured concurrently. More would delay other clients.
 const MEASURE_CONCURRENCY: usize = 8;
 
-/// How many keys are sampled to estimate a range's size on etcd. They total at most 24 MiB.
+/// How many keys are sampled to estimate a range's size on etcd. At etcd's default request limit,
+/// they total at most 24 MiB.
 const SAMPLE_KEYS: i64 = 16;
 
+/// Requests one page of the listing of `prefix`, starting at the key `from`. `within` is the set of
+/// keys that the user may read.
 #[derive(Deserialize)]
 pub(crate) struct TreeRequest {
     #[serde(deserialize_with = "decode")]
@@ -122,21 +126,24 @@ pub(crate) async fn sizes(client: &Client, request: SizesRequest) -> Result<Valu
     Ok(json!({"sizes": sizes}))
 }
 
+/// Returns one page of a listing with the size of each entry, and the combined size of all keys
+/// after that page.
 pub(crate) async fn usage(client: &Client, request: TreeRequest) -> Result<Value, ConsoleError> {
     let page = list(client, &request).await?;
     let sizes = measure_all(client, &page.entries, &request.within).await?;
-    let mut rest = None;
+    let mut unlisted = None;
     if let Some(start) = page.next {
         let range = KeyInterval { start, ..KeyInterval::prefix(request.prefix) };
         let size = measure_ranges(client, request.within.clip(&range)).await?;
-        rest = (size.keys > 0).then_some(size);
+        unlisted = (size.keys > 0).then_some(size);
     }
-    let total = sizes.iter().chain(&rest).fold(EntrySize::default(), EntrySize::plus);
+    let total = sizes.iter().chain(&unlisted).fold(EntrySize::default(), EntrySize::plus);
     let entries = page.entries.iter().zip(&sizes);
     let entries: Vec<Value> = entries.map(|(entry, size)| entry.add_to_json(json!(size))).collect();
-    Ok(json!({"total": total, "entries": entries, "rest": rest}))
+    Ok(json!({"total": total, "entries": entries, "rest": unlisted}))
 }
 
+/// Decodes a key's value as a Kubernetes object, and returns its description and YAML.
 pub(crate) async fn object(client: &Client, request: ObjectRequest) -> Result<Value, ConsoleError> {
     let revision = request.revision.as_deref().unwrap_or("0").parse::<i64>();
     let revision = revision.map_err(|_| Status::invalid_argument("console: invalid revision"))?;
@@ -182,6 +189,7 @@ impl EntrySize {
     }
 }
 
+/// Reads one page of the listing.
 async fn list(client: &Client, request: &TreeRequest) -> Result<TreePage, ConsoleError> {
     let separator = u8::try_from(request.separator.unwrap_or('/')).ok().filter(u8::is_ascii);
     let separator =
@@ -189,7 +197,8 @@ async fn list(client: &Client, request: &TreeRequest) -> Result<TreePage, Consol
     let limit = request.limit.unwrap_or(ENTRIES_DEFAULT).clamp(1, ENTRIES_MAX);
     let mut remaining = KeyInterval::prefix(request.prefix.clone());
     remaining.start = request.from.clone().unwrap_or_default().max(request.prefix.clone());
-    let (mut page, mut read_limit, mut bytes, mut depth) = (TreePage::default(), limit + 1, 0, 0);
+    let (mut page, mut read_limit, mut name_bytes, mut narrowing_depth) =
+        (TreePage::default(), limit + 1, 0, 0);
     let mut first_response_at: Option<Instant> = None;
     loop {
         let Some(range) = request.within.clip(&remaining).into_iter().next() else {
@@ -198,12 +207,17 @@ async fn list(client: &Client, request: &TreeRequest) -> Result<TreePage, Consol
         if first_response_at.is_some_and(|time| time.elapsed() > LISTING_TIME_MAX) {
             return Ok(TreePage { next: Some(remaining.start), ..page });
         }
-        depth = range.start.len().saturating_sub(request.prefix.len()).min(depth);
-        let range = if depth > 0 { range.narrowed(request.prefix.len() + depth) } else { range };
+        narrowing_depth =
+            range.start.len().saturating_sub(request.prefix.len()).min(narrowing_depth);
+        let range = if narrowing_depth > 0 {
+            range.narrowed(request.prefix.len() + narrowing_depth)
+        } else {
+            range
+        };
         let get = Get::new(range.keys()).keys_only().limit(i64::try_from(read_limit).unwrap_or(1));
-        let sent = Instant::now();
+        let sent_at = Instant::now();
         let response = client.get(get).await?;
-        let is_slow = response.count >= SLOW_READ_KEYS && sent.elapsed() >= SLOW_READ_TIME;
+        let is_slow = response.count >= SLOW_READ_KEYS && sent_at.elapsed() >= SLOW_READ_TIME;
         first_response_at = first_response_at.or_else(|| Some(Instant::now()));
         page.revision = response.header.unwrap_or_default().revision;
         let entries_before = page.entries.len();
@@ -211,12 +225,14 @@ async fn list(client: &Client, request: &TreeRequest) -> Result<TreePage, Consol
             if record.key < remaining.start {
                 continue;
             }
-            if page.entries.len() == limit || bytes > PAGE_BYTES_MAX {
+            if page.entries.len() == limit || name_bytes > PAGE_BYTES_MAX {
                 return Ok(TreePage { next: Some(remaining.start), ..page });
             }
             let entry = TreeEntry::for_key(&record.key, request.prefix.len(), separator);
-            remaining.start = entry.range().end.expect("a key or an ASCII byte has a successor");
-            bytes += entry.name.len();
+            remaining.start = entry.range().end.expect(
+                "an entry is a single key or ends with an ASCII separator, so its range is bounded",
+            );
+            name_bytes += entry.name.len();
             page.entries.push(entry);
         }
         if !response.more {
@@ -226,11 +242,11 @@ async fn list(client: &Client, request: &TreeRequest) -> Result<TreePage, Consol
         let new_entries = page.entries.len() - entries_before;
         // Narrow the range after a slow read, and widen it again after an empty one. Depth 0 means
         // the whole range.
-        depth = match (depth, new_entries) {
-            _ if is_slow => DEPTH_MAX,
+        narrowing_depth = match (narrowing_depth, new_entries) {
+            _ if is_slow => NARROWING_DEPTH_MAX,
             (0, _) => 0,
-            (_, 0) => depth - 1,
-            _ => depth + 1,
+            (_, 0) => narrowing_depth - 1,
+            _ => narrowing_depth + 1,
         };
         // Scale the next read to the number of new entries, so that few keys are read from inside a
         // large prefix.
@@ -244,9 +260,9 @@ async fn measure_all(
     within: &KeySet,
 ) -> Result<Vec<EntrySize>, Error> {
     let mut sizes = Vec::with_capacity(entries.len());
-    for group in entries.chunks(MEASURE_CONCURRENCY) {
-        let group: Vec<_> = group.iter().map(|entry| measure(client, entry, within)).collect();
-        sizes.extend(try_join_all(group).await?);
+    for batch in entries.chunks(MEASURE_CONCURRENCY) {
+        let batch: Vec<_> = batch.iter().map(|entry| measure(client, entry, within)).collect();
+        sizes.extend(try_join_all(batch).await?);
     }
     Ok(sizes)
 }
@@ -288,9 +304,10 @@ async fn measure_ranges(client: &Client, ranges: Vec<KeyInterval>) -> Result<Ent
 /// Estimates a range's size from its key count and first keys, for etcd, which has no usage call.
 async fn estimate_size(client: &Client, range: &KeyInterval) -> Result<EntrySize, Error> {
     let response = client.get(Get::new(range.keys()).limit(SAMPLE_KEYS)).await?;
-    let read: usize = response.kvs.iter().map(|record| record.key.len() + record.value.len()).sum();
+    let sampled_bytes: usize =
+        response.kvs.iter().map(|record| record.key.len() + record.value.len()).sum();
     let keys = response.count.unsigned_abs();
-    let bytes = (read as u64).saturating_mul(keys) / response.kvs.len().max(1) as u64;
+    let bytes = (sampled_bytes as u64).saturating_mul(keys) / response.kvs.len().max(1) as u64;
     Ok(EntrySize { keys, bytes, estimated: response.more, object: None })
 }
 

@@ -18,15 +18,16 @@ use crate::source::ConsoleSource;
 /// applies.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
-/// Browsers use HTTP/2 only over TLS, so these two settings affect only other clients.
+/// The HTTP/2 stream limit and keepalive settings. Browsers use HTTP/2 only over TLS, so these
+/// affect only other clients.
 const STREAMS_MAX: u32 = 100;
 const KEEPALIVE: Keepalive =
     Keepalive { interval: Duration::from_secs(60), timeout: Duration::from_secs(20) };
 
-/// A console that acts with the credentials of its source's client. Only a browser on this machine
-/// that knows the secret [URL](Self::url) can use it.
+/// A console that acts with the credentials of the client in its [`ConsoleSource`]. Only a browser
+/// on this machine that knows the secret [URL](Self::url) can use it.
 pub struct LocalConsole {
-    listening: Listeners,
+    listeners: Listeners,
     address: SocketAddr,
     secret: String,
 }
@@ -59,9 +60,9 @@ impl LocalConsole {
         }
         let urls = Urls::parse(&[format!("http://{address}")]);
         let urls = urls.map_err(|_| ListenError::Address(address))?;
-        let listening = BoundSockets::bind(&urls, PortSharing::Exclusive).await?.listen()?;
-        let address = listening.address().unwrap_or(address);
-        Ok(Self { listening, address, secret: new_secret() })
+        let listeners = BoundSockets::bind(&urls, PortSharing::Exclusive).await?.listen()?;
+        let address = listeners.address().unwrap_or(address);
+        Ok(Self { listeners, address, secret: new_secret() })
     }
 
     /// Returns the console's URL. The secret is in the fragment, which browsers do not send to
@@ -73,16 +74,16 @@ impl LocalConsole {
 
     /// Serves the console until the returned future is dropped.
     pub async fn serve(self, source: ConsoleSource) {
-        let Self { listening, secret, .. } = self;
+        let Self { listeners, secret, .. } = self;
         let stop = watch::Sender::new(false);
         let options = port::Options::new(MESSAGE_BYTES_MAX, stop.subscribe());
-        let calls = Grpc::new(source.client.remote_as_user(), options);
-        let console = Console::with_guard(calls, source, RequestGuard::Local { secret });
+        let grpc = Grpc::new(source.client.remote_as_user(), options);
+        let console = Console::with_guard(grpc, source, RequestGuard::Local { secret });
         // Serve no gRPC on this port, because gRPC calls would bypass the secret.
         let port = Port::new(NoGrpc, HttpAccessPolicy::default()).with_front_end(console);
         let service = move |_: listen::ClientInfo| port.for_connection(Connection::default());
         let options = listen::Options::clients(STREAMS_MAX, KEEPALIVE, None);
-        listening
+        listeners
             .serve(
                 service,
                 ConnectionThreads::per_core(),
@@ -96,6 +97,7 @@ impl LocalConsole {
 
 fn new_secret() -> String {
     let mut bytes = [0; size_of::<u128>()];
-    aws_lc_rs::rand::fill(&mut bytes).expect("AWS-LC ends the process if it has no random numbers");
+    aws_lc_rs::rand::fill(&mut bytes)
+        .expect("AWS-LC aborts instead of returning an error if it cannot get random bytes");
     format!("{:032x}", u128::from_be_bytes(bytes))
 }

@@ -37,12 +37,12 @@ impl KeyInterval {
         Self::from_etcd_range(prefix, end)
     }
 
-    /// Narrows the range to the keys near `start`: those that share its first `bytes - 1` bytes,
-    /// and whose next byte is equal or one greater. Returns the range unchanged if no such bound
-    /// exists.
-    pub(crate) fn narrowed(self, bytes: usize) -> Self {
+    /// Narrows the range to the keys near `start`. These keys share their first `prefix_len - 1`
+    /// bytes with `start`, and their next byte is the same as in `start` or one greater. Returns
+    /// the range unchanged if `start` is too short, or if the end bound would overflow that byte.
+    pub(crate) fn narrowed(self, prefix_len: usize) -> Self {
         let near_end =
-            self.start.get(..bytes).and_then(<[u8]>::split_last).and_then(|(last, rest)| {
+            self.start.get(..prefix_len).and_then(<[u8]>::split_last).and_then(|(last, rest)| {
                 Some(rest.iter().copied().chain([last.checked_add(2)?]).collect::<Bytes>())
             });
         Self { start: self.start, end: self.end.into_iter().chain(near_end).min() }
@@ -105,11 +105,11 @@ impl KeySet {
     }
 
     pub(crate) fn to_json(&self) -> Value {
-        let one = |range: &KeyInterval| {
+        let range_to_json = |range: &KeyInterval| {
             let (start, end) = (encode(&range.start), range.end.as_deref().map(encode));
             json!({"start": start, "end": end})
         };
-        self.0.iter().map(one).collect()
+        self.0.iter().map(range_to_json).collect()
     }
 }
 
@@ -131,12 +131,12 @@ mod tests {
     #[test]
     fn a_range_is_clipped_to_the_set() {
         let set = KeySet::from(vec![range("/a/", "/a0"), range("/b", ""), range("x", "\0")]);
-        let below = |prefix: &'static str| set.clip(&KeyInterval::prefix(prefix.into()));
-        assert_eq!(below(""), set.0);
-        assert_eq!(below("/"), set.0[..2]);
-        assert_eq!(below("/a/b"), [range("/a/b", "/a/c")]);
-        assert_eq!(below("y"), [range("y", "z")]);
-        assert!(below("/c").is_empty());
+        let clip_prefix = |prefix: &'static str| set.clip(&KeyInterval::prefix(prefix.into()));
+        assert_eq!(clip_prefix(""), set.0);
+        assert_eq!(clip_prefix("/"), set.0[..2]);
+        assert_eq!(clip_prefix("/a/b"), [range("/a/b", "/a/c")]);
+        assert_eq!(clip_prefix("y"), [range("y", "z")]);
+        assert!(clip_prefix("/c").is_empty());
     }
 
     #[test]

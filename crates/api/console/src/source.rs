@@ -48,7 +48,7 @@ pub struct ConsoleSource {
     /// Renders the metrics of the member in this process.
     pub(crate) metrics: Option<Arc<RenderMetrics>>,
     /// Cached clients for individual members, by URL. They never hold a request's token.
-    members: Mutex<BTreeMap<String, Client>>,
+    member_clients: Mutex<BTreeMap<String, Client>>,
     /// The runtime for those clients' connections, which outlive the request that opened them.
     runtime: Handle,
 }
@@ -116,17 +116,17 @@ impl ConsoleSource {
             user: None,
             client,
             metrics: None,
-            members: Mutex::default(),
+            member_clients: Mutex::default(),
             runtime: Handle::current(),
         }
     }
 
     fn client_at(&self, url: &str) -> Result<Client, UnreachableMember> {
-        let mut members = self.members.lock();
-        if let Some(client) = members.get(url) {
+        let mut clients = self.member_clients.lock();
+        if let Some(client) = clients.get(url) {
             return Ok(client.clone());
         }
-        let _on_runtime = self.runtime.enter();
+        let _runtime_guard = self.runtime.enter();
         let is_secure = url.starts_with("https://") || url.starts_with("unixs://");
         let client = match self.kind {
             SourceKind::Member(_, ClientCertificates::Required) if is_secure => {
@@ -138,10 +138,10 @@ impl ConsoleSource {
             SourceKind::Cluster(_) | SourceKind::File => self.client.separate(vec![url.to_owned()]),
         };
         let client = client?;
-        if members.len() == CONNECTIONS_MAX {
-            members.clear();
+        if clients.len() == CONNECTIONS_MAX {
+            clients.clear();
         }
-        members.insert(url.to_owned(), client.clone());
+        clients.insert(url.to_owned(), client.clone());
         Ok(client)
     }
 }
@@ -172,7 +172,8 @@ impl RequestLogin {
         Ok(Self { source: Arc::clone(source), token, client, is_secure: connection.is_secure })
     }
 
-    /// Returns a client for the member at `url` that uses the request's token, or an error message.
+    /// Returns a client for the member at `url` that uses the request's token. Refuses to send a
+    /// token that arrived over TLS to a URL without TLS.
     pub(crate) fn client_at(&self, url: &str) -> Result<Client, UnreachableMember> {
         if self.is_secure && self.token.is_some() && url.starts_with("http://") {
             return Err(UnreachableMember::NoTls);

@@ -19,9 +19,9 @@ pub(crate) async fn times(client: &Client, request: TimesRequest) -> Result<Valu
     let bytes = encoded.len();
     let decode = move || Ok(RevisionTimes::new(&TimeMap::decode(&encoded)));
     let times = offload_if_large(bytes, decode).await?;
-    let known = request.revisions.into_iter().filter_map(|revision| {
-        let second = times.second_of(revision.parse().ok()?)?;
-        Some((revision, second.into()))
+    let known_times = request.revisions.into_iter().filter_map(|revision| {
+        let unix_time = times.second_of(revision.parse().ok()?)?;
+        Some((revision, unix_time.into()))
     });
-    Ok(json!({"seconds": Map::from_iter(known)}))
+    Ok(json!({"seconds": Map::from_iter(known_times)}))
 }

@@ -28,14 +28,16 @@ pub struct Caller {
     pub timeout: Option<Duration>,
     /// The traces to which an implementation reports its steps.
     pub traces: Traces,
-    /// How the client reacts to the [`proto::DIVERTED`] error. Code that makes another call after
-    /// one with side effects must reset this field, because a retry by the client would repeat
-    /// both.
+    /// How the client reacts to the [`proto::DIVERTED`] error, which tells it to retry on another
+    /// member. A service that has already caused side effects must reset this field before it makes
+    /// a further call for the same client. Otherwise the client's retry would repeat those side
+    /// effects.
     pub failover: Failover,
     /// Whether the client wants its watch and keep-alive streams closed when the member cannot
     /// serve them, so that it can resume them on another member.
     pub moves_streams: bool,
-    /// Whether the client wants a [resume point](proto::RESUME_POINT) after each compaction.
+    /// Whether the client wants a [resume point](proto::RESUME_POINT) after each compaction: a
+    /// progress notification that gives an idle watcher a newer revision to resume from.
     pub wants_resume_points: bool,
 }
 
@@ -132,7 +134,10 @@ mod tests {
     fn tokens_are_read_from_the_same_headers_as_in_etcd() {
         let token = |headers: &[(&'static str, &'static str)]| {
             let headers = headers.iter().map(|(name, value)| {
-                (name.parse().expect("a name"), value.parse().expect("a value"))
+                (
+                    name.parse().expect("the header name is valid"),
+                    value.parse().expect("the header value is valid"),
+                )
             });
             Caller::new(&Arc::default(), &headers.collect()).token
         };
@@ -140,8 +145,8 @@ mod tests {
         assert_eq!(token(&[("token", "a"), ("authorization", "b")]).as_deref(), Some("a"));
         assert_eq!(token(&[("authorization", "b")]).as_deref(), Some("b"));
         assert_eq!(token(&[("authorization", "Bearer c")]).as_deref(), Some("c"));
-        let non_ascii =
-            HeaderValue::from_bytes("é".as_bytes()).expect("headers can contain such bytes");
+        let non_ascii = HeaderValue::from_bytes("é".as_bytes())
+            .expect("a header value may contain non-ASCII bytes");
         let non_ascii = HeaderMap::from_iter([(HeaderName::from_static("token"), non_ascii)]);
         assert_eq!(Caller::new(&Arc::default(), &non_ascii).token.as_deref(), Some("é"));
     }

@@ -10,8 +10,12 @@
 //! that are queued before encoding. Multi-key ranges are also counted separately, so that writes
 //! and single-key reads do not wait for large lists to be sent.
 //!
-//! A member's connections also draw from its overall memory budget; see
-//! [`ConnectionBudget::within`].
+//! A member's connections also draw from its overall memory budget. A [`Holder`] is one
+//! connection's account in that budget, and a [`Grant`] is an amount of memory reserved from it.
+//! See [`ConnectionBudget::within`].
+//!
+//! The guard [`Unsent`] counts outgoing bytes, and the guard [`Taken`] counts the bytes of a
+//! partially received message. In public names, "answer" means a response.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -34,13 +38,14 @@ const UNSENT_BYTES_MAX: usize = 32 << 20;
 /// saturate a fast network.
 const UNSENT_BYTES_MAX_UNDER_PRESSURE: usize = 512 << 10;
 
-/// How often a task blocked by the lower limit checks whether the memory pressure has ended. There
-/// is no notification for that.
+/// How often a task that is blocked by [`UNSENT_BYTES_MAX_UNDER_PRESSURE`] checks whether the
+/// memory pressure has ended. The memory budget sends no notification when it does.
 const PRESSURE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The maximum number of long reads per connection that are running or building their response.
-/// This is twice the number that a member runs concurrently, so it never delays a client that reads
-/// its responses. Without it, thousands of reads could start before the first response is counted.
+/// The maximum number of long reads, such as multi-key ranges, that one connection may have in
+/// progress. Without this limit, thousands of reads could start before the first response is
+/// counted. The value is twice the number that a member runs concurrently, so it never delays a
+/// client that reads its responses.
 const LONG_READS_MAX: usize = 32;
 
 /// Smaller messages are not counted. The limit on in-flight requests bounds their total size.
@@ -48,12 +53,12 @@ pub(crate) const COUNTED_BYTES_MIN: usize = 1 << 10;
 
 /// The maximum total size of a connection's partially received messages, in KiB. At the default
 /// request size limit, this allows 16 messages of the maximum size.
-const UNFINISHED_KIB_MAX: u32 = 32 << 10;
+const PARTIAL_MESSAGES_KIB_MAX: u32 = 32 << 10;
 
-/// The maximum number of partially received messages that may wait for capacity. Each has filled up
-/// to its stream's flow-control window, and these windows must add up to less than the connection's
-/// window.
-const WAITING_MAX: usize = 2_048;
+/// The maximum number of partially received messages that may wait for capacity. Each waiting
+/// message can fill its stream's flow-control window. Together they must not fill the connection's
+/// window, or all other streams would stall.
+const WAITING_MESSAGES_MAX: usize = 2_048;
 
 /// The `expect` message for acquiring a permit.
 const NEVER_CLOSED: &str = "the semaphore is never closed";
@@ -103,8 +108,9 @@ pub struct ConnectionBudget {
     ranges: SendBacklog,
     long_reads: Semaphore,
     /// The capacity for partially received messages, with one permit per KiB.
-    unfinished: Semaphore,
-    waiting: Semaphore,
+    partial_messages: Semaphore,
+    /// One permit for each message that is waiting for `partial_messages`.
+    waiting_messages: Semaphore,
     /// The connection's account in the member's memory budget, if it has one.
     pub(crate) holder: Option<Holder>,
     /// The bytes of the member's budget that are currently granted to this connection's requests.
@@ -137,9 +143,9 @@ pub struct Unsent {
     connection: Arc<Connection>,
     kind: PayloadKind,
     bytes: usize,
-    /// Whether the bytes are ready and waiting for the client to read them, as opposed to still
-    /// being prepared by this member.
-    waits_for_client: bool,
+    /// Whether the bytes are ready for the client to read. If `false`, this member is still
+    /// preparing them.
+    is_awaiting_client: bool,
     _grant: Grant,
 }
 
@@ -158,8 +164,8 @@ impl Default for ConnectionBudget {
             events: SendBacklog::default(),
             ranges: SendBacklog::default(),
             long_reads: Semaphore::new(LONG_READS_MAX),
-            unfinished: Semaphore::new(UNFINISHED_KIB_MAX as usize),
-            waiting: Semaphore::new(WAITING_MAX),
+            partial_messages: Semaphore::new(PARTIAL_MESSAGES_KIB_MAX as usize),
+            waiting_messages: Semaphore::new(WAITING_MESSAGES_MAX),
             holder: None,
             granted_bytes: AtomicUsize::new(0),
         }
@@ -191,10 +197,10 @@ impl ConnectionBudget {
     /// Waits until the connection may start a long read, such as a multi-key range. Hold the
     /// returned permit until the response is built.
     pub async fn for_a_long_answer(&self) -> SemaphorePermit<'_> {
-        let read = self.long_reads.acquire().await.expect(NEVER_CLOSED);
+        let permit = self.long_reads.acquire().await.expect(NEVER_CLOSED);
         self.to_send(PayloadKind::Range).await;
         self.to_send(PayloadKind::Answer).await;
-        read
+        permit
     }
 
     /// Waits for capacity to receive the rest of a message that is `bytes` long. The capacity stays
@@ -205,11 +211,12 @@ impl ConnectionBudget {
     /// Returns an error if too many messages are already waiting.
     pub async fn for_a_message(&self, bytes: usize) -> Result<SemaphorePermit<'_>, Status> {
         let kib = permits_for(bytes);
-        if let Ok(permit) = self.unfinished.try_acquire_many(kib) {
+        if let Ok(permit) = self.partial_messages.try_acquire_many(kib) {
             return Ok(permit);
         }
-        let _slot = self.waiting.try_acquire().map_err(|_| status(Reason::TooManyRequests))?;
-        let permit = Box::pin(self.unfinished.acquire_many(kib)).await;
+        let _slot =
+            self.waiting_messages.try_acquire().map_err(|_| status(Reason::TooManyRequests))?;
+        let permit = Box::pin(self.partial_messages.acquire_many(kib)).await;
         Ok(permit.expect(NEVER_CLOSED))
     }
 
@@ -223,14 +230,15 @@ impl ConnectionBudget {
 
     fn is_full(&self, kind: PayloadKind) -> bool {
         let bytes = self.backlog(kind).bytes.load(Ordering::Relaxed);
-        let is_tight = || self.holder().is_some_and(|holder| holder.memory().is_tight());
-        bytes >= UNSENT_BYTES_MAX || (bytes >= UNSENT_BYTES_MAX_UNDER_PRESSURE && is_tight())
+        let is_under_pressure = || self.holder().is_some_and(|holder| holder.memory().is_tight());
+        bytes >= UNSENT_BYTES_MAX
+            || (bytes >= UNSENT_BYTES_MAX_UNDER_PRESSURE && is_under_pressure())
     }
 
     async fn wait_until_sent(&self, kind: PayloadKind) {
         let SendBacklog { bytes, sent } = self.backlog(kind);
         while self.is_full(kind) {
-            // If only the lower limit blocks this task, also poll for the end of the memory
+            // If only the limit for memory pressure blocks this task, also poll for the end of that
             // pressure.
             if self.holder.is_some() && bytes.load(Ordering::Relaxed) < UNSENT_BYTES_MAX {
                 _ = timeout(PRESSURE_POLL_INTERVAL, sent.notified()).await;
@@ -238,8 +246,8 @@ impl ConnectionBudget {
                 sent.notified().await;
             }
         }
-        // There may be capacity for the next waiter too. It runs after this request has built its
-        // response.
+        // Wake the next waiter, because there may be capacity for it too. It runs after this
+        // request has built its response.
         sent.notify_one();
     }
 }
@@ -247,7 +255,7 @@ impl ConnectionBudget {
 /// Returns the number of permits for a message of this length. A message that exceeds the total
 /// capacity takes all permits.
 fn permits_for(bytes: usize) -> u32 {
-    u32::try_from(bytes >> 10).unwrap_or(u32::MAX).clamp(1, UNFINISHED_KIB_MAX)
+    u32::try_from(bytes >> 10).unwrap_or(u32::MAX).clamp(1, PARTIAL_MESSAGES_KIB_MAX)
 }
 
 impl Taken {
@@ -259,7 +267,7 @@ impl Taken {
     /// the client's other streams.
     pub fn new(connection: &Arc<Connection>, bytes: usize) -> Result<Self, Status> {
         let kib = permits_for(bytes);
-        let permit = connection.budget.unfinished.try_acquire_many(kib);
+        let permit = connection.budget.partial_messages.try_acquire_many(kib);
         let permit = permit.map_err(|_| status(Reason::TooManyRequests))?;
         let mut grant = Grant::default();
         if let Some(holder) = connection.budget.holder() {
@@ -275,7 +283,7 @@ impl Taken {
 
 impl Drop for Taken {
     fn drop(&mut self) {
-        self.connection.budget.unfinished.add_permits(self.kib as usize);
+        self.connection.budget.partial_messages.add_permits(self.kib as usize);
         if let Some(holder) = self.connection.budget.holder() {
             holder.release(self.grant.bytes());
         }
@@ -288,13 +296,13 @@ impl Unsent {
         let mut unsent = Self::reserved(connection, kind, bytes)?;
         if let Some(holder) = connection.budget.holder() {
             holder.hold(bytes);
-            unsent.waits_for_client = true;
+            unsent.is_awaiting_client = true;
         }
         Some(unsent)
     }
 
-    /// Like [`new`](Self::new), but for bytes that are not ready for the client to read yet. These
-    /// bytes do not make the connection count as stalled.
+    /// Like [`new`](Self::new), but for bytes that are not ready for the client to read yet. The
+    /// member does not count these bytes when it looks for clients that have stopped reading.
     pub fn reserved(connection: &Arc<Connection>, kind: PayloadKind, bytes: usize) -> Option<Self> {
         if bytes < COUNTED_BYTES_MIN {
             return None;
@@ -312,7 +320,7 @@ impl Unsent {
             connection: Arc::clone(connection),
             kind,
             bytes,
-            waits_for_client: false,
+            is_awaiting_client: false,
             _grant: grant,
         })
     }
@@ -321,16 +329,18 @@ impl Unsent {
 impl Drop for Unsent {
     fn drop(&mut self) {
         let budget = &self.connection.budget;
-        if let Some(holder) = budget.holder().filter(|_| self.waits_for_client) {
+        if let Some(holder) = budget.holder().filter(|_| self.is_awaiting_client) {
             holder.release(self.bytes);
         }
         let backlog = budget.backlog(self.kind);
-        let before = backlog.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
-        if before >= UNSENT_BYTES_MAX_UNDER_PRESSURE && !budget.is_full(self.kind) {
+        let previous_bytes = backlog.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        if previous_bytes >= UNSENT_BYTES_MAX_UNDER_PRESSURE && !budget.is_full(self.kind) {
             backlog.sent.notify_one();
-        } else if before >= UNSENT_BYTES_MAX && before - self.bytes < UNSENT_BYTES_MAX {
-            // Only memory pressure blocks the waiters now. Wake them all, so that they start
-            // polling for its end.
+        } else if previous_bytes >= UNSENT_BYTES_MAX
+            && previous_bytes - self.bytes < UNSENT_BYTES_MAX
+        {
+            // The backlog has dropped below the normal limit, so only memory pressure still blocks
+            // the waiters. Wake them all, so that they start polling for the end of the pressure.
             backlog.sent.notify_waiters();
             backlog.sent.notify_one();
         }
@@ -349,10 +359,10 @@ mod tests {
         let connection = Arc::<Connection>::default();
         let range = Unsent::new(&connection, PayloadKind::Range, UNSENT_BYTES_MAX);
         assert!(connection.budget.to_send(PayloadKind::Answer).now_or_never().is_some());
-        let mut long = Box::pin(connection.budget.for_a_long_answer());
-        assert!((&mut long).now_or_never().is_none());
+        let mut long_read = Box::pin(connection.budget.for_a_long_answer());
+        assert!((&mut long_read).now_or_never().is_none());
         drop(range);
-        assert!(long.now_or_never().is_some());
+        assert!(long_read.now_or_never().is_some());
     }
 
     #[test]
@@ -364,11 +374,14 @@ mod tests {
         assert!(capacity().now_or_never().is_some());
         let second = response();
         assert!(connection.budget.to_send(PayloadKind::Changes).now_or_never().is_some());
-        let (mut one, mut other) = (Box::pin(capacity()), Box::pin(capacity()));
-        assert!((&mut one).now_or_never().is_none() && (&mut other).now_or_never().is_none());
+        let (mut first_waiter, mut second_waiter) = (Box::pin(capacity()), Box::pin(capacity()));
+        assert!(
+            (&mut first_waiter).now_or_never().is_none()
+                && (&mut second_waiter).now_or_never().is_none()
+        );
         drop(first);
-        assert!(one.now_or_never().is_some());
-        assert!(other.now_or_never().is_some(), "the first one wakes the second one");
+        assert!(first_waiter.now_or_never().is_some());
+        assert!(second_waiter.now_or_never().is_some(), "the first waiter must wake the second");
         drop(second);
         assert_eq!(connection.budget.responses.bytes.load(Ordering::Relaxed), 0);
         assert!(Unsent::new(&connection, PayloadKind::Answer, COUNTED_BYTES_MIN - 1).is_none());
@@ -384,20 +397,24 @@ mod tests {
             Unsent::new(&connection, PayloadKind::Answer, UNSENT_BYTES_MAX_UNDER_PRESSURE);
         assert_eq!(memory.used(Purpose::Answer), UNSENT_BYTES_MAX_UNDER_PRESSURE);
         assert!(capacity().now_or_never().is_some());
-        let others = memory.charge(Purpose::Sorting, memory.largest_grant());
+        let other_grant = memory.charge(Purpose::Sorting, memory.largest_grant());
         let mut waiting = Box::pin(capacity());
         assert!((&mut waiting).now_or_never().is_none());
-        drop(others);
-        timeout(2 * PRESSURE_POLL_INTERVAL, waiting).await.expect("the shortage has ended");
+        drop(other_grant);
+        timeout(2 * PRESSURE_POLL_INTERVAL, waiting)
+            .await
+            .expect("the wait must end once the memory pressure has ended");
         // A request that started waiting at the normal limit also detects the end of the pressure.
         let more = Unsent::new(&connection, PayloadKind::Answer, UNSENT_BYTES_MAX);
-        let others = memory.charge(Purpose::Sorting, memory.largest_grant());
+        let other_grant = memory.charge(Purpose::Sorting, memory.largest_grant());
         let mut waiting = Box::pin(capacity());
         assert!((&mut waiting).now_or_never().is_none());
         drop(more);
         assert!((&mut waiting).now_or_never().is_none());
-        drop(others);
-        timeout(2 * PRESSURE_POLL_INTERVAL, waiting).await.expect("the shortage has ended");
+        drop(other_grant);
+        timeout(2 * PRESSURE_POLL_INTERVAL, waiting)
+            .await
+            .expect("the wait must end once the memory pressure has ended");
         drop(response);
         assert_eq!(memory.used(Purpose::Answer), 0);
     }
@@ -406,15 +423,23 @@ mod tests {
     fn concurrent_large_messages_are_limited() {
         let budget = ConnectionBudget::default();
         let message = || budget.for_a_message(2 << 20).now_or_never();
-        let arriving: Vec<_> = (0..16).map(|_| message().expect("there is room")).collect();
+        let arriving: Vec<_> = (0..16)
+            .map(|_| message().expect("a message must not wait while there is capacity"))
+            .collect();
         let mut waiting: Vec<_> =
-            (0..WAITING_MAX).map(|_| Box::pin(budget.for_a_message(1 << 20))).collect();
+            (0..WAITING_MESSAGES_MAX).map(|_| Box::pin(budget.for_a_message(1 << 20))).collect();
         assert!(waiting.iter_mut().all(|waiting| waiting.now_or_never().is_none()));
-        let refused = message().expect("it does not wait").expect_err("too many wait");
+        let refused = message()
+            .expect("a message must fail immediately when the wait queue is full")
+            .expect_err("a message must be rejected when the wait queue is full");
         assert_eq!(refused.message(), "etcdserver: too many requests");
         drop(arriving);
         let first = waiting.swap_remove(0).now_or_never();
-        drop(first.expect("there is room").expect("it is not refused"));
+        drop(
+            first
+                .expect("a message must not wait while there is capacity")
+                .expect("a queued message must not be rejected"),
+        );
         // A message that exceeds the total capacity takes all of it.
         drop(waiting);
         assert!(budget.for_a_message(usize::MAX).now_or_never().is_some());

@@ -249,7 +249,9 @@ pub trait Watch: Send + Sync {
         requests: Messages<pb::WatchRequest>,
     ) -> Result<Messages<WatchPiece>, Status> {
         let responses = self.watch(caller, requests).await?;
-        Ok(responses.map(|one| recoded::<spliced::WatchResponse>(&one?).map(Into::into)).boxed())
+        Ok(responses
+            .map(|response| recoded::<spliced::WatchResponse>(&response?).map(Into::into))
+            .boxed())
     }
 }
 

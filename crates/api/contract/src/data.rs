@@ -96,7 +96,7 @@ impl Buf for Data {
             && let Some(rest) = &mut self.rest
         {
             bytes -= self.first.len();
-            self.first = rest.chunks.next().expect("there is a piece if there are bytes");
+            self.first = rest.chunks.next().expect("`rest` is `Some` only while a chunk remains");
             rest.bytes -= self.first.len();
             if rest.bytes == 0 {
                 self.rest = None;
@@ -125,19 +125,22 @@ mod tests {
     #[test]
     fn chunks_read_as_one_contiguous_buffer() {
         let whole = CHUNKS.concat();
-        for first in 0..=whole.len() {
-            for second in 0..=whole.len() - first {
+        for first_advance in 0..=whole.len() {
+            for second_advance in 0..=whole.len() - first_advance {
                 let mut data = data();
-                for (at, next) in [(0, first), (first, second)] {
-                    assert_eq!(data.remaining(), whole.len() - at);
-                    assert_eq!(data.has_remaining(), at < whole.len());
+                for (offset, step) in [(0, first_advance), (first_advance, second_advance)] {
+                    assert_eq!(data.remaining(), whole.len() - offset);
+                    assert_eq!(data.has_remaining(), offset < whole.len());
                     assert_eq!(data.chunk().is_empty(), !data.has_remaining());
-                    assert!(whole[at..].starts_with(data.chunk()));
-                    assert_eq!(vectored_bytes(&data, 8), whole[at..]);
+                    assert!(whole[offset..].starts_with(data.chunk()));
+                    assert_eq!(vectored_bytes(&data, 8), whole[offset..]);
                     assert_eq!(vectored_bytes(&data, 1), data.chunk());
-                    data.advance(next);
+                    data.advance(step);
                 }
-                assert_eq!(data.copy_to_bytes(data.remaining()), whole[first + second..]);
+                assert_eq!(
+                    data.copy_to_bytes(data.remaining()),
+                    whole[first_advance + second_advance..]
+                );
             }
         }
     }

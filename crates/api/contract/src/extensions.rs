@@ -1,4 +1,5 @@
-//! The traits for etcdd's extension services, whose methods are listed in [`OwnMethod`].
+//! The traits for etcdd's extension services, which etcd does not have. The [`OwnMethod`] enum
+//! lists their gRPC methods.
 
 use async_trait::async_trait;
 use proto::{
@@ -61,7 +62,8 @@ traits! {
         /// Returns the information that a backup needs and etcd's API does not provide.
         AutopilotBackupFacts backup_facts(autopilotpb::BackupFactsRequest)
             -> autopilotpb::BackupFactsResponse;
-        /// Lists what still depends on the old CAs.
+        /// Returns the phase of a CA rotation, and the members, users and connections that still
+        /// depend on the old CAs.
         CaStatus ca_status(autopilotpb::CaStatusRequest) -> autopilotpb::CaStatusResponse;
         /// Performs one step of a CA rotation.
         CaRotate ca_rotate(autopilotpb::CaRotateRequest) -> autopilotpb::CaStatusResponse;
@@ -113,12 +115,13 @@ traits! {
         /// Raises the cluster's command level (its set of enabled replicated features) to the
         /// highest level that all members support.
         UpgradeFinish upgrade_finish(upgradepb::FinishRequest) -> upgradepb::FinishResponse;
-        /// Hashes the keyspace as releases up to 0.1.2 do.
+        /// Hashes the keyspace with the legacy algorithm of releases up to 0.1.2.
         UpgradeFormerHash former_hash(pb::HashKvRequest) -> pb::HashKvResponse;
     }
 }
 
-/// Returns the error that etcd gives for these methods, since it does not have their services.
+/// Returns the error with which etcd responds to an extension method, whose service it does not
+/// know.
 fn unknown_service(method: OwnMethod) -> Status {
     let service = method.path().split('/').nth(1).unwrap_or_default();
     Status::unimplemented(format!("unknown service {service}"))

@@ -1,4 +1,4 @@
-//! A macro for service methods that a layer forwards unchanged.
+//! A macro for middleware: a service that wraps another one, and forwards some methods unchanged.
 
 /// Defines service methods that delegate to the same methods on a field, here `self.upstream.kv`.
 ///

@@ -15,8 +15,8 @@
 //! # Invariants
 //!
 //! - The implementation that owns the data validates requests and checks permissions. A front end
-//!   or layer passes the caller through, and never gives it anything that the implementation would
-//!   deny.
+//!   or layer passes the [`Caller`] on, and never returns data that the implementation would deny
+//!   to that caller.
 //! - A method whose name ends in `_spliced` returns the same response as the method without that
 //!   suffix, but with its key-value records still protobuf-encoded.
 //! - A response stream ends after its first error. Dropping the stream cancels the call.

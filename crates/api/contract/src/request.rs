@@ -1,4 +1,9 @@
-//! Reserves memory for a request from the member's budget before its body is buffered.
+//! Reserves memory for a request from the member's memory budget before its body is buffered.
+//!
+//! A [`Grant`] is an amount of memory taken from that budget, and a connection's *holder* is its
+//! account there. The budget sets aside a *reserve* for small grants, so that small requests still
+//! succeed when large ones have taken all other memory. An *unreserved* grant is one that may not
+//! use the reserve.
 
 use std::sync::atomic::Ordering;
 
@@ -11,11 +16,11 @@ use crate::connection::{COUNTED_BYTES_MIN, ConnectionBudget};
 use crate::status::exhausted;
 
 /// A request is in memory twice: as received, and as the command built from it.
-const COPIES: usize = 2;
+const COPIES_PER_REQUEST: usize = 2;
 
-/// The member's budget has a reserve for small grants. One connection's requests may use the
-/// reserve only up to this total, so that a client with many small requests cannot exhaust it.
-const RESERVED_BYTES_MAX: usize = 4 * SMALL_BYTES_MAX;
+/// A connection may use the reserve only while its grants total less than this. Otherwise one
+/// client with many small requests could exhaust the reserve.
+const RESERVE_SHARE_BYTES_MAX: usize = 4 * SMALL_BYTES_MAX;
 
 /// The most bytes of a request that can arrive while it waits for memory: the flow-control window
 /// of its stream.
@@ -34,9 +39,8 @@ pub struct RequestGrant<'a> {
 pub struct Unfinished<'a> {
     budget: &'a ConnectionBudget,
     bytes: usize,
-    /// Equal to `bytes` if the request's grant may not use the reserve for small grants, and 0
-    /// otherwise.
-    unreserved: usize,
+    /// Equal to `bytes` if the request's grant is unreserved, and 0 otherwise.
+    unreserved_bytes: usize,
     _permit: SemaphorePermit<'a>,
 }
 
@@ -77,12 +81,15 @@ impl<'a> RequestGrant<'a> {
             let grant = Self::take(budget, purpose, bytes).await?;
             let is_unreserved =
                 grant.as_ref().is_some_and(|acquired| acquired.grant.is_unreserved());
-            let unreserved = if is_unreserved { bytes } else { 0 };
+            let unreserved_bytes = if is_unreserved { bytes } else { 0 };
             if let Some(holder) = budget.holder() {
                 holder.hold(bytes);
-                holder.hold_unreserved(unreserved);
+                holder.hold_unreserved(unreserved_bytes);
             }
-            Ok::<_, Status>((Unfinished { budget, bytes, unreserved, _permit: permit }, grant))
+            Ok::<_, Status>((
+                Unfinished { budget, bytes, unreserved_bytes, _permit: permit },
+                grant,
+            ))
         };
         Box::pin(wait_queued(budget, purpose, bytes, acquire)).await
     }
@@ -93,7 +100,7 @@ impl<'a> RequestGrant<'a> {
         purpose: Purpose,
         bytes: usize,
     ) -> Option<Self> {
-        let bytes = bytes.saturating_mul(COPIES);
+        let bytes = bytes.saturating_mul(COPIES_PER_REQUEST);
         let grant = if may_use_reserve(budget) {
             memory.try_take(purpose, bytes)
         } else {
@@ -108,7 +115,7 @@ impl<'a> RequestGrant<'a> {
         bytes: usize,
     ) -> Result<Option<Self>, Status> {
         let Some(memory) = memory_for_request(budget, bytes) else { return Ok(None) };
-        let bytes = bytes.saturating_mul(COPIES);
+        let bytes = bytes.saturating_mul(COPIES_PER_REQUEST);
         let grant = if may_use_reserve(budget) {
             memory.take(purpose, bytes).await
         } else {
@@ -133,7 +140,7 @@ impl Drop for Unfinished<'_> {
     fn drop(&mut self) {
         if let Some(holder) = self.budget.holder() {
             holder.release(self.bytes);
-            holder.release_unreserved(self.unreserved);
+            holder.release_unreserved(self.unreserved_bytes);
         }
     }
 }
@@ -144,11 +151,11 @@ fn memory_for_request(budget: &ConnectionBudget, bytes: usize) -> Option<&Memory
 }
 
 fn may_use_reserve(budget: &ConnectionBudget) -> bool {
-    budget.granted_bytes.load(Ordering::Relaxed) < RESERVED_BYTES_MAX
+    budget.granted_bytes.load(Ordering::Relaxed) < RESERVE_SHARE_BYTES_MAX
 }
 
-/// Awaits `acquire`. If it is not immediately ready, accounts for the bytes that the client can
-/// send in the meantime.
+/// Awaits `acquire`. If it is not immediately ready, also charges the budget for the bytes that the
+/// client can send during the wait.
 async fn wait_queued<T>(
     budget: &ConnectionBudget,
     purpose: Purpose,
@@ -174,20 +181,20 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_connection_with_many_requests_leaves_the_reserve_to_others() {
-        const BYTES: usize = SMALL_BYTES_MAX / COPIES;
+        const BYTES: usize = SMALL_BYTES_MAX / COPIES_PER_REQUEST;
         let memory = Memory::new(512 << 20);
         let reclaimer = Reclaimer::new(memory.clone());
         let [greedy, quiet] = [(); 2].map(|()| ConnectionBudget::within(reclaimer.holder()));
-        let _all = memory.charge(Purpose::Sorting, memory.largest_grant());
+        let _all_memory = memory.charge(Purpose::Sorting, memory.largest_grant());
         let mut grants = Vec::new();
-        let refused = loop {
+        let error = loop {
             match RequestGrant::for_whole(&greedy, Purpose::Request, BYTES).await {
                 Ok(grant) => grants.push(grant),
                 Err(status) => break status,
             }
         };
-        assert_eq!(grants.len(), RESERVED_BYTES_MAX / SMALL_BYTES_MAX);
-        assert_eq!(refused.code(), Code::ResourceExhausted);
+        assert_eq!(grants.len(), RESERVE_SHARE_BYTES_MAX / SMALL_BYTES_MAX);
+        assert_eq!(error.code(), Code::ResourceExhausted);
         assert!(RequestGrant::for_unfinished(&quiet, Purpose::Request, BYTES).await.is_ok());
         drop(grants);
         assert_eq!(memory.used(Purpose::Request), 0);

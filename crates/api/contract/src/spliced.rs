@@ -35,14 +35,15 @@ pub struct RestOfRange {
     pub pieces: Messages<Data>,
 }
 
-/// A watch response, or a chunk of one. Concatenating the encoded chunks of a response gives the
-/// encoded response.
+/// A chunk of a watch response, or a whole response. Concatenating the encoded chunks of a response
+/// gives the encoded response.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct WatchPiece {
     /// The fields in this chunk.
     pub fields: spliced::WatchResponse,
-    /// The encoded length of the whole response, if this is its first chunk.
+    /// The encoded length of the whole response if this is its first chunk, and `None` for later
+    /// chunks.
     pub begins: Option<usize>,
 }
 
@@ -101,7 +102,10 @@ pub fn joined(chunks: Messages<WatchPiece>) -> Messages<WatchResponse> {
         while bytes.len() < first.begins.unwrap_or_default() {
             let chunk = chunks.try_next().await?;
             let chunk = chunk.ok_or_else(|| Status::internal("a watch response is incomplete"))?;
-            chunk.fields.encode(&mut bytes).expect("a vector has room for everything");
+            chunk
+                .fields
+                .encode(&mut bytes)
+                .expect("encoding into a `Vec` cannot run out of capacity");
         }
         Ok(Some((decoded(bytes.into())?, chunks)))
     });

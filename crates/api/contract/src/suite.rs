@@ -19,7 +19,7 @@ use crate::{Caller, Services};
 pub async fn read_write(services: Services) {
     fill(&services).await;
     reads::check(&services).await;
-    reads::transactions(&services, reads::Nesting::Nested).await;
+    reads::check_transactions(&services, reads::Nesting::Nested).await;
     writes::check(&services).await;
     leases::check(&services).await;
     watches::check(&services).await;
@@ -34,20 +34,20 @@ pub async fn fill(services: &Services) {
 pub async fn read_only(services: Services) {
     let (kv, lease, caller) = (&services.kv, &services.lease, &Caller::default());
     let revision = reads::check(&services).await;
-    let (key, put_it) = ("suite/data/a", || put("suite/data/a", "changed"));
-    let nested = || txn(vec![calls::operation_txn(txn(vec![operation_put(key, "changed")]))]);
+    let (key, put_request) = ("suite/data/a", || put("suite/data/a", "changed"));
+    let nested_put = || txn(vec![calls::operation_txn(txn(vec![operation_put(key, "changed")]))]);
     let compact = CompactionRequest { revision, physical: false };
     let accepted = [
-        kv.put(caller, put_it()).await.is_ok(),
-        kv.put_spliced(caller, put_it()).await.is_ok(),
+        kv.put(caller, put_request()).await.is_ok(),
+        kv.put_spliced(caller, put_request()).await.is_ok(),
         kv.delete_range(caller, delete(key, "")).await.is_ok(),
         kv.delete_range_spliced(caller, delete(key, "")).await.is_ok(),
-        kv.txn(caller, nested()).await.is_ok(),
-        kv.txn_spliced(caller, nested()).await.is_ok(),
+        kv.txn(caller, nested_put()).await.is_ok(),
+        kv.txn_spliced(caller, nested_put()).await.is_ok(),
         kv.compact(caller, compact).await.is_ok(),
         lease.lease_grant(caller, LeaseGrantRequest { ttl: 60, id: 0 }).await.is_ok(),
         lease.lease_revoke(caller, LeaseRevokeRequest { id: reads::LEASE }).await.is_ok(),
     ];
-    assert_eq!(accepted, [false; 9], "every write is refused");
+    assert_eq!(accepted, [false; 9], "a read-only implementation must reject every write");
     assert_eq!(reads::check(&services).await, revision);
 }

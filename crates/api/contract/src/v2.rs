@@ -58,8 +58,8 @@ pub trait Session: Send + Sync {
     /// Reads a node. Also returns the store's current index.
     async fn get(&self, query: &Query) -> Result<(Listing, u64), Failure>;
 
-    /// Watches a node, starting at `wait_index`, or at the next change if that is 0. Also returns
-    /// the store's current index. The stream ends with an error when the member stops.
+    /// Watches a node, starting at `wait_index`, or at the next change if `wait_index` is 0. Also
+    /// returns the store's current index. The stream ends with an error when the member stops.
     async fn watch(&self, query: &Query, wait_index: u64) -> Result<(Events, u64), Failure>;
 
     /// Returns statistics about the member, its cluster and its store.
@@ -75,8 +75,8 @@ pub trait Session: Send + Sync {
     /// Hashes a password for storage in a user record.
     async fn hash(&self, password: &str) -> Result<String, Failure>;
 
-    /// Returns the [`Caller`] to pass to [`Cluster`](crate::Cluster) for membership changes on
-    /// behalf of this session.
+    /// Returns the [`Caller`] with which this session's membership changes are sent to the
+    /// [`Cluster`](crate::Cluster) service.
     async fn administrator(&self) -> Result<Caller, Failure>;
 }
 
@@ -256,7 +256,8 @@ impl User {
         self.roles.iter().flatten().any(|role| role == name)
     }
 
-    /// Adds the root role if this is the [`ROOT`] user, who cannot lose that role.
+    /// Returns this record with the root role added, if the user is [`ROOT`]. That user always has
+    /// the role.
     #[must_use]
     pub fn completed(mut self) -> Self {
         if self.user == ROOT && !self.has_role(ROOT) {

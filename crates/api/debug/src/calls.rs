@@ -29,8 +29,8 @@ pub struct CallLog(Arc<Mutex<CallHistory>>);
 
 #[derive(Debug, Default)]
 struct CallHistory {
-    /// The number of calls so far.
-    count: u64,
+    /// The number of calls started so far, which also numbers the calls.
+    calls_started: u64,
     /// Keyed by call number. The limit on in-flight requests bounds this map.
     active: BTreeMap<u64, CallRecord>,
     /// Keyed by method, newest first.
@@ -42,16 +42,18 @@ struct CallHistory {
 struct CallRecord {
     method: &'static str,
     client: Option<SocketAddr>,
-    began: Instant,
+    started: Instant,
+    /// The number of KV, lease or watch requests that the call has executed.
     steps: u64,
-    end: Option<(Duration, Code)>,
+    /// The call's duration and status code, once it has finished.
+    result: Option<(Duration, Code)>,
 }
 
 impl CallLog {
     /// Returns a router for `/debug/requests` and `/debug/events`.
     pub fn router(&self) -> Router {
-        let router = Router::new().route("/debug/requests", any(requests));
-        router.route("/debug/events", any(events)).with_state(self.clone())
+        let router = Router::new().route("/debug/requests", any(requests_page));
+        router.route("/debug/events", any(events_page)).with_state(self.clone())
     }
 
     fn calls(&self) -> MutexGuard<'_, CallHistory> {
@@ -67,28 +69,29 @@ impl Tracer for CallLog {
         connection: &Connection,
     ) -> Option<Box<dyn Trace>> {
         let (client, mut calls) = (connection.address, self.calls());
-        calls.count += 1;
-        let number = calls.count;
-        let call = CallRecord { method, client, began: Instant::now(), steps: 0, end: None };
-        calls.active.insert(number, call);
-        Some(Box::new(CallLogTrace { log: self.clone(), number }))
+        calls.calls_started += 1;
+        let call_number = calls.calls_started;
+        let call = CallRecord { method, client, started: Instant::now(), steps: 0, result: None };
+        calls.active.insert(call_number, call);
+        Some(Box::new(CallLogTrace { log: self.clone(), call_number }))
     }
 }
 
 struct CallLogTrace {
     log: CallLog,
-    number: u64,
+    call_number: u64,
 }
 
 impl Trace for CallLogTrace {
     fn step(&self, _: &Step) {
-        self.log.calls().active.entry(self.number).and_modify(|call| call.steps += 1);
+        self.log.calls().active.entry(self.call_number).and_modify(|call| call.steps += 1);
     }
 
     fn end(&self, code: Code) {
         let mut calls = self.log.calls();
-        let mut call = calls.active.remove(&self.number).expect("a call ends once");
-        call.end = Some((call.began.elapsed(), code));
+        let mut call =
+            calls.active.remove(&self.call_number).expect("`Trace::end` is called only once");
+        call.result = Some((call.started.elapsed(), code));
         let recent = calls.recent.entry(call.method).or_default();
         recent.push_front(call);
         recent.truncate(RECENT_MAX);
@@ -99,29 +102,32 @@ impl Trace for CallLogTrace {
     }
 }
 
-async fn requests(State(log): State<CallLog>) -> Html<String> {
+async fn requests_page(State(log): State<CallLog>) -> Html<String> {
     let calls = log.calls();
     let title = format!("Active calls: {}", calls.active.len());
-    let active = table(&title, calls.active.values().take(ROWS_MAX));
-    let recent = table("Recent calls of each method", calls.recent.values().flatten());
+    let active = html_table(&title, calls.active.values().take(ROWS_MAX));
+    let recent = html_table("Recent calls of each method", calls.recent.values().flatten());
     Html(format!("<!DOCTYPE html>\n<title>/debug/requests</title>\n{active}{recent}"))
 }
 
-async fn events(State(log): State<CallLog>) -> Html<String> {
-    let failed = table("Recent failures", log.calls().failed.iter());
+async fn events_page(State(log): State<CallLog>) -> Html<String> {
+    let failed = html_table("Recent failures", log.calls().failed.iter());
     Html(format!("<!DOCTYPE html>\n<title>/debug/events</title>\n{failed}"))
 }
 
-fn table<'a>(title: &str, calls: impl Iterator<Item = &'a CallRecord>) -> String {
-    let rows = calls.map(|CallRecord { method, client, began, steps, end }| {
+fn html_table<'a>(title: &str, calls: impl Iterator<Item = &'a CallRecord>) -> String {
+    let rows = calls.map(|CallRecord { method, client, started, steps, result: end }| {
         let client = client.map_or("Unix socket".to_owned(), |address| address.to_string());
-        let age = began.elapsed();
+        let age = started.elapsed();
         let (duration, code) =
             end.map_or((age, "active"), |(duration, code)| (duration, CODE_NAMES[code as usize]));
         format!(
             "<tr><td>{method}<td>{code}<td>{steps}<td>{client}<td>{age:.1?} ago<td>{duration:.1?}\n"
         )
     });
-    let head = "<tr><th>method<th>status<th>steps<th>client<th>began<th>duration";
-    format!("<h2>{title}</h2>\n<table border=1>\n{head}\n{}</table>\n", rows.collect::<String>())
+    let header_row = "<tr><th>method<th>status<th>steps<th>client<th>began<th>duration";
+    format!(
+        "<h2>{title}</h2>\n<table border=1>\n{header_row}\n{}</table>\n",
+        rows.collect::<String>()
+    )
 }

@@ -20,10 +20,10 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 /// The duration of a CPU profile if the request does not give a valid one, as in Go.
-const SECONDS_DEFAULT: u64 = 30;
+const CPU_SECONDS_DEFAULT: u64 = 30;
 
-/// The default duration of a block or mutex profile. It is short, because Go responds immediately
-/// and tools do not wait long.
+/// The default duration of a block or mutex profile. It is short, because Go returns these profiles
+/// immediately, so tools do not expect to wait.
 const WAIT_SECONDS_DEFAULT: u64 = 1;
 
 /// The maximum number of addresses in a symbol lookup. This keeps the response to a few megabytes.
@@ -58,7 +58,8 @@ pub fn pprof_router(command_line: &[String]) -> Router {
         .with_state(Arc::<str>::from(command_line.join("\0")))
 }
 
-/// Adds allocator metrics to `page`, if the binary uses an allocator that collects them.
+/// Adds allocator metrics to the `/metrics` output in `page`, if the binary uses an allocator that
+/// collects them.
 pub fn write_allocator_metrics(page: &mut Page) {
     let Some(totals) = profile::heap_totals() else { return };
     page.add("go_memstats_alloc_bytes", &[], totals.live_bytes);
@@ -81,8 +82,8 @@ async fn serve_profile(
             StatusCode::BAD_REQUEST,
             "\"seconds\" is not supported for this profile: compare two profiles with -base",
         ),
-        "allocs" => profile_response(&query, || heap(Allocations::All)).await,
-        "heap" => profile_response(&query, || heap(Allocations::Live)).await,
+        "allocs" => profile_response(&query, || take_heap_profile(Allocations::All)).await,
+        "heap" => profile_response(&query, || take_heap_profile(Allocations::Live)).await,
         "cmdline" => text_response(StatusCode::OK, command_line.to_string()),
         "profile" => record_cpu(&query).await,
         "goroutine" => profile_response(&query, thread_stacks).await,
@@ -100,7 +101,8 @@ async fn serve_profile(
 /// Records a CPU profile. If the client disconnects, this future is dropped, which stops the
 /// recording.
 async fn record_cpu(query: &QueryString) -> Response {
-    let duration = Duration::from_secs(positive_param(query, "seconds").unwrap_or(SECONDS_DEFAULT));
+    let duration =
+        Duration::from_secs(positive_param(query, "seconds").unwrap_or(CPU_SECONDS_DEFAULT));
     let mut recording = match CpuRecording::start() {
         Ok(recording) => recording,
         Err(error) => {
@@ -128,7 +130,7 @@ async fn record_waits(query: &QueryString, kind: Waits) -> io::Result<Response> 
     Ok(profile_response(query, move || Ok(recording.finish(kind))).await)
 }
 
-fn heap(kind: Allocations) -> io::Result<Profile> {
+fn take_heap_profile(kind: Allocations) -> io::Result<Profile> {
     let text = "this program has no heap profiles: its allocator is not a ProfiledAllocator";
     heap_profile(kind).ok_or_else(|| io::Error::new(io::ErrorKind::Unsupported, text))
 }
@@ -147,7 +149,7 @@ async fn symbol(RawQuery(query): RawQuery, body: String) -> Response {
         return pprof_error(StatusCode::BAD_REQUEST, &text);
     }
     let resolved = run_exclusively(move || {
-        // pprof only checks that the number is not 0.
+        // pprof only checks that `num_symbols` is not 0.
         let mut text = "num_symbols: 1\n".to_owned();
         for (address, name) in functions(&addresses) {
             text += &format!("{address:#x} {name}\n");
@@ -159,18 +161,18 @@ async fn symbol(RawQuery(query): RawQuery, body: String) -> Response {
 
 async fn profile_response(
     query: &QueryString,
-    take: impl FnOnce() -> io::Result<Profile> + Send + 'static,
+    take_profile: impl FnOnce() -> io::Result<Profile> + Send + 'static,
 ) -> Response {
     let is_text = positive_param(query, "debug").is_some();
-    let written = run_exclusively(move || {
-        let profile = take()?;
+    let response = run_exclusively(move || {
+        let profile = take_profile()?;
         Ok(if is_text {
             profile.text().into_response()
         } else {
             ([(header::CONTENT_DISPOSITION, "attachment")], profile.encode()).into_response()
         })
     });
-    written.await.unwrap_or_else(profile_failed)
+    response.await.unwrap_or_else(profile_failed)
 }
 
 /// Runs `work` on the blocking pool while holding [`PROFILE_LOCK`].
@@ -178,11 +180,11 @@ async fn run_exclusively<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let guard = PROFILE_LOCK.lock().await;
-    let done = spawn_blocking(move || {
+    let task = spawn_blocking(move || {
         let _guard = guard;
         work()
     });
-    done.await?
+    task.await?
 }
 
 fn profile_failed(error: io::Error) -> Response {

@@ -6,8 +6,9 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 
-/// Returns a router for `/debug/vars`. The endpoint shows `command_line`, which must not contain
-/// passwords, process statistics, and the variables that `extra_vars` returns on each request.
+/// Returns a router for `/debug/vars`. The endpoint shows `command_line`, process statistics, and
+/// the variables that `extra_vars` returns on each request. `command_line` must not contain
+/// passwords.
 pub fn vars_router<F>(
     command_line: Vec<String>,
     extra_vars: impl Fn() -> F + Clone + Send + Sync + 'static,

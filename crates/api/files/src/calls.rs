@@ -18,9 +18,9 @@ use crate::store::ReadOnlyStore;
 /// The TTL that etcd reports for a lease that does not exist.
 const NO_TTL: i64 = -1;
 
-/// Implements a service in which the methods in brackets fail with a read-only error. Any other
-/// methods follow the brackets.
-macro_rules! refusing {
+/// Implements a service for [`ReadOnlyStore`]. The methods listed in brackets fail with a read-only
+/// error. Ordinary method definitions may follow the brackets.
+macro_rules! impl_read_only {
     ($service:ident [$($function:ident($request:ty) -> $answer:ty;)*] $($others:tt)*) => {
         #[async_trait]
         impl $service for ReadOnlyStore {
@@ -34,7 +34,7 @@ macro_rules! refusing {
     };
 }
 
-refusing! {
+impl_read_only! {
     Lease [
         lease_grant(pb::LeaseGrantRequest) -> pb::LeaseGrantResponse;
         lease_revoke(pb::LeaseRevokeRequest) -> pb::LeaseRevokeResponse;
@@ -50,7 +50,7 @@ refusing! {
     ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
         let (header, id) = (self.header(), LeaseId(request.id));
         let found = self.machine().time_to_live(Time::default(), id);
-        let (ttl, granted_ttl) = found.map_or((NO_TTL, 0), |left| (left.remaining_s, left.ttl_s));
+        let (ttl, granted_ttl) = found.map_or((NO_TTL, 0), |ttl_info| (ttl_info.remaining_s, ttl_info.ttl_s));
         let keys = if request.keys {
             self.read(move |state| read::lease_keys(state, id).map(Ok)).await?
         } else {
@@ -72,7 +72,8 @@ refusing! {
 
 #[async_trait]
 impl History for ReadOnlyStore {
-    /// A file has a timeline (the identity of its cluster history), but no revision timestamps.
+    /// Returns only the timeline ID, which identifies the cluster's history since its last
+    /// bootstrap, restore or forced start. A file has no revision timestamps.
     async fn revision_times(
         &self,
         _: &Caller,
@@ -85,7 +86,7 @@ impl History for ReadOnlyStore {
     }
 }
 
-refusing! {
+impl_read_only! {
     Cluster [
         member_add(pb::MemberAddRequest) -> pb::MemberAddResponse;
         member_remove(pb::MemberRemoveRequest) -> pb::MemberRemoveResponse;
@@ -107,7 +108,7 @@ refusing! {
     }
 }
 
-refusing! {
+impl_read_only! {
     Maintenance [
         defragment(pb::DefragmentRequest) -> pb::DefragmentResponse;
         move_leader(pb::MoveLeaderRequest) -> pb::MoveLeaderResponse;
@@ -124,7 +125,7 @@ refusing! {
         }
         let mut alarms = self.published().alarms.of(pb::AlarmType::None);
         let wants_all = request.alarm == i32::from(pb::AlarmType::None);
-        alarms.retain(|one| wants_all || one.alarm == request.alarm);
+        alarms.retain(|alarm| wants_all || alarm.alarm == request.alarm);
         Ok(pb::AlarmResponse { header: self.header(), alarms })
     }
 
@@ -133,7 +134,7 @@ refusing! {
     async fn status(&self, _: &Caller, _: pb::StatusRequest) -> Result<pb::StatusResponse, Status> {
         let (state, header) = (self.published(), self.header());
         let size = i64::try_from(state.size()).unwrap_or(i64::MAX);
-        let this = header.map(|header| header.member_id);
+        let own_id = header.map(|header| header.member_id);
         let mut members = state.members.current.values();
         Ok(pb::StatusResponse {
             header,
@@ -143,7 +144,7 @@ refusing! {
             raft_index: state.applied.index.0,
             raft_term: state.applied.term.0,
             raft_applied_index: state.applied.index.0,
-            is_learner: members.any(|member| Some(member.id) == this && member.is_learner),
+            is_learner: members.any(|member| Some(member.id) == own_id && member.is_learner),
             ..pb::StatusResponse::default()
         })
     }
@@ -159,7 +160,7 @@ refusing! {
     }
 }
 
-refusing! {
+impl_read_only! {
     Auth [
         auth_enable(pb::AuthEnableRequest) -> pb::AuthEnableResponse;
         auth_disable(pb::AuthDisableRequest) -> pb::AuthDisableResponse;
@@ -188,14 +189,14 @@ refusing! {
     }
 }
 
-refusing! {
+impl_read_only! {
     Lock [
         lock(v3lockpb::LockRequest) -> v3lockpb::LockResponse;
         unlock(v3lockpb::UnlockRequest) -> v3lockpb::UnlockResponse;
     ]
 }
 
-refusing! {
+impl_read_only! {
     Election [
         campaign(v3electionpb::CampaignRequest) -> v3electionpb::CampaignResponse;
         proclaim(v3electionpb::ProclaimRequest) -> v3electionpb::ProclaimResponse;
@@ -203,7 +204,7 @@ refusing! {
     ]
 }
 
-refusing! {
+impl_read_only! {
     Repair [
         member_repair(repairpb::MemberRepairRequest) -> repairpb::MemberRepairResponse;
     ]

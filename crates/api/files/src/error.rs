@@ -44,7 +44,8 @@ pub(crate) fn invalid_request_status(invalid: InvalidRequest) -> Status {
     })
 }
 
-/// Converts the refusal of a read. A read can be refused only because of its revision.
+/// Converts a [`Refusal`] (a rejection by the state machine) into a status. A read can be refused
+/// only because of its revision.
 pub(crate) fn refusal_status(refusal: Refusal) -> Status {
     match refusal {
         Refusal::Compacted => status(Reason::Compacted),

@@ -1,4 +1,7 @@
 //! `etcdserverpb.KV` for a snapshot or data directory: ranges and read-only transactions.
+//!
+//! The `_spliced` methods return key-value records that are still protobuf-encoded, and `recoded`
+//! decodes such a response into the ordinary message type.
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -34,15 +37,15 @@ impl Kv for ReadOnlyStore {
         request: pb::RangeRequest,
     ) -> Result<SplicedRange, Status> {
         check::range(&request).map_err(invalid_request_status)?;
-        let started = self.read(move |state| {
+        let first_read = self.read(move |state| {
             RangeRemainder::start(state, &request, CHUNK_BYTES, run_sequentially)
         });
-        let (mut first, rest) = started.await?;
+        let (mut first, rest) = first_read.await?;
         first.header = self.header();
         let Some(rest) = rest else { return Ok(first.into()) };
-        let bytes = rest.bytes();
+        let remaining_bytes = rest.bytes();
         let chunks = stream::try_unfold((Some(rest), self.clone()), read_remainder);
-        Ok(SplicedRange::begun(first, bytes, chunks.boxed()))
+        Ok(SplicedRange::begun(first, remaining_bytes, chunks.boxed()))
     }
 
     async fn range_stream(

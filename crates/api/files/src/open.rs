@@ -1,4 +1,7 @@
 //! Opens a snapshot file or data directory, and builds read-only services for it.
+//!
+//! The data is first loaded into a temporary copy. That uses one of the components (storage engines
+//! and Raft logs) in this binary, which [`Parts`] lists.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -31,8 +34,10 @@ pub fn snapshot(file: &Path) -> Result<Services, Error> {
 /// Returns an error if the directory is in use, empty or corrupt, if its Raft log is missing or
 /// older than its engine, if its components are not compiled in, or if the temporary directory has
 /// no space for a copy.
-pub fn directory(root: &Path) -> Result<Services, Error> {
-    open(root, |components, scratch| StateCopy::of_directory(components, root, None, scratch))
+pub fn directory(data_dir: &Path) -> Result<Services, Error> {
+    open(data_dir, |components, scratch| {
+        StateCopy::of_directory(components, data_dir, None, scratch)
+    })
 }
 
 /// Like [`directory`], for a member that ran with `--wal-dir`.
@@ -40,15 +45,15 @@ pub fn directory(root: &Path) -> Result<Services, Error> {
 /// # Errors
 ///
 /// Fails in the same cases as [`directory`].
-pub fn directory_with_log(root: &Path, wal_dir: &Path) -> Result<Services, Error> {
-    open(root, |components, scratch| {
-        StateCopy::of_directory(components, root, Some(wal_dir), scratch)
+pub fn directory_with_log(data_dir: &Path, wal_dir: &Path) -> Result<Services, Error> {
+    open(data_dir, |components, scratch| {
+        StateCopy::of_directory(components, data_dir, Some(wal_dir), scratch)
     })
 }
 
-/// Checks that a member of a mixed cluster, which runs alongside etcd members, can use an etcd
-/// snapshot. `save` must write the snapshot to the temporary path that it receives. Blocks until
-/// all data has been loaded.
+/// Checks that etcdd could load an etcd snapshot as a member of a mixed cluster, which has both
+/// etcd and etcdd members. `save` receives a temporary path, and must write the snapshot there.
+/// Blocks until all data has been loaded.
 ///
 /// # Errors
 ///
@@ -64,7 +69,7 @@ pub fn check_beside_etcd<E>(
     })
 }
 
-/// Opens the snapshot that `save` writes to the temporary path that it receives. That file is
+/// Calls `save` to write a snapshot to a temporary path, and then opens that snapshot. The file is
 /// cleaned up like the other temporary copies, so an interruption leaves no decrypted backup
 /// behind.
 ///

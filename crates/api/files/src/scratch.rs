@@ -16,10 +16,10 @@ use tracing::warn;
 const PREFIX: &str = "etcdd-read-only-copy-";
 
 /// The subdirectory that holds the copy.
-const DATA: &str = "data";
+const DATA_SUBDIR: &str = "data";
 
 /// The file that is locked while its directory is in use.
-const LOCK: &str = "in-use";
+const LOCK_FILE: &str = "in-use";
 
 /// How many times to try removing a directory. A removal fails if another thread creates a file
 /// concurrently. Engines create only a few files per second, so this many failures must have
@@ -56,7 +56,7 @@ impl ScratchDir {
         let lock = File::create_new(&staging_path)?;
         // If the file system does not support locks, the directory is never treated as abandoned.
         if lock.try_lock().is_ok() {
-            fs::rename(&staging_path, dir.path().join(LOCK))?;
+            fs::rename(&staging_path, dir.path().join(LOCK_FILE))?;
         }
         if let Err(error) = remove_abandoned(parent, lock.metadata()?.uid()) {
             warn!("error" = %error, "failed to look for abandoned temporary directories");
@@ -68,7 +68,7 @@ impl ScratchDir {
 
     /// Returns the path for the copy, which does not exist initially.
     pub(crate) fn data_path(&self) -> PathBuf {
-        self.path.join(DATA)
+        self.path.join(DATA_SUBDIR)
     }
 }
 
@@ -80,13 +80,13 @@ impl Drop for ScratchDir {
     }
 }
 
-fn remove_abandoned(parent: &Path, user: u32) -> io::Result<()> {
+fn remove_abandoned(parent: &Path, uid: u32) -> io::Result<()> {
     for entry in fs::read_dir(parent)? {
         let entry = entry?;
         // `DirEntry::metadata` does not follow symlinks.
         let is_ours = entry.file_name().to_string_lossy().starts_with(PREFIX)
-            && entry.metadata().is_ok_and(|metadata| metadata.is_dir() && metadata.uid() == user);
-        let lock = || File::options().write(true).open(entry.path().join(LOCK));
+            && entry.metadata().is_ok_and(|metadata| metadata.is_dir() && metadata.uid() == uid);
+        let lock = || File::options().write(true).open(entry.path().join(LOCK_FILE));
         if is_ours && lock().is_ok_and(|lock| lock.try_lock().is_ok()) {
             remove(&entry.path());
         }
@@ -97,7 +97,7 @@ fn remove_abandoned(parent: &Path, user: u32) -> io::Result<()> {
 /// Removes a temporary directory. The data is removed before the lock file, so that an interrupted
 /// removal leaves a directory that looks abandoned.
 fn remove(path: &Path) {
-    for path in [path.join(DATA).as_path(), path] {
+    for path in [path.join(DATA_SUBDIR).as_path(), path] {
         let attempt = || fs::remove_dir_all(path);
         if let Err(error) =
             (1..REMOVE_ATTEMPTS_MAX).fold(attempt(), |last, _| last.or_else(|_| attempt()))
@@ -117,8 +117,8 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let [abandoned, other] = [PREFIX, "other"].map(|name| parent.path().join(name));
         for dir in [&abandoned, &other] {
-            fs::create_dir_all(dir.join(DATA)).unwrap();
-            fs::write(dir.join(LOCK), "").unwrap();
+            fs::create_dir_all(dir.join(DATA_SUBDIR)).unwrap();
+            fs::write(dir.join(LOCK_FILE), "").unwrap();
         }
         let first = ScratchDir::create(parent.path()).unwrap();
         fs::create_dir(first.data_path()).unwrap();
@@ -126,7 +126,7 @@ mod tests {
         assert!(!abandoned.exists() && first.data_path().exists());
         assert_eq!(second.path.metadata().unwrap().mode() & 0o077, 0);
         drop((first, second));
-        let left = fs::read_dir(parent.path()).unwrap().map(|entry| entry.unwrap().path());
-        assert_eq!(left.collect::<Vec<_>>(), [other]);
+        let remaining = fs::read_dir(parent.path()).unwrap().map(|entry| entry.unwrap().path());
+        assert_eq!(remaining.collect::<Vec<_>>(), [other]);
     }
 }

@@ -20,6 +20,7 @@ pub(crate) struct ReadOnlyStore(Arc<OpenCopy>);
 struct OpenCopy {
     source: PathBuf,
     header: ResponseHeader,
+    /// The immutable view of the state that reads use.
     published: Arc<Published>,
     machine: Mutex<Machine>,
     _scratch: ScratchDir,
@@ -52,22 +53,24 @@ impl ReadOnlyStore {
         self.0.machine.lock()
     }
 
-    /// Runs a read against the engine on the blocking pool.
+    /// Runs `read` against the engine on the blocking pool. A [`Fault`] is a disk or data error,
+    /// and a [`Refusal`] is a rejected request.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault> + Send + 'static,
     ) -> Result<T, Status> {
         let store = self.clone();
         let result = tokio::task::spawn_blocking(move || read(store.published())).await;
-        let failed = |cause: String| format!("cannot read {}: {cause}", self.0.source.display());
+        let error_message =
+            |cause: String| format!("cannot read {}: {cause}", self.0.source.display());
         result
-            .map_err(|error| Status::internal(failed(error.to_string())))?
-            .map_err(|fault| Status::data_loss(failed(fault.to_string())))?
+            .map_err(|error| Status::internal(error_message(error.to_string())))?
+            .map_err(|fault| Status::data_loss(error_message(fault.to_string())))?
             .map_err(refusal_status)
     }
 
-    /// Returns the error for a call that would change data. Clients do not retry on its status
-    /// code.
+    /// Returns the error for a call that would change data. Its code is `FailedPrecondition`, which
+    /// clients do not retry.
     pub(crate) fn read_only(&self) -> Status {
         Status::failed_precondition(format!("{} is read-only", self.0.source.display()))
     }

@@ -49,8 +49,9 @@ fn is_read_only(txn: &TxnRequest) -> bool {
     })
 }
 
-/// Evaluates the comparisons, and appends the range requests of the selected branches to `ranges`.
-/// Returns a response with an empty slot for each of them.
+/// Evaluates the comparisons against `state`, the read view of the store. Appends the range
+/// requests of the selected branches to `ranges`, and returns a response with an empty slot for
+/// each of them. Fails with a [`Fault`] on a disk or data error.
 fn select_branches(
     state: &Published,
     txn: TxnRequest,
@@ -82,7 +83,7 @@ fn fill_in_ranges(txn: &mut TxnResponse, ranges: &mut impl Iterator<Item = Respo
         if let Some(Response::ResponseTxn(nested)) = &mut slot.response {
             fill_in_ranges(nested, ranges);
         } else {
-            *slot = ranges.next().expect("a transaction answers each of its operations");
+            *slot = ranges.next().expect("the flat transaction has one response for each range");
         }
     }
 }

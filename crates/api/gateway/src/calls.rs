@@ -1,4 +1,7 @@
 //! Turns a JSON request into a gRPC call, and converts the responses back to JSON.
+//!
+//! Two guards account for a response's memory until they are dropped. An [`Unsent`] counts toward
+//! the connection's limit on unsent bytes, and a [`Grant`] toward the member's memory budget.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -25,11 +28,11 @@ pub(crate) const PREFIXES: [&str; 2] = ["/v3/", "/v3beta/"];
 
 /// The maximum size of a message's JSON text, as a multiple of its protobuf size. Base64 adds a
 /// third, and the rest allows for field names and whitespace.
-const TEXT_RATIO: usize = 2;
+const JSON_SIZE_FACTOR: usize = 2;
 
 /// The memory needed to convert a response, as a multiple of its protobuf size: one contiguous copy
 /// of the message, plus the JSON text.
-const CONVERSION_RATIO: usize = 1 + TEXT_RATIO;
+const CONVERSION_MEMORY_FACTOR: usize = 1 + JSON_SIZE_FACTOR;
 
 /// How the gateway treats a client certificate.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,21 +45,21 @@ pub(crate) enum CertificateUse {
 
 /// Makes a gRPC call with this [`metadata`].
 pub(crate) async fn call(
-    calls: &Grpc,
+    grpc: &Grpc,
     connection: &Arc<Connection>,
     method: Method,
     metadata: HeaderMap,
     body: Body,
 ) -> Response<grpc::GrpcBody> {
-    let mut call = Request::new(body);
-    *call.headers_mut() = metadata;
-    let Ok(response) = calls.serve(method, connection, call).await;
+    let mut request = Request::new(body);
+    *request.headers_mut() = metadata;
+    let Ok(response) = grpc.serve(method, connection, request).await;
     response
 }
 
 /// Returns the maximum size of a request's JSON text.
-pub(crate) fn text_bytes_max(calls: &Grpc) -> usize {
-    calls.options().message_bytes_max.saturating_mul(TEXT_RATIO)
+pub(crate) fn text_bytes_max(grpc: &Grpc) -> usize {
+    grpc.options().message_bytes_max.saturating_mul(JSON_SIZE_FACTOR)
 }
 
 pub(crate) fn method_for_path(path: &str) -> Result<Method, Status> {
@@ -133,9 +136,9 @@ impl AsRef<[u8]> for JsonResponse {
 }
 
 impl JsonResponses {
-    /// Wraps a gRPC response, and charges the memory for converting it. The memory is charged
-    /// unconditionally: the response may acknowledge a write, which an error would report as
-    /// failed.
+    /// Wraps a gRPC response, and charges the memory for converting it to the member's budget. The
+    /// charge never fails, even if the budget is exhausted. The response may acknowledge a write,
+    /// and an error would tell the client that this write failed.
     pub(crate) fn new(
         connection: &Arc<Connection>,
         method: Method,
@@ -149,7 +152,7 @@ impl JsonResponses {
         );
         let holder = connection.budget.holder().filter(|_| reservation.is_some());
         let grant = holder.map_or_else(Grant::default, |holder| {
-            holder.memory().charge(Purpose::Gateway, bytes.saturating_mul(CONVERSION_RATIO))
+            holder.memory().charge(Purpose::Gateway, bytes.saturating_mul(CONVERSION_MEMORY_FACTOR))
         });
         let (connection, deadline) = (Arc::clone(connection), Deadline::default());
         Self { messages, reservation, grant, descriptor, connection, deadline }
@@ -169,8 +172,8 @@ impl JsonResponses {
             }
         };
         let (descriptor, bytes) = (self.descriptor.clone(), message.len());
-        let count = || Unsent::reserved(&self.connection, PayloadKind::Answer, bytes);
-        let reservation = self.reservation.take().or_else(count);
+        let reserve = || Unsent::reserved(&self.connection, PayloadKind::Answer, bytes);
+        let reservation = self.reservation.take().or_else(reserve);
         let text = offload_if_large(bytes, move || json::write(&descriptor, &message)).await;
         drop(reservation);
         let _unsent = Unsent::new(&self.connection, PayloadKind::Answer, bytes);

@@ -33,6 +33,8 @@ pub fn objects(chunks: &[&[u8]], bytes_max: usize) -> Vec<Bytes> {
     let chunks = chunks.iter().map(|chunk| Ok::<_, Infallible>(Bytes::copy_from_slice(chunk)));
     let body = Body::from_stream(stream::iter(chunks.collect::<Vec<_>>()));
     let mut objects = JsonObjectReader::new(body, bytes_max, &Arc::default());
-    iter::from_fn(|| objects.next().now_or_never().expect("all chunks have arrived").ok()?)
-        .collect()
+    iter::from_fn(|| {
+        objects.next().now_or_never().expect("an in-memory body is always ready").ok()?
+    })
+    .collect()
 }

@@ -37,8 +37,8 @@ const BARE_PREFIX: &str = "/v3";
 
 /// The JSON front end, which serves the paths under `/v3/`.
 pub struct Gateway {
-    calls: Grpc,
-    certificate: CertificateUse,
+    grpc: Grpc,
+    certificate_use: CertificateUse,
 }
 
 #[async_trait]
@@ -51,17 +51,18 @@ impl FrontEnd for Gateway {
         if request.uri().path() == BARE_PREFIX {
             return redirect(request, PREFIXES[0]).await;
         }
-        // Reject a client that expects to be authenticated by its certificate.
-        if self.certificate == CertificateUse::Ignored
+        // As in etcd, reject a client that expects its certificate to authenticate it, because the
+        // gateway would ignore the certificate.
+        if self.certificate_use == CertificateUse::Ignored
             && connection.certificate.as_ref().is_some_and(|name| !name.is_empty())
-            && self.calls.options().hooks.identifies_by_certificate()
+            && self.grpc.options().hooks.identifies_by_certificate()
         {
             let text = "CommonName of client sending a request against gateway will be ignored and \
                         not used as expected\n";
             return text_response(StatusCode::BAD_REQUEST, text.to_owned());
         }
         if websocket::is_requested(request.headers()) {
-            return websocket::accept(&self.calls, connection, request, self.certificate);
+            return websocket::accept(&self.grpc, connection, request, self.certificate_use);
         }
         self.call(connection, request).await
     }
@@ -78,19 +79,19 @@ pub fn error_response(status: &Status) -> Response {
 impl Gateway {
     /// Creates a gateway that passes its calls to the given gRPC front end.
     #[must_use]
-    pub fn new(calls: Grpc) -> Self {
-        Self { calls, certificate: CertificateUse::Ignored }
+    pub fn new(grpc: Grpc) -> Self {
+        Self { grpc, certificate_use: CertificateUse::Ignored }
     }
 
     /// Makes the gateway authenticate clients by their certificates. Its port must [reject
     /// cross-origin requests](port::HttpAccessPolicy::refuses_other_origins).
     #[must_use]
     pub fn with_certificate_logins(self) -> Self {
-        Self { certificate: CertificateUse::Login, ..self }
+        Self { certificate_use: CertificateUse::Login, ..self }
     }
 
-    /// Serves a non-WebSocket request for a path under `/v3/` on behalf of another front end. By
-    /// default, only a token identifies the user.
+    /// Serves a non-WebSocket request for a path under `/v3/`. Other front ends, such as the web
+    /// console, also call this. By default, only a token identifies the user.
     pub async fn call(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response {
         self.forward(connection, request).await.unwrap_or_else(|status| error_response(&status))
     }
@@ -113,19 +114,24 @@ impl Gateway {
             }
         };
         let descriptor = json::method_descriptor(method);
-        let bytes_max = text_bytes_max(&self.calls);
+        let bytes_max = text_bytes_max(&self.grpc);
         let (head, body) = request.into_parts();
         let body = if descriptor.is_client_streaming() {
             request_stream(descriptor.input(), JsonObjectReader::new(body, bytes_max, connection))
                 .await?
         } else {
-            // The gRPC call takes its own grant for the message, so the grant for the text is
-            // released at the end of this block.
+            // The gRPC call reserves its own memory for the message, so the reservation for the
+            // JSON text is released at the end of this block.
             let (text, _grant) = read_body(body, bytes_max, &connection.budget).await?;
             frame_message(&json::read(descriptor.input(), &text)?).into()
         };
-        let response =
-            call(&self.calls, connection, method, metadata(&head.headers, self.certificate), body);
+        let response = call(
+            &self.grpc,
+            connection,
+            method,
+            metadata(&head.headers, self.certificate_use),
+            body,
+        );
         let response = deadline.run(response).await?;
         if large_range::is_large_range(method, &response) {
             let text = Body::from_stream(large_range::json_chunks(&descriptor.output(), response));
@@ -141,37 +147,43 @@ impl Gateway {
     }
 }
 
-/// Reads the JSON text of a request, and returns it with its memory grant. An oversized body is
-/// still read to the end, because a client that is still sending would not receive the response. If
-/// the body spans several frames, waits for enough memory for its largest possible size.
+/// Reads the JSON text of a request, and returns it with a guard for the memory that is reserved
+/// for it. If the body spans several frames, waits until there is enough memory for its largest
+/// possible size.
+///
+/// An oversized body is still read to the end, because a client would not receive the error
+/// response while it is sending.
 async fn read_body(
     body: Body,
     bytes_max: usize,
     budget: &ConnectionBudget,
 ) -> Result<(BytesMut, Option<RequestGrant<'_>>), Status> {
-    let expected = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
-    let expected = expected.map_or(bytes_max, |bytes| bytes.min(bytes_max));
+    let expected_bytes =
+        body.size_hint().upper().and_then(|received_bytes| usize::try_from(received_bytes).ok());
+    let expected_bytes =
+        expected_bytes.map_or(bytes_max, |received_bytes| received_bytes.min(bytes_max));
     let mut body = body.into_data_stream();
-    let (mut text, mut bytes, mut reserved) = (BytesMut::new(), 0, None);
+    let (mut text, mut received_bytes, mut reservation) = (BytesMut::new(), 0, None);
     while let Some(Ok(data)) = body.next().await {
-        bytes += data.len();
-        if bytes <= bytes_max {
+        received_bytes += data.len();
+        if received_bytes <= bytes_max {
             text.put(data);
         }
-        if reserved.is_none() && bytes < expected {
-            reserved =
-                Some(RequestGrant::for_unfinished(budget, Purpose::Gateway, expected).await?);
+        if reservation.is_none() && received_bytes < expected_bytes {
+            reservation =
+                Some(RequestGrant::for_unfinished(budget, Purpose::Gateway, expected_bytes).await?);
         }
     }
-    let grant = reserved.and_then(|(_, grant)| grant);
-    if bytes > bytes_max { Err(request_too_large(bytes_max)) } else { Ok((text, grant)) }
+    let grant = reservation.and_then(|(_, grant)| grant);
+    if received_bytes > bytes_max { Err(request_too_large(bytes_max)) } else { Ok((text, grant)) }
 }
 
 /// Builds the HTTP response for a unary call.
 async fn unary_response(mut responses: JsonResponses) -> Result<Response, Status> {
     let response = responses.next().await;
     let text = response.unwrap_or_else(|| Err(Status::internal("the call has no answer")))?;
-    // Also read the trailers, because a large range that is dropped before them counts as canceled.
+    // Also read the trailers. Otherwise the call for a large range would be dropped early, and
+    // recorded as canceled.
     responses.messages.next().await.transpose()?;
     Ok((RESPONSE_HEADERS, Bytes::from_owner(text)).into_response())
 }
@@ -194,7 +206,7 @@ async fn streaming_response(mut responses: JsonResponses) -> Response {
 fn http_code(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,
-        Code::Cancelled => StatusCode::from_u16(499).expect("it has three digits"),
+        Code::Cancelled => StatusCode::from_u16(499).expect("499 is a valid status code"),
         Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => {
             StatusCode::BAD_REQUEST
         }

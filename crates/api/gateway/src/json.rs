@@ -19,16 +19,17 @@ use crate::request;
 /// The protobuf descriptors. They are decoded on first use, so they take no memory on a member that
 /// gets no JSON requests.
 static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
-    DescriptorPool::decode(proto::DESCRIPTORS).expect("the build has written valid descriptors")
+    DescriptorPool::decode(proto::DESCRIPTORS)
+        .expect("the descriptors generated at build time are valid")
 });
 
 /// Returns the descriptor of a method: its message types, and whether they are streamed.
 pub(crate) fn method_descriptor(method: Method) -> MethodDescriptor {
     let name = method.path()[1..].split_once('/');
-    let (service, name) = name.expect("a path consists of a service and a method");
-    let service = POOL.get_service_by_name(service).expect("the descriptors have the service");
+    let (service, name) = name.expect("a method path has the form `/service/method`");
+    let service = POOL.get_service_by_name(service).expect("every service has a descriptor");
     let method = service.methods().find(|method| method.name() == name);
-    method.expect("the descriptors have the method")
+    method.expect("every method has a descriptor")
 }
 
 /// Encodes the first JSON value in `text` as a protobuf message. Blank text yields an empty
@@ -96,8 +97,8 @@ impl ObjectWriter {
                 if let Some(previous) = &self.previous {
                     json.push_str(if previous.is_list() { "]," } else { "," });
                 }
-                let begin = if field.is_list() { "[" } else { "" };
-                write!(json, "\"{}\":{begin}", field.name()).ok()?;
+                let list_start = if field.is_list() { "[" } else { "" };
+                write!(json, "\"{}\":{list_start}", field.name()).ok()?;
             }
             write_value(&field.kind(), value, json)?;
             (self.previous, message) = (Some(field), rest);

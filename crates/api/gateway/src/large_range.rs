@@ -20,11 +20,12 @@ struct RangeConverter {
     /// The unconsumed bytes of the last chunk read from the gRPC body.
     data: Option<ResponseData>,
     /// The number of bytes of the gRPC prefix that remain to be skipped.
-    prefix_bytes: usize,
+    prefix_bytes_left: usize,
     /// The start of a field whose end has not been read yet.
     unconverted: BytesMut,
-    /// `None` after the last chunk.
+    /// The writer of the JSON object. `None` once the last chunk has been returned.
     object: Option<ObjectWriter>,
+    /// The JSON text of the chunk that is being built.
     text: String,
 }
 
@@ -40,15 +41,17 @@ pub(crate) fn json_chunks(
     response: Response<grpc::GrpcBody>,
 ) -> impl Stream<Item = Result<String, Status>> + use<> {
     let mut text = String::new();
-    let state = RangeConverter {
+    let converter = RangeConverter {
         messages: GrpcMessageReader::new(response),
         data: None,
-        prefix_bytes: PREFIX_BYTES,
+        prefix_bytes_left: PREFIX_BYTES,
         unconverted: BytesMut::new(),
         object: Some(ObjectWriter::begin(descriptor, &mut text)),
         text,
     };
-    stream::try_unfold(state, async |mut state| Ok(state.next().await?.map(|chunk| (chunk, state))))
+    stream::try_unfold(converter, async |mut converter| {
+        Ok(converter.next().await?.map(|chunk| (chunk, converter)))
+    })
 }
 
 impl RangeConverter {
@@ -67,15 +70,15 @@ impl RangeConverter {
                 object.end(&mut self.text);
                 return Ok(Some(std::mem::take(&mut self.text)));
             };
-            let skipped = self.prefix_bytes.min(data.remaining());
+            let skipped = self.prefix_bytes_left.min(data.remaining());
             data.advance(skipped);
-            self.prefix_bytes -= skipped;
+            self.prefix_bytes_left -= skipped;
             self.unconverted.put(data.take(CHUNK_BYTES));
-            let rest = object
+            let incomplete_bytes = object
                 .write(&self.unconverted, &mut self.text)
                 .ok_or_else(malformed_response)?
                 .len();
-            self.unconverted.advance(self.unconverted.len() - rest);
+            self.unconverted.advance(self.unconverted.len() - incomplete_bytes);
         }
         self.object = Some(object);
         Ok(Some(std::mem::take(&mut self.text)))

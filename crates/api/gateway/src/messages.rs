@@ -15,8 +15,9 @@ use proto::Method;
 use services::{Connection, Taken};
 use tonic::{Code, Status};
 
-/// The maximum size of a watch response. Its size depends on another client's write, and the whole
-/// message is in memory together with its JSON text. This limit fits a million delete events.
+/// The maximum size of a watch response. A limit is needed because another client's write
+/// determines the size, and the whole message is in memory together with its JSON text. This limit
+/// fits a million delete events.
 const WATCH_MESSAGE_BYTES_MAX: usize = 128 << 20;
 
 /// A chunk of a response body. It counts toward the connection's budget until it is dropped.
@@ -24,7 +25,7 @@ pub(crate) type ResponseData = <GrpcBody as HttpBody>::Data;
 
 /// Prepends the gRPC prefix to a message: a flag for "not compressed", and the length.
 pub(crate) fn frame_message(message: &[u8]) -> Bytes {
-    let length = u32::try_from(message.len()).expect("the text of a request is limited");
+    let length = u32::try_from(message.len()).expect("the request size limit is below 4 GiB");
     let mut framed = BytesMut::with_capacity(PREFIX_BYTES + message.len());
     framed.put_u8(0);
     framed.put_u32(length);
@@ -82,7 +83,8 @@ impl JsonObjectReader {
                 return Err(request_too_large(self.bytes_max));
             }
             if reservation.is_none() && self.text.len() >= COUNTED_BYTES_MIN {
-                // The final size of the object is unknown, so reserve the maximum.
+                // Reserve memory from the connection's budget until this function returns. The
+                // final size of the object is unknown, so reserve the maximum.
                 reservation = Some(Taken::new(&self.connection, self.bytes_max)?);
             }
             match self.body.next().await {
@@ -166,7 +168,9 @@ impl GrpcMessageReader {
             return Some(Err(status));
         }
         loop {
-            if let Some(length) = self.length().filter(|length| *length > self.bytes_max) {
+            if let Some(length) =
+                self.next_message_length().filter(|length| *length > self.bytes_max)
+            {
                 let status = Status::resource_exhausted(format!(
                     "etcdserver: the events of one revision are too large for JSON ({length} vs. \
                      {} bytes); watch with \"fragment\": true",
@@ -199,18 +203,18 @@ impl GrpcMessageReader {
     }
 
     /// Returns the length of the first buffered message, if its prefix has arrived.
-    fn length(&self) -> Option<usize> {
+    fn next_message_length(&self) -> Option<usize> {
         let length = self.buffer.get(1..PREFIX_BYTES)?;
-        Some(u32::from_be_bytes(length.try_into().expect("four bytes were taken")) as usize)
+        Some(u32::from_be_bytes(length.try_into().expect("the slice is four bytes long")) as usize)
     }
 
     /// Removes and returns the first buffered message, if it is complete.
     fn take_message(&mut self) -> Option<Bytes> {
-        let length = self.length()?;
+        let length = self.next_message_length()?;
         let missing = (PREFIX_BYTES + length).saturating_sub(self.buffer.len());
         if missing > 0 {
-            // A large message arrives in many chunks. Reserve once, so that each is copied only
-            // once.
+            // A large message arrives in many chunks. Reserve all the space now, so that no
+            // reallocation copies them again.
             self.buffer.reserve(missing);
             return None;
         }

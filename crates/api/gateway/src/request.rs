@@ -1,9 +1,9 @@
 //! Encodes a JSON request as a protobuf message, following the rules of etcd's gateway.
 //!
 //! `serde_json` parses field names and scalar values, but this module walks objects and arrays
-//! itself. `serde_json` would convert a number such as `7587862072907194625.0` to floating point,
-//! turning it into a different lease ID. Its nesting limit is also lower than the one for
-//! transactions.
+//! itself, for two reasons. `serde_json` would convert a number such as `7587862072907194625.0` to
+//! floating point, turning it into a different lease ID. It also allows less nesting than
+//! transactions may have.
 
 use base64::Engine as _;
 use base64::alphabet::{STANDARD, URL_SAFE};
@@ -58,9 +58,9 @@ enum JsonProblem {
 /// # Errors
 ///
 /// Returns an error if the JSON is invalid, or if a field has the wrong type or appears twice.
-pub(crate) fn encode(kind: &MessageDescriptor, text: &[u8]) -> Result<Vec<u8>, InvalidJson> {
+pub(crate) fn encode(descriptor: &MessageDescriptor, text: &[u8]) -> Result<Vec<u8>, InvalidJson> {
     let mut encoder = RequestEncoder { rest: text, ..RequestEncoder::default() };
-    match encoder.encode_message(kind, 1) {
+    match encoder.encode_message(descriptor, 1) {
         Ok(()) => Ok(encoder.finish()),
         Err(problem) => Err(InvalidJson { problem, offset: text.len() - encoder.rest.len() }),
     }
@@ -73,28 +73,31 @@ struct RequestEncoder<'a> {
     /// The output, without the length prefixes of embedded messages. A length is known only after
     /// its message is encoded, and inserting it then would move a large value once per nesting
     /// level.
-    bytes: Vec<u8>,
-    /// The omitted length prefixes, as pairs of a position in `bytes` and a length.
-    lengths: Vec<(usize, u64)>,
+    output: Vec<u8>,
+    /// The omitted length prefixes, as pairs of a position in `output` and a length.
+    length_prefixes: Vec<(usize, u64)>,
     /// The total encoded size of the length prefixes that are known so far.
-    lengths_bytes: usize,
+    length_prefix_bytes: usize,
 }
 
 impl<'a> RequestEncoder<'a> {
     fn encode_message(
         &mut self,
-        kind: &MessageDescriptor,
+        descriptor: &MessageDescriptor,
         depth: usize,
     ) -> Result<(), JsonProblem> {
         if depth > DEPTH_MAX {
             return Err(JsonProblem::TooDeep);
         }
         let (mut seen_fields, mut seen_oneofs) = (Vec::new(), Vec::new());
-        let mut has_more = self.open("{", "}")?;
+        let mut has_more = self.consume_opening("{", "}")?;
         while has_more {
             let name = parse_string(self.next_value()?).ok_or(JsonProblem::ExpectedFieldName)?;
             self.expect(":")?;
-            match kind.get_field_by_json_name(&name).or_else(|| kind.get_field_by_name(&name)) {
+            match descriptor
+                .get_field_by_json_name(&name)
+                .or_else(|| descriptor.get_field_by_name(&name))
+            {
                 None => drop(self.next_value()?),
                 Some(field) if seen_fields.contains(&field.number()) => {
                     return Err(JsonProblem::DuplicateField(name));
@@ -112,28 +115,29 @@ impl<'a> RequestEncoder<'a> {
                     }
                 }
             }
-            has_more = self.separator("}")?;
+            has_more = self.consume_separator("}")?;
         }
         Ok(())
     }
 
     fn encode_field(&mut self, field: &FieldDescriptor, depth: usize) -> Result<(), JsonProblem> {
-        let mut has_more = !field.is_list() || self.open("[", "]")?;
+        let mut has_more = !field.is_list() || self.consume_opening("[", "]")?;
         while has_more {
             if let Kind::Message(kind) = field.kind() {
-                encode_key(field.number(), WireType::LengthDelimited, &mut self.bytes);
-                let (index, start) = (self.lengths.len(), self.bytes.len() + self.lengths_bytes);
-                self.lengths.push((self.bytes.len(), 0));
+                encode_key(field.number(), WireType::LengthDelimited, &mut self.output);
+                let (index, start) =
+                    (self.length_prefixes.len(), self.output.len() + self.length_prefix_bytes);
+                self.length_prefixes.push((self.output.len(), 0));
                 self.encode_message(&kind, depth + 1)?;
-                let length = (self.bytes.len() + self.lengths_bytes - start) as u64;
-                self.lengths[index].1 = length;
-                self.lengths_bytes += encoded_len_varint(length);
+                let length = (self.output.len() + self.length_prefix_bytes - start) as u64;
+                self.length_prefixes[index].1 = length;
+                self.length_prefix_bytes += encoded_len_varint(length);
             } else {
                 let value = parse_scalar(&field.kind(), self.next_value()?);
                 let invalid = || JsonProblem::InvalidValue { field: field.name().into() };
                 self.write_scalar(field, value.ok_or_else(invalid)?);
             }
-            has_more = field.is_list() && self.separator("]")?;
+            has_more = field.is_list() && self.consume_separator("]")?;
         }
         Ok(())
     }
@@ -142,40 +146,45 @@ impl<'a> RequestEncoder<'a> {
         let keeps_default = field.is_list() || field.supports_presence();
         match value {
             Scalar::Number(number) if keeps_default || number != 0 => {
-                encode_key(field.number(), WireType::Varint, &mut self.bytes);
-                encode_varint(number, &mut self.bytes);
+                encode_key(field.number(), WireType::Varint, &mut self.output);
+                encode_varint(number, &mut self.output);
             }
             Scalar::Bytes(bytes) if keeps_default || !bytes.is_empty() => {
-                encode_key(field.number(), WireType::LengthDelimited, &mut self.bytes);
-                encode_varint(bytes.len() as u64, &mut self.bytes);
-                self.bytes.extend_from_slice(&bytes);
+                encode_key(field.number(), WireType::LengthDelimited, &mut self.output);
+                encode_varint(bytes.len() as u64, &mut self.output);
+                self.output.extend_from_slice(&bytes);
             }
-            Scalar::Number(_) | Scalar::Bytes(_) | Scalar::UnknownName => {}
+            Scalar::Number(_) | Scalar::Bytes(_) | Scalar::UnknownEnumName => {}
         }
     }
 
+    /// Returns the output with the length prefixes inserted.
     fn finish(self) -> Vec<u8> {
-        let mut message = Vec::with_capacity(self.bytes.len() + self.lengths_bytes);
+        let mut message = Vec::with_capacity(self.output.len() + self.length_prefix_bytes);
         let mut copied = 0;
-        for (position, length) in self.lengths {
-            message.extend_from_slice(&self.bytes[copied..position]);
+        for (position, length) in self.length_prefixes {
+            message.extend_from_slice(&self.output[copied..position]);
             encode_varint(length, &mut message);
             copied = position;
         }
-        message.extend_from_slice(&self.bytes[copied..]);
+        message.extend_from_slice(&self.output[copied..]);
         message
     }
 
     /// Consumes the opening bracket of an object or array. Returns whether an element follows.
-    fn open(&mut self, beginning: &'static str, end: &'static str) -> Result<bool, JsonProblem> {
-        self.expect(beginning)?;
-        Ok(!self.consume(end))
+    fn consume_opening(
+        &mut self,
+        opening: &'static str,
+        closing: &'static str,
+    ) -> Result<bool, JsonProblem> {
+        self.expect(opening)?;
+        Ok(!self.consume(closing))
     }
 
     /// Consumes the comma or closing bracket after an element. Returns whether another element
     /// follows.
-    fn separator(&mut self, end: &'static str) -> Result<bool, JsonProblem> {
-        if self.consume(",") { Ok(true) } else { self.expect(end).map(|()| false) }
+    fn consume_separator(&mut self, closing: &'static str) -> Result<bool, JsonProblem> {
+        if self.consume(",") { Ok(true) } else { self.expect(closing).map(|()| false) }
     }
 
     fn expect(&mut self, token: &'static str) -> Result<(), JsonProblem> {
@@ -204,7 +213,7 @@ enum Scalar {
     Number(u64),
     Bytes(Vec<u8>),
     /// An enum value name that does not exist. It is ignored, like an unknown field.
-    UnknownName,
+    UnknownEnumName,
 }
 
 /// Converts a syntactically valid JSON value. Returns `None` if it does not fit the field type.
@@ -219,7 +228,7 @@ fn parse_scalar(kind: &Kind, value: &[u8]) -> Option<Scalar> {
         Kind::Bytes => Scalar::Bytes(decode_base64(parse_string(value)?)?),
         Kind::Enum(names) => match parse_string(value).map(|name| names.get_value_by_name(&name)) {
             Some(Some(named)) => signed(named.number().into()),
-            Some(None) => Scalar::UnknownName,
+            Some(None) => Scalar::UnknownEnumName,
             None => signed(i32::try_from(number()?).ok()?.into()),
         },
         Kind::Int64 => signed(number()?.try_into().ok()?),
@@ -256,8 +265,11 @@ fn parse_integer(text: &str) -> Option<i128> {
     if ["", "-"].contains(&significant) {
         return Some(0);
     }
-    let shift = i64::try_from(significant.len()).ok()? - i64::try_from(whole.len()).ok()?;
-    let zeros = u32::try_from(exponent.parse::<i64>().ok()?.checked_sub(shift)?).ok()?;
+    // The value is `significant * 10^(exponent - fraction_digits)`. It is an integer only if that
+    // power is not negative.
+    let fraction_digits =
+        i64::try_from(significant.len()).ok()? - i64::try_from(whole.len()).ok()?;
+    let zeros = u32::try_from(exponent.parse::<i64>().ok()?.checked_sub(fraction_digits)?).ok()?;
     significant.parse::<i128>().ok()?.checked_mul(10_i128.checked_pow(zeros)?)
 }
 

@@ -50,8 +50,8 @@ const VERSION: &str = "13";
 const KEY_BYTES: usize = 16;
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
-/// Browsers cannot set headers on a WebSocket, so they offer this subprotocol, followed by the
-/// token.
+/// Browsers cannot set headers on a WebSocket. Instead, they send this word and then the auth token
+/// in the list of subprotocols.
 const BEARER: &str = "Bearer";
 
 /// The size of the read buffer, which even an idle WebSocket keeps. tungstenite's default is 128
@@ -75,13 +75,13 @@ pub(crate) fn is_requested(headers: &HeaderMap) -> bool {
 /// Responds to the handshake, and spawns a task for the call. As in etcd, an unknown path or an
 /// invalid token is reported in a WebSocket message, after the upgrade.
 pub(crate) fn accept(
-    calls: &Grpc,
+    grpc: &Grpc,
     connection: &Arc<Connection>,
     mut request: Request<Body>,
     certificate: CertificateUse,
 ) -> Response {
-    let accepted = match handshake(&request) {
-        Ok(accepted) => accepted,
+    let response_headers = match handshake(&request) {
+        Ok(response_headers) => response_headers,
         Err(code) => {
             let text = format!("{}\n", code.canonical_reason().unwrap_or_default());
             let version = [(header::SEC_WEBSOCKET_VERSION, VERSION)];
@@ -90,7 +90,7 @@ pub(crate) fn accept(
     };
     let token = token(request.headers()).map(|token| (header::AUTHORIZATION, token));
     let call = WebSocketCall {
-        calls: calls.clone(),
+        grpc: grpc.clone(),
         connection: Arc::clone(connection),
         path: request.uri().path().to_owned(),
         metadata: metadata(&token.into_iter().collect(), certificate),
@@ -101,7 +101,7 @@ pub(crate) fn accept(
             tracing::debug!("error" = %error, "a websocket ended");
         }
     });
-    (StatusCode::SWITCHING_PROTOCOLS, accepted).into_response()
+    (StatusCode::SWITCHING_PROTOCOLS, response_headers).into_response()
 }
 
 /// Validates a handshake. Returns the response headers that accept it, or the HTTP status that
@@ -120,16 +120,16 @@ fn handshake(request: &Request<Body>) -> Result<HeaderMap, StatusCode> {
         return Err(StatusCode::BAD_REQUEST);
     }
     let hash = STANDARD.encode(Sha1::new().chain_update(key).chain_update(KEY_SUFFIX).finalize());
-    let mut accepted = HeaderMap::from_iter([
+    let mut response_headers = HeaderMap::from_iter([
         (header::UPGRADE, HeaderValue::from_static("websocket")),
         (header::CONNECTION, HeaderValue::from_static("Upgrade")),
         (header::SEC_WEBSOCKET_ACCEPT, hash.parse().expect("base64 is valid in a header")),
     ]);
     if header_items(headers, header::SEC_WEBSOCKET_PROTOCOL, b',').next() == Some(BEARER.as_bytes())
     {
-        accepted.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(BEARER));
+        response_headers.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(BEARER));
     }
-    Ok(accepted)
+    Ok(response_headers)
 }
 
 /// Returns the auth token. As in etcd, it comes from the `token` cookie, or else from the list of
@@ -141,7 +141,7 @@ fn token(headers: &HeaderMap) -> Option<HeaderValue> {
     let token =
         cookie.or_else(|| protocols.skip_while(|item| *item != BEARER.as_bytes()).nth(1))?;
     let unquoted = token.strip_prefix(b"\"").and_then(|token| token.strip_suffix(b"\""));
-    Some(HeaderValue::from_bytes(unquoted.unwrap_or(token)).expect("it is a part of a header"))
+    Some(HeaderValue::from_bytes(unquoted.unwrap_or(token)).expect("the token came from a header"))
 }
 
 /// Splits all headers called `name` at `separator`, and returns the trimmed items.
@@ -160,7 +160,7 @@ fn header_contains(headers: &HeaderMap, name: HeaderName, word: &str) -> bool {
 
 /// The call that a WebSocket carries.
 struct WebSocketCall {
-    calls: Grpc,
+    grpc: Grpc,
     connection: Arc<Connection>,
     path: String,
     metadata: HeaderMap,
@@ -169,10 +169,12 @@ struct WebSocketCall {
 impl WebSocketCall {
     async fn serve(self, upgrade: OnUpgrade) -> Result<(), Error> {
         let upgraded = TokioIo::new(upgrade.await.map_err(io::Error::other)?);
+        // The bytes read since the last complete message. `MeteredSocket` charges them to the
+        // member's memory budget through `holder`, the connection's account there.
         let pending_bytes = Arc::new(AtomicUsize::new(0));
         let holder = self.connection.budget.holder().cloned();
         let upgraded = MeteredSocket::new(upgraded, Arc::clone(&pending_bytes), holder);
-        let bytes_max = text_bytes_max(&self.calls);
+        let bytes_max = text_bytes_max(&self.grpc);
         let config = WebSocketConfig::default()
             .read_buffer_size(READ_BUFFER_BYTES)
             .max_frame_size(Some(bytes_max))
@@ -182,15 +184,15 @@ impl WebSocketCall {
         // The handshake response may still be buffered.
         socket.flush().await?;
         // Apply backpressure: the socket is read only as fast as the call consumes messages.
-        let (requests, mut received) = mpsc::channel(1);
-        let body = stream::poll_fn(move |context| received.poll_recv(context));
+        let (requests, mut request_receiver) = mpsc::channel(1);
+        let body = stream::poll_fn(move |context| request_receiver.poll_recv(context));
         let body = Body::from_stream(body.map(Ok::<Bytes, Infallible>));
         let (outgoing, incoming) = (&mut socket).split();
-        let responses = JsonObjectReader::new(body, bytes_max, &self.connection);
+        let objects = JsonObjectReader::new(body, bytes_max, &self.connection);
         let result = tokio::select! {
             result = receive(incoming, &requests, &pending_bytes) => result,
-            result = self.send_responses(responses, outgoing) => result,
-            () = self.evicted() => return Ok(()),
+            result = self.send_responses(objects, outgoing) => result,
+            () = self.wait_for_eviction() => return Ok(()),
         };
         let code = match result {
             Ok(()) => CloseCode::Normal,
@@ -207,7 +209,7 @@ impl WebSocketCall {
 
     /// Waits until the member evicts this connection, to reclaim memory that a stalled client is
     /// holding.
-    async fn evicted(&self) {
+    async fn wait_for_eviction(&self) {
         match self.connection.budget.holder() {
             Some(holder) => holder.evicted().await,
             None => std::future::pending().await,
@@ -221,7 +223,7 @@ impl WebSocketCall {
         objects: JsonObjectReader,
         mut outgoing: impl Sink<Message, Error = Error> + Unpin,
     ) -> Result<(), Error> {
-        let mut stopping = self.calls.options().stopping.clone();
+        let mut stopping = self.grpc.options().stopping.clone();
         let request = tokio::select! {
             request = self.read_request(objects) => request,
             true = async { stopping.wait_for(|stopping| *stopping).await.is_ok() } => {
@@ -234,7 +236,7 @@ impl WebSocketCall {
         };
         let is_stream = json::method_descriptor(method).is_server_streaming();
         let response =
-            call(&self.calls, &self.connection, method, self.metadata.clone(), body).await;
+            call(&self.grpc, &self.connection, method, self.metadata.clone(), body).await;
         if large_range::is_large_range(method, &response) {
             let text =
                 large_range::json_chunks(&json::method_descriptor(method).output(), response);
@@ -247,6 +249,7 @@ impl WebSocketCall {
                 Ok(response) => response.text,
                 Err(status) => json::write_status(&status),
             };
+            // Count the text toward the connection's limit on unsent bytes until it is sent.
             let _unsent = Unsent::new(&self.connection, PayloadKind::Answer, text.len());
             outgoing.send(Message::text(text)).await?;
         }
@@ -272,14 +275,14 @@ async fn send_in_fragments(
     text: impl Stream<Item = Result<String, Status>>,
     mut outgoing: impl Sink<Message, Error = Error> + Unpin,
 ) -> Result<(), Error> {
-    let fragment = |text, kind, is_last| Frame::message(text, OpCode::Data(kind), is_last);
-    let (mut text, mut kind) = (pin!(text), Data::Text);
+    let fragment = |text, opcode, is_last| Frame::message(text, OpCode::Data(opcode), is_last);
+    let (mut text, mut opcode) = (pin!(text), Data::Text);
     while let Some(chunk) = text.next().await {
         let chunk = chunk.map_err(io::Error::other)?;
-        outgoing.send(Message::Frame(fragment(chunk, kind, false))).await?;
-        kind = Data::Continue;
+        outgoing.send(Message::Frame(fragment(chunk, opcode, false))).await?;
+        opcode = Data::Continue;
     }
-    outgoing.send(Message::Frame(fragment(String::new(), kind, true))).await
+    outgoing.send(Message::Frame(fragment(String::new(), opcode, true))).await
 }
 
 /// Forwards incoming messages to the call until the client closes the WebSocket. tungstenite
@@ -292,8 +295,8 @@ async fn receive(
     while let Some(message) = incoming.next().await {
         let message = message?;
         if !message.is_text() && !message.is_binary() {
-            // A ping can arrive between the fragments of a message. Subtract only the control
-            // frame, so that the fragments stay counted.
+            // A ping can arrive between the fragments of a message. Subtract only the size of this
+            // control frame, so that the fragments stay charged to the memory budget.
             let bytes = pending_bytes.load(Ordering::Relaxed);
             pending_bytes.store(
                 bytes.saturating_sub(CONTROL_HEADER_BYTES + message.len()),

@@ -49,15 +49,15 @@ type GrpcResponseFuture = Pin<Box<dyn Future<Output = Result<Response<GrpcBody>,
 pub(crate) struct Dispatcher {
     pub(crate) services: Services,
     options: Options,
-    monitor: Arc<CallMetrics>,
+    call_metrics: Arc<CallMetrics>,
 }
 
 impl Grpc {
     /// Creates a front end that serves `services`.
     #[must_use]
     pub fn new(services: Services, options: Options) -> Self {
-        let monitor = Arc::new(CallMetrics::new(options.metrics));
-        Self(Arc::new(Dispatcher { services, options, monitor }))
+        let call_metrics = Arc::new(CallMetrics::new(options.metrics));
+        Self(Arc::new(Dispatcher { services, options, call_metrics }))
     }
 
     /// Returns the options that this front end was created with.
@@ -68,7 +68,7 @@ impl Grpc {
 
     /// Adds the gRPC call metrics to `page`.
     pub fn write_metrics(&self, page: &mut Page) {
-        self.0.monitor.write_metrics(page);
+        self.0.call_metrics.write_metrics(page);
     }
 
     /// Starts serving a call. This function is deliberately not generic, so that the code for all
@@ -139,7 +139,8 @@ impl GrpcFrontEnd for Grpc {
                     Ok(()) => dispatcher.serve_own(method, &caller, request).await,
                     Err(status) => Err(status),
                 };
-                Ok(response.unwrap_or_else(|status| GrpcBody::other(status_response(status))))
+                Ok(response
+                    .unwrap_or_else(|status| GrpcBody::from_response(status_response(status))))
             })
         })
     }
@@ -166,26 +167,28 @@ impl Dispatcher {
         caller: &mut Caller,
         request: IncomingRequest,
     ) -> Response<GrpcBody> {
-        let Self { options: Options { tracers, hooks, slow_request, .. }, monitor, .. } = self;
+        let Self { options: Options { tracers, hooks, slow_request, .. }, call_metrics, .. } = self;
         caller.traces = Traces::begin(tracers, method, request.headers(), &caller.connection);
-        let mut call = monitor.start_call(method, request.headers(), caller.traces.clone());
+        let mut call = call_metrics.start_call(method, request.headers(), caller.traces.clone());
         caller.failover = Failover::of(request.headers());
         if matches!(method, Method::WatchWatch | Method::LeaseLeaseKeepAlive) {
             caller.moves_streams = request.headers().contains_key(FAILOVER_HEADER);
             caller.wants_resume_points = request.headers().contains_key(RESUME_POINTS_HEADER);
         }
-        let mut admitted = unary::check_encoding(request.headers())
+        let mut admission = unary::check_encoding(request.headers())
             .and_then(|()| hooks.precheck(method, caller, request.headers()));
-        // A member uses the timeout to distinguish a retry from a new call.
+        // The timeout is also needed for a client that supports failover, because a member uses it
+        // to distinguish a retry from a new call.
         let needs_timeout = self.options.reads_timeouts || caller.failover != Failover::Unknown;
-        if needs_timeout && admitted.is_ok() {
-            admitted = parse_timeout(request.headers()).map(|timeout| caller.timeout = timeout);
+        if needs_timeout && admission.is_ok() {
+            admission = parse_timeout(request.headers()).map(|timeout| caller.timeout = timeout);
         }
         let mut stats = RequestStats::default();
-        let response = match admitted {
+        let response = match admission {
             Ok(()) => {
-                // Apply backpressure before a stream opens. Other calls wait only after their
-                // request message has been read, so that its memory is accounted for.
+                // Apply backpressure: before a stream opens, wait until the connection is below its
+                // limit on unsent responses. Other calls wait for that only after their request
+                // message has been read, so that the message's memory is accounted for.
                 if streams(method) != StreamingKind::None && method != Method::LeaseLeaseKeepAlive {
                     caller.connection.budget.to_send(PayloadKind::Answer).await;
                 }
@@ -193,7 +196,7 @@ impl Dispatcher {
             }
             Err(status) => Err(status),
         };
-        let (elapsed, payload) = (call.started_at().elapsed(), stats.payload_kind());
+        let (elapsed, payload_kind) = (call.started_at().elapsed(), stats.payload_kind());
         if elapsed > *slow_request {
             let bytes = response.as_ref().map_or(0, |response| response.body().message_bytes());
             stats.log(method, caller.connection.address, elapsed, bytes);
@@ -201,26 +204,26 @@ impl Dispatcher {
         match response {
             Ok(response) if streams(method) == StreamingKind::None => {
                 let bytes = response.body().message_bytes();
-                monitor.record_sent(method, bytes);
+                call_metrics.record_sent(method, bytes);
                 hooks.sent(&caller.connection, bytes);
                 let response =
-                    response.map(|body| body.count_as_unsent(&caller.connection, payload));
+                    response.map(|body| body.count_as_unsent(&caller.connection, payload_kind));
                 if !response.body().is_complete_message() {
-                    return response.map(|body| body.with_call(call.into_owned(monitor)));
+                    return response.map(|body| body.with_call(call.into_owned(call_metrics)));
                 }
                 call.end(Code::Ok);
                 response
             }
-            Ok(response) => response.map(|body| body.with_call(call.into_owned(monitor))),
+            Ok(response) => response.map(|body| body.with_call(call.into_owned(call_metrics))),
             Err(status) => {
                 call.end(status.code());
-                GrpcBody::other(status_response(status))
+                GrpcBody::from_response(status_response(status))
             }
         }
     }
 
-    /// Reads the message of a unary request. Also returns the memory grant for the message, which
-    /// the call holds until it has a response.
+    /// Reads the message of a unary request. Also returns a guard for the memory that is reserved
+    /// for the message. The call keeps the guard until it has a response.
     pub(crate) async fn read_request<'a>(
         &self,
         caller: &'a Caller,
@@ -239,7 +242,7 @@ impl Dispatcher {
     ) -> Result<M, Status> {
         let bytes = message.len();
         let message = unary::decode(message)?;
-        self.monitor.record_received(method, bytes);
+        self.call_metrics.record_received(method, bytes);
         self.options.hooks.received(&caller.connection, bytes);
         Ok(message)
     }
@@ -300,26 +303,28 @@ impl Dispatcher {
         Ok(with_etcd_errors(Streaming::new_request(decoder, body, None, bytes_max)))
     }
 
-    /// Builds the HTTP response that streams these chunks to a watch client.
+    /// Builds the HTTP response that streams `chunks` to a watch client. Each [`WatchPiece`] is one
+    /// chunk of a watch response. In the first chunk of a response, `begins` is the length of the
+    /// whole response.
     pub(crate) fn watch_response(
         &self,
         method: Method,
         caller: &Caller,
         chunks: Messages<WatchPiece>,
     ) -> Response<GrpcBody> {
-        let counts = self.stream_counters(method, caller);
+        let counters = self.stream_counters(method, caller);
         let counted = chunks.inspect_ok(move |chunk| {
             if let Some(bytes) = chunk.begins {
-                counts.record_sent(bytes);
+                counters.record_sent(bytes);
             }
         });
         let body = axum::body::Body::new(WatchBody::new(counted.boxed()));
-        GrpcBody::other(([(header::CONTENT_TYPE, unary::GRPC)], body))
+        GrpcBody::from_response(([(header::CONTENT_TYPE, unary::GRPC_CONTENT_TYPE)], body))
     }
 
     fn stream_counters(&self, method: Method, caller: &Caller) -> StreamCounters {
         StreamCounters {
-            monitor: Arc::clone(&self.monitor),
+            call_metrics: Arc::clone(&self.call_metrics),
             hooks: Arc::clone(&self.options.hooks),
             connection: Arc::clone(&caller.connection),
             method,
@@ -353,7 +358,7 @@ fn check_stream_status(
 ) -> Result<Response<GrpcBody>, Status> {
     match Status::from_header_map(response.headers()) {
         Some(status) if status.code() != Code::Ok => Err(errors::to_etcd_status(status)),
-        _ => Ok(GrpcBody::other(response)),
+        _ => Ok(GrpcBody::from_response(response)),
     }
 }
 
@@ -376,7 +381,7 @@ where
 
     fn call(&mut self, request: tonic::Request<M>) -> Self::Future {
         let opening =
-            self.1.take().expect("the library calls a handler once")(request.into_inner());
+            self.1.take().expect("tonic calls the service only once")(request.into_inner());
         let method = self.0;
         Box::pin(async move {
             let mut messages = opening.await?;
@@ -432,11 +437,11 @@ mod tests {
             options.reads_timeouts = reads_timeouts;
             let empty_message = axum::body::Body::from(vec![0_u8; unary::PREFIX_BYTES]);
             let request = Request::builder().header("grpc-timeout", timeout).body(empty_message);
-            let request = request.expect("it is a request");
-            let calls = Grpc::new(services, options);
-            let response = calls.serve(Method::KvPut, &Arc::default(), request);
-            let Ok(response) = response.now_or_never().expect("nothing waits");
-            let status = Status::from_header_map(response.headers()).expect("the put is refused");
+            let request = request.expect("the request is valid");
+            let grpc = Grpc::new(services, options);
+            let response = grpc.serve(Method::KvPut, &Arc::default(), request);
+            let Ok(response) = response.now_or_never().expect("the call completes at once");
+            let status = Status::from_header_map(response.headers()).expect("the put must fail");
             assert_eq!(status.message(), text, "{timeout}");
         }
     }
@@ -444,7 +449,7 @@ mod tests {
     #[test]
     fn responses_waiting_to_be_encoded_count_toward_the_budget() {
         let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build();
-        runtime.expect("a runtime starts").block_on(async {
+        runtime.expect("the runtime must start").block_on(async {
             let (release, released) = mpsc::channel::<()>();
             let busy = spawn_blocking(move || released.recv().is_err());
             let connection = Arc::<Connection>::default();

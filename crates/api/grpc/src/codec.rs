@@ -14,7 +14,7 @@ use crate::monitor::CallMetrics;
 /// The metrics and hooks to which one stream reports its messages.
 #[derive(Clone)]
 pub(crate) struct StreamCounters {
-    pub(crate) monitor: Arc<CallMetrics>,
+    pub(crate) call_metrics: Arc<CallMetrics>,
     pub(crate) hooks: Arc<dyn Hooks>,
     pub(crate) connection: Arc<Connection>,
     pub(crate) method: Method,
@@ -22,12 +22,12 @@ pub(crate) struct StreamCounters {
 
 impl StreamCounters {
     pub(crate) fn record_sent(&self, bytes: usize) {
-        self.monitor.record_stream_sent(self.method, bytes);
+        self.call_metrics.record_stream_sent(self.method, bytes);
         self.hooks.sent(&self.connection, bytes);
     }
 
     fn record_received(&self, bytes: usize) {
-        self.monitor.record_stream_received(self.method, bytes);
+        self.call_metrics.record_stream_received(self.method, bytes);
         self.hooks.received(&self.connection, bytes);
     }
 }
@@ -35,16 +35,16 @@ impl StreamCounters {
 /// A codec, encoder or decoder that counts the messages that pass through it.
 pub(crate) struct CountingCodec<C> {
     codec: C,
-    counts: StreamCounters,
+    counters: StreamCounters,
 }
 
 impl<C> CountingCodec<C> {
-    pub(crate) fn new(codec: C, counts: StreamCounters) -> Self {
-        Self { codec, counts }
+    pub(crate) fn new(codec: C, counters: StreamCounters) -> Self {
+        Self { codec, counters }
     }
 
-    fn wrap_half<H>(&mut self, make: impl FnOnce(&mut C) -> H) -> CountingCodec<H> {
-        CountingCodec { codec: make(&mut self.codec), counts: self.counts.clone() }
+    fn wrap_encoder_or_decoder<H>(&mut self, make: impl FnOnce(&mut C) -> H) -> CountingCodec<H> {
+        CountingCodec { codec: make(&mut self.codec), counters: self.counters.clone() }
     }
 }
 
@@ -55,11 +55,11 @@ impl<C: Codec> Codec for CountingCodec<C> {
     type Decoder = CountingCodec<C::Decoder>;
 
     fn encoder(&mut self) -> Self::Encoder {
-        self.wrap_half(C::encoder)
+        self.wrap_encoder_or_decoder(C::encoder)
     }
 
     fn decoder(&mut self) -> Self::Decoder {
-        self.wrap_half(C::decoder)
+        self.wrap_encoder_or_decoder(C::decoder)
     }
 }
 
@@ -70,7 +70,7 @@ impl<E: Encoder<Error = Status>> Encoder for CountingCodec<E> {
     fn encode(&mut self, item: E::Item, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
         let capacity = buffer.remaining_mut();
         self.codec.encode(item, buffer)?;
-        self.counts.record_sent(capacity - buffer.remaining_mut());
+        self.counters.record_sent(capacity - buffer.remaining_mut());
         Ok(())
     }
 
@@ -84,7 +84,7 @@ impl<D: Decoder<Error = Status>> Decoder for CountingCodec<D> {
     type Error = Status;
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<D::Item>, Status> {
-        self.counts.record_received(buffer.remaining());
+        self.counters.record_received(buffer.remaining());
         self.codec.decode(buffer)
     }
 

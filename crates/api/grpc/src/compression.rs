@@ -24,9 +24,9 @@ use crate::unary::{GrpcBody, PREFIX_BYTES, prefix};
 /// millisecond.
 const TIME_SLICE_BYTES: usize = 32 << 10;
 
-/// Larger messages are sent uncompressed, which gRPC allows per message. Such messages are read
-/// while they are sent, and compression would buffer them whole. This is the most memory that an
-/// uncompressed range uses.
+/// Larger messages are sent uncompressed, which gRPC allows per message. Such a message is read
+/// from storage while it is sent, and compression would have to buffer all of it. The limit equals
+/// the most memory that an uncompressed range response uses.
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
 /// Wraps a response so that its messages are compressed. A trailers-only response is returned
@@ -39,12 +39,12 @@ pub(crate) fn compress_response(
         return response;
     }
     response.headers_mut().insert(ENCODING, HeaderValue::from_static("gzip"));
-    response.map(|plain| {
+    response.map(|uncompressed| {
         let input = Bytes::new().into();
         GrpcBody::wrapping(GzipBody {
-            plain,
+            uncompressed,
             input,
-            message: CompressionState::Prefix(Vec::new()),
+            state: CompressionState::Prefix(Vec::new()),
             connection,
         })
     })
@@ -52,20 +52,21 @@ pub(crate) fn compress_response(
 
 /// A body whose messages are compressed.
 struct GzipBody {
-    plain: GrpcBody,
-    /// The unconsumed bytes of the last frame from `plain`. Frame and message boundaries are
+    uncompressed: GrpcBody,
+    /// The unconsumed bytes of the last frame from `uncompressed`. Frame and message boundaries are
     /// unrelated.
     input: Data,
-    message: CompressionState,
+    state: CompressionState,
     connection: Arc<Connection>,
 }
 
-/// The progress on the current message. `missing` is the number of its bytes that are still to be
+/// The progress on the current message: its prefix is being collected, or its content is being
+/// compressed or copied unchanged. `remaining` is the number of its bytes that are still to be
 /// consumed.
 enum CompressionState {
     Prefix(Vec<u8>),
-    Compressing { missing: usize, encoder: GzEncoder<Vec<u8>> },
-    Copying { missing: usize },
+    Compressing { remaining: usize, encoder: GzEncoder<Vec<u8>> },
+    Copying { remaining: usize },
 }
 
 impl HttpBody for GzipBody {
@@ -82,21 +83,22 @@ impl HttpBody for GzipBody {
                 // Drop the previous frame first, because producing the next one may need its
                 // memory.
                 self.input = Bytes::new().into();
-                let frame = ready!(Pin::new(&mut self.plain).poll_frame(context)).transpose()?;
+                let frame =
+                    ready!(Pin::new(&mut self.uncompressed).poll_frame(context)).transpose()?;
                 match frame.map(Frame::into_data) {
                     Some(Ok(data)) => self.input = data,
                     Some(Err(trailers)) => return Poll::Ready(Some(Ok(trailers))),
                     None => return Poll::Ready(None),
                 }
             }
-            let before = self.input.remaining();
+            let input_before = self.input.remaining();
             if let Some(output) = self.step().map_err(axum::Error::new)? {
                 let unsent = Unsent::new(&self.connection, PayloadKind::Answer, output.len());
                 let mut output = Data::from(output);
                 output.count(unsent);
                 return Poll::Ready(Some(Ok(Frame::data(output))));
             }
-            consumed_bytes += before - self.input.remaining();
+            consumed_bytes += input_before - self.input.remaining();
         }
         context.waker().wake_by_ref();
         Poll::Pending
@@ -106,47 +108,48 @@ impl HttpBody for GzipBody {
 impl GzipBody {
     /// Consumes some input, and returns any bytes that are ready to be sent.
     fn step(&mut self) -> io::Result<Option<Bytes>> {
-        let (input, next) = (&mut self.input, CompressionState::Prefix(Vec::new()));
+        let (input, initial_state) = (&mut self.input, CompressionState::Prefix(Vec::new()));
         let available = input.chunk().len().min(TIME_SLICE_BYTES);
-        match &mut self.message {
+        match &mut self.state {
             CompressionState::Prefix(bytes) => {
                 bytes.put(input.take(PREFIX_BYTES - bytes.len()));
                 let Some(mut length) = bytes.get(1..PREFIX_BYTES) else { return Ok(None) };
-                let (missing, bytes) = (length.get_u32() as usize, std::mem::take(bytes));
-                match missing {
+                let (remaining, bytes) = (length.get_u32() as usize, std::mem::take(bytes));
+                match remaining {
                     // grpc-go does not compress an empty message either.
                     0 => {}
                     1..=MESSAGE_BYTES_MAX => {
                         let encoder = GzEncoder::new(bytes, Compression::default());
-                        self.message = CompressionState::Compressing { missing, encoder };
+                        self.state = CompressionState::Compressing { remaining, encoder };
                         return Ok(None);
                     }
-                    _ => self.message = CompressionState::Copying { missing },
+                    _ => self.state = CompressionState::Copying { remaining },
                 }
                 Ok(Some(bytes.into()))
             }
-            CompressionState::Copying { missing } => {
-                let output = input.copy_to_bytes(available.min(*missing));
-                *missing -= output.len();
-                if *missing == 0 {
-                    self.message = next;
+            CompressionState::Copying { remaining } => {
+                let output = input.copy_to_bytes(available.min(*remaining));
+                *remaining -= output.len();
+                if *remaining == 0 {
+                    self.state = initial_state;
                 }
                 Ok(Some(output))
             }
-            CompressionState::Compressing { missing, encoder } => {
-                let count = available.min(*missing);
+            CompressionState::Compressing { remaining, encoder } => {
+                let count = available.min(*remaining);
                 encoder.write_all(&input.chunk()[..count])?;
                 input.advance(count);
-                *missing -= count;
-                if *missing > 0 {
+                *remaining -= count;
+                if *remaining > 0 {
                     return Ok(None);
                 }
                 encoder.try_finish()?;
                 let mut output = std::mem::take(encoder.get_mut());
                 let prefix = prefix(output.len() - PREFIX_BYTES).map_err(io::Error::other)?;
                 output[..PREFIX_BYTES].copy_from_slice(&prefix);
+                // Set the "compressed" flag in the prefix.
                 output[0] = 1;
-                self.message = next;
+                self.state = initial_state;
                 Ok(Some(output.into()))
             }
         }
@@ -167,9 +170,9 @@ mod tests {
     /// whether it was compressed.
     async fn round_trip(lengths: &[usize], frame_bytes: usize) -> Vec<bool> {
         let framed = |length: &usize| [prefix(*length).unwrap().to_vec(), vec![7; *length]];
-        let plain = lengths.iter().flat_map(framed).collect::<Vec<_>>().concat();
+        let uncompressed = lengths.iter().flat_map(framed).collect::<Vec<_>>().concat();
         let frames: Vec<io::Result<_>> =
-            plain.chunks(frame_bytes).map(|it| Ok(it.to_vec())).collect();
+            uncompressed.chunks(frame_bytes).map(|it| Ok(it.to_vec())).collect();
         let body = axum::body::Body::from_stream(stream::iter(frames));
         let response = compress_response(Response::new(body.into()), Arc::default());
         let mut sent = response.into_body().collect().await.unwrap().to_bytes();
@@ -181,7 +184,7 @@ mod tests {
                 let gzipped = std::mem::take(&mut message);
                 GzDecoder::new(&gzipped[..]).read_to_end(&mut message).unwrap();
             }
-            assert!(message == vec![7; *length], "the message of {length} bytes has changed");
+            assert!(message == vec![7; *length], "the {length}-byte message must round-trip");
             compressed.push(is_compressed);
         }
         assert!(sent.is_empty());

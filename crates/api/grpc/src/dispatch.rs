@@ -1,5 +1,9 @@
 //! Dispatches each gRPC call to its method of `Services`, and frames the response. There is one
 //! macro for each kind of call, and `table.rs` assigns a macro to each method.
+//!
+//! All these macros take the same arguments: the [`Dispatcher`], the gRPC method, the caller, the
+//! HTTP request, the [`RequestStats`] to fill in, the field of `Services`, and the function to call
+//! on that field.
 
 use std::sync::Arc;
 
@@ -29,8 +33,9 @@ type ServiceFuture<'a> = BoxFuture<'a, Result<UnencodedResponse, Status>>;
 type StartCallFn =
     for<'a> fn(&'a Dispatcher, Method, &'a Caller, Bytes) -> Result<ServiceFuture<'a>, Status>;
 
-/// Reads and decodes a unary request, waits until the connection's budget allows another response,
-/// and calls the service. The request's memory grant is held until `$frame` has built the response.
+/// Reads and decodes a unary request, waits until the connection is below its limit on unsent
+/// bytes, and calls the service. `$is_range` tests whether the request reads several keys, and
+/// `$frame` builds the HTTP response. The request's memory stays reserved until then.
 macro_rules! unary {
     (
         $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
@@ -124,6 +129,7 @@ macro_rules! framed {
     }};
 }
 
+/// Defines `Dispatcher::serve` from the method table.
 macro_rules! define_serve {
     ($($method:ident $how:ident $service:ident $call:ident;)*) => {
         impl Dispatcher {
@@ -148,8 +154,8 @@ macro_rules! define_serve {
 with_methods!(define_serve);
 
 impl Dispatcher {
-    /// Serves a call to one of etcdd's extension services, which are not in the method table. Their
-    /// responses are at most about 1 MiB.
+    /// Serves a call to one of etcdd's extension services. [`OwnMethod`] lists their methods, which
+    /// are not in the method table. Their responses are at most about 1 MiB.
     pub(crate) async fn serve_own(
         &self,
         method: OwnMethod,
@@ -217,6 +223,7 @@ fn has_end(request: &RangeRequest) -> bool {
     !request.range_end.is_empty()
 }
 
+/// The `$is_range` test for requests other than `Range`.
 fn never<T>(_: &T) -> bool {
     false
 }

@@ -6,7 +6,7 @@
 use tonic::{Code, Status};
 
 /// tonic's error message for an oversized message, split around the size and the limit.
-const TOO_LARGE: [&str; 3] =
+const TOO_LARGE_FRAGMENTS: [&str; 3] =
     ["Error, decoded message length too large: found ", " bytes, the limit is: ", " bytes"];
 
 /// The start of prost's error message for a decoding failure.
@@ -18,8 +18,8 @@ const DECODE_ERROR_PREFIX: &str = "failed to decode Protobuf message: ";
 pub(crate) fn to_etcd_status(status: Status) -> Status {
     match status.code() {
         Code::OutOfRange => match parse_too_large(status.message()) {
-            Some((found, limit)) => Status::resource_exhausted(format!(
-                "grpc: received message larger than max ({found} vs. {limit})"
+            Some((size, limit)) => Status::resource_exhausted(format!(
+                "grpc: received message larger than max ({size} vs. {limit})"
             )),
             None => status,
         },
@@ -32,8 +32,8 @@ pub(crate) fn to_etcd_status(status: Status) -> Status {
 }
 
 fn parse_too_large(message: &str) -> Option<(&str, &str)> {
-    let [found, limit, end] = TOO_LARGE;
-    message.strip_prefix(found)?.strip_suffix(end)?.split_once(limit)
+    let [before_size, before_limit, after_limit] = TOO_LARGE_FRAGMENTS;
+    message.strip_prefix(before_size)?.strip_suffix(after_limit)?.split_once(before_limit)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Writes the responses of a watch stream as gRPC frames.
 //!
 //! tonic needs each message whole, and keeps a buffer of that size for the lifetime of the stream.
-//! This body instead sends a large message in chunks, as they are encoded.
+//! [`WatchBody`] instead sends a large message in chunks ([`WatchPiece`]s), as they are encoded.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -21,8 +21,9 @@ use crate::unary::{PREFIX_BYTES, prefix};
 /// overhead.
 const COALESCED_BYTES_MAX: usize = 32 << 10;
 
-/// A message of at least this size ends its frame, because growing the buffer would copy it again.
-const LARGE_BYTES: usize = 8 << 10;
+/// A chunk of at least this size is the last one in its frame, because growing the buffer would
+/// copy it again.
+const LARGE_CHUNK_BYTES: usize = 8 << 10;
 
 /// The HTTP response body of a watch stream.
 pub(crate) struct WatchBody {
@@ -56,7 +57,7 @@ impl HttpBody for WatchBody {
             if let Err(status) = chunk.and_then(|chunk| encode_chunk(&chunk, &mut buffer)) {
                 (self.chunks, self.status) = (None, Some(status));
             }
-            if buffer.len() - start >= LARGE_BYTES {
+            if buffer.len() - start >= LARGE_CHUNK_BYTES {
                 break;
             }
         }
@@ -77,6 +78,8 @@ impl HttpBody for WatchBody {
     }
 }
 
+/// Appends a chunk to `buffer`. Only the first chunk of a message has `begins`, the length of the
+/// whole message, and is preceded by the gRPC prefix.
 fn encode_chunk(
     WatchPiece { fields, begins, .. }: &WatchPiece,
     buffer: &mut Vec<u8>,

@@ -50,7 +50,8 @@ struct RequestDecompressor {
     buffer: BytesMut,
     connection: Arc<Connection>,
     bytes_max: usize,
-    /// The memory reserved for the previous message, held until the next one is read.
+    /// A guard for the memory that the previous message uses in the connection's budget. It is kept
+    /// until the next message is read.
     reservation: Option<Taken>,
 }
 
@@ -64,6 +65,7 @@ impl RequestDecompressor {
                 unary::check_length(length, self.bytes_max)?;
                 if self.buffer.len() >= PREFIX_BYTES + length {
                     let message = self.buffer.split_to(PREFIX_BYTES + length).freeze();
+                    // The first byte of the prefix says whether this message is compressed.
                     return if message[0] == 1 {
                         self.decompress(&message).map(Some)
                     } else {
@@ -83,9 +85,9 @@ impl RequestDecompressor {
     }
 
     fn decompress(&mut self, message: &[u8]) -> Result<Bytes, Status> {
-        let (mut plain, bytes_max) = (vec![0; PREFIX_BYTES], self.bytes_max);
+        let (mut decompressed, bytes_max) = (vec![0; PREFIX_BYTES], self.bytes_max);
         let mut reader = MultiGzDecoder::new(&message[PREFIX_BYTES..]).take(bytes_max as u64 + 1);
-        let length = reader.read_to_end(&mut plain).map_err(|error| {
+        let length = reader.read_to_end(&mut decompressed).map_err(|error| {
             Status::internal(format!("grpc: failed to read decompressed data: {error}"))
         })?;
         if length > bytes_max {
@@ -97,7 +99,7 @@ impl RequestDecompressor {
         self.reservation = (length >= COUNTED_BYTES_MIN)
             .then(|| Taken::new(&self.connection, length))
             .transpose()?;
-        plain[..PREFIX_BYTES].copy_from_slice(&unary::buffer_with_prefix(length, 0)?);
-        Ok(plain.into())
+        decompressed[..PREFIX_BYTES].copy_from_slice(&unary::buffer_with_prefix(length, 0)?);
+        Ok(decompressed.into())
     }
 }

@@ -28,7 +28,7 @@ pub const COUNTED_BYTES_MIN: usize = 4 << 10;
 pub(crate) struct MeteredRequestBody {
     body: Body,
     connection: Arc<Connection>,
-    message: MessageTracker,
+    tracker: MessageTracker,
 }
 
 /// Tracks how much of the current message has arrived.
@@ -39,13 +39,14 @@ struct MessageTracker {
     /// How many bytes of the prefix have arrived.
     prefix_received: usize,
     /// The number of message bytes after the prefix that have not arrived yet.
-    missing: usize,
+    remaining: usize,
+    /// A guard for the memory that is reserved for this message.
     reservation: Option<Taken>,
 }
 
 impl MeteredRequestBody {
     pub(crate) fn new(body: Body, connection: &Arc<Connection>) -> Self {
-        Self { body, connection: Arc::clone(connection), message: MessageTracker::default() }
+        Self { body, connection: Arc::clone(connection), tracker: MessageTracker::default() }
     }
 }
 
@@ -57,11 +58,11 @@ impl HttpBody for MeteredRequestBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let Self { body, connection, message } = &mut *self;
+        let Self { body, connection, tracker } = &mut *self;
         let frame = ready!(Pin::new(body).poll_frame(context));
         if let Some(Ok(frame)) = &frame
             && let Some(data) = frame.data_ref()
-            && let Err(status) = message.advance(data, connection)
+            && let Err(status) = tracker.advance(data, connection)
         {
             return Poll::Ready(Some(Err(axum::Error::new(status))));
         }
@@ -87,16 +88,16 @@ impl MessageTracker {
                     break;
                 }
                 let [_, length @ ..] = self.prefix;
-                self.missing = u32::from_be_bytes(length) as usize;
+                self.remaining = u32::from_be_bytes(length) as usize;
             }
-            let size = self.missing.min(data.len());
-            (self.missing, data) = (self.missing - size, &data[size..]);
-            if self.missing == 0 {
+            let size = self.remaining.min(data.len());
+            (self.remaining, data) = (self.remaining - size, &data[size..]);
+            if self.remaining == 0 {
                 *self = Self::default();
             }
         }
-        if self.missing >= COUNTED_BYTES_MIN && self.reservation.is_none() {
-            self.reservation = Some(Taken::new(connection, self.missing)?);
+        if self.remaining >= COUNTED_BYTES_MIN && self.reservation.is_none() {
+            self.reservation = Some(Taken::new(connection, self.remaining)?);
         }
         Ok(())
     }
@@ -115,13 +116,13 @@ mod tests {
         let connection = Arc::default();
         let stream = [prefix(3), vec![1; 3], prefix(0), prefix(9_000), vec![2; 9_000]].concat();
         for size in [1, 4, 7, 4_096, stream.len()] {
-            let (mut message, mut reserved) = (MessageTracker::default(), false);
+            let (mut tracker, mut reserved) = (MessageTracker::default(), false);
             for frame in stream.chunks(size) {
-                message.advance(frame, &connection).expect("there is room");
-                reserved |= message.reservation.is_some();
+                tracker.advance(frame, &connection).expect("the budget must have capacity");
+                reserved |= tracker.reservation.is_some();
             }
             assert_eq!(reserved, size < stream.len(), "frames of {size} bytes");
-            assert!(message.reservation.is_none() && message.prefix_received == 0);
+            assert!(tracker.reservation.is_none() && tracker.prefix_received == 0);
         }
     }
 
@@ -129,19 +130,19 @@ mod tests {
     fn too_many_incomplete_messages_are_rejected() {
         let connection = Arc::default();
         let start_message = || {
-            let mut message = MessageTracker::default();
-            message.advance(&prefix(2 << 20), &connection).map(|()| message)
+            let mut tracker = MessageTracker::default();
+            tracker.advance(&prefix(2 << 20), &connection).map(|()| tracker)
         };
         let mut streams: Vec<MessageTracker> = Vec::new();
-        let refused = loop {
+        let error = loop {
             match start_message() {
-                Ok(message) => streams.push(message),
+                Ok(tracker) => streams.push(tracker),
                 Err(status) => break status,
             }
         };
-        assert_eq!((streams.len(), refused.message()), (16, "etcdserver: too many requests"));
+        assert_eq!((streams.len(), error.message()), (16, "etcdserver: too many requests"));
         let mut small = MessageTracker::default();
-        small.advance(&prefix(100), &connection).expect("small messages need no room");
+        small.advance(&prefix(100), &connection).expect("a small message needs no reservation");
         streams.pop();
         assert!(start_message().is_ok());
     }

@@ -43,9 +43,10 @@ struct MethodCounters {
     started: Counter,
     received_bytes: Counter,
     sent_bytes: Counter,
-    /// Counted only for streams, because a unary call has one message in each direction.
-    received: Counter,
-    sent: Counter,
+    /// The message counts are maintained only for streams, because a unary call has one message in
+    /// each direction.
+    received_messages: Counter,
+    sent_messages: Counter,
     /// Completed calls, indexed by status code.
     ended: [Counter; CODE_NAMES.len()],
 }
@@ -69,9 +70,10 @@ impl CallMetrics {
         let bounds = LATENCY_BUCKETS_MS.map(Duration::from_millis);
         let latency =
             || (level == MetricsLevel::Extensive).then(|| Histogram::new(Buckets::up_to(&bounds)));
-        let calls = |_| MethodMetrics { counts: PerThread::default(), latency: latency() };
+        let new_method_metrics =
+            |_| MethodMetrics { counts: PerThread::default(), latency: latency() };
         Self {
-            methods: Method::all().map(calls).collect(),
+            methods: Method::all().map(new_method_metrics).collect(),
             versions: [const { OnceLock::new() }; VERSIONS_MAX],
             unversioned: ClientVersionMetrics::new(NO_VERSION),
         }
@@ -92,13 +94,21 @@ impl CallMetrics {
             StreamingKind::FromServer | StreamingKind::Both => &version.streams,
         };
         count.add(1);
-        ActiveCall { monitor: self, method, started_at: Instant::now(), is_open: true, traces }
+        ActiveCall {
+            call_metrics: self,
+            method,
+            started_at: Instant::now(),
+            is_active: true,
+            traces,
+        }
     }
 
     fn counts(&self, method: Method) -> &MethodCounters {
         self.methods[method as usize].counts.local()
     }
 
+    /// Returns the metrics for a client version. A new version takes the first free slot, if there
+    /// is one.
     fn version(&self, name: &str) -> &ClientVersionMetrics {
         for version in &self.versions {
             let version = version.get_or_init(|| ClientVersionMetrics::new(name));
@@ -121,13 +131,13 @@ impl CallMetrics {
 
     /// Records a message received on a stream.
     pub(crate) fn record_stream_received(&self, method: Method, bytes: usize) {
-        self.counts(method).received.add(1);
+        self.counts(method).received_messages.add(1);
         self.record_received(method, bytes);
     }
 
     /// Records a message sent on a stream.
     pub(crate) fn record_stream_sent(&self, method: Method, bytes: usize) {
-        self.counts(method).sent.add(1);
+        self.counts(method).sent_messages.add(1);
         self.record_sent(method, bytes);
     }
 }
@@ -135,10 +145,10 @@ impl CallMetrics {
 /// A call in progress. If it is dropped before `end` is called, it counts as canceled by the
 /// client.
 pub(crate) struct ActiveCall<M: AsRef<CallMetrics>> {
-    monitor: M,
+    call_metrics: M,
     method: Method,
     started_at: Instant,
-    is_open: bool,
+    is_active: bool,
     traces: Traces,
 }
 
@@ -156,13 +166,13 @@ impl<M: AsRef<CallMetrics>> ActiveCall<M> {
 
     /// Records that the call ended with `code`. Only the first invocation has an effect.
     pub(crate) fn end(&mut self, code: Code) {
-        if !std::mem::replace(&mut self.is_open, false) {
+        if !std::mem::replace(&mut self.is_active, false) {
             return;
         }
-        let calls = &self.monitor.as_ref().methods[self.method as usize];
-        calls.counts.local().ended[code as usize].add(1);
+        let method_metrics = &self.call_metrics.as_ref().methods[self.method as usize];
+        method_metrics.counts.local().ended[code as usize].add(1);
         self.traces.end(code);
-        if let Some(latency) = &calls.latency {
+        if let Some(latency) = &method_metrics.latency {
             latency.took(self.started_at.elapsed());
         }
     }
@@ -171,10 +181,19 @@ impl<M: AsRef<CallMetrics>> ActiveCall<M> {
 impl ActiveCall<&CallMetrics> {
     /// Converts this into a call that shares ownership of the metrics, for a response body that
     /// outlives the request future.
-    pub(crate) fn into_owned(mut self, monitor: &Arc<CallMetrics>) -> ActiveCall<Arc<CallMetrics>> {
-        self.is_open = false;
+    pub(crate) fn into_owned(
+        mut self,
+        call_metrics: &Arc<CallMetrics>,
+    ) -> ActiveCall<Arc<CallMetrics>> {
+        self.is_active = false;
         let (method, started_at, traces) = (self.method, self.started_at, self.traces.clone());
-        ActiveCall { monitor: Arc::clone(monitor), method, started_at, is_open: true, traces }
+        ActiveCall {
+            call_metrics: Arc::clone(call_metrics),
+            method,
+            started_at,
+            is_active: true,
+            traces,
+        }
     }
 }
 
@@ -185,16 +204,21 @@ impl<M: AsRef<CallMetrics>> Drop for ActiveCall<M> {
 }
 
 impl CallMetrics {
-    /// Adds all gRPC call metrics to `page`.
+    /// Adds all gRPC call metrics to `page`, the output of the `/metrics` endpoint.
     pub(crate) fn write_metrics(&self, page: &mut Page) {
         for method in Method::all() {
             self.methods[method as usize].write_metrics(page, method);
         }
-        let total = |count: fn(&MethodCounters) -> &Counter| {
-            self.methods.iter().map(|calls| calls.counts.sum(|own| count(own).get())).sum::<u64>()
+        let sum_all = |count: fn(&MethodCounters) -> &Counter| {
+            self.methods
+                .iter()
+                .map(|method_metrics| method_metrics.counts.sum(|counters| count(counters).get()))
+                .sum::<u64>()
         };
-        let (received, sent) =
-            (total(|calls| &calls.received_bytes), total(|calls| &calls.sent_bytes));
+        let (received, sent) = (
+            sum_all(|method_metrics| &method_metrics.received_bytes),
+            sum_all(|method_metrics| &method_metrics.sent_bytes),
+        );
         page.add("etcd_network_client_grpc_received_bytes_total", &[], received);
         page.add("etcd_network_client_grpc_sent_bytes_total", &[], sent);
         let versions = self.versions.iter().filter_map(OnceLock::get).chain([&self.unversioned]);
@@ -211,7 +235,8 @@ impl CallMetrics {
 
 impl MethodMetrics {
     fn write_metrics(&self, page: &mut Page, method: Method) {
-        let (service, name) = method.path()[1..].split_once('/').expect("a path has two parts");
+        let (service, name) =
+            method.path()[1..].split_once('/').expect("a path is `/service/method`");
         let started = self.counts.sum(|counts| counts.started.get());
         // As in etcd, the lock and election methods appear only after their first call. The same
         // applies to etcdd's own services.
@@ -236,8 +261,8 @@ impl MethodMetrics {
         let (received, sent) = match streams(method) {
             StreamingKind::None => (started, ended),
             StreamingKind::FromServer | StreamingKind::Both => (
-                self.counts.sum(|counts| counts.received.get()),
-                self.counts.sum(|counts| counts.sent.get()),
+                self.counts.sum(|counts| counts.received_messages.get()),
+                self.counts.sum(|counts| counts.sent_messages.get()),
             ),
         };
         page.add("grpc_server_started_total", &labels, started.max(ended));

@@ -54,7 +54,8 @@ impl ResponseCount for spliced::TxnResponse {
 }
 
 impl RequestStats {
-    /// Returns the category under which the connection's budget counts the response.
+    /// Returns the category under which the connection's budget counts the response. `Answer`
+    /// covers every response other than a multi-key range.
     pub(crate) fn payload_kind(&self) -> PayloadKind {
         if self.is_range { PayloadKind::Range } else { PayloadKind::Answer }
     }
@@ -65,7 +66,7 @@ impl RequestStats {
         self,
         method: Method,
         remote: Option<SocketAddr>,
-        took: Duration,
+        duration: Duration,
         response_bytes: usize,
     ) {
         let signed = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
@@ -80,22 +81,22 @@ impl RequestStats {
             Method::KvDeleteRange => DeleteRangeRequest::decode(request)
                 .map(|delete| ([0, bytes, count, response_bytes], describe::delete_range(&delete))),
             Method::KvTxn => TxnRequest::decode(request).map(|txn| {
-                let chosen = if count == 1 { &txn.success } else { &txn.failure };
-                let bytes = signed(chosen.iter().map(Message::encoded_len).sum());
-                ([signed(chosen.len()), bytes, 0, response_bytes], describe::txn(&txn))
+                let branch = if count == 1 { &txn.success } else { &txn.failure };
+                let bytes = signed(branch.iter().map(Message::encoded_len).sum());
+                ([signed(branch.len()), bytes, 0, response_bytes], describe::txn(&txn))
             }),
             _ => Ok(([-1; 4], String::new())),
         };
-        let (numbers, content) = described.unwrap_or(([-1; 4], String::new()));
+        let (counts_and_sizes, content) = described.unwrap_or(([-1; 4], String::new()));
         warn!(
-            "start time" = go::log_time(Timestamp::now() - took, 6),
-            "time spent" = ?took,
+            "start time" = go::log_time(Timestamp::now() - duration, 6),
+            "time spent" = ?duration,
             "remote" = remote.map(tracing::field::display),
             "response type" = method.path(),
-            "request count" = numbers[0],
-            "request size" = numbers[1],
-            "response count" = numbers[2],
-            "response size" = numbers[3],
+            "request count" = counts_and_sizes[0],
+            "request size" = counts_and_sizes[1],
+            "response count" = counts_and_sizes[2],
+            "response size" = counts_and_sizes[3],
             "request content" = content,
             "request stats"
         );

@@ -5,9 +5,16 @@ use proto::Method;
 /// Passes the method table to the macro `$define`. The columns are the gRPC method, the macro in
 /// `dispatch.rs` that serves it, the field of `Services`, and the method to call on that field.
 ///
-/// The macros are `often` (unary, on the hot path), `range` (the same, without copying records),
-/// `seldom` (unary, rarely called), `stream` (server streaming), `talk` (bidirectional streaming)
-/// and `framed` (the watch stream).
+/// | Macro | Kind of call |
+/// |---|---|
+/// | `often` | Unary, on the hot path. |
+/// | `range` | Unary, on the hot path, and its records are sent without copying. |
+/// | `seldom` | Unary, rarely called. |
+/// | `stream` | Server streaming. |
+/// | `talk` | Bidirectional streaming. |
+/// | `framed` | The watch stream, whose large responses are sent in chunks. |
+///
+/// A `_spliced` method returns key-value records that are already protobuf-encoded.
 macro_rules! with_methods {
     ($define:ident) => {
         $define! {
@@ -92,6 +99,7 @@ pub(crate) enum StreamingKind {
     Both,
 }
 
+/// Maps the name of a macro in the method table to its [`StreamingKind`].
 macro_rules! streams_of {
     (stream) => {
         StreamingKind::FromServer

@@ -3,8 +3,10 @@
 //! tonic can frame every kind of call, but for the most frequent calls its overhead exceeds the
 //! cost of the call itself: two 8 KiB buffers, a stream around a single message, and four boxes.
 //! This module reads the request directly from the HTTP frames, and encodes the response once, into
-//! a buffer of the exact size. A large range response is sent in the chunks in which it was
-//! collected, without copying.
+//! a buffer of the exact size.
+//!
+//! The records of a range response are already protobuf-encoded ("spliced"). A large range response
+//! is sent in the chunks ("pieces") in which it was collected, without copying.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -38,8 +40,8 @@ const RESPONSE_BYTES_MAX: u32 = i32::MAX.unsigned_abs();
 const COPIED_RANGE_BYTES_MAX: usize = 16 << 10;
 
 /// A large message is passed to `h2` in slices of this size. `h2` assigns the connection's
-/// flow-control window to queued bytes in order, so a small response would otherwise wait behind
-/// whole large messages.
+/// flow-control window to queued bytes in order. Without slices, a small response would wait until
+/// all large messages ahead of it had been sent completely.
 const SLICE_BYTES: usize = 128 << 10;
 
 /// The buffer space for the header of a range response, which holds four integers.
@@ -111,7 +113,7 @@ impl GrpcBody {
     }
 
     /// Wraps a response that was framed outside this module.
-    pub(crate) fn other(response: impl IntoResponse) -> Response<Self> {
+    pub(crate) fn from_response(response: impl IntoResponse) -> Response<Self> {
         response.into_response().map(Self::from)
     }
 
@@ -205,7 +207,8 @@ impl HttpBody for GrpcBody {
                 Some(Frame::data(message))
             }
             BodyState::OkTrailers => {
-                let status = [(Status::GRPC_STATUS, STATUS_OK), (Status::GRPC_MESSAGE, NO_MESSAGE)];
+                let status =
+                    [(Status::GRPC_STATUS, STATUS_OK), (Status::GRPC_MESSAGE, EMPTY_GRPC_MESSAGE)];
                 Some(Frame::trailers(HeaderMap::from_iter(status)))
             }
             _ => None,
@@ -235,8 +238,8 @@ impl HttpBody for GrpcBody {
 }
 
 const STATUS_OK: HeaderValue = HeaderValue::from_static("0");
-const NO_MESSAGE: HeaderValue = HeaderValue::from_static("");
-pub(crate) const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
+const EMPTY_GRPC_MESSAGE: HeaderValue = HeaderValue::from_static("");
+pub(crate) const GRPC_CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
 
 /// Checks that a request is not compressed, because [`read_message`] cannot decompress it.
 ///
@@ -252,8 +255,9 @@ pub(crate) fn check_encoding(headers: &HeaderMap) -> Result<(), Status> {
     }
 }
 
-/// Reads the message of a unary request, and returns it with its memory grant. If the message spans
-/// several frames, waits for capacity in the connection's budget.
+/// Reads the message of a unary request, and returns it with a guard for the memory that is
+/// reserved for it. If the message spans several frames, waits for capacity in the connection's
+/// budget.
 ///
 /// # Errors
 ///
@@ -266,7 +270,7 @@ pub(crate) async fn read_message(
 ) -> Result<(Bytes, Option<RequestGrant<'_>>), Status> {
     let mut body = pin!(body);
     let mut message = MessageAssembler::default();
-    let (mut unfinished, mut grant) = (None, None);
+    let (mut partial_guard, mut grant) = (None, None);
     // Some clients end a request with a separate, empty frame. Wait for that frame, because it
     // would otherwise arrive on a closed stream.
     while !body.is_end_stream() {
@@ -278,16 +282,16 @@ pub(crate) async fn read_message(
         if let Ok(data) = data {
             message.push(data, bytes_max)?;
         }
-        if unfinished.is_none()
+        if partial_guard.is_none()
             && let Some(length) = message.length_if_unfinished()
         {
             let reserved = RequestGrant::for_unfinished(budget, Purpose::Request, length).await?;
-            (unfinished, grant) = (Some(reserved.0), reserved.1);
+            (partial_guard, grant) = (Some(reserved.0), reserved.1);
         }
     }
     let message = message.finish()?;
     let bytes = message.len();
-    drop(unfinished);
+    drop(partial_guard);
     if grant.is_none() {
         grant = RequestGrant::for_whole(budget, Purpose::Request, bytes).await?;
     }
@@ -299,8 +303,8 @@ pub(crate) async fn read_message(
 #[cold]
 pub(crate) fn body_error_status(error: impl Into<axum::BoxError>) -> Status {
     let error = error.into();
-    let first: &dyn std::error::Error = &*error;
-    let mut causes = std::iter::successors(Some(first), |error| error.source());
+    let outermost: &dyn std::error::Error = &*error;
+    let mut causes = std::iter::successors(Some(outermost), |error| error.source());
     let status = causes.find_map(|error| error.downcast_ref::<Status>());
     status.cloned().unwrap_or_else(|| Status::cancelled("context canceled"))
 }
@@ -399,7 +403,7 @@ pub(crate) fn prefix(length: usize) -> Result<[u8; PREFIX_BYTES], Status> {
 
 fn grpc_response(message: BodyState) -> Response<GrpcBody> {
     let mut response = Response::new(GrpcBody(message));
-    response.headers_mut().insert(header::CONTENT_TYPE, GRPC);
+    response.headers_mut().insert(header::CONTENT_TYPE, GRPC_CONTENT_TYPE);
     response
 }
 
@@ -420,19 +424,19 @@ impl MessageAssembler {
         if self.bytes.is_empty() {
             self.bytes = data;
         } else {
-            // This copies at most the first frame. Later calls reuse the joined buffer, because
-            // nothing else refers to it.
+            // Only the first frame may need to be copied here. Later calls append to the same
+            // buffer, because nothing else refers to it.
             let mut joined = BytesMut::from(std::mem::take(&mut self.bytes));
             joined.put(data);
             self.bytes = joined.freeze();
         }
-        self.length().map_or(Ok(()), |found| check_length(found, bytes_max))
+        self.length().map_or(Ok(()), |declared_length| check_length(declared_length, bytes_max))
     }
 
     /// Returns the message length, if the prefix has arrived.
     fn length(&self) -> Option<usize> {
         let length = self.bytes.get(1..PREFIX_BYTES)?;
-        let length: [u8; 4] = length.try_into().expect("four bytes were taken");
+        let length: [u8; 4] = length.try_into().expect("the slice is four bytes long");
         Some(u32::from_be_bytes(length) as usize)
     }
 

@@ -1,4 +1,8 @@
-//! A layer that caches range responses, and serves identical serializable requests from the cache.
+//! A gRPC proxy layer that caches range responses, and serves identical serializable requests from
+//! the cache.
+//!
+//! The *upstream* is the `Services` value that the layer wraps. The `_spliced` methods return
+//! key-value records that are still protobuf-encoded.
 
 mod responses;
 
@@ -19,8 +23,8 @@ use crate::upstream::check_read;
 /// Serves serializable range requests from a cache of up to 2,048 responses and 64 MiB.
 ///
 /// Writes, lease revocations and compactions that pass through this layer invalidate the responses
-/// that they may affect. As in etcd's proxy, writes that bypass the layer do not, so a cached
-/// response can be stale until a linearizable read replaces it.
+/// that they may affect. As in etcd's proxy, writes that bypass the layer invalidate nothing, so a
+/// cached response can be stale until a linearizable read replaces it.
 ///
 /// The layer is not notified when a token expires, permissions change or authentication is enabled.
 /// So on every hit it checks with the upstream that the caller may read the range. A hit saves
@@ -71,9 +75,9 @@ impl Kv for CacheLayer {
     ) -> Result<SplicedRange, Status> {
         // The cache key ignores the consistency level, so a linearizable read refreshes the entry.
         let serializable = pb::RangeRequest { serializable: true, ..request.clone() };
-        let encoded = Bytes::from(serializable.encode_to_vec());
+        let cache_key = Bytes::from(serializable.encode_to_vec());
         if request.serializable {
-            if let Some(response) = self.responses.find(&encoded) {
+            if let Some(response) = self.responses.find(&cache_key) {
                 match check_read(&*self.upstream.kv, caller, serializable).await {
                     Ok(_) => {
                         self.counters.hits.add(1);
@@ -93,7 +97,8 @@ impl Kv for CacheLayer {
         }
         let read = self.responses.begin_read(KeyRange::new(&request.key, &request.range_end));
         let response = self.upstream.kv.range_spliced(caller, request).await?;
-        read.finish(encoded, response.rest.is_none().then_some(&response.first));
+        // A response with a `rest` is too large to be in memory at once, and is not cached.
+        read.finish(cache_key, response.rest.is_none().then_some(&response.first));
         Ok(response)
     }
 

@@ -1,15 +1,16 @@
-//! Counters that the layers maintain for the proxy's metrics.
+//! The counters behind the gRPC proxy's metrics. The proxy's layers (middleware around the upstream
+//! cluster) update them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Metrics of the layers that share this value.
+/// Cache and watch metrics, summed over the layers that share this value.
 #[derive(Debug, Default)]
 pub struct Counters {
     pub(crate) hits: AtomicCount,
     pub(crate) misses: AtomicCount,
     pub(crate) entries: AtomicCount,
-    pub(crate) watchers: AtomicCount,
-    pub(crate) feeds: AtomicCount,
+    pub(crate) client_watchers: AtomicCount,
+    pub(crate) upstream_watchers: AtomicCount,
     pub(crate) shared_responses: AtomicCount,
 }
 
@@ -38,7 +39,7 @@ impl Counters {
     /// `etcd_grpc_proxy_watchers_coalescing_total` gauge.
     #[must_use]
     pub fn watchers_coalescing(&self) -> u64 {
-        self.watchers.value().saturating_sub(self.feeds.value())
+        self.client_watchers.value().saturating_sub(self.upstream_watchers.value())
     }
 
     /// Returns how often an upstream response was reused for an additional watcher:

@@ -1,5 +1,5 @@
-//! A layer that multiplexes the lease keep-alives of many clients onto a few upstream streams, and
-//! coalesces renewals of the same lease.
+//! A gRPC proxy layer that multiplexes the lease keep-alives of many clients onto a few streams to
+//! the upstream cluster, and coalesces renewals of the same lease.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
@@ -14,15 +14,15 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::upstream::{detached, retryable_status, stream_ended};
 
 /// The maximum number of concurrent renewals per client stream, the same as on a member.
-const RENEWALS_MAX: usize = 128;
+const CLIENT_RENEWALS_MAX: usize = 128;
 
-/// The capacity of the queue to a shared stream's task, which drains it without waiting for the
-/// upstream.
-const QUEUED_MAX: usize = 1_024;
+/// The capacity of the queue to a shared stream's task. The task drains the queue without waiting
+/// for the upstream.
+const QUEUED_RENEWALS_MAX: usize = 1_024;
 
 /// The maximum number of renewals that wait for a response on a shared stream. This many use a few
 /// MiB.
-const WAITING_MAX: usize = 65_536;
+const WAITING_RENEWALS_MAX: usize = 65_536;
 
 /// Multiplexes the keep-alives of all callers with the same credentials onto one upstream stream.
 ///
@@ -31,13 +31,13 @@ const WAITING_MAX: usize = 65_536;
 /// client can rely on the returned TTL.
 #[must_use]
 pub fn merge_keep_alives(mut services: Services) -> Services {
-    services.lease = Arc::new(KeepAliveLayer { upstream: services.lease, shared: Arc::default() });
+    services.lease = Arc::new(KeepAliveLayer { upstream: services.lease, streams: Arc::default() });
     services
 }
 
 struct KeepAliveLayer {
     upstream: Arc<dyn Lease>,
-    shared: Arc<Mutex<HashMap<StreamKey, SharedStream>>>,
+    streams: Arc<Mutex<HashMap<StreamKey, SharedStream>>>,
 }
 
 /// The properties of a caller that affect the upstream's responses. Callers with equal keys share a
@@ -66,35 +66,36 @@ type Renewal = (i64, ReplySender);
 impl KeepAliveLayer {
     /// Returns the shared stream for the caller's credentials, and starts one if none is running.
     fn join_stream(&self, caller: &Caller) -> (mpsc::Sender<Renewal>, FailureReceiver) {
-        let credentials = StreamKey {
+        let stream_key = StreamKey {
             token: caller.token.clone(),
             certified_user: caller.certified_user().map(str::to_owned),
             requires_leader: caller.requires_leader,
         };
-        let mut streams = self.shared.lock();
-        if let Some(shared) = streams.get(&credentials)
+        let mut streams = self.streams.lock();
+        if let Some(shared) = streams.get(&stream_key)
             && shared.failure.borrow().is_none()
             && let Some(renewals) = shared.renewals.upgrade()
         {
             return (renewals, shared.failure.clone());
         }
-        let (renewals, mut queue) = mpsc::channel(QUEUED_MAX);
-        let (fail, failure) = watch::channel(None);
+        let (renewals, mut queue) = mpsc::channel(QUEUED_RENEWALS_MAX);
+        let (failure_sender, failure) = watch::channel(None);
         let own_failure = failure.clone();
         let shared = SharedStream { renewals: renewals.downgrade(), failure: failure.clone() };
-        streams.insert(credentials.clone(), shared);
+        streams.insert(stream_key.clone(), shared);
         drop(streams);
         let (upstream, caller) = (Arc::clone(&self.upstream), detached(caller));
-        let streams = Arc::clone(&self.shared);
+        let streams = Arc::clone(&self.streams);
         tokio::spawn(async move {
             let mut in_flight = InFlightRenewals::default();
-            fail.send_replace(in_flight.run(&upstream, &caller, &mut queue).await.err());
+            failure_sender.send_replace(in_flight.run(&upstream, &caller, &mut queue).await.err());
             let mut streams = streams.lock();
+            // Remove this stream's entry, unless a newer stream has replaced it.
             if streams
-                .get(&credentials)
+                .get(&stream_key)
                 .is_some_and(|shared| shared.failure.same_channel(&own_failure))
             {
-                streams.remove(&credentials);
+                streams.remove(&stream_key);
             }
         });
         (renewals, failure)
@@ -121,18 +122,18 @@ impl Lease for KeepAliveLayer {
         let renew = move |request: pb::LeaseKeepAliveRequest| {
             renew(request.id, renewals.clone(), renewal_failure.clone())
         };
-        let responses = requests.map_ok(renew).try_buffered(RENEWALS_MAX).boxed();
+        let responses = requests.map_ok(renew).try_buffered(CLIENT_RENEWALS_MAX).boxed();
         Ok(stream::try_unfold((responses, failure), next_response).boxed())
     }
 }
 
 async fn renew(
-    id: i64,
+    lease_id: i64,
     renewals: mpsc::Sender<Renewal>,
     mut failure: FailureReceiver,
 ) -> Result<pb::LeaseKeepAliveResponse, Status> {
     let (reply, response) = oneshot::channel();
-    if renewals.send((id, reply)).await.is_ok()
+    if renewals.send((lease_id, reply)).await.is_ok()
         && let Ok(response) = response.await
     {
         return response;
@@ -164,10 +165,11 @@ async fn wait_for_failure(failure: &mut FailureReceiver) -> Status {
 #[derive(Default)]
 struct InFlightRenewals {
     /// The lease IDs in request order, each with the clients that are waiting for that response.
-    sent: VecDeque<(i64, Vec<ReplySender>)>,
-    /// For each lease in `sent`, the clients whose renewals arrived after its request was queued.
+    requests: VecDeque<(i64, Vec<ReplySender>)>,
+    /// For each lease in `requests`, the clients whose renewals arrived after that lease's request
+    /// was queued.
     next_batch: HashMap<i64, Vec<ReplySender>>,
-    /// The total number of waiting clients in `sent` and `next_batch`.
+    /// The total number of waiting clients in `requests` and `next_batch`.
     waiting: usize,
 }
 
@@ -180,27 +182,28 @@ impl InFlightRenewals {
         queue: &mut mpsc::Receiver<Renewal>,
     ) -> Result<(), Status> {
         let (mut requests, mut responses) = open_upstream(upstream, caller);
-        // How many requests in `sent` have been written to the current upstream stream.
+        // How many entries of `self.requests` have been written to the current upstream stream.
         let mut forwarded = 0;
         loop {
-            for (id, _) in self.sent.range(forwarded..) {
+            for (id, _) in self.requests.range(forwarded..) {
                 // If the upstream has dropped the request stream, its response stream reports why.
                 requests.send(*id).ok();
             }
-            forwarded = self.sent.len();
+            forwarded = self.requests.len();
             tokio::select! {
-                renewal = queue.recv(), if self.waiting < WAITING_MAX => match renewal {
+                renewal = queue.recv(), if self.waiting < WAITING_RENEWALS_MAX => match renewal {
                     Some(renewal) => self.add(renewal),
                     None => return Ok(()),
                 },
                 next = responses.next() => match next.unwrap_or_else(|| Err(stream_ended())) {
-                    Ok(response) if self.sent.front().is_some_and(|(id, _)| *id == response.id) => {
+                    Ok(response) if self.requests.front().is_some_and(|(id, _)| *id == response.id) => {
                         self.complete_oldest(&Ok(response));
                         forwarded -= 1;
                     }
                     Ok(_) => return Err(Status::unavailable("the cluster renewed another lease")),
-                    // The error concerns only the keys of the oldest request's lease, but it ends
-                    // the stream. Resend the other requests on a new one.
+                    // The caller lacks permission for the keys of the oldest request's lease. Only
+                    // that request fails, but the error ends the upstream stream, so resend the
+                    // other requests on a new one.
                     Err(status) if status.code() == Code::PermissionDenied && forwarded > 0 => {
                         self.complete_oldest(&Err(status));
                         (requests, responses) = open_upstream(upstream, caller);
@@ -221,7 +224,7 @@ impl InFlightRenewals {
             Entry::Occupied(next_batch) => next_batch.into_mut().push(reply),
             Entry::Vacant(next_batch) => {
                 next_batch.insert(Vec::new());
-                self.sent.push_back((id, vec![reply]));
+                self.requests.push_back((id, vec![reply]));
             }
         }
     }
@@ -229,7 +232,8 @@ impl InFlightRenewals {
     /// Completes the oldest request, and queues another one if more clients are waiting to renew
     /// that lease.
     fn complete_oldest(&mut self, response: &Result<pb::LeaseKeepAliveResponse, Status>) {
-        let (id, replies) = self.sent.pop_front().expect("a request is in flight");
+        let (id, replies) =
+            self.requests.pop_front().expect("a response implies an in-flight request");
         self.waiting -= replies.len();
         for reply in replies {
             // The client may have disconnected, which is fine.
@@ -239,13 +243,15 @@ impl InFlightRenewals {
             self.next_batch.remove(&id).filter(|next_batch| !next_batch.is_empty())
         {
             self.next_batch.insert(id, Vec::new());
-            self.sent.push_back((id, next_batch));
+            self.requests.push_back((id, next_batch));
         }
     }
 }
 
-/// Opens an upstream stream lazily, when its responses are first polled, because etcd accepts the
-/// call only with its first response. [`WAITING_MAX`] bounds the request channel.
+/// Returns the two halves of a new upstream stream. The call starts only when the responses are
+/// first polled: etcd sends its headers with the first response, so awaiting the call before
+/// sending a request would hang. The request channel is unbounded, but [`WAITING_RENEWALS_MAX`]
+/// limits its length.
 fn open_upstream(
     upstream: &Arc<dyn Lease>,
     caller: &Caller,

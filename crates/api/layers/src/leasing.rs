@@ -1,16 +1,18 @@
-//! A layer that serves linearizable reads from memory for keys that it owns. It implements the
-//! protocol of the `leasing` package in etcd's Go client.
+//! A gRPC proxy layer that serves linearizable reads from memory for keys that it owns. It
+//! implements the protocol of the `leasing` package in etcd's Go client.
 //!
-//! The *leasing key* of a key is that key with a configured prefix. The participant that creates
-//! the leasing key, attached to its session's lease, owns the key. A writer sets the leasing key to
-//! `REVOKE`, and waits until the owner deletes it or the lease expires.
+//! Each key has a *leasing key*, whose name is a configured prefix followed by the key. A proxy or
+//! client owns a key once it has created the leasing key, attached to its session's lease. To write
+//! an owned key, a writer sets the leasing key to `REVOKE`, and waits until the owner deletes it or
+//! the lease expires.
 //!
 //! # Invariants
 //!
-//! - A write is applied only if none of its keys has a leasing key, not even one that this layer
-//!   created. The cluster checks this in the same transaction as the write. So a canceled or
-//!   delayed write cannot change an owned key, and a cached record never needs updating.
-//! - A record is evicted before its leasing key is deleted or can expire.
+//! - A write is applied only if no leasing key exists for any of its keys. That includes leasing
+//!   keys that this layer created. The cluster checks this in the same transaction as the write. So
+//!   a canceled or delayed write cannot change an owned key, and a cached record never needs
+//!   updating.
+//! - A cached record is evicted before its leasing key is deleted or can expire.
 //! - A key that is attached to a lease is never owned, because lease expiry does not wait for the
 //!   owner.
 
@@ -43,14 +45,15 @@ const ACQUIRE_QUEUE_MAX: usize = 256;
 ///
 /// Every writer of these keys must use this layer or etcd's `leasing` package, with the same
 /// prefix. That includes the lock and election services, which this layer does not wrap. Reads by
-/// callers with a token or a certificate always go to the upstream.
+/// callers with a token or a certificate always go to the upstream, which is the wrapped
+/// `services`.
 ///
 /// # Panics
 ///
 /// Panics if `prefix` is empty.
 #[must_use]
 pub fn leasing(mut services: Services, prefix: &[u8]) -> (Services, KeyOwner) {
-    assert!(!prefix.is_empty(), "leasing keys need a prefix");
+    assert!(!prefix.is_empty(), "the leasing prefix must not be empty");
     let (prefix, owned) =
         (KeyPrefix(KeyRange::with_prefix(prefix)), Arc::new(OwnedKeys::default()));
     let (acquire_queue, queue) = mpsc::channel(ACQUIRE_QUEUE_MAX);

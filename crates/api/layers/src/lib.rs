@@ -6,9 +6,10 @@
 //!
 //! Each function wraps a [`Services`](services::Services) value, called the upstream, and returns
 //! services that call it. The layers are correct in any order. The order above is the cheapest,
-//! because [`namespace()`] decodes every record that passes through it. Only the prefix of
-//! [`leasing()`] depends on the order: any namespace between that layer and the upstream also
-//! applies to the prefix.
+//! because [`namespace()`] decodes every record that passes through it.
+//!
+//! The order changes only one thing. [`leasing()`] stores its own keys under a prefix, and a
+//! namespace between that layer and the upstream also applies to those keys.
 //!
 //! # Invariants
 //!

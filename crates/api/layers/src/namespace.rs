@@ -1,4 +1,5 @@
-//! A layer that confines clients to the keys under one prefix.
+//! A proxy layer that confines clients to the keys under one prefix, like etcd's `grpc-proxy
+//! --namespace`. It wraps another implementation of the API, called the upstream.
 
 use std::sync::Arc;
 
@@ -55,10 +56,13 @@ struct NamespaceLayer {
 pub(crate) struct KeyPrefix(pub(crate) KeyRange);
 
 impl KeyPrefix {
+    /// Prepends the prefix to `name`, which may be empty.
     pub(crate) fn add(&self, name: &mut Bytes) {
         *name = [&self.0.key[..], &name[..]].concat().into();
     }
 
+    /// Prepends the prefix to `key`. An empty key is rejected here, because the upstream cannot
+    /// detect it once it has a prefix.
     fn add_to_key(&self, key: &mut Bytes) -> Result<(), Status> {
         if key.is_empty() {
             return Err(status(Reason::EmptyKey));
@@ -68,11 +72,13 @@ impl KeyPrefix {
     }
 
     pub(crate) fn add_to_range(&self, key: &mut Bytes, end: &mut Bytes) -> Result<(), Status> {
-        self.add_to_end(end);
+        self.add_to_range_end(end);
         self.add_to_key(key)
     }
 
-    fn add_to_end(&self, end: &mut Bytes) {
+    /// Prepends the prefix to a range end. `\0`, which means "no upper bound", becomes the end of
+    /// the namespace. An empty range end, which selects a single key, stays empty.
+    fn add_to_range_end(&self, end: &mut Bytes) {
         if end[..] == [0] {
             *end = self.0.end.clone();
         } else if !end.is_empty() {
@@ -85,7 +91,7 @@ impl KeyPrefix {
             // etcd's proxy accepts an empty key in a comparison, and the backup tool relies on that
             // to detect a namespace.
             self.add(&mut compare.key);
-            self.add_to_end(&mut compare.range_end);
+            self.add_to_range_end(&mut compare.range_end);
         }
         for operation in txn.success.iter_mut().chain(&mut txn.failure) {
             match &mut operation.request {
@@ -103,7 +109,7 @@ impl KeyPrefix {
         Ok(())
     }
 
-    fn add_to_leader(&self, leader: Option<&mut elect::LeaderKey>) -> Result<(), Status> {
+    fn add_to_leader_key(&self, leader: Option<&mut elect::LeaderKey>) -> Result<(), Status> {
         leader.map_or(Ok(()), |leader| {
             self.add(&mut leader.name);
             self.add_to_key(&mut leader.key)
@@ -118,22 +124,24 @@ impl KeyPrefix {
         }
     }
 
+    /// Drops the quotas that are outside the namespace, and strips the prefix from the others.
     fn remove_from_limits(&self, list: &mut LimitList) -> Result<(), Status> {
         list.quotas.retain(|quota| self.stripped(&quota.prefix).is_some());
         list.quotas.iter_mut().try_for_each(|quota| self.remove(&mut quota.prefix))
     }
 
+    /// Returns `key` without the prefix, or `None` if it does not start with the prefix.
     pub(crate) fn stripped(&self, key: &Bytes) -> Option<Bytes> {
         key.starts_with(&self.0.key).then(|| key.slice(self.0.key.len()..))
     }
 
     fn remove(&self, key: &mut Bytes) -> Result<(), Status> {
-        let outside = || Status::internal("the cluster has sent a key outside the namespace");
-        *key = self.stripped(key).ok_or_else(outside)?;
+        let outside_error = || Status::internal("the cluster has sent a key outside the namespace");
+        *key = self.stripped(key).ok_or_else(outside_error)?;
         Ok(())
     }
 
-    fn remove_from<'a>(
+    fn remove_from_records<'a>(
         &self,
         records: impl IntoIterator<Item = &'a mut KeyValue>,
     ) -> Result<(), Status> {
@@ -142,27 +150,29 @@ impl KeyPrefix {
 
     fn remove_from_txn(&self, txn: &mut pb::TxnResponse) -> Result<(), Status> {
         txn.responses.iter_mut().try_for_each(|operation| match &mut operation.response {
-            Some(Response::ResponseRange(range)) => self.remove_from(&mut range.kvs),
-            Some(Response::ResponsePut(put)) => self.remove_from(&mut put.prev_kv),
-            Some(Response::ResponseDeleteRange(delete)) => self.remove_from(&mut delete.prev_kvs),
+            Some(Response::ResponseRange(range)) => self.remove_from_records(&mut range.kvs),
+            Some(Response::ResponsePut(put)) => self.remove_from_records(&mut put.prev_kv),
+            Some(Response::ResponseDeleteRange(delete)) => {
+                self.remove_from_records(&mut delete.prev_kvs)
+            }
             Some(Response::ResponseTxn(nested)) => self.remove_from_txn(nested),
             None => Ok(()),
         })
     }
 
-    /// Applies `change` to each message of a stream. The stream ends after its first error.
+    /// Applies `transform` to each message of a stream. The stream ends after its first error.
     fn map_stream<T: Send + 'static>(
         &self,
         messages: Messages<T>,
-        change: fn(&Self, &mut T) -> Result<(), Status>,
+        transform: fn(&Self, &mut T) -> Result<(), Status>,
     ) -> Messages<T> {
         let state = (messages, self.clone());
-        let changed = stream::try_unfold(state, move |(mut messages, prefix)| async move {
+        let transformed = stream::try_unfold(state, move |(mut messages, prefix)| async move {
             let Some(mut message) = messages.try_next().await? else { return Ok(None) };
-            change(&prefix, &mut message)?;
+            transform(&prefix, &mut message)?;
             Ok::<_, Status>(Some((message, (messages, prefix))))
         });
-        changed.boxed()
+        transformed.boxed()
     }
 }
 
@@ -180,7 +190,7 @@ impl Kv for NamespaceLayer {
     ) -> Result<pb::RangeResponse, Status> {
         self.prefix.add_to_range(&mut request.key, &mut request.range_end)?;
         let mut response = self.upstream.kv.range(caller, request).await?;
-        self.prefix.remove_from(&mut response.kvs)?;
+        self.prefix.remove_from_records(&mut response.kvs)?;
         Ok(response)
     }
 
@@ -192,7 +202,9 @@ impl Kv for NamespaceLayer {
         self.prefix.add_to_range(&mut request.key, &mut request.range_end)?;
         let chunks = self.upstream.kv.range_stream(caller, request).await?;
         Ok(self.prefix.map_stream(chunks, |prefix, chunk| {
-            prefix.remove_from(chunk.range_response.iter_mut().flat_map(|range| &mut range.kvs))
+            prefix.remove_from_records(
+                chunk.range_response.iter_mut().flat_map(|range| &mut range.kvs),
+            )
         }))
     }
 
@@ -203,7 +215,7 @@ impl Kv for NamespaceLayer {
     ) -> Result<pb::PutResponse, Status> {
         self.prefix.add_to_key(&mut request.key)?;
         let mut response = self.upstream.kv.put(caller, request).await?;
-        self.prefix.remove_from(&mut response.prev_kv)?;
+        self.prefix.remove_from_records(&mut response.prev_kv)?;
         Ok(response)
     }
 
@@ -214,7 +226,7 @@ impl Kv for NamespaceLayer {
     ) -> Result<pb::DeleteRangeResponse, Status> {
         self.prefix.add_to_range(&mut request.key, &mut request.range_end)?;
         let mut response = self.upstream.kv.delete_range(caller, request).await?;
-        self.prefix.remove_from(&mut response.prev_kvs)?;
+        self.prefix.remove_from_records(&mut response.prev_kvs)?;
         Ok(response)
     }
 
@@ -249,7 +261,9 @@ impl Watch for NamespaceLayer {
         let responses = self.upstream.watch.watch(caller, requests).await?;
         Ok(self.prefix.map_stream(responses, |prefix, response| {
             let events = response.events.iter_mut();
-            prefix.remove_from(events.flat_map(|it| it.kv.iter_mut().chain(&mut it.prev_kv)))
+            prefix.remove_from_records(
+                events.flat_map(|event| event.kv.iter_mut().chain(&mut event.prev_kv)),
+            )
         }))
     }
 }
@@ -321,7 +335,7 @@ impl Election for NamespaceLayer {
         caller: &Caller,
         mut request: elect::ProclaimRequest,
     ) -> Result<elect::ProclaimResponse, Status> {
-        self.prefix.add_to_leader(request.leader.as_mut())?;
+        self.prefix.add_to_leader_key(request.leader.as_mut())?;
         self.upstream.election.proclaim(caller, request).await
     }
 
@@ -332,7 +346,7 @@ impl Election for NamespaceLayer {
     ) -> Result<elect::LeaderResponse, Status> {
         self.prefix.add(&mut request.name);
         let mut response = self.upstream.election.leader(caller, request).await?;
-        self.prefix.remove_from(&mut response.kv)?;
+        self.prefix.remove_from_records(&mut response.kv)?;
         Ok(response)
     }
 
@@ -343,7 +357,9 @@ impl Election for NamespaceLayer {
     ) -> Result<Messages<elect::LeaderResponse>, Status> {
         self.prefix.add(&mut request.name);
         let leaders = self.upstream.election.observe(caller, request).await?;
-        Ok(self.prefix.map_stream(leaders, |prefix, leader| prefix.remove_from(&mut leader.kv)))
+        Ok(self
+            .prefix
+            .map_stream(leaders, |prefix, leader| prefix.remove_from_records(&mut leader.kv)))
     }
 
     async fn resign(
@@ -351,7 +367,7 @@ impl Election for NamespaceLayer {
         caller: &Caller,
         mut request: elect::ResignRequest,
     ) -> Result<elect::ResignResponse, Status> {
-        self.prefix.add_to_leader(request.leader.as_mut())?;
+        self.prefix.add_to_leader_key(request.leader.as_mut())?;
         self.upstream.election.resign(caller, request).await
     }
 }
@@ -369,8 +385,8 @@ impl Maintenance for NamespaceLayer {
         move_leader(pb::MoveLeaderRequest) -> pb::MoveLeaderResponse;
     }
 
-    /// Applies the prefix to quotas, because existing client releases list and change limits
-    /// through the `Downgrade` RPC.
+    /// Applies the prefix to quotas. Existing client releases list and change limits through the
+    /// `Downgrade` RPC, with the payload encoded in its `version` field.
     async fn downgrade(
         &self,
         caller: &Caller,
@@ -394,7 +410,7 @@ impl Maintenance for NamespaceLayer {
     }
 }
 
-/// Marks the response as coming from a namespace.
+/// Sets `has_namespace` in the response, which tells the client that it is behind a namespace.
 #[async_trait]
 impl History for NamespaceLayer {
     async fn revision_times(

@@ -1,4 +1,5 @@
-//! A mock upstream for tests. The test accepts each call and supplies its responses.
+//! A mock of the upstream (the API implementation that a layer wraps) for tests. The test accepts
+//! each call and supplies its responses.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -20,11 +21,17 @@ pub(crate) struct ScriptedCall<Req, Resp> {
 
 impl<Req, Resp> ScriptedCall<Req, Resp> {
     pub(crate) async fn request(&mut self) -> Req {
-        soon(self.requests.next()).await.expect("a request follows").expect("it is no error")
+        soon(self.requests.next())
+            .await
+            .expect("the layer should send another request")
+            .expect("the request stream should not fail")
     }
 
     pub(crate) fn respond(&self, response: Result<Resp, Status>) {
-        assert!(self.responses.send(response).is_ok(), "the layer reads the answers");
+        assert!(
+            self.responses.send(response).is_ok(),
+            "the layer should still be reading responses"
+        );
     }
 
     pub(crate) async fn wait_until_dropped(&self) {
@@ -47,7 +54,9 @@ impl<Req, Resp> Default for CallQueue<Req, Resp> {
 
 impl<Req: Send + 'static, Resp: Send + 'static> CallQueue<Req, Resp> {
     pub(crate) async fn accept(&self) -> ScriptedCall<Req, Resp> {
-        soon(self.receiver.lock().await.recv()).await.expect("the sender exists")
+        soon(self.receiver.lock().await.recv())
+            .await
+            .expect("the queue owns a sender, so the channel is open")
     }
 
     pub(crate) async fn is_empty(&self) -> bool {
@@ -55,17 +64,19 @@ impl<Req: Send + 'static, Resp: Send + 'static> CallQueue<Req, Resp> {
     }
 
     fn open(&self, requests: Messages<Req>) -> Messages<Resp> {
-        let (responses, received) = channel();
+        let (responses, response_stream) = channel();
         assert!(self.sender.send(ScriptedCall { requests, responses }).is_ok());
-        received
+        response_stream
     }
 
     async fn call_unary(&self) -> Result<Resp, Status> {
         let mut responses = self.open(stream::empty().boxed());
-        responses.next().await.expect("the test answers")
+        responses.next().await.expect("the test should respond to the call")
     }
 }
 
+/// The mock upstream. It treats every transaction as a layer's permission check, and responds to it
+/// at once. Other calls wait in a queue until the test responds.
 #[derive(Default)]
 pub(crate) struct ScriptedUpstream {
     /// The revision that permission checks return.
@@ -79,7 +90,7 @@ pub(crate) struct ScriptedUpstream {
     pub(crate) keep_alives: CallQueue<pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse>,
 }
 
-pub(crate) fn scripted() -> (Arc<ScriptedUpstream>, Services) {
+pub(crate) fn scripted_upstream() -> (Arc<ScriptedUpstream>, Services) {
     let (upstream, mut services) = (Arc::new(ScriptedUpstream::default()), Services::default());
     services.kv = upstream.clone();
     services.watch = upstream.clone();

@@ -1,5 +1,5 @@
-//! The permission check and other support for the calls that a layer makes to its upstream on its
-//! own behalf.
+//! Helpers for the calls that a proxy layer makes on its own behalf, such as permission checks.
+//! They go to the upstream, which is the API implementation that the layer wraps.
 
 use std::sync::Arc;
 
@@ -18,8 +18,8 @@ pub(crate) async fn check_read(
     range: RangeRequest,
 ) -> Result<ResponseHeader, Status> {
     let operation = |range| RequestOp { request: Some(Request::RequestRange(range)) };
-    // A compacted revision is detected only by a range that is executed, so also count the first
-    // key.
+    // The upstream detects a compacted revision only in a range that it executes. So the branch
+    // that is executed counts the first key at that revision.
     let first_key = (range.revision > 0).then(|| RangeRequest {
         key: range.key.clone(),
         revision: range.revision,

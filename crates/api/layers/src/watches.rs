@@ -1,4 +1,5 @@
-//! A layer that coalesces watches: all client watchers of a key range share one upstream watcher.
+//! A proxy layer that coalesces watches: all client watchers of a key range share one watcher on
+//! the upstream (the API implementation that this layer wraps).
 //!
 //! ```text
 //!   upstream watcher ─► WatchFeed (a task) ─► ring ─┬─► ClientWatchStream ─► its watchers
@@ -16,10 +17,11 @@
 //!   of its range (`subscriptions.rs`). If no ring has that revision, the watcher gets an
 //!   additional feed, and moves back to the oldest feed once it has caught up.
 //!
-//! In etcd before 3.5.8, the response to a progress request can overtake events. Those versions
-//! also respond on a stream without watchers, which is how a feed detects them. Their progress
-//! responses never move a watcher to the oldest feed; it moves with the next event or periodic
-//! progress notification instead.
+//! In etcd before 3.5.8, the response to a progress request can overtake events. A feed detects
+//! those versions because they also respond to a progress request on a stream without watchers.
+//! With such an upstream, a progress response does not prove that a watcher has caught up. The
+//! watcher then moves back to the oldest feed only with the next event or periodic progress
+//! notification.
 
 mod batch;
 mod feed;
@@ -45,8 +47,9 @@ use crate::upstream::detached;
 ///
 /// The upstream checks each new watcher's permission with a linearizable read. A progress request
 /// also costs one such read, and completes when all watchers on its stream have received all events
-/// up to that read's revision. If an upstream watcher loses its member, it resumes transparently.
-/// If it cannot resume, the client streams that use it end with `Unavailable`.
+/// up to that read's revision. If an upstream watcher loses the connection to its member, it
+/// resumes without the clients noticing. If it cannot resume, the client streams that use it end
+/// with `Unavailable`.
 #[must_use]
 pub fn merge_watches(services: Services) -> Services {
     merge_watches_counted(services, Arc::default())

@@ -99,12 +99,15 @@ impl HttpAccessPolicy {
         Some(text_response(StatusCode::MISDIRECTED_REQUEST, text))
     }
 
-    /// Returns whether `origins` exempts `origin` from the cross-origin check. `--cors` requires a
-    /// port, whereas browsers omit the default port.
+    /// Returns whether `origin` is listed in `origins`, and so is exempt from the cross-origin
+    /// check. It also matches with the default port appended, because `--cors` requires a port and
+    /// browsers omit the default one.
     fn is_exempt_origin(&self, origin: &str) -> bool {
-        let port = if origin.starts_with("https:") { ":443" } else { ":80" };
+        let default_port = if origin.starts_with("https:") { ":443" } else { ":80" };
         self.refuses_other_origins
-            && ["", port].iter().any(|it| self.origins.0.contains(&format!("{origin}{it}")))
+            && ["", default_port]
+                .iter()
+                .any(|suffix| self.origins.0.contains(&format!("{origin}{suffix}")))
     }
 
     /// Returns the CORS headers for the response to a request with these headers.
@@ -166,7 +169,7 @@ mod tests {
 
     fn request(host: &str) -> Request<Body> {
         let request = Request::get("/health").header(header::HOST, host);
-        request.body(Body::empty()).expect("it is a request")
+        request.body(Body::empty()).expect("the request should be valid")
     }
 
     #[test]
@@ -181,7 +184,7 @@ mod tests {
             assert_eq!(host(&request(header)), name);
         }
         let request = Request::get("http://b.example:1/").body(Body::empty());
-        assert_eq!(host(&request.expect("it is a request")), "b.example");
+        assert_eq!(host(&request.expect("the request should be valid")), "b.example");
     }
 
     #[test]
@@ -190,31 +193,31 @@ mod tests {
             hosts: ["a.example"].into_iter().collect(),
             ..HttpAccessPolicy::default()
         };
-        let code = |access: &HttpAccessPolicy, is_secure, host| {
+        let status_code = |access: &HttpAccessPolicy, is_secure, host| {
             let mut connection = Connection::default();
             connection.is_secure = is_secure;
             let rejection = access.rejection(&connection, &request(host));
             rejection.map_or(200, |rejection| rejection.status().as_u16())
         };
-        assert_eq!(code(&access, false, "a.example:2379"), 200);
-        assert_eq!(code(&access, false, "b.example:2379"), 421);
-        assert_eq!(code(&access, true, "b.example:2379"), 200);
-        assert_eq!(code(&HttpAccessPolicy::default(), false, "b.example"), 200);
+        assert_eq!(status_code(&access, false, "a.example:2379"), 200);
+        assert_eq!(status_code(&access, false, "b.example:2379"), 421);
+        assert_eq!(status_code(&access, true, "b.example:2379"), 200);
+        assert_eq!(status_code(&HttpAccessPolicy::default(), false, "b.example"), 200);
     }
 
     #[test]
     fn only_allowed_origins_get_cors_headers() {
         let origins = |values: &[&str]| values.iter().copied().collect();
-        let named = |origins: AllowList, origin: &'static str| {
+        let allowed_origin = |origins: AllowList, origin: &'static str| {
             let origin = (header::ORIGIN, HeaderValue::from_static(origin));
             let access = HttpAccessPolicy { origins, ..HttpAccessPolicy::default() };
             let cors = access.cors_headers(&HeaderMap::from_iter([origin]));
-            let named = cors.get(header::ACCESS_CONTROL_ALLOW_ORIGIN)?;
+            let allowed_origin = cors.get(header::ACCESS_CONTROL_ALLOW_ORIGIN)?;
             assert_eq!(cors.len(), 3);
-            Some(named.to_str().expect("it is text").to_owned())
+            Some(allowed_origin.to_str().expect("the header should be ASCII").to_owned())
         };
-        assert_eq!(named(origins(&["*"]), "http://a").as_deref(), Some("*"));
-        assert_eq!(named(origins(&["http://a"]), "http://a").as_deref(), Some("http://a"));
-        assert_eq!(named(origins(&["http://a"]), "http://b"), None);
+        assert_eq!(allowed_origin(origins(&["*"]), "http://a").as_deref(), Some("*"));
+        assert_eq!(allowed_origin(origins(&["http://a"]), "http://a").as_deref(), Some("http://a"));
+        assert_eq!(allowed_origin(origins(&["http://a"]), "http://b"), None);
     }
 }

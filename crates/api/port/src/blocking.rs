@@ -11,9 +11,11 @@ use tonic::Status;
 /// during which the other requests on the connection's thread wait.
 const INLINE_BYTES_MAX: usize = 512 << 10;
 
-/// Runs `work` for a response of `response_bytes`: inline if the response is small, and otherwise
-/// on the blocking pool. The work bypasses admission control for long reads, which rejects reads
-/// when too many are waiting, because the request may already have been applied.
+/// Runs `work`, which encodes a response of about `response_bytes`. It runs inline if the response
+/// is small, and otherwise on the blocking pool.
+///
+/// This does not use the queue for long reads. That queue rejects work when it is full, and a
+/// request that may already have been applied must not be rejected.
 ///
 /// # Errors
 ///

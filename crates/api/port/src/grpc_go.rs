@@ -28,10 +28,10 @@ pub const CODE_NAMES: [&str; 17] = [
 
 pub(crate) const GRPC_CONTENT_TYPE: &str = "application/grpc";
 
-/// Whether a request is a gRPC call.
+/// Returns whether a request is a gRPC call.
 pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
-    let kind = headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
-    kind.is_some_and(|kind| kind.starts_with(GRPC_CONTENT_TYPE.as_bytes()))
+    let content_type = headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
+    content_type.is_some_and(|content_type| content_type.starts_with(GRPC_CONTENT_TYPE.as_bytes()))
 }
 
 /// Returns the status for a call to an unknown path. If the port serves the API (`has_api`), the
@@ -70,7 +70,7 @@ mod tests {
             assert_eq!((status.code(), status.message()), (Code::Unimplemented, text));
         }
         assert_eq!(unknown_method("/a.B/C", true).message(), "unknown service a.B");
-        let elsewhere = unknown_method("/etcdserverpb.KV/Put", false);
-        assert_eq!(elsewhere.message(), "unknown service etcdserverpb.KV");
+        let without_api = unknown_method("/etcdserverpb.KV/Put", false);
+        assert_eq!(without_api.message(), "unknown service etcdserverpb.KV");
     }
 }

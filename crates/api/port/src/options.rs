@@ -1,4 +1,5 @@
-//! The settings and hooks that the owner of a port passes to its front ends.
+//! The settings and hooks that a server or proxy passes to the front ends of a client port. A front
+//! end implements one client protocol, such as gRPC or JSON.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use tokio::sync::watch;
 use tonic::Status;
 
 /// etcd's default for `--warning-unary-request-duration`.
-const SLOW_REQUEST: Duration = Duration::from_millis(300);
+const SLOW_REQUEST_THRESHOLD: Duration = Duration::from_millis(300);
 
 /// The limits and observers that all front ends of a port share.
 #[derive(Clone)]
@@ -41,7 +42,7 @@ impl Options {
         Self {
             message_bytes_max,
             stopping,
-            slow_request: SLOW_REQUEST,
+            slow_request: SLOW_REQUEST_THRESHOLD,
             reads_timeouts: true,
             metrics: MetricsLevel::default(),
             tracers: Vec::new(),

@@ -19,8 +19,8 @@ pub(crate) fn normalized_path(path: &str) -> Option<String> {
             name => segments.push(name),
         }
     }
-    let end = if path.ends_with('/') && !segments.is_empty() { "/" } else { "" };
-    Some(format!("/{}{end}", segments.join("/"))).filter(|clean| clean != path)
+    let trailing_slash = if path.ends_with('/') && !segments.is_empty() { "/" } else { "" };
+    Some(format!("/{}{trailing_slash}", segments.join("/"))).filter(|clean| clean != path)
 }
 
 /// Redirects the client to `path`, preserving the method, query and body of its request.
@@ -31,12 +31,17 @@ pub async fn redirect(request: Request, path: &str) -> Response {
     let has_html_body = [Method::GET, Method::HEAD].contains(request.method());
     drain_body(request).await;
     let link = location.replace('&', "&amp;").replace('"', "&#34;").replace('<', "&lt;");
-    let moved = (StatusCode::TEMPORARY_REDIRECT, [(header::LOCATION, location)]);
+    let status_and_location = (StatusCode::TEMPORARY_REDIRECT, [(header::LOCATION, location)]);
     if !has_html_body {
-        return moved.into_response();
+        return status_and_location.into_response();
     }
     let html = [(header::CONTENT_TYPE, "text/html; charset=utf-8")];
-    (moved.0, moved.1, html, format!("<a href=\"{link}\">Temporary Redirect</a>.\n\n"))
+    (
+        status_and_location.0,
+        status_and_location.1,
+        html,
+        format!("<a href=\"{link}\">Temporary Redirect</a>.\n\n"),
+    )
         .into_response()
 }
 

@@ -1,5 +1,6 @@
-//! Routes each client request to the gRPC front end, to a front end for another protocol, or to an
-//! axum router.
+//! Routes each request on a client port. gRPC calls go to the gRPC front end, and other requests to
+//! the front end that serves their path, or else to an axum router. A *front end* implements one
+//! client protocol, such as gRPC, JSON or the v2 API.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -65,8 +66,8 @@ pub trait GrpcFrontEnd: Clone + Send + Sync + 'static {
         B: HttpBody<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>;
 
-    /// Serves a call to one of etcdd's extension services. The default reports the service as
-    /// unknown.
+    /// Serves a call to one of etcdd's extension services, which etcd does not have. [`OwnMethod`]
+    /// lists their methods. The default reports the service as unknown.
     fn serve_extension(
         &self,
         method: OwnMethod,
@@ -113,7 +114,7 @@ pub trait FrontEnd: Send + Sync {
 
 #[derive(Clone)]
 struct PortRoutes<C> {
-    calls: C,
+    grpc: C,
     access: HttpAccessPolicy,
     front_ends: Vec<Arc<dyn FrontEnd>>,
     /// Serves all requests that no front end claims.
@@ -123,9 +124,9 @@ struct PortRoutes<C> {
 impl<C: GrpcFrontEnd> Port<C> {
     /// Creates a port with only a gRPC front end.
     #[must_use]
-    pub fn new(calls: C, access: HttpAccessPolicy) -> Self {
+    pub fn new(grpc: C, access: HttpAccessPolicy) -> Self {
         let router = Router::new().fallback(unknown_path);
-        let routes = Arc::new(PortRoutes { calls, access, front_ends: Vec::new(), router });
+        let routes = Arc::new(PortRoutes { grpc, access, front_ends: Vec::new(), router });
         Self { routes, served: ServedRequests::All, connection: Arc::default() }
     }
 
@@ -207,14 +208,14 @@ impl<C: GrpcFrontEnd> Port<C> {
             && is_grpc_call
             && let Some(method) = Method::of(request.uri().path())
         {
-            return self.routes.calls.serve(method, &self.connection, request);
+            return self.routes.grpc.serve(method, &self.connection, request);
         }
         let (routes, connection) = (Arc::clone(&self.routes), Arc::clone(&self.connection));
         let request = request.map(Body::new);
         if let Some(method) =
             OwnMethod::of(request.uri().path()).filter(|_| is_served && is_grpc_call)
         {
-            return routes.calls.serve_extension(method, &connection, request);
+            return routes.grpc.serve_extension(method, &connection, request);
         }
         Box::pin(async move {
             let response = if !is_served {
@@ -302,7 +303,10 @@ mod tests {
         let endpoints = Router::new().route("/page", get(async || "text"));
         let mut port = Port::new(NoGrpc, access).with_front_end(Teapot).with_router(endpoints);
         let request = Request::get(path).header(header.0, header.1).body(Body::empty());
-        let Ok(response) = port.call(request.unwrap()).now_or_never().expect("nothing waits");
+        let Ok(response) = port
+            .call(request.unwrap())
+            .now_or_never()
+            .expect("the response should be ready immediately");
         response
     }
 
@@ -319,7 +323,8 @@ mod tests {
     #[test]
     fn a_port_without_a_grpc_front_end_rejects_grpc_calls() {
         let response = send_request(Method::KvPut.path(), ("content-type", "application/grpc"));
-        let status = Status::from_header_map(response.headers()).expect("it has a status");
+        let status = Status::from_header_map(response.headers())
+            .expect("the response should have a gRPC status");
         assert_eq!(status.message(), "unknown service etcdserverpb.KV");
     }
 }

@@ -23,7 +23,8 @@ pub fn reencode_status(headers: &mut HeaderMap) {
     let encoded = headers.get(Status::GRPC_MESSAGE).map_or(&[][..], HeaderValue::as_bytes);
     let message: Vec<u8> = percent_decode(encoded).collect();
     let value = HeaderValue::try_from(percent_encode(&message, ESCAPED).to_string());
-    headers.insert(Status::GRPC_MESSAGE, value.expect("only printable ASCII is left"));
+    headers
+        .insert(Status::GRPC_MESSAGE, value.expect("a percent-encoded message is printable ASCII"));
 }
 
 #[cfg(test)]

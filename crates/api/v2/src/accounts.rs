@@ -47,11 +47,12 @@ pub(crate) async fn serve_enable(call: &V2Call) -> Result<Response, HttpError> {
     if existing.as_ref().is_some_and(|existing| existing.record) == should_enable {
         return Err(conflict(if should_enable { "already enabled" } else { "already disabled" }));
     }
-    let no_root = || conflict("No root user available, please create one");
-    // The record is created with the first user, so there is no root user without it.
-    let existing = existing.ok_or_else(no_root)?;
+    let no_root_error = || conflict("No root user available, please create one");
+    // The `enabled` record is created together with the first user. If it is missing, there is no
+    // root user either.
+    let existing = existing.ok_or_else(no_root_error)?;
     if should_enable {
-        records.get::<User>(User::path(ROOT)).await?.ok_or_else(no_root)?;
+        records.get::<User>(User::path(ROOT)).await?.ok_or_else(no_root_error)?;
         if find_role(&records, GUEST).await?.is_none() {
             records.create(&Role::path(GUEST), &full_access_role(GUEST)).await?;
         }
@@ -65,7 +66,8 @@ pub(crate) async fn serve_enable(call: &V2Call) -> Result<Response, HttpError> {
 pub(crate) async fn users(call: &V2Call) -> Result<Response, HttpError> {
     let records = AuthRecords::open_as_root(call).await?;
     let mut users = Vec::new();
-    for user in records.all::<User>(USERS).await? {
+    for user in records.get_all::<User>(USERS).await? {
+        // `completed` adds the root role to the root user, who always has it.
         let (User { user, roles: names, .. }, mut roles) = (user.completed(), Vec::new());
         for name in names.unwrap_or_default() {
             roles.extend(find_role(&records, &name).await?);
@@ -107,7 +109,7 @@ pub(crate) async fn user(call: &V2Call, name: &str) -> Result<Response, HttpErro
 
 /// Lists all roles.
 pub(crate) async fn roles(call: &V2Call) -> Result<Response, HttpError> {
-    let mut roles = AuthRecords::open_as_root(call).await?.all::<Role>(ROLES).await?;
+    let mut roles = AuthRecords::open_as_root(call).await?.get_all::<Role>(ROLES).await?;
     roles.push(full_access_role(ROOT));
     roles.sort_by(|one, other| one.role.cmp(&other.role));
     Ok(json_response(StatusCode::OK, json_line(&RoleListView { roles })))
@@ -133,6 +135,8 @@ pub(crate) async fn role(call: &V2Call, name: &str) -> Result<Response, HttpErro
     Ok(json_response(StatusCode::OK, json_line(&role)))
 }
 
+/// Creates the user `name`, or updates it if it exists. Returns the HTTP status and the stored
+/// user.
 async fn put_user(
     records: &AuthRecords,
     name: &str,
@@ -176,8 +180,8 @@ async fn update_user(
     requested: User,
 ) -> Result<User, HttpError> {
     let User { user: name, password, grant, revoke, .. } = requested;
-    let before = existing.record.clone().completed();
-    let roles = add_names(&before.roles, &grant).map_err(|AlreadyGranted(role)| {
+    let current = existing.record.clone().completed();
+    let roles = add_names(&current.roles, &grant).map_err(|AlreadyGranted(role)| {
         conflict(&format!("Granting duplicate role {role} for user {name}"))
     })?;
     let mut roles = BTreeSet::from_iter(roles);
@@ -187,12 +191,12 @@ async fn update_user(
         }
     }
     let password = if password.is_empty() {
-        before.password.clone()
+        current.password.clone()
     } else {
         records.session.hash(&password).await?
     };
     let user = User { user: name, password, roles: Some(Vec::from_iter(roles)), ..User::default() };
-    if user == before {
+    if user == current {
         let message = "User not updated. Use grant/revoke/password to update the user.";
         return Err(auth_error(StatusCode::BAD_REQUEST, message));
     }
@@ -200,6 +204,8 @@ async fn update_user(
     Ok(user)
 }
 
+/// Creates the role `name`, or updates it if `requested` grants or revokes permissions. Returns the
+/// HTTP status and the stored role.
 async fn put_role(
     records: &AuthRecords,
     name: &str,
@@ -211,13 +217,13 @@ async fn put_role(
     let has_patterns = |permissions: &Permissions| {
         !is_empty(&permissions.kv.read) || !is_empty(&permissions.kv.write)
     };
-    let is_change = requested.grant.iter().chain(&requested.revoke).any(has_patterns);
-    if is_change && has_patterns(&requested.permissions) {
+    let is_update = requested.grant.iter().chain(&requested.revoke).any(has_patterns);
+    if is_update && has_patterns(&requested.permissions) {
         return Err(HttpError::bad_request("Role JSON contains both permissions and grant/revoke"));
     }
     check_mutable(name)?;
     let path = Role::path(name);
-    if !is_change {
+    if !is_update {
         if !records.create(&path, &requested).await? {
             return Err(conflict(&format!("Role {name} already exists.")));
         }
@@ -300,6 +306,7 @@ fn full_access_role(name: &str) -> Role {
     Role { role: name.to_owned(), permissions, ..Role::default() }
 }
 
+/// Rejects changes to the built-in root role.
 fn check_mutable(role: &str) -> Result<(), HttpError> {
     if role == ROOT {
         return Err(auth_error(StatusCode::FORBIDDEN, "Cannot modify role root: is root role."));
@@ -312,8 +319,8 @@ fn is_empty(names: &Names) -> bool {
 }
 
 fn parse_body<T: DeserializeOwned>(call: &V2Call) -> Result<T, HttpError> {
-    let parse_body = call.body().map_err(|error| HttpError::bad_request(error.to_string()))?;
-    serde_json::from_slice(parse_body)
+    let body = call.body().map_err(|error| HttpError::bad_request(error.to_string()))?;
+    serde_json::from_slice(body)
         .map_err(|_| HttpError::bad_request("Invalid JSON in request body."))
 }
 

@@ -19,14 +19,14 @@ pub(crate) enum BodyError {
     #[error("unexpected EOF")]
     Truncated,
     #[error("{}", .0.message())]
-    NoMemory(services::Status),
+    MemoryBudgetExhausted(services::Status),
 }
 
-/// A request, and the store that serves it.
+/// An HTTP request whose body has been read, and the v2 store that serves it.
 pub(crate) struct V2Call {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) caller: Caller,
-    basic: Option<Basic>,
+    basic_credentials: Option<Basic>,
     pub(crate) verb: Verb,
     pub(crate) query: String,
     /// The content type in lower case and without parameters; empty if there is none.
@@ -36,8 +36,8 @@ pub(crate) struct V2Call {
 }
 
 impl V2Call {
-    /// Reads a request with a body of at most `bytes_max` bytes. Also returns the body's
-    /// reservation in the memory budget.
+    /// Reads a request with a body of at most `bytes_max` bytes. Also returns a grant, which
+    /// reserves the body's size in the member's memory budget until it is dropped.
     pub(crate) async fn read<'a>(
         store: &Arc<dyn Store>,
         connection: &'a Arc<Connection>,
@@ -45,7 +45,7 @@ impl V2Call {
         bytes_max: usize,
     ) -> (Self, Option<RequestGrant<'a>>) {
         let (mut head, body) = request.into_parts();
-        let basic = take_basic(&mut head.headers);
+        let basic_credentials = take_basic_credentials(&mut head.headers);
         let content_type = head.headers.get(header::CONTENT_TYPE);
         let content_type = content_type.map_or(&[][..], |value| value.as_bytes());
         let content_type = String::from_utf8_lossy(content_type).to_lowercase();
@@ -56,7 +56,7 @@ impl V2Call {
         let call = Self {
             store: Arc::clone(store),
             caller: Caller::new(connection, &head.headers),
-            basic,
+            basic_credentials,
             query: head.uri.query().unwrap_or_default().to_owned(),
             verb: head.method,
             media_type: content_type.split(';').next().unwrap_or_default().trim().to_owned(),
@@ -72,13 +72,13 @@ impl V2Call {
 
     /// Opens a session on the store with the request's credentials.
     pub(crate) async fn log_in(&self) -> Result<Box<dyn Session>, Failure> {
-        self.store.log_in(&self.caller, self.basic.as_ref()).await
+        self.store.log_in(&self.caller, self.basic_credentials.as_ref()).await
     }
 }
 
 /// Removes Basic credentials from the headers, and returns them. Any other `Authorization` value
 /// stays, and is treated as a token.
-fn take_basic(headers: &mut HeaderMap) -> Option<Basic> {
+fn take_basic_credentials(headers: &mut HeaderMap) -> Option<Basic> {
     let value = headers.get(header::AUTHORIZATION)?.as_bytes();
     let basic = parse_basic(value);
     if basic.is_some() || value.is_empty() {
@@ -95,8 +95,8 @@ pub(crate) fn parse_basic(value: &[u8]) -> Option<Basic> {
     Some(Basic { name, password: decoded[colon + 1..].to_vec() })
 }
 
-/// Reads a body, and reserves memory for it. A body that arrives in several chunks also counts
-/// against the connection's budget while it is incomplete.
+/// Reads a body, and reserves its size in the member's memory budget. A body that arrives in
+/// several chunks also counts against the connection's budget while it is incomplete.
 async fn read_body(
     body: Body,
     bytes_max: usize,
@@ -104,7 +104,7 @@ async fn read_body(
 ) -> Result<(Vec<u8>, Option<RequestGrant<'_>>), BodyError> {
     let budget = &connection.budget;
     let content_length = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
-    let expected = content_length.unwrap_or(bytes_max).min(bytes_max);
+    let expected_bytes = content_length.unwrap_or(bytes_max).min(bytes_max);
     // Drain an oversized body up to this size, because a client that is still sending would miss
     // the error response.
     let drain_max = bytes_max.saturating_mul(2);
@@ -118,9 +118,10 @@ async fn read_body(
         if length <= bytes_max {
             buffer.extend_from_slice(&chunk);
         }
-        if reservation.is_none() && length < expected {
-            let reserved = RequestGrant::for_unfinished(budget, Purpose::Gateway, expected).await;
-            reservation = Some(reserved.map_err(BodyError::NoMemory)?);
+        if reservation.is_none() && length < expected_bytes {
+            let reserved =
+                RequestGrant::for_unfinished(budget, Purpose::Gateway, expected_bytes).await;
+            reservation = Some(reserved.map_err(BodyError::MemoryBudgetExhausted)?);
         }
     }
     if length > bytes_max {
@@ -130,7 +131,7 @@ async fn read_body(
         return Ok((buffer, grant));
     }
     let grant = RequestGrant::for_whole(budget, Purpose::Gateway, length).await;
-    Ok((buffer, grant.map_err(BodyError::NoMemory)?))
+    Ok((buffer, grant.map_err(BodyError::MemoryBudgetExhausted)?))
 }
 
 #[cfg(test)]
@@ -143,7 +144,9 @@ mod tests {
 
     #[test]
     fn only_basic_credentials_are_parsed() {
-        let parsed = |text: &str| parse_basic(text.as_bytes()).map(|one| (one.name, one.password));
+        let parsed = |text: &str| {
+            parse_basic(text.as_bytes()).map(|credentials| (credentials.name, credentials.password))
+        };
         assert_eq!(parsed("bASIC YTpiOmM="), Some(("a".to_owned(), b"b:c".to_vec())));
         for other in ["Bearer YTpiOmM=", "Basic YQ==", "Basic !", "token.7"] {
             assert_eq!(parsed(other), None, "{other}");

@@ -9,7 +9,7 @@ use services::v2::{Event, Listing, Node};
 use crate::response::{format_time, json_line};
 
 /// The approximate length of a node's JSON, excluding its key and value.
-const NODE_BYTES: usize = 64;
+const NODE_OVERHEAD_BYTES: usize = 64;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -44,8 +44,8 @@ struct NodeView<'a> {
 
 /// Returns the current Unix time in nanoseconds.
 pub(crate) fn now_ns() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since_epoch.as_nanos()).unwrap_or(i64::MAX)
 }
 
 /// Encodes an event as a line of JSON.
@@ -71,8 +71,9 @@ pub(crate) fn listing_line(listing: &Listing) -> String {
 
 /// Estimates the length of the output of [`listing_line`].
 pub(crate) fn listing_bytes(Listing { node, children, .. }: &Listing) -> usize {
-    let own = NODE_BYTES + node.key().len() + node.value.as_ref().map_or(0, |value| value.len());
-    own + children.iter().map(listing_bytes).sum::<usize>()
+    let node_bytes =
+        NODE_OVERHEAD_BYTES + node.key().len() + node.value.as_ref().map_or(0, |value| value.len());
+    node_bytes + children.iter().map(listing_bytes).sum::<usize>()
 }
 
 fn node_view<'a>(node: &'a Node, children: &'a [Listing], now_ns: i64) -> NodeView<'a> {
@@ -104,7 +105,7 @@ mod tests {
     use crate::response::to_json;
 
     #[test]
-    fn nodes_have_the_fields_of_etcd() {
+    fn node_json_matches_etcd() {
         let mut node = Node::file(&Path::key(b"a"), "".into(), 4);
         node.expiry_ns = 2_500_000_000;
         let expected = concat!(

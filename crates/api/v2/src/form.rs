@@ -51,9 +51,9 @@ impl FormFields {
             if pair.contains(&b';') {
                 return Err(FormError::Semicolon);
             }
-            let spaced: Vec<u8> =
+            let plus_decoded: Vec<u8> =
                 pair.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect();
-            let mut name_and_value = spaced.splitn(2, |byte| *byte == b'=');
+            let mut name_and_value = plus_decoded.splitn(2, |byte| *byte == b'=');
             let name = percent_unescape(name_and_value.next().unwrap_or_default())?;
             let value = percent_unescape(name_and_value.next().unwrap_or_default())?;
             if let Some(name) = KNOWN_FIELDS.into_iter().find(|known| known.as_bytes() == name) {

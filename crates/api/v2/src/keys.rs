@@ -59,7 +59,9 @@ pub(crate) struct KeyRequest {
     write: Option<Request>,
     /// `None` unless the request is a watch.
     wait_index: Option<u64>,
+    /// Whether a watch keeps sending events after the first one (`stream=true`).
     is_stream: bool,
+    /// Whether the response to a write omits the nodes (`noValueOnSuccess=true`).
     omits_nodes: bool,
 }
 
@@ -81,12 +83,12 @@ pub(crate) async fn serve(call: &V2Call, key: &[u8]) -> Response {
 async fn try_serve(call: &V2Call, key: &[u8]) -> Result<Response, KeyErrorBody> {
     let form =
         parse_form(call).map_err(|cause| KeyErrorBody::new(INVALID_FORM, cause.to_string()))?;
-    let fields = KeyRequest::parse(&form, &call.verb, key)?;
+    let params = KeyRequest::parse(&form, &call.verb, key)?;
     let session = call.log_in().await?;
-    let (status, body, index) = match (&fields.write, fields.wait_index) {
-        (Some(request), _) => write(call, &*session, request, &fields).await?,
-        (None, Some(wait_index)) => watch(call, &*session, &fields, wait_index).await?,
-        (None, None) => read(call, &*session, &fields.query).await?,
+    let (status, body, index) = match (&params.write, params.wait_index) {
+        (Some(request), _) => write(call, &*session, request, &params).await?,
+        (None, Some(wait_index)) => watch(call, &*session, &params, wait_index).await?,
+        (None, None) => read(call, &*session, &params.query).await?,
     };
     let (mut response, position) = (json_response(status, body), call.store.position());
     for (name, number) in
@@ -104,17 +106,18 @@ async fn write(
     call: &V2Call,
     session: &dyn Session,
     request: &Request,
-    fields: &KeyRequest,
+    params: &KeyRequest,
 ) -> Result<KeyResponse, Failure> {
-    let event = session.apply(request, fields.query.suffix).await?;
+    let event = session.apply(request, params.query.suffix).await?;
     let is_new = matches!(event.action(), Action::Create | Action::Set) && event.previous.is_none();
     let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
-    let is_short = fields.omits_nodes && request.method() != Method::Delete;
-    let text = if is_short { action_line(&event) } else { event_line(&event) };
+    let is_action_only = params.omits_nodes && request.method() != Method::Delete;
+    let text = if is_action_only { action_line(&event) } else { event_line(&event) };
     Ok((status, budgeted_body(&call.caller.connection, text).into(), event.node.modified))
 }
 
 async fn read(call: &V2Call, session: &dyn Session, query: &Query) -> Result<KeyResponse, Failure> {
+    // A listing can be large, so wait until the connection may start a long read.
     let _permit = call.caller.connection.budget.for_a_long_answer().await;
     let (listing, index) = session.get(query).await?;
     let bytes = listing_bytes(&listing);
@@ -127,13 +130,13 @@ async fn read(call: &V2Call, session: &dyn Session, query: &Query) -> Result<Key
 async fn watch(
     call: &V2Call,
     session: &dyn Session,
-    fields: &KeyRequest,
+    params: &KeyRequest,
     wait_index: u64,
 ) -> Result<KeyResponse, Failure> {
-    let (events, index) = session.watch(&fields.query, wait_index).await?;
+    let (events, index) = session.watch(&params.query, wait_index).await?;
     let connection = Arc::clone(&call.caller.connection);
     let lines =
-        events.take(if fields.is_stream { usize::MAX } else { 1 }).filter_map(move |event| {
+        events.take(if params.is_stream { usize::MAX } else { 1 }).filter_map(move |event| {
             let event = event.inspect_err(|error| debug!("error" = %error, "ended a v2 watch"));
             ready(
                 event.ok().map(|event| {
@@ -168,9 +171,9 @@ impl KeyRequest {
         let is_recursive = is_set("recursive")?;
         // Only validate `sorted`, because listings are always sorted.
         is_set("sorted")?;
-        let (waits, is_directory) = (is_set("wait")?, is_set("dir")?);
+        let (is_watch, is_directory) = (is_set("wait")?, is_set("dir")?);
         let (is_linearizable, is_stream) = (is_set("quorum")?, is_set("stream")?);
-        if waits && *verb != Verb::GET {
+        if is_watch && *verb != Verb::GET {
             let cause = "\"wait\" can only be used with GET requests";
             return Err(KeyErrorBody::new(INVALID_FIELD, cause));
         }
@@ -193,7 +196,7 @@ impl KeyRequest {
         query.suffix = if key.ends_with(b"/") { Suffix::Slash } else { Suffix::Name };
         query.scope = if is_recursive { Scope::Tree } else { Scope::Node };
         query.is_linearizable = is_linearizable;
-        let write = method_of(verb).map(|method| {
+        let write = write_method(verb).map(|method| {
             let mut request = Request::new(method, &query.path);
             (request.value, request.prev_value) = (form.value("value"), form.value("prevValue"));
             (request.prev_index, request.prev_exist) = (prev_index, prev_exist);
@@ -202,12 +205,12 @@ impl KeyRequest {
             request
         });
         // As in etcd, `quorum=true` overrides `wait=true`.
-        let wait_index = (waits && !is_linearizable).then_some(wait_index);
+        let wait_index = (is_watch && !is_linearizable).then_some(wait_index);
         Ok(Self { query, write, wait_index, is_stream, omits_nodes })
     }
 }
 
-fn method_of(verb: &Verb) -> Option<Method> {
+fn write_method(verb: &Verb) -> Option<Method> {
     match *verb {
         Verb::PUT => Some(Method::Put),
         Verb::POST => Some(Method::Post),
@@ -224,16 +227,17 @@ fn expiry_ns(ttl_s: u64) -> i64 {
 fn parse_number(form: &FormFields, name: &str, code: i32) -> Result<u64, KeyErrorBody> {
     let Some(value) = form.get(name) else { return Ok(0) };
     go::parse_uint(&String::from_utf8_lossy(value), NumberBase::Ten)
-        .map_err(|_| invalid(code, name))
+        .map_err(|_| invalid_field_error(code, name))
 }
 
 fn parse_flag(form: &FormFields, name: &str) -> Result<Option<bool>, KeyErrorBody> {
     let parsed = form.get(name).map(|value| go::parse_bool(&String::from_utf8_lossy(value)));
-    parsed.transpose().map_err(|_| invalid(INVALID_FIELD, name))
+    parsed.transpose().map_err(|_| invalid_field_error(INVALID_FIELD, name))
 }
 
-/// Builds the error for an invalid field. etcd quotes every field name except these two.
-fn invalid(code: i32, name: &str) -> KeyErrorBody {
+/// Builds the error for an invalid field. etcd quotes every field name except `prevExist` and
+/// `refresh`.
+fn invalid_field_error(code: i32, name: &str) -> KeyErrorBody {
     let quote = if ["prevExist", "refresh"].contains(&name) { "" } else { "\"" };
     KeyErrorBody::new(code, format!("invalid value for {quote}{name}{quote}"))
 }
@@ -266,24 +270,24 @@ impl AsRef<[u8]> for BudgetedText {
 
 /// Returns etcd's HTTP status and message for an error code.
 fn status_and_message(code: i32) -> (StatusCode, &'static str) {
-    let invalid = StatusCode::BAD_REQUEST;
+    let bad_request = StatusCode::BAD_REQUEST;
     match code {
         100 => (StatusCode::NOT_FOUND, "Key not found"),
         101 => (StatusCode::PRECONDITION_FAILED, "Compare failed"),
         102 => (StatusCode::FORBIDDEN, "Not a file"),
-        104 => (invalid, "Not a directory"),
+        104 => (bad_request, "Not a directory"),
         105 => (StatusCode::PRECONDITION_FAILED, "Key already exists"),
-        107 => (invalid, "Root is read only"),
+        107 => (bad_request, "Root is read only"),
         108 => (StatusCode::FORBIDDEN, "Directory not empty"),
         UNAUTHORIZED => (StatusCode::UNAUTHORIZED, "The request requires user authentication"),
-        PREV_VALUE_REQUIRED => (invalid, "PrevValue is Required in POST form"),
-        TTL_NOT_A_NUMBER => (invalid, "The given TTL in POST form is not a number"),
-        INDEX_NOT_A_NUMBER => (invalid, "The given index in POST form is not a number"),
-        INVALID_FIELD => (invalid, "Invalid field"),
-        INVALID_FORM => (invalid, "Invalid POST form"),
-        REFRESH_WITH_VALUE => (invalid, "Value provided on refresh"),
-        REFRESH_WITHOUT_TTL => (invalid, "A TTL must be provided on refresh"),
-        401 => (invalid, "The event in requested index is outdated and cleared"),
+        PREV_VALUE_REQUIRED => (bad_request, "PrevValue is Required in POST form"),
+        TTL_NOT_A_NUMBER => (bad_request, "The given TTL in POST form is not a number"),
+        INDEX_NOT_A_NUMBER => (bad_request, "The given index in POST form is not a number"),
+        INVALID_FIELD => (bad_request, "Invalid field"),
+        INVALID_FORM => (bad_request, "Invalid POST form"),
+        REFRESH_WITH_VALUE => (bad_request, "Value provided on refresh"),
+        REFRESH_WITHOUT_TTL => (bad_request, "A TTL must be provided on refresh"),
+        401 => (bad_request, "The event in requested index is outdated and cleared"),
         _ => (StatusCode::INTERNAL_SERVER_ERROR, "Raft Internal Error"),
     }
 }
@@ -296,7 +300,7 @@ mod tests {
     use crate::response::HttpError;
 
     #[test]
-    fn an_actionable_error_gets_a_status_whose_body_clients_display() {
+    fn errors_that_need_operator_action_use_403_instead_of_500() {
         for (text, status) in
             [("etcdd: run `etcdctl migrate finish`", 403), ("etcdserver: not capable", 500)]
         {

@@ -11,9 +11,9 @@
 //!
 //! 1. This crate parses the path and the form. The `api` crate authorizes the request against the
 //!    users of both the v2 and the v3 API.
-//! 2. A write is replicated like a v3 put, and `v2store` applies it. A watch is a cursor into the
-//!    replicated event history.
-//! 3. On the leader, `host` proposes the removal of expired keys.
+//! 2. A write is replicated like a v3 put, and the `v2store` crate applies it. A watch is a cursor
+//!    into the replicated event history.
+//! 3. On the leader, the `host` crate proposes the removal of expired keys.
 //!
 //! # Invariants
 //!

@@ -65,7 +65,7 @@ pub(crate) async fn serve(
     let not_found =
         |id: &str| HttpError::new(StatusCode::NOT_FOUND, format!("No such member: {id}"));
     let id = go::parse_uint(name, NumberBase::Sixteen).map_err(|_| not_found(name))?;
-    let changed = if call.verb == Verb::PUT {
+    let result = if call.verb == Verb::PUT {
         let request = MemberUpdateRequest { id, peer_urls: peer_urls(call)? };
         cluster.member_update(&caller, request).await.map(drop)
     } else if session.statistics().await?.removed.contains(&id) {
@@ -76,7 +76,7 @@ pub(crate) async fn serve(
     } else {
         cluster.member_remove(&caller, MemberRemoveRequest { id }).await.map(drop)
     };
-    match changed {
+    match result {
         Ok(()) => Ok(StatusCode::NO_CONTENT.into_response()),
         Err(status) if Reason::of(status.message()) == Reason::MemberNotFound => {
             Err(not_found(&format!("{id:x}")))
@@ -102,8 +102,9 @@ async fn serve_get(session: &dyn Session, name: &str) -> Result<Response, HttpEr
         "leader" => {
             let leader =
                 statistics.members.iter().find(|member| Some(member.id) == statistics.leader);
-            let electing = || HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "During election");
-            json_line(&member_json(leader.ok_or_else(electing)?))
+            let no_leader_error =
+                || HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "During election");
+            json_line(&member_json(leader.ok_or_else(no_leader_error)?))
         }
         _ => return Err(HttpError::new(StatusCode::NOT_FOUND, "Not found")),
     };

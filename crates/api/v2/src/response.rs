@@ -43,9 +43,10 @@ impl From<Failure> for HttpError {
     }
 }
 
-/// Returns the HTTP status for an error from the member. Clients report status 500 as "no leader"
-/// and discard the body. So an error whose message tells the operator what to do, such as the one
-/// from a mixed cluster, gets 403 instead.
+/// Returns the HTTP status for an error from the member. This is normally 500, but v2 clients
+/// report that status as "no leader" and discard the body. So an error whose message tells the
+/// operator what to do gets 403 instead. An example is the error from a cluster that still allows
+/// etcd members.
 pub(crate) fn member_error_status(failure: &Failure) -> StatusCode {
     match failure {
         Failure::Member(status)

@@ -1,4 +1,5 @@
-//! The v2 front end: routes each request under `/v2/` by its path and method.
+//! The HTTP front end for etcd's v2 API. It routes each request under `/v2/` by its path and
+//! method.
 
 use std::sync::Arc;
 
@@ -16,7 +17,8 @@ use crate::{accounts, keys, members, stats};
 
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 
-/// The length of one percent-encoded byte in a form.
+/// The length of one percent-encoded byte in a form. A body may be this many times larger than the
+/// message size limit.
 const ESCAPE_BYTES: usize = 3;
 
 /// The front end for etcd's v2 API, which serves the paths under `/v2/`.
@@ -66,12 +68,15 @@ impl FrontEnd for V2 {
         }
         let (call, _grant) =
             V2Call::read(&self.store, connection, request, self.body_bytes_max).await;
+        // Apply backpressure: wait while the connection has too many unsent responses.
         connection.budget.to_send(PayloadKind::Answer).await;
         let mut response =
             self.dispatch(route, &call).await.unwrap_or_else(HttpError::into_http_response);
         if route.has_cluster_id_header(response.status()) {
             let id = HeaderValue::from_str(&format!("{:x}", self.store.position().cluster_id));
-            response.headers_mut().insert(CLUSTER_ID, id.expect("digits are valid in a header"));
+            response
+                .headers_mut()
+                .insert(CLUSTER_ID, id.expect("hex digits are valid in a header"));
         }
         if call.verb == Verb::HEAD {
             *response.body_mut() = Body::empty();
@@ -118,10 +123,10 @@ impl<'a> V2Route<'a> {
             if rest.is_empty() { Some(rest) } else { rest.strip_prefix('/') }
         };
         if let Some(name) = strip_parent("/v2/auth/users") {
-            return Some(Self::account(name, Self::Users, Self::User));
+            return Some(Self::parse_account(name, Self::Users, Self::User));
         }
         if let Some(name) = strip_parent("/v2/auth/roles") {
-            return Some(Self::account(name, Self::Roles, Self::Role));
+            return Some(Self::parse_account(name, Self::Roles, Self::Role));
         }
         match path {
             "/v2/auth/enable" => Some(Self::Enable),
@@ -133,14 +138,18 @@ impl<'a> V2Route<'a> {
         }
     }
 
-    /// Returns `all` if `name` is empty, and otherwise the route for that user or role. Rejects
-    /// names that could traverse to another record.
-    fn account(name: &'a str, all: Self, one: impl FnOnce(&'a str) -> Self) -> Self {
+    /// Returns `list_route` if `name` is empty, and otherwise the route for that user or role.
+    /// Rejects names that could traverse to another record.
+    fn parse_account(
+        name: &'a str,
+        list_route: Self,
+        item_route: impl FnOnce(&'a str) -> Self,
+    ) -> Self {
         match name.trim_end_matches('/') {
-            "" => all,
+            "" => list_route,
             "." | ".." => Self::Invalid,
             name if name.contains('/') => Self::Invalid,
-            name => one(name),
+            name => item_route(name),
         }
     }
 
@@ -176,7 +185,7 @@ mod tests {
     use super::V2Route;
 
     #[test]
-    fn paths_have_routes() {
+    fn paths_are_parsed_into_routes() {
         for (path, route) in [
             ("/v2/keys", Some(V2Route::Keys(b""))),
             ("/v2/keys/a/", Some(V2Route::Keys(b"/a/"))),

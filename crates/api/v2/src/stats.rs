@@ -9,7 +9,7 @@ use crate::call::V2Call;
 use crate::response::{HttpError, format_time, json_response, to_json};
 
 /// Each kind of write, and the prefix of its counter names.
-const WRITES: [(Action, &str); 6] = [
+const WRITE_COUNTERS: [(Action, &str); 6] = [
     (Action::Set, "sets"),
     (Action::Delete, "delete"),
     (Action::Update, "update"),
@@ -59,7 +59,7 @@ pub(crate) async fn store_stats(call: &V2Call) -> Result<Response, HttpError> {
         "expireCount": stats.writes.succeeded(Action::Expire),
         "watchers": stats.watchers,
     });
-    for (action, name) in WRITES {
+    for (action, name) in WRITE_COUNTERS {
         counters[format!("{name}Success")] = stats.writes.succeeded(action).into();
         counters[format!("{name}Fail")] = stats.writes.failed(action).into();
     }

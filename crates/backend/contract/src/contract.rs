@@ -1,5 +1,5 @@
 //! The storage engine interface: [`Backend`] for writes, [`View`] for consistent reads, and
-//! [`Records`] for bulk loads.
+//! [`Records`] for bulk loads. The error type is [`Fault`], a disk or data failure.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -62,8 +62,8 @@ pub trait Backend: Send + Sync {
     fn replace(&self, records: &mut dyn Records) -> Result<(), Fault>;
 
     /// Returns the format name of this engine's [images](ImageReader), or `None` if it does not
-    /// support images. An engine that returns a name implements [`write_image`](Self::write_image)
-    /// and [`View::read_image`].
+    /// support them. An *image* is a copy of a view in the engine's own on-disk format. An engine
+    /// that returns a name implements [`write_image`](Self::write_image) and [`View::read_image`].
     fn image_format(&self) -> Option<&'static str> {
         None
     }
@@ -75,7 +75,10 @@ pub trait Backend: Send + Sync {
     ///
     /// Returns a fault on a disk error, or if the engine does not support images.
     fn write_image(&self, _tables: &'static [Table]) -> Result<Box<dyn ImageWriter>, Fault> {
-        Err(Fault::Io { doing: "storing an image".into(), error: "the engine has none".into() })
+        Err(Fault::Io {
+            doing: "storing an image".into(),
+            error: "the engine does not support images".into(),
+        })
     }
 
     /// Reclaims the disk space of deleted and overwritten records. Blocks until that is done, which
@@ -107,8 +110,8 @@ pub trait Backend: Send + Sync {
     /// The default does nothing, so closing waits for the defragmentation to finish.
     fn close_soon(&self) {}
 
-    /// Sets the member's scheduler for background work, which throttles flushes and merges to
-    /// protect request latency. A member calls this once, at startup.
+    /// Sets the pacer, which is the member's scheduler for background work. It throttles flushes
+    /// and merges to protect request latency. A member calls this once, at startup.
     ///
     /// The default does nothing, which suits engines that have no background work or cannot pause
     /// it.

@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use crate::{Batch, Bounds, Direction, Fault, KEY_BYTES_MAX, Operation, Records, Table};
 
-/// Converts a table and a key into a flat key.
+/// The mapping from a table and a key to a flat key.
 #[derive(Clone, Copy, Debug)]
 pub struct Flat {
     prefix: &'static [u8],

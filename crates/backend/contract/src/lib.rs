@@ -16,10 +16,10 @@
 //! - Batches become durable in write order. A reopened engine contains a prefix of them, which
 //!   includes everything that the last successful `sync` covered.
 //! - A view never changes.
-//! - Corruption is detected by checksums and reported as a [`Fault`]. Corrupt data is never
-//!   returned.
+//! - Corruption is detected by checksums and reported as a [`Fault`], the error type for disk and
+//!   data failures. Corrupt data is never returned.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
 //! The meaning of keys and values, and which implementations exist.
 //!

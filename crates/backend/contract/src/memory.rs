@@ -1,7 +1,8 @@
 //! An in-memory storage engine, on a simulated disk that tracks which batches are durable.
 //!
-//! Tests use it to control what a crash loses. It also backs members that run without files, for
-//! benchmarks or embedding. All data is lost when the process exits.
+//! Tests use it to control what a crash loses, and to inject faults (disk errors). It also backs
+//! members that run without files, for benchmarks or embedding. All data is lost when the process
+//! exits.
 
 #[cfg(test)]
 mod tests;
@@ -24,7 +25,8 @@ use crate::{
 use tree::CowTree;
 
 /// The maximum number of unsynced batches that a disk tracks. Beyond that, the oldest one becomes
-/// durable. States share unchanged data, so the limit only matters in long runs without a sync.
+/// durable. The disk keeps a snapshot per batch, but snapshots share unchanged data, so the limit
+/// only matters in long runs without a sync.
 const UNSYNCED_MAX: usize = 1024;
 
 /// A simulated disk that is used by at most one [`MemBackend`] at a time. Clones refer to the same
@@ -32,18 +34,19 @@ const UNSYNCED_MAX: usize = 1024;
 ///
 /// # Invariants
 ///
-/// - `states` is never empty. The first state is durable, and each unsynced batch adds another. A
-///   new view reads the last one.
+/// - The disk stores a list of snapshots of all tables, which is never empty. The first snapshot is
+///   durable, and each unsynced batch adds another. A new view reads the last one.
 #[derive(Clone, Debug, Default)]
 pub struct MemDisk(Arc<AssertUnwindSafe<Mutex<MemDiskState>>>);
 
 #[derive(Debug)]
 struct MemDiskState {
-    states: VecDeque<MemView>,
-    /// Incremented on every open and crash. An engine from an older generation gets faults.
+    snapshots: VecDeque<MemView>,
+    /// Incremented on every open and crash. Writes and syncs fail on an engine that was opened in
+    /// an older generation.
     generation: u64,
     in_use: bool,
-    full: bool,
+    is_full: bool,
     /// The fault that every write and sync returns, if [`MemDisk::fail`] was called.
     injected_fault: Option<Fault>,
 }
@@ -57,10 +60,10 @@ struct MemView {
 impl Default for MemDiskState {
     fn default() -> Self {
         Self {
-            states: VecDeque::from([MemView::default()]),
+            snapshots: VecDeque::from([MemView::default()]),
             generation: 0,
             in_use: false,
-            full: false,
+            is_full: false,
             injected_fault: None,
         }
     }
@@ -76,14 +79,14 @@ impl MemDisk {
     /// Returns the number of batches that a crash could lose right now.
     #[must_use]
     pub fn unsynced(&self) -> usize {
-        self.lock().states.len() - 1
+        self.lock().snapshots.len() - 1
     }
 
     /// Simulates a crash that keeps the first `survivors` unsynced batches and loses the rest. The
     /// engine that was open returns faults from then on.
     pub fn crash(&self, survivors: usize) {
         let mut disk = self.lock();
-        disk.states.truncate(survivors.saturating_add(1));
+        disk.snapshots.truncate(survivors.saturating_add(1));
         disk.sync_all();
         disk.generation += 1;
         disk.in_use = false;
@@ -97,16 +100,16 @@ impl MemDisk {
 
     /// Simulates a full disk until [`Self::make_room`] is called, even across crashes.
     pub fn fill(&self) {
-        self.lock().full = true;
+        self.lock().is_full = true;
     }
 
     /// Undoes [`Self::fill`].
     pub fn make_room(&self) {
-        self.lock().full = false;
+        self.lock().is_full = false;
     }
 
     fn lock(&self) -> MutexGuard<'_, MemDiskState> {
-        // Poisoning is not a concern: states are replaced atomically, so a panic cannot leave a
+        // Poisoning is not a concern: snapshots are replaced atomically, so a panic cannot leave a
         // partial update.
         self.0.lock()
     }
@@ -114,14 +117,14 @@ impl MemDisk {
 
 impl MemDiskState {
     fn newest(&self) -> &MemView {
-        self.states.back().expect("a disk always has a state")
+        self.snapshots.back().expect("a disk always has a snapshot")
     }
 
     /// Makes all written batches durable.
     fn sync_all(&mut self) {
-        let durable = self.states.len() - 1;
-        self.states.drain(..durable);
-        assert_eq!(self.states.len(), 1, "only the newest state is left");
+        let superseded = self.snapshots.len() - 1;
+        self.snapshots.drain(..superseded);
+        assert_eq!(self.snapshots.len(), 1, "only the newest snapshot must remain after a sync");
     }
 
     fn check_usable(&self, generation: u64) -> Result<(), Fault> {
@@ -139,7 +142,7 @@ impl MemDiskState {
 
     fn check_free_space(&self) -> Result<(), Fault> {
         let doing = || "writing to a disk in memory".to_string();
-        if self.full { Err(Fault::Full { doing: doing() }) } else { Ok(()) }
+        if self.is_full { Err(Fault::Full { doing: doing() }) } else { Ok(()) }
     }
 }
 
@@ -189,9 +192,9 @@ impl Backend for MemBackend {
         if batch.is_empty() {
             return Ok(());
         }
-        let mut next = disk.newest().clone();
+        let mut next_snapshot = disk.newest().clone();
         for (table, operation) in batch.into_operations() {
-            let tree = next.tables.entry(table.id).or_default();
+            let tree = next_snapshot.tables.entry(table.id).or_default();
             match operation {
                 Operation::Delete { key } => tree.remove(&key),
                 Operation::DeleteRange { start, end } => tree.remove_range(&start, end.as_deref()),
@@ -201,10 +204,10 @@ impl Backend for MemBackend {
                 }
             }
         }
-        disk.states.push_back(next);
+        disk.snapshots.push_back(next_snapshot);
         // Nothing becomes durable on a full disk, so the limit does not apply there.
-        if disk.states.len() > UNSYNCED_MAX + 1 && !disk.full {
-            disk.states.pop_front();
+        if disk.snapshots.len() > UNSYNCED_MAX + 1 && !disk.is_full {
+            disk.snapshots.pop_front();
         }
         Ok(())
     }
@@ -218,14 +221,14 @@ impl Backend for MemBackend {
     }
 
     fn replace(&self, records: &mut dyn Records) -> Result<(), Fault> {
-        let mut next = MemView::default();
+        let mut next_snapshot = MemView::default();
         while let Some((table, key, value)) = records.next()? {
-            next.tables.entry(table.id).or_default().insert(key, value);
+            next_snapshot.tables.entry(table.id).or_default().insert(key, value);
         }
         let mut disk = self.disk.lock();
         disk.check_usable(self.generation)?;
         disk.check_free_space()?;
-        disk.states.push_back(next);
+        disk.snapshots.push_back(next_snapshot);
         disk.sync_all();
         Ok(())
     }
@@ -233,7 +236,7 @@ impl Backend for MemBackend {
     fn stats(&self) -> Stats {
         let disk = self.disk.lock();
         let bytes = disk.newest().tables.values().map(CowTree::bytes).sum();
-        let cramped = disk.full && disk.states.len() > 1;
+        let cramped = disk.is_full && disk.snapshots.len() > 1;
         Stats { disk_bytes: bytes, live_bytes: bytes, memory_bytes: bytes, cramped }
     }
 }
@@ -264,14 +267,14 @@ impl View for MemView {
                 match visit(key, value) {
                     Step::Next => true,
                     Step::Seek(target) => {
-                        let beyond = match direction {
+                        let is_beyond = match direction {
                             Direction::Ascending => target.as_slice() > key,
                             Direction::Descending => target.as_slice() < key,
                         };
-                        if beyond {
+                        if is_beyond {
                             seek_target = Some(target);
                         }
-                        !beyond
+                        !is_beyond
                     }
                     Step::Stop => false,
                 }

@@ -109,8 +109,8 @@ macro_rules! suite {
     };
 }
 
-/// Generates the space reclamation tests, for engines that implement [`Backend::defragment`] and
-/// [`Backend::merge_soon`].
+/// Generates the tests that check that an engine returns unused disk space to the file system. Use
+/// it for engines that implement [`Backend::defragment`] and [`Backend::merge_soon`].
 #[macro_export]
 macro_rules! returns_space {
     ($subject:expr) => {
@@ -121,6 +121,7 @@ macro_rules! returns_space {
     };
 }
 
+// The two tables that the tests write to.
 const LEFT: Table = Table { id: 201, name: "left" };
 const RIGHT: Table = Table { id: 202, name: "right" };
 const ALL: Bounds<'static> = (Bound::Unbounded, Bound::Unbounded);
@@ -128,11 +129,11 @@ const ALL: Bounds<'static> = (Bound::Unbounded, Bound::Unbounded);
 type KeyValuePair = (Vec<u8>, Vec<u8>);
 
 fn open(subject: &dyn Subject) -> Box<dyn Backend> {
-    subject.open().expect("the engine opens")
+    subject.open().expect("the engine should open")
 }
 
 fn get(view: &dyn View, table: Table, key: &[u8]) -> Option<Bytes> {
-    view.get(table, key).expect("written records are readable")
+    view.get(table, key).expect("the read should succeed")
 }
 
 fn scan_records(
@@ -146,7 +147,7 @@ fn scan_records(
         found.push((key.to_vec(), value.to_vec()));
         Step::Next
     })
-    .expect("written records are readable");
+    .expect("the read should succeed");
     found
 }
 
@@ -156,7 +157,9 @@ fn all_records(engine: &dyn Backend, table: Table) -> Vec<KeyValuePair> {
 
 /// Reads a value as a big-endian `u32`. A missing record counts as zero.
 fn read_u32(view: &dyn View, table: Table, key: &[u8]) -> u32 {
-    let decode = |bytes: Bytes| u32::from_be_bytes((*bytes).try_into().expect("it has four bytes"));
+    let decode = |bytes: Bytes| {
+        u32::from_be_bytes((*bytes).try_into().expect("the value should be four bytes long"))
+    };
     get(view, table, key).map_or(0, decode)
 }
 

@@ -1,5 +1,9 @@
-//! Opens, writes and syncs the `fjall` database in one content directory. `home::Engine` builds the
-//! `Backend` on top of it, and switches to a new directory to replace or defragment the data.
+//! Opens, writes and syncs one `fjall` database.
+//!
+//! The database lives in a *content directory*, a numbered subdirectory of the engine's directory.
+//! `home::Engine`, which several engines share, implements `Backend` on top of this store. To
+//! replace or defragment the data, it fills a new content directory and switches to it. Errors are
+//! reported as a `Fault`, which is a disk or data failure.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -59,10 +63,11 @@ impl Options {
 ///   any other moment could therefore see half a batch.
 pub struct FjallContentStore {
     /// The snapshot for new views.
-    published: Mutex<Snapshot>,
+    published_snapshot: Mutex<Snapshot>,
     keyspace: Keyspace,
     database: Database,
     pub(crate) db_path: PathBuf,
+    /// Counts the written and the synced batches, so that `open` detects lost batches.
     batch_counter: BatchCounter,
     /// Declared last, so that it is dropped after all files are closed.
     dir: ContentDir,
@@ -86,8 +91,8 @@ impl home::ContentStore for FjallContentStore {
         synced.map_err(|error| fault::from_fjall("syncing", &db_path, &error))?;
         sync_recursively(&db_path)?;
         let batch_counter = BatchCounter::create(&dir)?;
-        let published = Mutex::new(database.snapshot());
-        Ok(Self { published, keyspace, database, db_path, batch_counter, dir })
+        let published_snapshot = Mutex::new(database.snapshot());
+        Ok(Self { published_snapshot, keyspace, database, db_path, batch_counter, dir })
     }
 
     fn open(dir: ContentDir, options: &Options) -> Result<Self, Fault> {
@@ -101,13 +106,14 @@ impl home::ContentStore for FjallContentStore {
         // `fjall` deletes the files of an older manifest.
         sync_recursively(&db_path)?;
         let (database, keyspace) = open(&db_path, options)?;
+        // `fjall` can panic on corrupt files. `catch_damage` converts such a panic into a fault.
         let count = catch_damage(&db_path, || {
             let count = keyspace.get(BatchCounter::COUNT_KEY);
             count.map_err(|error| fault::from_fjall("reading", &db_path, &error))
         })?;
         batch_counter.check(&db_path, count.as_deref())?;
-        let published = Mutex::new(database.snapshot());
-        Ok(Self { published, keyspace, database, db_path, batch_counter, dir })
+        let published_snapshot = Mutex::new(database.snapshot());
+        Ok(Self { published_snapshot, keyspace, database, db_path, batch_counter, dir })
     }
 
     fn dir(&self) -> &ContentDir {
@@ -131,7 +137,7 @@ impl home::ContentStore for FjallContentStore {
         }
         writes.commit().map_err(|error| fault::from_fjall("writing", &self.db_path, &error))?;
         self.batch_counter.record_write();
-        let previous = mem::replace(&mut *self.published.lock(), self.database.snapshot());
+        let previous = mem::replace(&mut *self.published_snapshot.lock(), self.database.snapshot());
         // Drop the old snapshot outside the lock, because releasing the last reference to it is
         // slow.
         drop(previous);
@@ -161,7 +167,7 @@ impl home::ContentStore for FjallContentStore {
 
 impl FjallContentStore {
     fn snapshot(&self) -> Snapshot {
-        self.published.lock().clone()
+        self.published_snapshot.lock().clone()
     }
 
     pub(crate) fn keyspace(&self) -> &Keyspace {
@@ -169,10 +175,10 @@ impl FjallContentStore {
     }
 
     fn keys_in(&self, within: &Within) -> Result<Vec<Vec<u8>>, Fault> {
-        let failed = |error| fault::from_fjall("reading", &self.db_path, &error);
+        let to_fault = |error| fault::from_fjall("reading", &self.db_path, &error);
         catch_damage(&self.db_path, || {
             let found = self.snapshot().range::<&[u8], _>(&self.keyspace, within.range());
-            found.map(|record| record.key().map(|key| key.to_vec()).map_err(failed)).collect()
+            found.map(|record| record.key().map(|key| key.to_vec()).map_err(to_fault)).collect()
         })
     }
 
@@ -182,8 +188,8 @@ impl FjallContentStore {
             || self.keyspace.l0_table_count() >= LEVEL_0_FILES_MAX
         {
             // This call returns an error if one of `fjall`'s threads has failed.
-            let alive = self.database.persist(PersistMode::Buffer);
-            alive.map_err(|error| fault::from_fjall("writing", &self.db_path, &error))?;
+            let health_check = self.database.persist(PersistMode::Buffer);
+            health_check.map_err(|error| fault::from_fjall("writing", &self.db_path, &error))?;
             thread::sleep(POLL_INTERVAL);
         }
         Ok(())
@@ -200,8 +206,9 @@ fn open(db_path: &Path, options: &Options) -> Result<(Database, Keyspace), Fault
             .manual_journal_persist(true)
             .open();
         let database = database.map_err(|error| fault::from_fjall("opening", db_path, &error))?;
-        let memtable = KeyspaceCreateOptions::default().max_memtable_size(options.memtable_bytes);
-        let keyspace = database.keyspace(KEYSPACE, || memtable);
+        let keyspace_options =
+            KeyspaceCreateOptions::default().max_memtable_size(options.memtable_bytes);
+        let keyspace = database.keyspace(KEYSPACE, || keyspace_options);
         let keyspace = keyspace.map_err(|error| fault::from_fjall("opening", db_path, &error))?;
         Ok((database, keyspace))
     })
@@ -213,28 +220,31 @@ fn bulk_load(
     keyspace: &Keyspace,
     records: &mut dyn Records,
 ) -> Result<(), backend::Fault> {
-    let failed = |error| fault::from_fjall("writing", db_path, &error);
-    let mut ingestion = keyspace.start_ingestion().map_err(failed)?;
+    let to_fault = |error| fault::from_fjall("writing", db_path, &error);
+    let mut ingestion = keyspace.start_ingestion().map_err(to_fault)?;
     // Ingestion requires sorted keys, and the counter's key sorts before all records.
-    ingestion.write(BatchCounter::COUNT_KEY, BatchCounter::FIRST.to_be_bytes()).map_err(failed)?;
+    ingestion
+        .write(BatchCounter::COUNT_KEY, BatchCounter::FIRST.to_be_bytes())
+        .map_err(to_fault)?;
     let mut records = BatchCounter::RECORD_KEYS.ascending(records);
     while let Some((key, value)) = records.next()? {
-        ingestion.write(key, &*value).map_err(failed)?;
+        ingestion.write(key, &*value).map_err(to_fault)?;
     }
-    Ok(ingestion.finish().map_err(failed)?)
+    Ok(ingestion.finish().map_err(to_fault)?)
 }
 
 /// Verifies the checksum of a tree's manifest, the list of its SST files.
-fn verify_manifest(tree: &Path) -> Result<(), Fault> {
+fn verify_manifest(tree_dir: &Path) -> Result<(), Fault> {
     let read = |path: &Path| fs::read(path).map_err(|error| Fault::reading(path, &error));
-    let current = tree.join("current");
-    let pointer = read(&current)?;
+    // The `current_path` file holds the number of the current manifest, followed by its checksum.
+    let current_path = tree_dir.join("current");
+    let pointer = read(&current_path)?;
     let fields = pointer.split_first_chunk::<8>();
     let fields = fields.and_then(|(number, rest)| Some((number, rest.first_chunk::<16>()?)));
     let Some((number, checksum)) = fields else {
-        return Err(Fault::corrupt(&current, "it is too short"));
+        return Err(Fault::corrupt(&current_path, "it is too short"));
     };
-    let manifest = tree.join(format!("v{}", u64::from_le_bytes(*number)));
+    let manifest = tree_dir.join(format!("v{}", u64::from_le_bytes(*number)));
     if xxh3_128(&read(&manifest)?) != u128::from_le_bytes(*checksum) {
         return Err(Fault::corrupt(&manifest, "its checksum is wrong"));
     }

@@ -1,4 +1,4 @@
-//! Converts `fjall` errors into storage faults.
+//! Converts `fjall` errors into [`Fault`], the error type for disk and data failures.
 
 use std::path::Path;
 
@@ -13,8 +13,8 @@ pub(crate) fn from_fjall(operation: &str, directory: &Path, error: &Error) -> Fa
             Fault::io(operation, directory, error)
         }
         Error::InvalidVersion(version) => {
-            let what = version.map_or("missing".into(), |version| format!("{version:?}"));
-            Fault::corrupt(directory, format!("its version is unknown: {what}"))
+            let version_text = version.map_or("missing".into(), |version| format!("{version:?}"));
+            Fault::corrupt(directory, format!("its version is unknown: {version_text}"))
         }
         Error::Locked => Fault::Locked { directory: path() },
         Error::Poisoned => Fault::Io {

@@ -12,7 +12,7 @@
 //!
 //! | path | purpose |
 //! |---|---|
-//! | `engine` | marks the directory as this engine's, and names the current content directory |
+//! | `engine` | identifies the engine, and records which content directory is current |
 //! | `lock` | locked while the engine is open |
 //! | `content-N/fjall` | `fjall`'s files; [`replace`](backend::Backend::replace) increments `N` |
 //! | `content-N/synced` | the number of batches that the last sync covered |
@@ -22,9 +22,9 @@
 //!
 //! # What it is good for
 //!
-//! Frequent writes with fast syncs, because a sync only has to flush the WAL. `backend-lsm` uses
-//! the same file format without a WAL, and writes half as much, because the Raft log serves that
-//! purpose. This engine instead uses `fjall` as its authors intend, including its threads and
+//! Frequent writes with fast syncs, because a sync only has to flush the WAL. The default engine,
+//! `backend-lsm`, uses the same file format, but relies on the Raft log instead of a WAL, and so
+//! writes half as much. This engine uses `fjall` as its authors intend, including its threads and
 //! limits.
 //!
 //! # Invariants
@@ -36,7 +36,7 @@
 //!   because `fjall` silently drops everything after an unreadable WAL record.
 //! - Manifest checksums are verified before the tree is opened, because `fjall` does not verify
 //!   them.
-//! - `engine` always names a complete and durable content directory.
+//! - The `engine` file always points to a complete and durable content directory.
 //!
 //! # Known limits
 //!
@@ -55,7 +55,7 @@
 //!   content directory, so both copies take disk space for a while. Writes continue, but block once
 //!   more than 64 MB have been written during the copy.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
 //! The meaning of keys and values, and the Raft log.
 //!

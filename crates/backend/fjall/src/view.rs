@@ -1,4 +1,5 @@
-//! Read views of the `fjall` engine, backed by `fjall` snapshots.
+//! Read views of the `fjall` engine, backed by `fjall` snapshots. All tables share one keyspace;
+//! `BatchCounter::RECORD_KEYS` maps a table and a key to the prefixed key that is stored.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ impl FjallView {
         Self { snapshot, store }
     }
 
-    /// Runs a read, and converts its error or panic into a fault.
+    /// Runs a read, and converts its error or panic into a [`Fault`] (a disk or data failure).
     fn guarded_read<T>(&self, read: impl FnOnce() -> fjall::Result<T>) -> Result<T, Fault> {
         let db_path = &self.store.db_path;
         catch_damage(db_path, || {

@@ -6,7 +6,7 @@ use backend::flat::Flat;
 use backend::{Bounds, Direction, Table};
 
 /// The tree's key layout: the table ID, followed by the record's own key.
-pub(crate) const FLAT: Flat = Flat::behind(b"");
+pub(crate) const KEY_LAYOUT: Flat = Flat::behind(b"");
 
 /// The remaining key range of a scan, and its direction. The keys include the table ID.
 #[derive(Clone, Debug)]
@@ -23,7 +23,7 @@ pub(crate) struct ScanBounds {
 impl ScanBounds {
     /// Converts bounds in a table into bounds in the tree. Returns `None` if the range is empty.
     pub(crate) fn new(table: Table, bounds: Bounds<'_>, direction: Direction) -> Option<Self> {
-        let (low, high) = FLAT.within(table, bounds)?.into_bounds();
+        let (low, high) = KEY_LAYOUT.within(table, bounds)?.into_bounds();
         let (start, end) = match direction {
             Direction::Ascending => (low, high),
             Direction::Descending => (high, low),
@@ -33,7 +33,7 @@ impl ScanBounds {
 
     /// Moves the start of the scan to `key`, which must not come before the current start.
     pub(crate) fn advance_start(&mut self, key: Vec<u8>) {
-        assert!(!self.is_before_start(&key), "a seek must not go back");
+        assert!(!self.is_before_start(&key), "a seek must not move backwards");
         self.start = Bound::Included(key);
     }
 

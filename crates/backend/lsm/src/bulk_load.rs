@@ -1,4 +1,5 @@
-//! Bulk loads sorted records into the SST files of an empty tree, for `Backend::replace`.
+//! Bulk loads sorted records into the SST files of an empty LSM tree, for `Backend::replace`.
+//! Errors are reported as a [`Fault`], which is a disk or data failure.
 
 use std::sync::{Arc, mpsc};
 use std::{mem, panic, thread};
@@ -10,7 +11,8 @@ use parking_lot::Mutex;
 use crate::file::{SstFile, TreeDir};
 use crate::sst_writer::SstWriter;
 
-/// The number of writer threads. One fills a file while the others wait for the fsync of theirs.
+/// The number of writer threads. One thread fills a file while the others wait for their files'
+/// fsyncs.
 const WRITER_THREADS: usize = 4;
 /// Records are sent to the writers in chunks of this size, which makes the cost of waking a thread
 /// negligible.
@@ -18,30 +20,30 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// The capacity of the channel to the writers.
 const QUEUED_CHUNKS_MAX: usize = 16;
 
-/// Writes the files on the calling thread, and syncs them incrementally. For a running member,
-/// whose requests share the disk.
+/// Writes the files on the calling thread, and syncs them incrementally. Use this in a running
+/// member, whose requests share the disk.
 pub(crate) fn write_serially(
     dir: &Arc<TreeDir>,
     file_bytes: u64,
     mut records: impl Iterator<Item = Result<InternalValue, Fault>>,
 ) -> Result<Vec<SstFile>, Fault> {
-    let mut output = SstWriter::new(dir, file_bytes, &[]);
-    records.try_for_each(|record| output.push(record?))?;
-    output.finish()
+    let mut writer = SstWriter::new(dir, file_bytes, &[]);
+    records.try_for_each(|record| writer.push(record?))?;
+    writer.finish()
 }
 
-/// Writes the files as fast as the disk allows, while the calling thread reads the records. For use
-/// when no member is running. The files are returned in no particular order.
+/// Writes the files as fast as the disk allows, while the calling thread reads the records. Use
+/// this when no member is running. The files are returned in no particular order.
 pub(crate) fn write_in_parallel(
     dir: &Arc<TreeDir>,
     file_bytes: u64,
     records: impl Iterator<Item = Result<InternalValue, Fault>>,
 ) -> Result<Vec<SstFile>, Fault> {
     let (sender, chunks) = mpsc::sync_channel(QUEUED_CHUNKS_MAX);
-    let received = Mutex::new(Some(chunks.into_iter().flatten()));
+    let shared_records = Mutex::new(Some(chunks.into_iter().flatten()));
     let write = || {
-        let _close_guard = CloseOnDrop(&received);
-        run_writer(dir, file_bytes, &received)
+        let _close_guard = CloseOnDrop(&shared_records);
+        run_writer(dir, file_bytes, &shared_records)
     };
     thread::scope(|scope| {
         let spawn = |_| thread::Builder::new().name("lsm-fill".into()).spawn_scoped(scope, write);
@@ -50,11 +52,11 @@ pub(crate) fn write_in_parallel(
             doing: "starting the thread lsm-fill".into(),
             error: error.to_string(),
         })?;
-        let (sent, mut files) = (send_records(records, sender), Vec::new());
+        let (send_result, mut files) = (send_records(records, sender), Vec::new());
         for writer in writers {
             files.extend(writer.join().unwrap_or_else(|cause| panic::resume_unwind(cause))?);
         }
-        sent.map(|()| files)
+        send_result.map(|()| files)
     })
 }
 
@@ -98,15 +100,15 @@ fn run_writer(
 ) -> Result<Vec<SstFile>, Fault> {
     let mut files = Vec::new();
     loop {
-        let mut output = SstWriter::new(dir, u64::MAX, &[]);
-        output.defers_sync = true;
+        let mut writer = SstWriter::new(dir, u64::MAX, &[]);
+        writer.defers_sync = true;
         for record in records.lock().iter_mut().flatten() {
-            output.push(record)?;
-            if output.current_file_bytes() >= file_bytes {
+            writer.push(record)?;
+            if writer.current_file_bytes() >= file_bytes {
                 break;
             }
         }
-        let written = output.finish()?;
+        let written = writer.finish()?;
         if written.is_empty() {
             return Ok(files);
         }
@@ -127,7 +129,8 @@ mod tests {
 
     const FILE_BYTES: u64 = 64 << 10;
 
-    /// Returns an endless stream of sorted records, 1,000 for each of the first tables.
+    /// Returns an endless stream of sorted records: 1,000 in each of the tables 0 to 8, and the
+    /// rest in table 9.
     fn records() -> impl Iterator<Item = Result<InternalValue, Fault>> {
         (0..u64::MAX).map(|number| {
             let key = [&[(number / 1_000).min(9) as u8][..], &number.to_be_bytes()].concat();

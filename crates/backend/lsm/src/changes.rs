@@ -1,4 +1,5 @@
-//! Converts a batch into single-key puts and deletes, because memtables have no range tombstones.
+//! Converts a write batch into single-key puts and deletes, because memtables have no range
+//! tombstones.
 
 use std::ops::{Bound, RangeBounds};
 

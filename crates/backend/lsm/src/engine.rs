@@ -3,7 +3,11 @@
 //! The engine owns the current tree and two worker threads. The *flusher* writes memtables to
 //! sorted files, and the *compactor* merges those files. If either falls behind, the engine first
 //! delays writes and then stalls them. The flusher's lag is the *backlog* of unflushed data. The
-//! compactor's lag is the number of sorted runs (see `runs.rs`).
+//! compactor's lag is the number of *runs*; a run is a sorted sequence of files that do not
+//! overlap.
+//!
+//! [`Home`] is the engine's locked directory. It has a numbered subdirectory for each tree, and a
+//! marker file that points to the current one. A [`Fault`] is a disk or data failure.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -35,20 +39,20 @@ const BACKLOG_SLOWDOWN: u64 = 2;
 /// The backlog, in full memtables, at which writes stall until the flusher catches up. This bounds
 /// memory use, although the flush in progress may hold as much again.
 const BACKLOG_STALL: u64 = 4;
-/// Up to this many runs, flushes and merges can run at background priority. It is 1.5 times the
-/// number that triggers a merge.
+/// The number of runs up to which flushes and merges keep background priority. It is 1.5 times the
+/// number of runs that triggers a merge.
 const BACKGROUND_RUNS_MAX: u64 = 12;
 /// The number of runs at which writes are delayed, because a read may have to search a file in each
 /// run.
 const RUNS_SLOWDOWN: u64 = 20;
 /// The number of runs at which writes stall until the compactor catches up. The manifest can hold
-/// 255.
+/// 255 runs.
 const RUNS_STALL: u64 = 64;
-/// The write delay per byte, for each memtable or run by which the workers exceed their slowdown
-/// thresholds. One such step limits writes to 100 MB/s, which a single member rarely reaches. Ten
-/// steps limit them to 10 MB/s.
+/// The write delay per byte, for each step of lag. A step is one memtable or one run at or above
+/// its slowdown threshold. One step limits writes to 100 MB/s, which a single member rarely
+/// reaches. Ten steps limit them to 10 MB/s.
 const DELAY_PER_BYTE: Duration = Duration::from_nanos(10);
-/// Shorter delays accumulate until they are worth a sleep.
+/// The minimum delay that is worth a sleep. Shorter delays accumulate until they reach it.
 const DELAY_MIN: Duration = Duration::from_millis(1);
 /// The maximum delay for one batch, so that writes slow down but do not stop.
 const DELAY_MAX: Duration = Duration::from_millis(20);
@@ -98,7 +102,7 @@ pub struct LsmBackend {
 struct LsmShared {
     options: Options,
     cache: Arc<Cache>,
-    /// The engine's directory. This mutex also serializes writes and tree replacements.
+    /// The engine's locked directory. This mutex also serializes writes and tree replacements.
     home: Mutex<Home>,
     /// The current tree.
     tree: Mutex<Arc<LsmTree>>,
@@ -123,18 +127,19 @@ struct WorkerState {
     /// Whether a `defragment` call is waiting for merges.
     is_defragmenting: bool,
     /// The accumulated write delay that the writer has not slept yet.
-    delay: Duration,
+    pending_delay: Duration,
     /// The first fatal fault. Once set, all writes fail.
     fault: Option<Fault>,
 }
 
-/// The steps that are still pending after a `merge_soon` call.
+/// The steps that are still pending after a `merge_soon` call, which asks the engine to reclaim the
+/// space of deleted records.
 #[derive(Clone, Copy, Debug, Default)]
 struct ReclaimRequest {
     /// Whether to flush the memtable even if it is not full, because it may contain tombstones.
-    flush: bool,
+    needs_flush: bool,
     /// Whether to merge with a lower garbage threshold than usual. Set after the flush.
-    merge: bool,
+    needs_merge: bool,
 }
 
 impl LsmBackend {
@@ -175,7 +180,7 @@ impl LsmBackend {
                 out_of_space: [false; 2],
                 reclaim: ReclaimRequest::default(),
                 is_defragmenting: false,
-                delay: Duration::ZERO,
+                pending_delay: Duration::ZERO,
                 fault: None,
             }),
             work_ready: Condvar::new(),
@@ -183,20 +188,21 @@ impl LsmBackend {
             merge_context,
             defragment_lock: Mutex::default(),
         });
-        // Flush any data recovered from the redo file, which older releases ignore. If the member
-        // then rejects its Raft log as stale, an older release must see the same data.
+        // Flush any data that was recovered from the redo file, where `sync_incrementally` stores
+        // changes. Older releases ignore that file. If the member then rejects its Raft log as
+        // stale, an older release that is started instead must see the same data.
         if shared.tree().active_bytes() > 0 {
             match shared.flush() {
                 Ok(()) | Err(Fault::Full { .. }) => {}
                 Err(fault) => return Err(fault),
             }
         }
-        let mut this = Self { shared, threads: Vec::new() };
-        // If a thread fails to start, dropping `this` stops the other one.
+        let mut engine = Self { shared, threads: Vec::new() };
+        // If a thread fails to start, dropping `engine` stops the other one.
         for place in [FLUSHER, COMPACTOR] {
-            this.spawn(place)?;
+            engine.spawn(place)?;
         }
-        Ok(this)
+        Ok(engine)
     }
 
     fn spawn(&mut self, worker: usize) -> Result<(), Fault> {
@@ -224,7 +230,7 @@ impl LsmBackend {
 }
 
 impl Drop for LsmBackend {
-    /// Closes the engine without a sync. The raft log contains the unsynced batches.
+    /// Closes the engine without a sync. The Raft log contains the unsynced batches.
     fn drop(&mut self) {
         self.shared.merge_context.stop.stop();
         // Taking the lock prevents a lost wakeup: afterwards, each worker is either already waiting
@@ -232,7 +238,7 @@ impl Drop for LsmBackend {
         drop(self.shared.workers.lock());
         self.shared.work_ready.notify_all();
         for thread in self.threads.drain(..) {
-            thread.join().expect("the thread catches its own panics");
+            thread.join().expect("worker threads catch their own panics");
         }
     }
 }
@@ -247,7 +253,7 @@ impl Backend for LsmBackend {
         if batch.is_empty() {
             return Ok(());
         }
-        let _writer = self.shared.home.lock();
+        let _write_guard = self.shared.home.lock();
         let (tree, bytes) = (self.shared.tree(), batch.bytes() as u64);
         tree.write(batch).map_err(|fault| self.shared.fail(fault))?;
         self.shared.apply_backpressure(&tree, bytes)
@@ -274,12 +280,12 @@ impl Backend for LsmBackend {
         let mut home = self.shared.home.lock();
         let (tree_number, directory) = home.create_candidate()?;
         let dir = TreeDir::new(directory, self.shared.cache.clone());
-        let next = LsmTree::create(dir, self.shared.merge_context.clone())?;
+        let new_tree = LsmTree::create(dir, self.shared.merge_context.clone())?;
         // Mark the new tree as obsolete for now, so that its directory is removed if this function
         // fails.
-        next.mark_obsolete();
-        next.bulk_load(records)?;
-        self.shared.switch_to(&mut home, tree_number, Arc::new(next))
+        new_tree.mark_obsolete();
+        new_tree.bulk_load(records)?;
+        self.shared.switch_to(&mut home, tree_number, Arc::new(new_tree))
     }
 
     fn image_format(&self) -> Option<&'static str> {
@@ -301,7 +307,7 @@ impl Backend for LsmBackend {
 
     fn merge_soon(&self) {
         let mut workers = self.shared.workers.lock();
-        workers.reclaim.flush = true;
+        workers.reclaim.needs_flush = true;
         workers.has_work[FLUSHER] = true;
         drop(workers);
         self.shared.work_ready.notify_all();
@@ -329,7 +335,8 @@ impl Backend for LsmBackend {
     }
 }
 
-/// An incoming image, staged in the directory `tree-N`, where `N` is `tree_number`.
+/// An image (a copy of another member's engine files) that is being received. It is staged in the
+/// directory `tree-N`, where `N` is `tree_number`.
 struct StagedImage {
     image: IncomingImage,
     tree_number: u64,
@@ -353,18 +360,18 @@ impl ImageWriter for StagedImage {
 }
 
 impl LsmShared {
-    /// Makes `next`, which must be durable, the current tree.
+    /// Makes `new_tree`, which must be durable, the current tree.
     fn switch_to(
         &self,
         home: &mut Home,
         tree_number: u64,
-        next: Arc<LsmTree>,
+        new_tree: Arc<LsmTree>,
     ) -> Result<(), Fault> {
-        // Cancel the directory's removal before the marker file points to it. If the process
-        // crashes in between, the next open removes the directory.
-        next.keep();
+        // Cancel the removal of the new tree's directory before the marker file points to it. If
+        // the process crashes in between, the next open removes the directory.
+        new_tree.cancel_removal();
         home.advance_to(tree_number).map_err(|fault| self.fail(fault.into()))?;
-        let previous = std::mem::replace(&mut *self.tree.lock(), next);
+        let previous = std::mem::replace(&mut *self.tree.lock(), new_tree);
         previous.mark_obsolete();
         self.wake_compactor();
         Ok(())
@@ -414,13 +421,13 @@ impl LsmShared {
             workers.has_work[FLUSHER] = true;
             self.work_ready.notify_all();
         }
-        let (backlog, runs) = workers.blocking_lag((backlog, runs));
+        let (backlog, runs) = workers.effective_lag((backlog, runs));
         let excess = |value: u64, threshold: u64| (value + 1).saturating_sub(threshold);
         let steps = excess(backlog, BACKLOG_SLOWDOWN) + excess(runs, RUNS_SLOWDOWN);
         let bytes = u32::try_from(batch_bytes * steps).unwrap_or(u32::MAX);
-        workers.delay = DELAY_MAX.min(workers.delay + DELAY_PER_BYTE * bytes);
-        if workers.delay >= DELAY_MIN {
-            let delay = std::mem::take(&mut workers.delay);
+        workers.pending_delay = DELAY_MAX.min(workers.pending_delay + DELAY_PER_BYTE * bytes);
+        if workers.pending_delay >= DELAY_MIN {
+            let delay = std::mem::take(&mut workers.pending_delay);
             // The delay ends early if a worker finishes a job, because the lag may be gone.
             self.work_done.wait_for(&mut workers, delay);
         }
@@ -428,7 +435,7 @@ impl LsmShared {
             if let Some(fault) = &workers.fault {
                 return Err(fault.clone());
             }
-            let (backlog, runs) = workers.blocking_lag(self.backlog_and_runs(tree));
+            let (backlog, runs) = workers.effective_lag(self.backlog_and_runs(tree));
             if backlog < BACKLOG_STALL && runs < RUNS_STALL {
                 return Ok(());
             }
@@ -454,12 +461,12 @@ impl LsmShared {
         };
         match flushed {
             Err(fault @ Fault::Full { .. }) => {
-                self.record_space(FLUSHER, false);
+                self.record_disk_space(FLUSHER, false);
                 Err(fault)
             }
             Err(fault) => Err(self.fail(fault)),
             Ok(()) => {
-                self.record_space(FLUSHER, true);
+                self.record_disk_space(FLUSHER, true);
                 self.wake_compactor();
                 Ok(())
             }
@@ -467,7 +474,7 @@ impl LsmShared {
     }
 
     /// Records whether a worker had enough disk space for its last job.
-    fn record_space(&self, worker: usize, had_space: bool) {
+    fn record_disk_space(&self, worker: usize, had_space: bool) {
         // A stalled writer reads this state under the same lock, so it cannot miss the
         // notification.
         let mut workers = self.workers.lock();
@@ -492,7 +499,8 @@ impl LsmShared {
     /// Blocks until the worker has work. Returns `false` once the engine is closed or has failed.
     ///
     /// A worker that ran out of disk space wakes up after [`SPACE_RETRY_INTERVAL`]. While the
-    /// compactor waits, it also frees the files and memtables that views have released.
+    /// compactor waits, it also frees old tree states (files and memtables) that no view pins any
+    /// more.
     fn wait_for_work(&self, worker: usize) -> bool {
         let mut workers = self.workers.lock();
         let retry_at = workers.out_of_space[worker].then(|| Instant::now() + SPACE_RETRY_INTERVAL);
@@ -534,7 +542,7 @@ impl LsmShared {
         self.set_defragmenting(false);
         match merged {
             Ok(MergeOutcome::NotNeeded | MergeOutcome::Completed) => {
-                self.tree().free_and_wait();
+                self.tree().free_old_states_and_wait();
                 // The compactor frees the remaining old files once no view reads them.
                 self.wake_compactor();
                 Ok(())
@@ -555,20 +563,20 @@ impl LsmShared {
 
     fn update_throttle(&self, workers: &WorkerState) {
         let runs = self.tree().state().runs.len() as u64;
-        self.merge_context.throttle.set_priority(workers.priority(runs));
+        self.merge_context.throttle.set_min_priority(workers.priority(runs));
     }
 
     fn run_flusher(&self) {
         while self.wait_for_work(FLUSHER) {
-            let is_requested = std::mem::take(&mut self.workers.lock().reclaim.flush);
+            let is_reclaim_requested = std::mem::take(&mut self.workers.lock().reclaim.needs_flush);
             // Check again, because a `sync` may have flushed the memtable since the wakeup.
             let (backlog, _) = self.backlog_and_runs(&self.tree());
-            if is_requested || backlog > 0 || self.workers.lock().out_of_space[FLUSHER] {
+            if is_reclaim_requested || backlog > 0 || self.workers.lock().out_of_space[FLUSHER] {
                 // A fatal fault is recorded, and the next write returns it.
                 drop(self.flush());
             }
-            if is_requested {
-                self.workers.lock().reclaim.merge = true;
+            if is_reclaim_requested {
+                self.workers.lock().reclaim.needs_merge = true;
                 self.wake_compactor();
             }
         }
@@ -576,20 +584,21 @@ impl LsmShared {
 
     fn run_compactor(&self) {
         while self.wait_for_work(COMPACTOR) {
-            let is_requested = std::mem::take(&mut self.workers.lock().reclaim.merge);
-            let waste_limit =
-                if is_requested { GarbageLimit::Reduced } else { GarbageLimit::Normal };
+            let is_reclaim_requested = std::mem::take(&mut self.workers.lock().reclaim.needs_merge);
+            let garbage_limit =
+                if is_reclaim_requested { GarbageLimit::Reduced } else { GarbageLimit::Normal };
             loop {
-                match self.tree().merge(waste_limit) {
-                    Ok(MergeOutcome::Completed) => self.record_space(COMPACTOR, true),
+                match self.tree().merge(garbage_limit) {
+                    Ok(MergeOutcome::Completed) => self.record_disk_space(COMPACTOR, true),
                     Ok(MergeOutcome::NotNeeded) => {
-                        self.record_space(COMPACTOR, true);
+                        self.record_disk_space(COMPACTOR, true);
                         break;
                     }
                     Ok(MergeOutcome::OutOfSpace) => {
                         // Keep the `merge_soon` request pending for the next attempt.
-                        self.workers.lock().reclaim.merge |= waste_limit != GarbageLimit::Normal;
-                        self.record_space(COMPACTOR, false);
+                        self.workers.lock().reclaim.needs_merge |=
+                            garbage_limit != GarbageLimit::Normal;
+                        self.record_disk_space(COMPACTOR, false);
                         break;
                     }
                     // Closing the engine aborts a running merge with an error.
@@ -628,7 +637,7 @@ impl WorkerState {
 
     /// Returns the backlog and run count that count towards backpressure. A worker that is out of
     /// disk space makes no progress, so its lag counts as zero, and new writes stay in memory.
-    fn blocking_lag(&self, (backlog, runs): (u64, u64)) -> (u64, u64) {
+    fn effective_lag(&self, (backlog, runs): (u64, u64)) -> (u64, u64) {
         let backlog = if self.out_of_space[FLUSHER] { 0 } else { backlog };
         (backlog, if self.merges_lack_space() { 0 } else { runs })
     }

@@ -1,4 +1,5 @@
-//! Converts `lsm-tree` errors into storage faults, and identifies the corrupt file.
+//! Converts `lsm-tree` errors into [`Fault`], the error type for disk and data failures, and
+//! identifies the corrupt file.
 
 use std::fmt::Display;
 use std::fs;
@@ -19,8 +20,8 @@ pub(crate) fn io(operation: &str, path: &Path, error: &io::Error) -> Fault {
     home::Fault::io(operation, path, error).into()
 }
 
-pub(crate) fn corrupt(file: &Path, what: impl Display) -> Fault {
-    home::Fault::corrupt(file, what).into()
+pub(crate) fn corrupt(file: &Path, reason: impl Display) -> Fault {
+    home::Fault::corrupt(file, reason).into()
 }
 
 /// Describes an `lsm-tree` error, worded to follow "FILE is damaged:".
@@ -40,7 +41,7 @@ pub(crate) fn describe(error: &Error) -> String {
 }
 
 /// Converts an `lsm-tree` error into a fault. For corruption, it verifies the checksums of `files`
-/// to name the corrupt one. That may read all of them, which is acceptable because the member stops
+/// to find the corrupt one. That may read all of them, which is acceptable because the member stops
 /// afterwards.
 pub(crate) fn from_tree_error(
     operation: &str,

@@ -1,5 +1,6 @@
-//! The LSM tree's sorted (SST) files: allocates their IDs, opens them, and deletes them once
-//! neither the manifest nor a reader needs them. `lsm-tree` calls such a file a `Table`.
+//! Manages the LSM tree's sorted (SST) files: allocates their IDs, opens them, and deletes them
+//! once neither the manifest nor a reader needs them. `lsm-tree` calls such a file a `Table`.
+//! Errors are reported as a [`Fault`], which is a disk or data failure.
 
 use std::collections::HashSet;
 use std::fs;
@@ -33,9 +34,10 @@ pub(crate) struct TreeDir {
     descriptors: Arc<DescriptorTable>,
     next_file_id: AtomicU64,
     /// The disk usage of all finished SST files.
-    files_bytes: AtomicU64,
+    sst_bytes: AtomicU64,
+    /// The empty files that stand in for obsolete ones until they are unlinked.
     placeholders: Mutex<EmptyPlaceholders>,
-    /// Declared last, so that the directory is removed after all files are closed.
+    /// The directory itself. Declared last, so that it is removed after all files are closed.
     pub(crate) content_dir: ContentDir,
 }
 
@@ -60,13 +62,13 @@ impl TreeDir {
         let descriptors = Arc::new(DescriptorTable::new(OPEN_FILES_MAX));
         let placeholders =
             Mutex::new(EmptyPlaceholders::new(content_dir.path().join("empty-table")));
-        let (next_file_id, files_bytes) = Default::default();
+        let (next_file_id, sst_bytes) = Default::default();
         Arc::new(Self {
             tree_id,
             cache,
             descriptors,
             next_file_id,
-            files_bytes,
+            sst_bytes,
             placeholders,
             content_dir,
         })
@@ -77,9 +79,9 @@ impl TreeDir {
     pub(crate) fn disk_bytes(&self) -> u64 {
         // Ignore unreadable entries, which were deleted concurrently.
         let entries = fs::read_dir(self.content_dir.path()).into_iter().flatten().flatten();
-        let others = entries.flat_map(|entry| entry.metadata()).filter(fs::Metadata::is_file);
-        self.files_bytes.load(Ordering::Relaxed)
-            + others.map(|it| allocated_bytes(&it)).sum::<u64>()
+        let other_files = entries.flat_map(|entry| entry.metadata()).filter(fs::Metadata::is_file);
+        self.sst_bytes.load(Ordering::Relaxed)
+            + other_files.map(|metadata| allocated_bytes(&metadata)).sum::<u64>()
     }
 
     /// Returns the directory that holds the SST files.
@@ -106,16 +108,16 @@ impl TreeDir {
         listed: &[ManifestEntry],
     ) -> Result<Vec<SstFile>, Fault> {
         let open = |listed: &ManifestEntry| {
-            let name = self.new_file_with_id(listed.id);
-            name.is_in_manifest.store(true, Ordering::Release);
-            name.open(listed.checksum, listed.base_seqno)
+            let guard = self.new_file_with_id(listed.id);
+            guard.is_in_manifest.store(true, Ordering::Release);
+            guard.open(listed.checksum, listed.base_seqno)
         };
         let files = listed.iter().map(open).collect::<Result<_, _>>()?;
         let listed: HashSet<TableId> = listed.iter().map(|listed| listed.id).collect();
-        let unreadable = |error| Fault::from(home::Fault::reading(&self.sst_dir(), &error));
-        for entry in fs::read_dir(self.sst_dir()).map_err(unreadable)? {
-            let path = entry.map_err(unreadable)?.path();
-            let id = path.file_name().and_then(|name| name.to_str()?.parse::<TableId>().ok());
+        let to_fault = |error| Fault::from(home::Fault::reading(&self.sst_dir(), &error));
+        for entry in fs::read_dir(self.sst_dir()).map_err(to_fault)? {
+            let path = entry.map_err(to_fault)?.path();
+            let id = path.file_name().and_then(|guard| guard.to_str()?.parse::<TableId>().ok());
             let Some(id) = id else { continue };
             self.next_file_id.fetch_max(id.saturating_add(1), Ordering::Relaxed);
             if !listed.contains(&id) {
@@ -151,16 +153,17 @@ impl FileGuard {
         };
         match catch_panic(recover) {
             Ok(Ok(table)) if table.id() == self.id => {
-                let metadata =
-                    fs::metadata(&path).map_err(|it| home::Fault::reading(&path, &it))?;
+                let metadata = fs::metadata(&path)
+                    .map_err(|io_error| home::Fault::reading(&path, &io_error))?;
                 // Some file systems report the blocks of a new file only seconds later.
                 self.disk_bytes = allocated_bytes(&metadata).max(metadata.len());
-                self.dir.files_bytes.fetch_add(self.disk_bytes, Ordering::Relaxed);
+                self.dir.sst_bytes.fetch_add(self.disk_bytes, Ordering::Relaxed);
                 Ok(SstFile(Arc::new((table, self))))
             }
+            // The ID that is stored in the file does not match the file's name.
             Ok(Ok(table)) => Err(fault::corrupt(&path, format!("it is the file {}", table.id()))),
-            // `lsm-tree` seeks backwards to the trailer, which fails if the file is shorter than
-            // that.
+            // `lsm-tree` seeks backwards from the end to read the trailer. That fails with
+            // `InvalidInput` if the file is shorter than a trailer.
             Ok(Err(lsm_tree::Error::Io(error))) if error.kind() == ErrorKind::InvalidInput => {
                 Err(fault::corrupt(&path, "it is too short"))
             }
@@ -183,7 +186,7 @@ impl Drop for FileGuard {
             // If this fails, the file is deleted the next time the tree is opened.
             unlink_and_free(&path, || drop(fs::remove_file(&path)));
         }
-        self.dir.files_bytes.fetch_sub(self.disk_bytes, Ordering::Relaxed);
+        self.dir.sst_bytes.fetch_sub(self.disk_bytes, Ordering::Relaxed);
     }
 }
 
@@ -194,7 +197,7 @@ impl SstFile {
     }
 
     /// Marks the file as listed in the manifest, so that dropping it does not delete it.
-    pub(crate) fn keep(&self) {
+    pub(crate) fn mark_in_manifest(&self) {
         self.0.1.is_in_manifest.store(true, Ordering::Release);
     }
 
@@ -223,7 +226,7 @@ impl FileSummary for SstFile {
     }
 
     fn stats(&self) -> FileStats {
-        let (records, deletions) = (self.metadata.item_count, self.metadata.tombstone_count);
-        FileStats { bytes: self.metadata.file_size, records, tombstones: deletions }
+        let (records, tombstones) = (self.metadata.item_count, self.metadata.tombstone_count);
+        FileStats { bytes: self.metadata.file_size, records, tombstones }
     }
 }

@@ -1,4 +1,4 @@
-//! Exposes the redo file's codec to the `fuzz` crate.
+//! Exposes the codec of the redo file (the engine's small write-ahead log) to the `fuzz` crate.
 
 use bytes::Bytes;
 

@@ -1,4 +1,4 @@
-//! Streams a view as an *image*: a physical copy that another LSM engine can install without
+//! Streams a read view as an *image*: a physical copy that another LSM engine can install without
 //! rewriting each record. It consists of the view's SST files, byte for byte, followed by the
 //! changes that are only in memtables.
 //!
@@ -8,9 +8,10 @@
 //!   changes   2 · a record as in the redo file
 //! ```
 //!
-//! Each line is one kind of chunk, starting with its tag byte. Integers are little-endian. Files
-//! and changes are ordered from oldest to newest. A file's checksum was computed when the file was
-//! written, and both sender and receiver verify it.
+//! Each line is one kind of chunk, starting with its tag byte. `base` is the offset that is added
+//! to the file's sequence numbers, and `redo.rs` defines the record format. Integers are
+//! little-endian. Files and changes are ordered from oldest to newest. A file's checksum was
+//! computed when the file was written, and both sender and receiver verify it.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -40,20 +41,21 @@ const CHUNK_BYTES: usize = 256 << 10;
 pub(crate) struct OutgoingImage {
     bytes: u64,
     files: vec::IntoIter<SstFile>,
+    /// The file being sent, its unread remainder, and the checksum of the bytes read so far.
     current_file: Option<(SstFile, io::Take<fs::File>, Box<Xxh3Default>)>,
     /// The memtables that remain to be sent, newest first.
     memtables: Vec<Arc<Memtable>>,
-    /// The index of the next version to send from the oldest memtable.
+    /// The index of the next key version to send from the oldest memtable.
     next_version: usize,
-    /// The view sees only sequence numbers below this one. Its files contain no others, so only the
-    /// memtables need filtering.
+    /// The view sees only sequence numbers below this one. Its files contain no higher ones, so
+    /// only the memtables need filtering.
     seqno: SeqNo,
 }
 
 impl OutgoingImage {
     pub(crate) fn new(files: Vec<SstFile>, memtables: Vec<Arc<Memtable>>, seqno: SeqNo) -> Self {
-        let bytes =
-            FileStats::total(&files).bytes + memtables.iter().map(|it| it.size()).sum::<u64>();
+        let bytes = FileStats::total(&files).bytes
+            + memtables.iter().map(|memtable| memtable.size()).sum::<u64>();
         Self {
             bytes,
             files: files.into_iter(),

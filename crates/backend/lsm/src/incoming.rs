@@ -1,5 +1,7 @@
 //! Receives an [image](crate::image), a physical copy of another engine's files, and builds a new
-//! tree from it. Each chunk is validated, because it comes from outside.
+//! LSM tree from it. The SST files arrive first, followed by the changes that were only in the
+//! sender's memtables. Each chunk is validated, because it comes from outside this process. Errors
+//! are reported as a [`Fault`], which is a disk or data failure.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -19,21 +21,22 @@ use crate::sst_writer::start_writeback;
 use crate::tree::LsmTree;
 use crate::{fault, redo};
 
-/// The most sorted runs that an image may have: twice the number at which the sender's writes
-/// stall. The manifest can hold 255.
+/// The maximum number of sorted runs (sequences of files that do not overlap) in an image. It is
+/// twice the number at which the sender's writes stall. The manifest can hold 255 runs.
 const RUNS_MAX: usize = 128;
 
 /// Builds a tree from an image.
 pub(crate) struct IncomingImage {
     current_file: Option<IncomingFile>,
     files: Vec<SstFile>,
-    /// Created once all files have arrived.
-    ensure_tree: Option<Arc<LsmTree>>,
+    /// The new tree, which is built once all files have arrived.
+    tree: Option<Arc<LsmTree>>,
     tables: &'static [Table],
     merge_context: MergeContext,
     dir: Arc<TreeDir>,
 }
 
+/// An SST file that is partly received.
 struct IncomingFile {
     handle: fs::File,
     guard: FileGuard,
@@ -51,25 +54,19 @@ impl IncomingImage {
         merge_context: MergeContext,
         tables: &'static [Table],
     ) -> Result<Self, Fault> {
+        // Mark the directory for removal.
         dir.content_dir.retire();
         let sst_dir = dir.sst_dir();
         fs::create_dir(&sst_dir).map_err(|error| fault::io("creating", &sst_dir, &error))?;
-        Ok(Self {
-            current_file: None,
-            files: Vec::new(),
-            ensure_tree: None,
-            tables,
-            merge_context,
-            dir,
-        })
+        Ok(Self { current_file: None, files: Vec::new(), tree: None, tables, merge_context, dir })
     }
 
     pub(crate) fn write(&mut self, mut chunk: Bytes) -> Result<(), Fault> {
         match (chunk.try_get_u8(), self.current_file.take()) {
-            (Ok(FILE_TAG), None) if self.ensure_tree.is_none() => self.start_file(chunk),
+            (Ok(FILE_TAG), None) if self.tree.is_none() => self.start_file(chunk),
             (Ok(DATA_TAG), Some(file)) => self.append(file, &chunk),
             (Ok(CHANGES_TAG), None) => self.apply_changes(chunk),
-            _ => Err(corrupt_image("a chunk is out of place")),
+            _ => Err(corrupt_image("a chunk is of an unexpected kind, or out of order")),
         }
     }
 
@@ -99,8 +96,8 @@ impl IncomingImage {
     }
 
     fn append(&mut self, mut file: IncomingFile, data: &[u8]) -> Result<(), Fault> {
-        let failed = |error: io::Error| fault::io("writing", &file.guard.path(), &error);
-        file.handle.write_all(data).map_err(failed)?;
+        let to_fault = |error: io::Error| fault::io("writing", &file.guard.path(), &error);
+        file.handle.write_all(data).map_err(to_fault)?;
         start_writeback(&file.handle, file.written);
         file.checksum.update(data);
         file.written += data.len() as u64;
@@ -114,7 +111,7 @@ impl IncomingImage {
                 "the sender's file {id} does not match its checksum"
             )));
         }
-        file.handle.sync_all().map_err(failed)?;
+        file.handle.sync_all().map_err(to_fault)?;
         let file = file.guard.open(checksum, base_seqno)?;
         if ![file.first_key(), file.last_key()].iter().all(|key| self.is_known_table(key.first())) {
             return Err(corrupt_image("a file belongs to an unknown table"));
@@ -126,10 +123,9 @@ impl IncomingImage {
     fn apply_changes(&mut self, mut chunk: Bytes) -> Result<(), Fault> {
         let changes = redo::next_record(&mut chunk, &mut 0).and_then(redo::decode);
         let changes = changes.ok_or_else(|| corrupt_image("its changes are malformed"))?;
-        if !changes
-            .iter()
-            .all(|it| self.is_known_table(Some(&it.0.id)) && it.1.len() <= KEY_BYTES_MAX)
-        {
+        if !changes.iter().all(|change| {
+            self.is_known_table(Some(&change.0.id)) && change.1.len() <= KEY_BYTES_MAX
+        }) {
             return Err(corrupt_image("a change has an unknown table, or too long a key"));
         }
         let tree = self.ensure_tree()?;
@@ -142,14 +138,14 @@ impl IncomingImage {
 
     /// Returns the tree. The first call builds it from the files received so far.
     fn ensure_tree(&mut self) -> Result<Arc<LsmTree>, Fault> {
-        if let Some(tree) = &self.ensure_tree {
+        if let Some(tree) = &self.tree {
             return Ok(Arc::clone(tree));
         }
         let runs = build_runs(mem::take(&mut self.files));
         check_run_count(&runs)?;
         home::sync_directory(&self.dir.sst_dir())?;
         let tree = LsmTree::from_runs(Arc::clone(&self.dir), runs, self.merge_context.clone())?;
-        Ok(Arc::clone(self.ensure_tree.insert(Arc::new(tree))))
+        Ok(Arc::clone(self.tree.insert(Arc::new(tree))))
     }
 
     fn is_known_table(&self, id: Option<&u8>) -> bool {
@@ -161,6 +157,6 @@ fn check_run_count(runs: &[Vec<SstFile>]) -> Result<(), Fault> {
     if runs.len() > RUNS_MAX { Err(corrupt_image("too many of its files overlap")) } else { Ok(()) }
 }
 
-fn corrupt_image(what: &str) -> Fault {
-    Fault::Corrupt { file: "the received image".into(), what: what.into() }
+fn corrupt_image(reason: &str) -> Fault {
+    Fault::Corrupt { file: "the received image".into(), what: reason.into() }
 }

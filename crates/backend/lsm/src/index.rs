@@ -9,16 +9,16 @@ use std::ops::{Bound, Range};
 use backend::Direction;
 
 /// The capacity of a leaf. This many keys take six cache lines.
-const LEAF_KEYS: usize = 32;
+const LEAF_KEYS_MAX: usize = 32;
 
 /// Maps keys to `u32` IDs. The caller stores the keys, and passes each method a function `key_of`
 /// that returns the key for an ID. All keys start with the same byte, the table ID.
 #[derive(Default)]
 pub(crate) struct MemtableIndex {
-    /// The leaves in key order, each with the range of `bounds` that holds its lower bound. The
+    /// The leaves in key order, each with the byte range of its lower bound in `lower_bounds`. The
     /// first lower bound is empty. No leaf is empty.
     leaves: Vec<(Range<usize>, Box<IndexLeaf>)>,
-    bounds: Vec<u8>,
+    lower_bounds: Vec<u8>,
 }
 
 #[derive(Clone)]
@@ -27,15 +27,15 @@ struct IndexLeaf {
     /// The length of a prefix that all possible keys in the leaf's range share.
     prefix_len: usize,
     /// The result of [`abbreviate`] for each key, starting at `prefix_len`.
-    abbreviations: [u64; LEAF_KEYS],
-    ids: [u32; LEAF_KEYS],
+    abbreviations: [u64; LEAF_KEYS_MAX],
+    ids: [u32; LEAF_KEYS_MAX],
 }
 
 impl MemtableIndex {
     /// Returns the ID stored for `key`.
     pub(crate) fn get<'a>(&self, key: &[u8], key_of: impl Fn(u32) -> &'a [u8]) -> Option<u32> {
         let (_, leaf) = self.leaves.get(self.find_leaf(key))?;
-        leaf.search(key, key_of).ok().map(|at| leaf.ids[at])
+        leaf.search(key, key_of).ok().map(|position| leaf.ids[position])
     }
 
     /// Inserts or updates `key`. `update` receives the previous ID, if any, and returns the new
@@ -54,18 +54,23 @@ impl MemtableIndex {
         let leaf_index = self.find_leaf(key);
         let leaf = &mut *self.leaves[leaf_index].1;
         match leaf.search(key, &key_of) {
-            Ok(at) => leaf.ids[at] = update(Some(leaf.ids[at])),
-            Err(at) => {
-                leaf.abbreviations.copy_within(at..leaf.len, at + 1);
-                leaf.ids.copy_within(at..leaf.len, at + 1);
-                (leaf.abbreviations[at], leaf.ids[at]) =
+            Ok(position) => leaf.ids[position] = update(Some(leaf.ids[position])),
+            Err(position) => {
+                leaf.abbreviations.copy_within(position..leaf.len, position + 1);
+                leaf.ids.copy_within(position..leaf.len, position + 1);
+                (leaf.abbreviations[position], leaf.ids[position]) =
                     (abbreviate(key, leaf.prefix_len), update(None));
                 leaf.len += 1;
-                if leaf.len == LEAF_KEYS {
+                if leaf.len == LEAF_KEYS_MAX {
                     // For an append, move only the new key. An even split would leave every leaf of
                     // an append-only table half empty.
-                    let is_last = at + 1 == LEAF_KEYS && leaf_index + 1 == self.leaves.len();
-                    self.split(leaf_index, if is_last { at } else { LEAF_KEYS / 2 }, key_of);
+                    let is_append =
+                        position + 1 == LEAF_KEYS_MAX && leaf_index + 1 == self.leaves.len();
+                    self.split(
+                        leaf_index,
+                        if is_append { position } else { LEAF_KEYS_MAX / 2 },
+                        key_of,
+                    );
                 }
             }
         }
@@ -89,8 +94,8 @@ impl MemtableIndex {
         let leaf_index = self.find_leaf(key);
         let Some((_, leaf)) = self.leaves.get(leaf_index) else { return &[] };
         let split_at = match leaf.search(key, key_of) {
-            Ok(at) if matches!(bound, Bound::Excluded(_)) == ascends => at + 1,
-            Ok(at) | Err(at) => at,
+            Ok(position) if matches!(bound, Bound::Excluded(_)) == ascends => position + 1,
+            Ok(position) | Err(position) => position,
         };
         match (direction, leaf_ids(leaf_index).split_at(split_at)) {
             (Direction::Ascending, (_, [])) => leaf_ids(leaf_index + 1),
@@ -102,7 +107,7 @@ impl MemtableIndex {
     /// Returns the index of the leaf whose range contains `key`, or 0 if there are no leaves.
     fn find_leaf(&self, key: &[u8]) -> usize {
         let starts_at_or_before =
-            |(bound, _): &(Range<usize>, _)| self.bounds[bound.clone()] <= *key;
+            |(bound, _): &(Range<usize>, _)| self.lower_bounds[bound.clone()] <= *key;
         // Fast path for appends, which are common.
         if self.leaves.len() < 2 || self.leaves.last().is_some_and(starts_at_or_before) {
             return self.leaves.len().saturating_sub(1);
@@ -113,24 +118,31 @@ impl MemtableIndex {
     /// Splits a full leaf, moving the keys from position `split_at` onwards into a new leaf.
     fn split<'a>(&mut self, leaf_index: usize, split_at: usize, key_of: impl Fn(u32) -> &'a [u8]) {
         assert!(
-            0 < split_at && split_at < LEAF_KEYS,
-            "a split at {} leaves an empty leaf",
+            0 < split_at && split_at < LEAF_KEYS_MAX,
+            "splitting at {} would create an empty leaf",
             split_at
         );
         let lower = &mut self.leaves[leaf_index].1;
         lower.len = split_at;
         let mut upper = lower.clone();
-        upper.len = LEAF_KEYS - split_at;
+        upper.len = LEAF_KEYS_MAX - split_at;
         upper.abbreviations.copy_within(split_at.., 0);
         upper.ids.copy_within(split_at.., 0);
-        let (below, first) = (key_of(lower.ids[split_at - 1]), key_of(upper.ids[0]));
-        let start = self.bounds.len();
-        self.bounds.extend_from_slice(&first[..=common_prefix_len(below, first)]);
-        self.leaves.insert(leaf_index + 1, (start..self.bounds.len(), upper));
+        let (last_lower_key, first_upper_key) =
+            (key_of(lower.ids[split_at - 1]), key_of(upper.ids[0]));
+        // The new leaf's lower bound is the shortest prefix of its first key that sorts after the
+        // previous leaf's last key.
+        let start = self.lower_bounds.len();
+        self.lower_bounds.extend_from_slice(
+            &first_upper_key[..=common_prefix_len(last_lower_key, first_upper_key)],
+        );
+        self.leaves.insert(leaf_index + 1, (start..self.lower_bounds.len(), upper));
         for leaf_index in [leaf_index, leaf_index + 1] {
             if let [(low, leaf), (high, _), ..] = &mut self.leaves[leaf_index..] {
-                let prefix_len =
-                    common_prefix_len(&self.bounds[low.clone()], &self.bounds[high.clone()]);
+                let prefix_len = common_prefix_len(
+                    &self.lower_bounds[low.clone()],
+                    &self.lower_bounds[high.clone()],
+                );
                 leaf.extend_prefix(prefix_len, &key_of);
             }
         }
@@ -151,12 +163,15 @@ impl IndexLeaf {
         }
         // Unlike a binary search, a linear count lets the CPU load all cache lines in parallel.
         let start = abbreviations.iter().filter(|other| **other < target).count();
-        let equal = abbreviations[start..].iter().take_while(|other| **other == target).count();
-        let found = self.ids[start..start + equal].binary_search_by(|at| key_of(*at).cmp(key));
+        let equal_count =
+            abbreviations[start..].iter().take_while(|other| **other == target).count();
+        let found =
+            self.ids[start..start + equal_count].binary_search_by(|at| key_of(*at).cmp(key));
         found.map(|at| start + at).map_err(|at| start + at)
     }
 
-    /// Recomputes the abbreviations after a longer common prefix, if the current ones collide.
+    /// Switches to the longer common prefix `prefix_len` and recomputes the abbreviations, but only
+    /// if some of the current abbreviations are equal.
     fn extend_prefix<'a>(&mut self, prefix_len: usize, key_of: impl Fn(u32) -> &'a [u8]) {
         let abbreviations = &mut self.abbreviations[..self.len];
         if prefix_len > self.prefix_len && abbreviations.windows(2).any(|pair| pair[0] == pair[1]) {
@@ -209,7 +224,7 @@ mod tests {
             }
             let key_of = |at: u32| &keys[at as usize][..];
             let (mut index, mut map) = (MemtableIndex::default(), BTreeMap::<Vec<u8>, u32>::new());
-            for (number, new) in (0..).zip(&keys) {
+            for (number, new_key) in (0..).zip(&keys) {
                 let probe = &key(&mut rng)[..];
                 assert_eq!(index.get(probe, key_of), map.get(probe).copied());
                 for bound in [Included(probe), Excluded(probe), Unbounded] {
@@ -220,8 +235,8 @@ mod tests {
                     let below = map.range::<[u8], _>((Unbounded, bound)).map(|(_, at)| at).rev();
                     assert!(below.take(down.len().max(1)).eq(down), "{seed}: below {bound:?}");
                 }
-                index.set(new, key_of, |previous| {
-                    assert_eq!(previous, map.insert(new.clone(), number));
+                index.set(new_key, key_of, |previous| {
+                    assert_eq!(previous, map.insert(new_key.clone(), number));
                     number
                 });
             }

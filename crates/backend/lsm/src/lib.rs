@@ -2,8 +2,8 @@
 //! (WAL), because the Raft log serves as one.
 //!
 //! The `lsm-tree` crate provides the format of the sorted (SST) files, their Bloom filters and the
-//! block cache. This crate adds the memtables, the scans and the merge policy. It says *merge* for
-//! an LSM compaction, because "compaction" in etcd means discarding old revisions.
+//! block cache. This crate adds the memtables, the scans and the merge policy. An LSM compaction is
+//! called a *merge* here, because "compaction" in etcd means discarding old revisions.
 //!
 //! ```text
 //!   write ──► memtable ──► sealed ──► flusher: a file per table ──► compactor: fewer files
@@ -13,15 +13,16 @@
 //!                                 views: each pins a state; the newest view follows new states
 //! ```
 //!
-//! All tables share one tree, with the table ID as the first key byte, so a flush is atomic across
-//! tables. Memtables are flushed in order, so the durable data is always a prefix of the batches.
-//! The engine's directory contains:
+//! Each of these steps publishes a new immutable *state*, which lists the current memtables and
+//! files. All tables share one tree, with the table ID as the first key byte, so a flush is atomic
+//! across tables. Memtables are flushed in order, so the durable data is always a prefix of the
+//! batches. The engine's directory contains:
 //!
 //! | path | purpose |
 //! |---|---|
-//! | `engine` | marks the directory as this engine's, and names the current tree |
+//! | `engine` | identifies the engine, and records which tree is current |
 //! | `lock` | locked while the engine is open |
-//! | `tree-N` | SST files, manifest and `redo`; `replace` or an image (`image.rs`) adds a tree |
+//! | `tree-N` | SST files, manifest and `redo`; replacing all data creates a new tree |
 //!
 //! An obsolete file is first replaced with an empty one, and unlinked later (`placeholders.rs`).
 //!
@@ -48,13 +49,13 @@
 //!   or merges cannot keep up.
 //! - A published state contains everything that earlier states contained. A view therefore loads
 //!   the state first, and the newest visible sequence number second.
-//! - A view moves to a newer state only if that state contains everything that the view sees, which
-//!   holds as long as no batch is written. An idle member therefore pins only the files of its
-//!   newest state.
-//! - Flushes and merges work in time slices, and pause as the member's scheduler decides.
+//! - A view moves to a newer state only if that state contains everything that the view sees. That
+//!   is the case as long as no batch is written. An idle member therefore pins only the files of
+//!   its newest state.
+//! - Flushes and merges work in time slices, and the member's scheduler pauses them in between.
 //! - Overwritten records are merged away even if no more batches are written. `plan.rs` limits
-//!   their share, and the number of files that a read must search.
-//! - `engine` always names a complete and durable tree.
+//!   their share of the files, and the number of files that a read must search.
+//! - The `engine` file always points to a complete and durable tree.
 //! - A full disk is not fatal. Merges leave some space for other writers, and data that cannot be
 //!   flushed stays in memory until space is freed.
 //!
@@ -83,7 +84,7 @@
 //!   each start. `redb` reads faster, but writes more slowly and needs two to four times the disk
 //!   space.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
 //! The meaning of keys and values, and the Raft log.
 //!

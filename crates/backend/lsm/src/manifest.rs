@@ -1,5 +1,6 @@
-//! The manifest, which lists a tree's SST files. It uses `lsm-tree`'s format, so that every etcdd
-//! release can read it. Each update writes a new version, and then points `current` at it.
+//! The manifest, which lists an LSM tree's SST files. It uses `lsm-tree`'s format, so that every
+//! etcdd release can read it. Each update writes a new version to its own file, and then points the
+//! file `current` at it.
 //!
 //! ```text
 //!   current   version u64 · XXH3 of that version's file u128 · 0
@@ -7,8 +8,11 @@
 //!             levels u8 · (runs u8 · (files u32 · (id u64 · 0 · XXH3 u128 · base u64)…)…)…
 //! ```
 //!
-//! Integers are little-endian. Run 0 is stored as the last level, and all other runs as level 0.
-//! The section "flush_id" holds a u64 that ties the redo file to these files. Releases up to 0.1.3
+//! Integers are little-endian. A *run* is a sorted sequence of files that do not overlap. Run 0,
+//! the oldest, is stored as the last level, and all other runs as level 0.
+//!
+//! The section "flush_id" holds a u64 that changes with each flush. The redo file (a small
+//! write-ahead log) is valid only for the flush ID that it was written with. Releases up to 0.1.3
 //! drop that section when they write a manifest.
 
 use std::fs;
@@ -56,6 +60,7 @@ pub(crate) struct TreeManifest {
     version: Option<u64>,
     /// Identifies the logical content of the files. A flush changes it, and a merge does not.
     pub(crate) flush_id: Option<u64>,
+    /// The empty files that stand in for old versions until they are unlinked.
     placeholders: EmptyPlaceholders,
 }
 
@@ -73,40 +78,41 @@ impl TreeManifest {
     /// Reads the manifest, and returns it with its entries, oldest file first.
     pub(crate) fn open(tree_dir: &Path) -> Result<(Self, Vec<ManifestEntry>), Fault> {
         let read = |path: &Path| fs::read(path).map_err(|error| home::Fault::reading(path, &error));
-        let current = tree_dir.join("current");
-        let pointer = read(&current)?;
+        let current_path = tree_dir.join("current");
+        let pointer = read(&current_path)?;
         let mut pointer = &pointer[..];
         let (Ok(version), Ok(checksum)) = (pointer.try_get_u64_le(), pointer.try_get_u128_le())
         else {
-            return Err(corrupt(&current, "it is too short"));
+            return Err(corrupt(&current_path, "it is too short"));
         };
-        let mut this = Self::new(tree_dir);
-        this.version = Some(version);
-        let encoded = read(&this.version_path(version))?;
+        let mut manifest = Self::new(tree_dir);
+        manifest.version = Some(version);
+        let encoded = read(&manifest.version_path(version))?;
         if xxh3_128(&encoded) != checksum {
-            return Err(corrupt(&this.version_path(version), "its checksum is wrong"));
+            return Err(corrupt(&manifest.version_path(version), "its checksum is wrong"));
         }
-        let unknown = || corrupt(&this.version_path(version), "its format is unknown");
+        let unknown_format = || corrupt(&manifest.version_path(version), "its format is unknown");
         let files;
-        (files, this.flush_id) = decode(&encoded).ok_or_else(unknown)?;
+        (files, manifest.flush_id) = decode(&encoded).ok_or_else(unknown_format)?;
         // The previous process may have exited before this version was durable. Sync it before the
         // files of an older version are deleted.
         sync_directory(tree_dir)?;
-        this.remove_other_versions(version)
+        manifest
+            .remove_other_versions(version)
             .map_err(|error| fault::io("cleaning", tree_dir, &error))?;
-        Ok((this, files))
+        Ok((manifest, files))
     }
 
-    /// Writes a new version atomically and durably, and protects its files from deletion. After
-    /// [`Fault::Full`], the old version is still current. After any other fault, either version may
-    /// be.
+    /// Writes a new version atomically and durably, and protects its files from deletion. If the
+    /// disk is full ([`Fault::Full`]), the old version is still current. After any other error,
+    /// either version may be current.
     pub(crate) fn write(&mut self, runs: &[Vec<SstFile>]) -> Result<(), Fault> {
         self.write_with(runs, self.flush_id)
     }
 
     /// Like [`write`](Self::write), but also assigns a new flush ID, because the files contain new
     /// data.
-    pub(crate) fn write_flushed(&mut self, runs: &[Vec<SstFile>]) -> Result<(), Fault> {
+    pub(crate) fn write_after_flush(&mut self, runs: &[Vec<SstFile>]) -> Result<(), Fault> {
         // Hash the file checksums too, because the version alone would repeat if an older copy of
         // the directory were restored over this one.
         let checksums =
@@ -117,25 +123,26 @@ impl TreeManifest {
 
     fn write_with(&mut self, runs: &[Vec<SstFile>], flush_id: Option<u64>) -> Result<(), Fault> {
         let version = self.version.map_or(0, |version| version + 1);
-        let encoded = encode(runs, flush_id).expect("writing to memory succeeds");
+        let encoded = encode(runs, flush_id).expect("writing to a `Vec` cannot fail");
         let pointer =
             [&version.to_le_bytes()[..], &xxh3_128(&encoded).to_le_bytes(), &[XXH3]].concat();
-        let (next, current) = (self.tree_dir.join(TEMP_NAME), self.tree_dir.join("current"));
-        for (path, bytes) in [(&self.version_path(version), &encoded), (&next, &pointer)] {
+        let (temp_path, current_path) =
+            (self.tree_dir.join(TEMP_NAME), self.tree_dir.join("current"));
+        for (path, bytes) in [(&self.version_path(version), &encoded), (&temp_path, &pointer)] {
             let write = |mut file: fs::File| file.write_all(bytes).and_then(|()| file.sync_all());
             let written = fs::File::create(path).and_then(write);
             written.map_err(|error| fault::io("writing", path, &error))?;
         }
         sync_directory(&self.tree_dir)?;
-        let renamed = fs::rename(&next, &current);
-        let renamed = renamed.map_err(|error| home::Fault::io("replacing", &current, &error));
+        let renamed = fs::rename(&temp_path, &current_path);
+        let renamed = renamed.map_err(|error| home::Fault::io("replacing", &current_path, &error));
         if let Err(full @ home::Fault::Full { .. }) = renamed {
             return Err(full.into());
         }
         // Recreate the temporary file, because a concurrent `cp -r` fails if a name that it has
         // listed disappears. The engine does not need the file, so ignore errors.
-        let _ = fs::File::create(&next);
-        runs.iter().flatten().for_each(SstFile::keep);
+        let _ = fs::File::create(&temp_path);
+        runs.iter().flatten().for_each(SstFile::mark_in_manifest);
         let previous = self.version.replace(version);
         self.flush_id = flush_id;
         renamed
@@ -178,9 +185,9 @@ fn encode(runs: &[Vec<SstFile>], flush_id: Option<u64>) -> Result<Vec<u8>, sfa::
     (levels[LEVELS as usize - 1], levels[0]) = runs.split_at(runs.len().min(1));
     let mut tables = vec![LEVELS];
     for level in levels {
-        tables.put_u8(u8::try_from(level.len()).expect("writes wait before there are 255 runs"));
+        tables.put_u8(u8::try_from(level.len()).expect("writes stall before a tree has 255 runs"));
         for run in level.iter().rev() {
-            tables.put_u32_le(u32::try_from(run.len()).expect("the files fit into memory"));
+            tables.put_u32_le(u32::try_from(run.len()).expect("a run has fewer than 2^32 files"));
             for ManifestEntry { id, checksum, base_seqno } in
                 run.iter().map(SstFile::manifest_entry)
             {

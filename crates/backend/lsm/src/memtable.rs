@@ -7,9 +7,9 @@
 //!                                      └──► large value, in a chunk of its own
 //! ```
 //!
-//! Chunks and versions are append-only, so readers access them without a lock. A version's ID is
-//! its position in the list of versions. An index is locked only for one search or a few inserts at
-//! a time.
+//! A *chunk* is an immutable buffer of keys and values. Chunks and versions are append-only, so
+//! readers access them without a lock. A version's ID is its position in the list of versions. An
+//! index is locked only for one search or a few inserts at a time.
 
 use std::hint::black_box;
 use std::iter::successors;
@@ -30,7 +30,8 @@ const TABLE_COUNT: usize = 1 << u8::BITS;
 /// The maximum number of changes per chunk. Inserting them locks an index for about ten
 /// microseconds.
 const CHUNK_CHANGES_MAX: usize = 48;
-/// The memory per change in addition to its key and value: its version, and its share of an index.
+/// The memory that a change uses in addition to its key and value: its `KeyVersion`, and its share
+/// of an index.
 const CHANGE_OVERHEAD_BYTES: usize = size_of::<KeyVersion>() + 24;
 /// The size of a CPU cache line.
 pub(crate) const CACHE_LINE_BYTES: usize = 64;
@@ -45,8 +46,8 @@ pub(crate) type KeyWrite = (Table, Bytes, Option<Bytes>);
 pub(crate) struct Memtable {
     chunks: boxcar::Vec<Bytes>,
     versions: boxcar::Vec<KeyVersion>,
-    /// The index of each table, by table ID. The span avoids searching for keys outside the table's
-    /// range, which are common in append-only tables.
+    /// The key span and the index of each table, by table ID. The span lets a lookup skip the index
+    /// if its key is outside the table's range, which is common in append-only tables.
     tables: Box<[(KeySpan, RwLock<MemtableIndex>)]>,
     bytes: AtomicU64,
 }
@@ -56,10 +57,10 @@ pub(crate) struct KeyVersion {
     seqno: SeqNo,
     chunk: u32,
     /// The start and end offsets of the key in the chunk.
-    key: [u32; 2],
+    key_offsets: [u32; 2],
     value: ValueLocation,
     /// The ID of the key's previous version, or this version's own ID if there is none.
-    older: u32,
+    older_id: u32,
 }
 
 /// Where a version's value is stored.
@@ -130,16 +131,16 @@ impl Memtable {
     }
 
     /// Returns whether the memtable may contain records within the bounds.
-    pub(crate) fn may_overlap(&self, within: &ScanBounds) -> bool {
-        let prefix_of = |bound, unbounded| match within.clamp_to_table(bound) {
+    pub(crate) fn may_overlap(&self, bounds: &ScanBounds) -> bool {
+        let prefix_of = |bound, unbounded| match bounds.clamp_to_table(bound) {
             Bound::Included(key) | Bound::Excluded(key) => key_prefix(key),
             Bound::Unbounded => unbounded,
         };
-        let (span, _) = &self.tables[usize::from(within.table)];
-        span.overlaps(prefix_of(within.low(), 0), prefix_of(within.high(), u64::MAX))
+        let (span, _) = &self.tables[usize::from(bounds.table)];
+        span.overlaps(prefix_of(bounds.low(), 0), prefix_of(bounds.high(), u64::MAX))
     }
 
-    /// Returns the newest version IDs of the next few keys in a table; see
+    /// Returns the ID of the newest version of each of the next few keys in a table; see
     /// [`MemtableIndex::ids_from`].
     pub(crate) fn ids_from(
         &self,
@@ -156,7 +157,7 @@ impl Memtable {
         let versions = || ids.iter().map(|id| &self.versions[*id as usize]);
         black_box(versions().fold(0, |all, version| all | version.chunk));
         let lines = versions().flat_map(|version| {
-            let [start, key_end] = version.key;
+            let [start, key_end] = version.key_offsets;
             let end =
                 if let ValueLocation::InlineUntil(end) = version.value { end } else { key_end };
             let bytes = &self.chunks[version.chunk as usize][start as usize..end as usize];
@@ -173,19 +174,19 @@ impl Memtable {
             if version.seqno < seqno {
                 return Some(version);
             }
-            id = Some(version.older).filter(|older| *older != id)?;
+            id = Some(version.older_id).filter(|older| *older != id)?;
         }
     }
 
     /// Returns the key of the version with this ID.
     pub(crate) fn key(&self, id: u32) -> &[u8] {
-        let KeyVersion { chunk, key: [start, end], .. } = self.versions[id as usize];
+        let KeyVersion { chunk, key_offsets: [start, end], .. } = self.versions[id as usize];
         &self.chunks[chunk as usize][start as usize..end as usize]
     }
 
     pub(crate) fn record(&self, version: &KeyVersion) -> RecordRef<'_> {
         let chunk = &self.chunks[version.chunk as usize];
-        let [start, key_end] = version.key.map(|offset| offset as usize);
+        let [start, key_end] = version.key_offsets.map(|offset| offset as usize);
         let value = match version.value {
             ValueLocation::Deleted => None,
             ValueLocation::InlineUntil(end) => Some(&chunk[key_end..end as usize]),
@@ -198,9 +199,11 @@ impl Memtable {
     /// versions keep the memtable itself alive.
     pub(crate) fn latest_records(&self) -> impl Iterator<Item = InternalValue> + '_ {
         let leaves = (0..=u8::MAX).flat_map(move |table| {
-            let from = move |bound| Some(self.ids_from(table, bound, Direction::Ascending));
-            let after = move |leaf: &Vec<u32>| from(Bound::Excluded(self.key(*leaf.last()?)));
-            successors(from(Bound::Unbounded), after)
+            let ids_from_bound =
+                move |bound| Some(self.ids_from(table, bound, Direction::Ascending));
+            let next_leaf =
+                move |leaf: &Vec<u32>| ids_from_bound(Bound::Excluded(self.key(*leaf.last()?)));
+            successors(ids_from_bound(Bound::Unbounded), next_leaf)
         });
         leaves.inspect(|leaf| self.prefetch(leaf)).flatten().map(|id| {
             let RecordRef { key, seqno, value } = self.record(&self.versions[id as usize]);
@@ -256,15 +259,15 @@ impl Memtable {
         let mut index = index.write();
         let bytes = &self.chunks[chunk as usize][..];
         for (key, value) in locations.drain(..) {
-            let add = |older: Option<u32>| {
+            let push_version = |older: Option<u32>| {
                 to_u32(self.versions.push_with(|own_id| {
                     let older = older.unwrap_or(to_u32(own_id));
-                    KeyVersion { seqno, chunk, key, value, older }
+                    KeyVersion { seqno, chunk, key_offsets: key, value, older_id: older }
                 }))
             };
             let key = &bytes[key[0] as usize..key[1] as usize];
             span.include(key_prefix(key));
-            index.set(key, |id| self.key(id), add);
+            index.set(key, |id| self.key(id), push_version);
         }
     }
 
@@ -295,12 +298,13 @@ fn into_exact_buffer(value: Bytes) -> Bytes {
 }
 
 fn to_u32(number: usize) -> u32 {
-    u32::try_from(number).expect("a value has fewer than 2^32 bytes, and a memtable fewer changes")
+    u32::try_from(number).expect("a memtable's offsets and IDs must fit into a u32")
 }
 
 impl KeySpan {
-    /// Extends the span to cover `prefix`. Relaxed ordering suffices: there is one writer, and any
-    /// reader that may see the key has loaded a sequence number that was published after this call.
+    /// Extends the span to cover `prefix`. Relaxed ordering suffices, because there is only one
+    /// writer. It publishes the batch's sequence number after this call, and a reader can see the
+    /// key only after loading that number.
     fn include(&self, prefix: u64) {
         if !self.overlaps(prefix, prefix) {
             self.min.fetch_min(prefix, Ordering::Relaxed);
@@ -346,10 +350,10 @@ mod tests {
 
     #[test]
     fn a_large_value_is_copied_only_if_it_shares_its_buffer() {
-        let (own, buffer) = (Bytes::from(vec![1; 4000]), Bytes::from(vec![2; 9000]));
-        let (address, memtable) = (own.as_ptr(), Memtable::new());
+        let (unshared, buffer) = (Bytes::from(vec![1; 4000]), Bytes::from(vec![2; 9000]));
+        let (address, memtable) = (unshared.as_ptr(), Memtable::new());
         let change = |key: u8, value: Bytes| (TABLE, Bytes::from(vec![key]), Some(value));
-        memtable.insert(vec![change(1, own), change(2, buffer.slice(..4000))], 1);
+        memtable.insert(vec![change(1, unshared), change(2, buffer.slice(..4000))], 1);
         assert_eq!(read(&memtable, 1).map(|value| value.as_ptr()), Some(address));
         assert!(buffer.is_unique());
         assert_eq!(read(&memtable, 2), Some(buffer.slice(..4000)));

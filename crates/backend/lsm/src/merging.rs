@@ -1,5 +1,9 @@
 //! Executes a merge (an LSM compaction) that `plan.rs` has chosen, and tracks the disk space
-//! available to merges. A merge is aborted if the engine is closed or the disk fills up.
+//! available to merges. A merge is aborted with a [`Fault`], the engine's error type, if the engine
+//! is closed or the disk fills up.
+//!
+//! The *spare* disk space is the free space minus a headroom that merges must leave for other
+//! writers.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,13 +21,13 @@ use crate::pace::{IoThrottle, JobKind, JobPacer};
 use crate::plan::MergePlan;
 use crate::sst_writer::SstWriter;
 
-/// With at least this much free space, the engine's size barely affects the limit, so it is not
-/// measured.
+/// The headroom depends on the size of the engine's files. With at least this much free space, that
+/// size barely matters, so it is not measured.
 const AMPLE_FREE_BYTES: u64 = 1 << 30;
 /// A merge checks the free disk space each time it has written this many bytes.
 const SPACE_CHECK_BYTES: usize = 4 << 20;
-/// A merge that ran out of disk space is retried once this much more is free. That is about the
-/// size of one deleted file.
+/// A merge that ran out of disk space is retried once this much additional space is free. That is
+/// about the size of one deleted file.
 const RETRY_FREED_BYTES: u64 = 32 << 20;
 /// A merge that ran out of disk space is also retried after this time, because there may be less to
 /// merge by then. The delay is long because the merge may fail again.
@@ -80,9 +84,9 @@ impl MergeSpace {
         Self { spare_bytes, last_failure: Mutex::default() }
     }
 
-    /// Admits a merge if there is any spare disk space, ignoring the backoff. For merges that a
-    /// user has requested.
-    pub(crate) fn try_start_now(&self) -> Option<MergeAttempt> {
+    /// Admits a merge if there is any spare disk space, ignoring the backoff. Use this for merges
+    /// that a user has requested.
+    pub(crate) fn try_start_without_backoff(&self) -> Option<MergeAttempt> {
         let attempt = MergeAttempt { spare_bytes: (self.spare_bytes)(), at: Instant::now() };
         (attempt.spare_bytes > 0).then_some(attempt)
     }
@@ -92,9 +96,9 @@ impl MergeSpace {
     pub(crate) fn try_start(&self) -> Option<MergeAttempt> {
         let attempt = MergeAttempt { spare_bytes: (self.spare_bytes)(), at: Instant::now() };
         let mut last_failure = self.last_failure.lock();
-        if let Some(last) = *last_failure
-            && attempt.spare_bytes < last.spare_bytes.saturating_add(RETRY_FREED_BYTES)
-            && attempt.at < last.at + RETRY_AFTER
+        if let Some(failure) = *last_failure
+            && attempt.spare_bytes < failure.spare_bytes.saturating_add(RETRY_FREED_BYTES)
+            && attempt.at < failure.at + RETRY_AFTER
         {
             return None;
         }
@@ -116,35 +120,36 @@ impl MergeContext {
         dir: &Arc<TreeDir>,
         plan: &MergePlan<SstFile>,
     ) -> Result<Vec<SstFile>, Fault> {
-        let unreadable = |error| {
+        let to_fault = |error| {
             fault::from_tree_error("merging", dir.content_dir.path(), &plan.inputs.concat(), &error)
         };
         let operation = || "merging files".to_string();
         let mut output = SstWriter::new(dir, self.file_bytes, &plan.split_keys);
-        let (mut pace, mut last_key, mut written) =
+        let (mut pacer, mut last_key, mut bytes_since_check) =
             (JobPacer::new(JobKind::Merge, self.throttle.clone()), UserKey::default(), 0);
         let inputs = plan.inputs.iter().map(|input| input.iter().flat_map(scan_file));
         for record in Merger::new(inputs.collect()) {
             if self.stop.is_stopped() {
                 return Err(Fault::Io { doing: operation(), error: "the engine is closed".into() });
             }
-            let record = record.map_err(unreadable)?;
+            let record = record.map_err(to_fault)?;
             let bytes = record.key.user_key.len() + record.value.len();
-            pace.account(bytes);
-            output.syncs_often = pace.syncs_often();
+            pacer.account(bytes);
+            output.syncs_often = pacer.syncs_often();
             // The newest version of a key comes first. Skip older ones: a view that needs them pins
             // the input files.
             if *record.key.user_key == *last_key {
                 continue;
             }
             last_key = record.key.user_key.clone();
-            // A tombstone can be dropped only in the lowest run, where it has nothing left to hide.
+            // A tombstone can be dropped only when merging into run 0, the oldest sorted run,
+            // because no older value remains for it to hide.
             if plan.target_run > 0 || !record.is_tombstone() {
                 output.push(record)?;
-                written += bytes;
+                bytes_since_check += bytes;
             }
-            if written >= SPACE_CHECK_BYTES {
-                written = 0;
+            if bytes_since_check >= SPACE_CHECK_BYTES {
+                bytes_since_check = 0;
                 if (self.space.spare_bytes)() == 0 {
                     return Err(Fault::Full { doing: operation() });
                 }

@@ -1,8 +1,9 @@
-//! Throttles flushes and merges to protect request latency.
+//! Throttles the LSM engine's flushes and merges to protect request latency.
 //!
 //! These jobs run in time slices. After each slice, the member's scheduler (a [`Pacer`]) decides
-//! how long the job pauses, based on the priority that this module computes. A job keeps a low
-//! priority as long as it stays well ahead of incoming writes.
+//! how long the job pauses, based on the priority that this module computes. From lowest to
+//! highest, the priorities are `Background`, `Awaited` (a caller is waiting for the job) and
+//! `Urgent`. A job keeps a low priority as long as it stays well ahead of incoming writes.
 //!
 //! A Raft log fsync also waits for all data that the disk has accepted for other files. A
 //! low-priority job therefore syncs its output in small increments.
@@ -16,8 +17,8 @@ use scheduler::{Pacer, Priority, TimeSlicer};
 /// A job becomes urgent unless it processes this many bytes for each byte that is written to the
 /// engine meanwhile.
 const LEAD_FACTOR: u64 = 4;
-/// The amount of incoming writes that is exempt from [`LEAD_FACTOR`], so that a job does not start
-/// out as urgent.
+/// The number of bytes of incoming writes that are exempt from [`LEAD_FACTOR`], so that a job does
+/// not start out as urgent.
 const GRACE_BYTES: u64 = 256 << 10;
 
 /// The throttling state that the writer shares with all flushes and merges of an engine.
@@ -28,13 +29,13 @@ pub(crate) struct IoThrottle {
     /// The minimum priority of all jobs. The engine sets it in `update_throttle`.
     min_priority: Arc<Mutex<Priority>>,
     /// The total size of all batches written so far.
-    written: Arc<AtomicU64>,
+    written_bytes: Arc<AtomicU64>,
 }
 
 impl Default for IoThrottle {
     fn default() -> Self {
         let priority = Arc::new(Mutex::new(Priority::Awaited));
-        Self { pacer: Arc::default(), min_priority: priority, written: Arc::default() }
+        Self { pacer: Arc::default(), min_priority: priority, written_bytes: Arc::default() }
     }
 }
 
@@ -49,22 +50,23 @@ impl IoThrottle {
         self.pacer.get().is_some()
     }
 
-    pub(crate) fn set_priority(&self, priority: Priority) {
+    pub(crate) fn set_min_priority(&self, priority: Priority) {
         *self.min_priority.lock() = priority;
     }
 
     /// Records that a batch of this size was written.
     pub(crate) fn record_write(&self, bytes: usize) {
-        self.written.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.written_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 }
 
 /// The kind of a background job.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum JobKind {
-    /// A `sync` may be waiting for a flush, so it runs at background priority only if there are
-    /// concurrent writes to protect.
+    /// A memtable flush. A `sync` may be waiting for it, so it runs at background priority only if
+    /// there are concurrent writes to protect.
     Flush,
+    /// A merge of SST files.
     Merge,
 }
 
@@ -79,8 +81,8 @@ pub(crate) struct JobPacer {
 struct JobProgress {
     kind: JobKind,
     throttle: IoThrottle,
-    /// The value of `IoThrottle::written` when the job started.
-    written_before: u64,
+    /// The value of `IoThrottle::written_bytes` when the job started.
+    written_bytes_at_start: u64,
     /// The total size of the records that the job has processed.
     processed_bytes: u64,
 }
@@ -88,8 +90,8 @@ struct JobProgress {
 impl JobPacer {
     /// Starts throttling a new job.
     pub(crate) fn new(kind: JobKind, throttle: IoThrottle) -> Self {
-        let written_before = throttle.written.load(Ordering::Relaxed);
-        let progress = JobProgress { kind, throttle, written_before, processed_bytes: 0 };
+        let written_bytes_at_start = throttle.written_bytes.load(Ordering::Relaxed);
+        let progress = JobProgress { kind, throttle, written_bytes_at_start, processed_bytes: 0 };
         Self { progress, slicer: TimeSlicer::default(), syncs_often: false }
     }
 
@@ -115,7 +117,7 @@ impl JobPacer {
 
 impl JobProgress {
     fn written_since_start(&self) -> u64 {
-        self.throttle.written.load(Ordering::Relaxed) - self.written_before
+        self.throttle.written_bytes.load(Ordering::Relaxed) - self.written_bytes_at_start
     }
 
     fn priority(&self) -> Priority {
@@ -138,17 +140,21 @@ mod tests {
     #[test]
     fn a_job_is_urgent_while_it_lags_behind_the_writer() {
         let throttle = IoThrottle::default();
-        throttle.set_priority(Priority::Background);
+        throttle.set_min_priority(Priority::Background);
         throttle.record_write(1 << 30);
         let mut pacer = JobPacer::new(JobKind::Flush, throttle.clone());
-        assert_eq!(pacer.progress.priority(), Priority::Awaited, "there are no writes to disturb");
+        assert_eq!(
+            pacer.progress.priority(),
+            Priority::Awaited,
+            "a flush without concurrent writes must be `Awaited`"
+        );
         throttle.record_write(100);
         assert_eq!(pacer.progress.priority(), Priority::Background);
         throttle.record_write(1 << 20);
         assert_eq!(pacer.progress.priority(), Priority::Urgent);
         pacer.account(4 << 20);
         assert_eq!(pacer.progress.priority(), Priority::Background);
-        throttle.set_priority(Priority::Awaited);
+        throttle.set_min_priority(Priority::Awaited);
         assert_eq!(pacer.progress.priority(), Priority::Awaited);
     }
 }

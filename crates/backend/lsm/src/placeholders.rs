@@ -1,9 +1,9 @@
 //! Replaces obsolete files with empty placeholders, which frees their space at once, and unlinks
 //! the placeholders much later.
 //!
-//! `kubeadm upgrade` copies the directory of a running member with `cp -r`, which fails if a file
-//! disappears between being listed and being copied. A busy engine replaces files every few
-//! seconds.
+//! The delay is for `kubeadm upgrade`, which copies the directory of a running member with `cp -r`.
+//! That copy fails if a file disappears between being listed and being copied, and a busy engine
+//! makes files obsolete every few seconds.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -57,7 +57,8 @@ impl Drop for EmptyPlaceholders {
 }
 
 /// Calls `unlink` to remove a file's directory entry, and then frees the file's space gradually, so
-/// that the disk's discards do not stall Raft log fsyncs.
+/// that the disk's discards do not stall Raft log fsyncs. A file with other hard links is only
+/// unlinked.
 pub(crate) fn unlink_and_free(path: &Path, unlink: impl FnOnce()) {
     let file = File::options().write(true).open(path).ok();
     let sole_link = file.as_ref().and_then(SoleLink::of);

@@ -1,6 +1,8 @@
-//! The LSM compaction policy: chooses which files to merge next. *Garbage* means tombstones and the
-//! records that newer ones have deleted or overwritten. See `runs.rs` for how files form sorted
-//! runs.
+//! The LSM compaction policy: chooses which files to merge next.
+//!
+//! The files form a stack of *runs*, each a sorted sequence of files that do not overlap. Run 0 is
+//! the lowest and oldest. A *table* is a logical keyspace, identified by the first byte of its
+//! keys. *Garbage* means tombstones and the records that newer ones have deleted or overwritten.
 //!
 //! Each table is merged separately, for one of three reasons:
 //!
@@ -20,21 +22,21 @@ pub(crate) const RUNS_MAX: usize = 7;
 /// A merge takes about this many full-size files from each run, which bounds its duration and its
 /// temporary disk space.
 const INPUT_FILES_PER_RUN: u64 = 4;
-/// This many adjacent files are merged if together they fit into one file.
+/// The number of adjacent small files that are merged, if together they fit into one file.
 const SMALL_FILES_PER_MERGE: usize = 8;
 /// The garbage ratio of the whole tree that triggers a merge.
-const GARBAGE_TRIGGER: f64 = 1.0 / 4.0;
+const GARBAGE_RATIO_TRIGGER: f64 = 1.0 / 4.0;
 /// The minimum garbage ratio at which a set of files is worth rewriting.
-const GARBAGE_WORTHWHILE: f64 = 1.0 / 8.0;
+const GARBAGE_RATIO_WORTHWHILE: f64 = 1.0 / 8.0;
 /// The garbage ratio that a defragmentation may leave.
-const GARBAGE_AFTER_DEFRAGMENT: f64 = 1.0 / 32.0;
+const GARBAGE_RATIO_AFTER_DEFRAGMENT: f64 = 1.0 / 32.0;
 
 /// How much garbage the files may keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GarbageLimit {
     /// The default for background merges.
     Normal,
-    /// A lower limit, after a `merge_soon` call.
+    /// A lower limit, after a `merge_soon` call has reported many deletes.
     Reduced,
     /// Almost none, during a defragmentation.
     Minimal,
@@ -44,8 +46,8 @@ pub(crate) enum GarbageLimit {
 ///
 /// # Invariants
 ///
-/// - If a file is an input, so is every file that it overlaps in the runs down to `target_run`. The
-///   output can therefore replace the inputs in `target_run`.
+/// - If a file is an input, then every file that it overlaps in the lower runs, down to
+///   `target_run`, is an input too. The output can therefore replace the inputs in `target_run`.
 #[derive(Debug)]
 pub(crate) struct MergePlan<'a, F> {
     /// The input files: one contiguous slice from each run, from `target_run` upwards.
@@ -65,18 +67,19 @@ pub(crate) fn choose_merge<F: FileSummary>(
 ) -> Option<MergePlan<'_, F>> {
     // Older releases wrote files that span several tables. Rewriting such a file splits it.
     for (target_run, run) in runs.iter().enumerate() {
-        if let Some(at) = run.iter().position(spans_tables) {
+        if let Some(file_index) = run.iter().position(spans_tables) {
             return Some(MergePlan {
-                inputs: vec![&run[at..=at]],
+                inputs: vec![&run[file_index..=file_index]],
                 target_run,
                 split_keys: Vec::new(),
             });
         }
     }
     let (tables, input_bytes_max) = (runs_by_table(runs), INPUT_FILES_PER_RUN * file_bytes);
-    let deepest = tables.iter().max_by_key(|table| table.len())?;
-    if deepest.len() > RUNS_MAX {
-        let plans = candidate_merges(deepest, input_bytes_max).filter(|plan| plan.inputs.len() > 1);
+    let table_with_most_runs = tables.iter().max_by_key(|table| table.len())?;
+    if table_with_most_runs.len() > RUNS_MAX {
+        let plans = candidate_merges(table_with_most_runs, input_bytes_max)
+            .filter(|plan| plan.inputs.len() > 1);
         return max_by_score(plans, MergePlan::balance)
             .map(|plan| plan.limit_inputs(input_bytes_max));
     }
@@ -84,23 +87,24 @@ pub(crate) fn choose_merge<F: FileSummary>(
         return Some(plan);
     }
     let bytes: u64 = runs.iter().map(|run| FileStats::total(run).bytes).sum();
-    let garbage_min = match garbage_limit {
+    let garbage_ratio_min = match garbage_limit {
         // A nearly empty tree is not worth a merge after each flush.
         GarbageLimit::Normal
-            if bytes < file_bytes / 16 || garbage_ratio(runs) < GARBAGE_TRIGGER =>
+            if bytes < file_bytes / 16 || garbage_ratio(runs) < GARBAGE_RATIO_TRIGGER =>
         {
             return None;
         }
+        // A tree this small is cheap to rewrite, so any garbage is worth a merge.
         GarbageLimit::Reduced | GarbageLimit::Minimal if bytes <= file_bytes => f64::MIN_POSITIVE,
-        GarbageLimit::Normal | GarbageLimit::Reduced => GARBAGE_WORTHWHILE,
+        GarbageLimit::Normal | GarbageLimit::Reduced => GARBAGE_RATIO_WORTHWHILE,
         GarbageLimit::Minimal if bytes <= input_bytes_max => f64::MIN_POSITIVE,
-        GarbageLimit::Minimal => GARBAGE_AFTER_DEFRAGMENT,
+        GarbageLimit::Minimal => GARBAGE_RATIO_AFTER_DEFRAGMENT,
     };
     // The garbage estimate misses a few large values among many small ones. A defragmentation must
     // reclaim their space, so it merges every tombstone.
-    let is_thorough = garbage_limit == GarbageLimit::Minimal;
+    let is_defragmenting = garbage_limit == GarbageLimit::Minimal;
     best_garbage_merge(&tables, input_bytes_max, |plan| {
-        plan.garbage_ratio() >= garbage_min || is_thorough && plan.has_tombstones()
+        plan.garbage_ratio() >= garbage_ratio_min || is_defragmenting && plan.has_tombstones()
     })
 }
 
@@ -116,8 +120,8 @@ pub(crate) fn fit_to_free_space<'a, F: FileSummary>(
         return plan;
     }
     let fits = |plan: &MergePlan<F>| {
-        let written = plan.input_sizes().sum::<u64>() as f64 - garbage_bytes(&plan.inputs);
-        plan.garbage_ratio() >= GARBAGE_WORTHWHILE && written <= spare_bytes as f64
+        let output_bytes = plan.input_sizes().sum::<u64>() as f64 - garbage_bytes(&plan.inputs);
+        plan.garbage_ratio() >= GARBAGE_RATIO_WORTHWHILE && output_bytes <= spare_bytes as f64
     };
     best_garbage_merge(&runs_by_table(runs), INPUT_FILES_PER_RUN * file_bytes, fits).unwrap_or(plan)
 }
@@ -153,18 +157,21 @@ impl<F: FileSummary> MergePlan<'_, F> {
     fn limit_inputs(mut self, input_bytes_max: u64) -> Self {
         let is_large =
             |input: &&[F]| input.len() > 1 && FileStats::total(input).bytes > input_bytes_max;
-        let Some(large) = self.inputs.iter().rposition(is_large) else { return self };
+        let Some(large_input) = self.inputs.iter().rposition(is_large) else { return self };
         let mut bytes = 0;
-        for file in self.inputs[large] {
+        for file in self.inputs[large_input] {
             if bytes > 0 && bytes + file.stats().bytes > input_bytes_max {
                 self.split_keys.push(file.first_key());
                 bytes = 0;
             }
             bytes += file.stats().bytes;
         }
-        self.inputs.drain(..=large);
-        self.target_run += large + 1;
-        assert!(!self.inputs.is_empty(), "the highest part is one file, or small");
+        self.inputs.drain(..=large_input);
+        self.target_run += large_input + 1;
+        assert!(
+            !self.inputs.is_empty(),
+            "the top run's input must be a single file, or within the size limit"
+        );
         self
     }
 }
@@ -219,21 +226,22 @@ fn candidate_merges<'a, F: FileSummary>(
     input_bytes_max: u64,
 ) -> impl Iterator<Item = MergePlan<'a, F>> {
     let files = table.iter().enumerate();
-    let files = files.flat_map(|(top, run)| (0..run.len()).map(move |at| (top, at)));
-    files.flat_map(move |(top, at)| {
-        let ranges = overlapped_files(&table[..=top], at);
-        (0..=top).map(move |target_run| {
+    let files = files
+        .flat_map(|(top_run, run)| (0..run.len()).map(move |file_index| (top_run, file_index)));
+    files.flat_map(move |(top_run, file_index)| {
+        let ranges = overlapped_files(&table[..=top_run], file_index);
+        (0..=top_run).map(move |target_run| {
             let inputs =
-                expand_inputs(&table[target_run..=top], &ranges[target_run..], input_bytes_max);
+                expand_inputs(&table[target_run..=top_run], &ranges[target_run..], input_bytes_max);
             MergePlan { inputs, target_run, split_keys: Vec::new() }
         })
     })
 }
 
-/// Returns, for each run, the range of files that must be merged with the file at index `at` of the
-/// top run.
-fn overlapped_files<F: FileSummary>(runs: &[&[F]], at: usize) -> Vec<Range<usize>> {
-    let file = &runs[runs.len() - 1][at];
+/// Returns, for each run, the range of files that must be merged with the file at `file_index` in
+/// the top run.
+fn overlapped_files<F: FileSummary>(runs: &[&[F]], file_index: usize) -> Vec<Range<usize>> {
+    let file = &runs[runs.len() - 1][file_index];
     let (mut first, mut last) = (file.first_key(), file.last_key());
     let mut ranges = vec![0..0; runs.len()];
     for (run, range) in runs.iter().zip(&mut ranges).rev() {
@@ -245,14 +253,16 @@ fn overlapped_files<F: FileSummary>(runs: &[&[F]], at: usize) -> Vec<Range<usize
     ranges
 }
 
-/// Adds neighboring files that overlap only lower files which are inputs anyway. Otherwise those
-/// lower files would be rewritten again for each neighbor.
+/// Returns the inputs for `ranges`, extended with neighboring files. A neighbor is added if all the
+/// lower files that it overlaps are inputs already. Otherwise those lower files would be rewritten
+/// again for each neighbor.
 fn expand_inputs<'a, F: FileSummary>(
     runs: &[&'a [F]],
     ranges: &[Range<usize>],
     input_bytes_max: u64,
 ) -> Vec<&'a [F]> {
-    // The nearest keys on either side that belong to lower files outside the merge.
+    // The nearest keys on either side that belong to lower files outside the merge. An added file
+    // must lie between them.
     let (mut left, mut right): (Option<&[u8]>, Option<&[u8]>) = (None, None);
     let mut inputs = Vec::new();
     for (run, &Range { mut start, mut end }) in runs.iter().zip(ranges) {
@@ -283,8 +293,9 @@ fn merge_small_files<'a, F: FileSummary>(
     table.iter().enumerate().find_map(|(target_run, run)| {
         let files = run.windows(SMALL_FILES_PER_MERGE).find(|files| {
             let bytes = FileStats::total(files).bytes;
-            // Do not rejoin files that `limit_inputs` has split on purpose.
-            let is_narrow = |run: &&[F]| {
+            // Do not rejoin files that `limit_inputs` has split on purpose: the merged file must
+            // not overlap too much of the run below.
+            let has_small_overlap = |run: &&[F]| {
                 let overlapped = &run[overlapping(
                     run,
                     files[0].first_key(),
@@ -297,7 +308,7 @@ fn merge_small_files<'a, F: FileSummary>(
             // times.
             bytes <= file_bytes
                 && files.iter().all(|file| 2 * file.stats().bytes <= bytes)
-                && table[..target_run].last().is_none_or(is_narrow)
+                && table[..target_run].last().is_none_or(has_small_overlap)
         })?;
         Some(MergePlan { inputs: vec![files], target_run, split_keys: Vec::new() })
     })

@@ -1,5 +1,6 @@
 //! The redo file: a small write-ahead log that makes a small memtable durable with one append
-//! instead of a flush. Only `sync_incrementally` writes it.
+//! instead of a flush. Only `Backend::sync_incrementally` writes it. Errors are reported as a
+//! [`Fault`], which is a disk or data failure.
 //!
 //! ```text
 //!   record   length of the changes u32 · XXH3 of the changes u64 · change…
@@ -7,9 +8,10 @@
 //! ```
 //!
 //! Integers are little-endian. Each record holds whole batches. Its checksum is seeded with the
-//! previous record's checksum, and the first one with the manifest's flush ID. A flush therefore
-//! invalidates all records, and so does any manifest update by a release that predates this file.
-//! Recovery stops at the first invalid record; the Raft log still has the rest.
+//! previous record's checksum. The first record's seed is the *flush ID*, a number in the manifest
+//! that changes with each flush. A flush therefore invalidates all records. So does any manifest
+//! update by a release that predates this file, because it drops the flush ID. Recovery stops at
+//! the first invalid record; the Raft log still has the rest.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -32,25 +34,26 @@ pub(crate) struct RedoFile {
     file: File,
     /// The checksum of the last record, which seeds the next one.
     seed: u64,
-    /// How many of the memtable's versions the file contains.
+    /// How many of the memtable's key versions (puts and deletes) the file contains.
     pub(crate) version_count: usize,
 }
 
 impl RedoFile {
-    /// Atomically and durably replaces the tree's redo file with one that contains the versions in
-    /// `first`.
+    /// Atomically and durably replaces the tree's redo file with one that contains
+    /// `first_versions`.
     pub(crate) fn create(
         tree_dir: &Path,
         flush_id: u64,
-        first: &[RecordRef<'_>],
+        first_versions: &[RecordRef<'_>],
     ) -> Result<Self, Fault> {
         let (temp_path, path) = (tree_dir.join(TEMP_NAME), tree_dir.join(FILE_NAME));
-        let failed = |error| fault::io("creating", &path, &error);
-        let file = recreate(&temp_path).map_err(failed)?;
-        let this = Self { file, seed: flush_id, version_count: 0 }.append(tree_dir, first)?;
-        move_into_place(&temp_path, &path).map_err(failed)?;
+        let to_fault = |error| fault::io("creating", &path, &error);
+        let file = recreate(&temp_path).map_err(to_fault)?;
+        let redo_file =
+            Self { file, seed: flush_id, version_count: 0 }.append(tree_dir, first_versions)?;
+        move_into_place(&temp_path, &path).map_err(to_fault)?;
         home::sync_directory(tree_dir)?;
-        Ok(this)
+        Ok(redo_file)
     }
 
     /// Appends the versions as one record, and syncs it.
@@ -71,7 +74,7 @@ impl RedoFile {
 pub(crate) fn read(tree_dir: &Path, flush_id: u64) -> Result<Vec<KeyWrite>, Fault> {
     let path = tree_dir.join(FILE_NAME);
     let bytes =
-        default_if_missing(fs::read(&path)).map_err(|it| home::Fault::reading(&path, &it))?;
+        default_if_missing(fs::read(&path)).map_err(|error| home::Fault::reading(&path, &error))?;
     let (mut bytes, mut seed, mut changes) = (Bytes::from(bytes), flush_id, Vec::new());
     while let Some(record) = next_record(&mut bytes, &mut seed) {
         changes
@@ -80,9 +83,9 @@ pub(crate) fn read(tree_dir: &Path, flush_id: u64) -> Result<Vec<KeyWrite>, Faul
     Ok(changes)
 }
 
-/// Creates an empty redo file if there is none. If a copy of this directory is later restored over
-/// the original, the empty file overwrites the newer redo file, whose records would otherwise still
-/// be valid.
+/// Creates an empty redo file if there is none, so that every copy of this directory has one. If
+/// such a copy is later restored over the original, its empty file overwrites the newer redo file.
+/// The newer records would otherwise still be valid, and be replayed.
 pub(crate) fn ensure_exists(tree_dir: &Path) -> Result<(), Fault> {
     use io::ErrorKind::{
         AlreadyExists, PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull,
@@ -102,11 +105,11 @@ pub(crate) fn ensure_exists(tree_dir: &Path) -> Result<(), Fault> {
 /// Other hard links to the file keep their content.
 pub(crate) fn discard(tree_dir: &Path) -> Result<(), Fault> {
     let (temp_path, path) = (tree_dir.join(TEMP_NAME), tree_dir.join(FILE_NAME));
-    let failed = |error| fault::io("emptying", &path, &error);
-    if default_if_missing(fs::metadata(&path).map(|file| file.len())).map_err(failed)? > 0 {
+    let to_fault = |error| fault::io("emptying", &path, &error);
+    if default_if_missing(fs::metadata(&path).map(|file| file.len())).map_err(to_fault)? > 0 {
         // A full disk may not even have space for an empty file, so fall back to deleting it.
         let emptied = recreate(&temp_path).and_then(|_| move_into_place(&temp_path, &path));
-        emptied.or_else(|_| fs::remove_file(&path)).map_err(failed)?;
+        emptied.or_else(|_| fs::remove_file(&path)).map_err(to_fault)?;
     }
     Ok(())
 }
@@ -125,7 +128,9 @@ fn move_into_place(temp_path: &Path, path: &Path) -> io::Result<()> {
 
 /// Encodes the versions as one record, and replaces `seed` with the record's checksum.
 pub(crate) fn encode(versions: &[RecordRef<'_>], seed: &mut u64) -> Vec<u8> {
-    let length = |bytes: &[u8]| u32::try_from(bytes.len()).expect("the memtable is small");
+    let length = |bytes: &[u8]| {
+        u32::try_from(bytes.len()).expect("a redo record must be smaller than 4 GiB")
+    };
     let mut changes = Vec::new();
     for RecordRef { key, value, .. } in versions {
         changes.put_u8(key[0]);

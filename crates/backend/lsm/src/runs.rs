@@ -9,12 +9,14 @@
 //!           append-only table      table that is overwritten
 //! ```
 //!
-//! A file that overlaps no other goes straight into run 0. An append-only table, such as the MVCC
-//! table of revisions and their values, is therefore written only once.
+//! A *table* is a logical keyspace, identified by the first byte of its keys. A file that overlaps
+//! no other goes straight into run 0. So the files of an append-only table, such as the MVCC table
+//! of revisions and their values, are written only once.
 
 use std::ops::Range;
 
-/// The facts about a file that the merge policy needs. Tests implement it for fake files.
+/// The key range and statistics of a file, as the merge policy needs them. Tests implement this
+/// trait for fake files.
 pub(crate) trait FileSummary: Clone {
     /// Returns the lowest key. Its first byte is the table ID.
     fn first_key(&self) -> &[u8];
@@ -34,10 +36,10 @@ pub(crate) struct FileStats {
 
 impl FileStats {
     pub(crate) fn total(files: &[impl FileSummary]) -> Self {
-        files.iter().map(FileSummary::stats).fold(Self::default(), |sum, one| Self {
-            bytes: sum.bytes + one.bytes,
-            records: sum.records + one.records,
-            tombstones: sum.tombstones + one.tombstones,
+        files.iter().map(FileSummary::stats).fold(Self::default(), |sum, file| Self {
+            bytes: sum.bytes + file.bytes,
+            records: sum.records + file.records,
+            tombstones: sum.tombstones + file.tombstones,
         })
     }
 }

@@ -1,5 +1,6 @@
-//! Range scans over the LSM tree: a k-way merge of cursors over the memtables and the sorted runs,
-//! which returns the newest visible version of each key.
+//! Range scans over the LSM tree: a k-way merge of cursors over the memtables and the sorted runs
+//! (lists of SST files that do not overlap). The scan returns the newest visible version of each
+//! key.
 //!
 //! ```text
 //!   memtables ── MemtableCursor ──┐
@@ -8,9 +9,9 @@
 //!                  └── BlockIter (one file) ── DecodedBlock (one block)
 //! ```
 //!
-//! Memtables and runs outside the bounds get no cursor. Only the cursor with the next record moves,
-//! so each step needs just one comparison, against the runner-up, or none if there is only one
-//! cursor.
+//! Memtables and runs outside the bounds get no cursor. Only the current cursor, which has the next
+//! record, moves. So each step needs just one comparison, against the cursor that comes second (the
+//! runner-up), or none if there is only one cursor.
 
 mod block;
 mod file;
@@ -98,7 +99,7 @@ impl<'a> MergedScan<'a> {
     fn scan_ascending(&mut self, emit: &mut impl FnMut(&[u8], &[u8]) -> Step) -> Result<()> {
         // The initial empty `last_key` matches no record, because every key starts with a table ID.
         let mut last_key = Vec::new();
-        let mut cacheable = Some(CACHED_BYTES_MAX);
+        let mut cache_budget = Some(CACHED_BYTES_MAX);
         while let Some(record) = self.record() {
             let bytes = record.key.len() + record.value.map_or(0, <[u8]>::len);
             let mut step = Step::Next;
@@ -109,9 +110,9 @@ impl<'a> MergedScan<'a> {
                     step = emit(record.key, value);
                 }
             }
-            if let Some(remaining) = cacheable {
-                cacheable = remaining.checked_sub(bytes);
-                if cacheable.is_none() {
+            if let Some(remaining) = cache_budget {
+                cache_budget = remaining.checked_sub(bytes);
+                if cache_budget.is_none() {
                     self.cursors.iter_mut().for_each(ScanCursor::stop_caching);
                 }
             }
@@ -132,8 +133,8 @@ impl<'a> MergedScan<'a> {
             let next = self.record();
             if next.is_none_or(|record| record.key != pending.key) {
                 let step =
-                    if pending.is_value { emit(&pending.key, &pending.value) } else { Step::Next };
-                pending.is_value = false;
+                    if pending.has_value { emit(&pending.key, &pending.value) } else { Step::Next };
+                pending.has_value = false;
                 match step {
                     Step::Next => {}
                     Step::Seek(target) => {
@@ -169,7 +170,7 @@ impl<'a> MergedScan<'a> {
     }
 
     /// Handles a seek in an ascending scan, where the current cursor is still on the record that
-    /// was just returned. A target that is not ahead moves one step.
+    /// was just returned. If `target` is not ahead of that record, the scan advances by one record.
     fn seek_or_advance(&mut self, last_key: &[u8], target: &[u8]) -> Result<()> {
         if target <= &last_key[1..] { self.advance() } else { self.seek(last_key, target) }
     }
@@ -203,24 +204,25 @@ impl<'a> MergedScan<'a> {
         let direction = self.bounds.direction;
         self.cursors.retain(|cursor| cursor.position(direction).is_some());
         (self.current, self.runner_up) = (0, None);
-        for at in 1..self.cursors.len() {
-            if self.precedes(at, self.current) {
+        for index in 1..self.cursors.len() {
+            if self.precedes(index, self.current) {
                 self.runner_up = Some(self.current);
-                self.current = at;
-            } else if self.runner_up.is_none_or(|runner_up| self.precedes(at, runner_up)) {
-                self.runner_up = Some(at);
+                self.current = index;
+            } else if self.runner_up.is_none_or(|runner_up| self.precedes(index, runner_up)) {
+                self.runner_up = Some(index);
             }
         }
     }
 
-    /// Returns whether cursor `one` has a record that comes before that of cursor `other`.
-    fn precedes(&self, one: usize, other: usize) -> bool {
+    /// Returns whether the cursor at index `left` has a record that comes before that of the cursor
+    /// at index `right`.
+    fn precedes(&self, left: usize, right: usize) -> bool {
         let direction = self.bounds.direction;
-        let position = |at: usize| self.cursors[at].position(direction);
-        let (Some(one), other) = (position(one), position(other)) else { return false };
-        other.is_none_or(|other| {
+        let position = |index: usize| self.cursors[index].position(direction);
+        let (Some(left), right) = (position(left), position(right)) else { return false };
+        right.is_none_or(|right| {
             // Newer versions of a key sort before older ones.
-            let order = one.0.cmp(other.0).then_with(|| other.1.cmp(&one.1));
+            let order = left.0.cmp(right.0).then_with(|| right.1.cmp(&left.1));
             match direction {
                 Direction::Ascending => order.is_lt(),
                 Direction::Descending => order.is_gt(),
@@ -235,7 +237,7 @@ struct PendingVersion {
     key: Vec<u8>,
     value: Vec<u8>,
     /// Whether there is a value to return. False for a tombstone.
-    is_value: bool,
+    has_value: bool,
 }
 
 impl PendingVersion {
@@ -246,7 +248,7 @@ impl PendingVersion {
         self.key.extend_from_slice(record.key);
         self.value.clear();
         self.value.extend_from_slice(record.value.unwrap_or_default());
-        self.is_value = record.value.is_some();
+        self.has_value = record.value.is_some();
     }
 }
 
@@ -259,7 +261,7 @@ impl ScanCursor<'_> {
 
     fn record(&self, direction: Direction) -> Option<RecordRef<'_>> {
         match self {
-            Self::Memtable(memory) => memory.record(),
+            Self::Memtable(cursor) => cursor.record(),
             Self::Run(run) => run.record(direction),
         }
     }
@@ -267,14 +269,14 @@ impl ScanCursor<'_> {
     /// Returns the key and the sequence number of the cursor's record.
     fn position(&self, direction: Direction) -> Option<(&[u8], SeqNo)> {
         match self {
-            Self::Memtable(memory) => memory.position(),
+            Self::Memtable(cursor) => cursor.position(),
             Self::Run(run) => run.position(direction),
         }
     }
 
     fn advance(&mut self, bounds: &ScanBounds) -> Result<()> {
         match self {
-            Self::Memtable(memory) => memory.advance(bounds),
+            Self::Memtable(cursor) => cursor.advance(bounds),
             Self::Run(run) => run.advance(bounds)?,
         }
         Ok(())
@@ -282,7 +284,7 @@ impl ScanCursor<'_> {
 
     fn seek(&mut self, bounds: &ScanBounds) -> Result<()> {
         match self {
-            Self::Memtable(memory) => memory.seek(bounds),
+            Self::Memtable(cursor) => cursor.seek(bounds),
             Self::Run(run) => run.seek(bounds)?,
         }
         Ok(())

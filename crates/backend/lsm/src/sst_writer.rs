@@ -1,5 +1,6 @@
 //! Writes sorted records to new SST files, for flushes, merges and bulk loads. Chooses each file's
-//! compression, and syncs incrementally so that Raft log fsyncs are not held up.
+//! compression, and syncs incrementally so that Raft log fsyncs are not held up. Errors are
+//! reported as a [`Fault`], which is a disk or data failure.
 
 use std::sync::Arc;
 use std::{fs, io};
@@ -14,22 +15,23 @@ use crate::file::{FileGuard, SstFile, TreeDir};
 /// The size of the sample at the start of a file that decides whether it is compressed. The file
 /// size is also checked at this interval.
 const SAMPLE_BYTES: usize = 64 << 10;
-/// The maximum number of records in the sample, because they are written without a pause.
+/// The maximum number of records in the sample. The whole sample is written at once, so a throttled
+/// job cannot pause in between.
 const SAMPLE_RECORDS_MAX: usize = 512;
-/// A file is compressed if that saves more than a quarter of its size. Less is not worth the slower
-/// reads.
+/// A file is compressed if that saves more than its size divided by this number. A smaller saving
+/// is not worth the slower reads.
 const SAVINGS_DIVISOR: usize = 4;
 /// The data block size. A point lookup reads a whole block.
 const BLOCK_BYTES: u32 = 4 << 10;
-/// The default number of bytes between syncs of a file. A Raft log fsync has to wait until the disk
-/// has written them.
+/// The default number of bytes between syncs of a file. A concurrent Raft log fsync has to wait
+/// until the disk has written these bytes.
 const UNSYNCED_BYTES_MAX: u64 = 1 << 20;
-/// The number of bytes between syncs for work that is not urgent. Writing them takes less time than
-/// a request.
+/// The number of bytes between syncs for work that is not urgent. The disk writes this much in less
+/// time than a client request takes.
 const UNSYNCED_BYTES_BACKGROUND: u64 = 32 << 10;
 
-/// Writes a sequence of SST files, each with records from a single table. Dropping the writer
-/// deletes them.
+/// Writes a sequence of SST files. Each has records from a single table, which is identified by the
+/// first byte of a key. Dropping the writer deletes the files.
 pub(crate) struct SstWriter<'a> {
     dir: &'a Arc<TreeDir>,
     /// The size at which to start a new file.
@@ -84,18 +86,19 @@ impl<'a> SstWriter<'a> {
     /// Adds a record, whose key must be greater than the previous one.
     pub(crate) fn push(&mut self, record: InternalValue) -> Result<(), Fault> {
         let key = &record.key.user_key[..];
-        let passed = self.split_keys.iter().take_while(|split_key| **split_key <= key).count();
-        if passed > 0 || key[0] != self.table {
-            (self.split_keys, self.table) = (&self.split_keys[passed..], key[0]);
+        let passed_split_keys =
+            self.split_keys.iter().take_while(|split_key| **split_key <= key).count();
+        if passed_split_keys > 0 || key[0] != self.table {
+            (self.split_keys, self.table) = (&self.split_keys[passed_split_keys..], key[0]);
             self.finish_file()?;
         }
         self.unchecked_bytes += key.len() + record.value.len();
         match &mut self.current {
-            Some(current) => current.writer.write(record).map_err(|error| self.fault(&error))?,
+            Some(current) => current.writer.write(record).map_err(|error| self.to_fault(&error))?,
             None => self.sample.push(record),
         }
         if (self.unchecked_bytes >= SAMPLE_BYTES || self.sample.len() == SAMPLE_RECORDS_MAX)
-            && self.write_pending().map_err(|error| self.fault(&error))? >= self.file_bytes
+            && self.write_pending().map_err(|error| self.to_fault(&error))? >= self.file_bytes
         {
             self.finish_file()?;
         }
@@ -115,12 +118,12 @@ impl<'a> SstWriter<'a> {
 
     fn finish_file(&mut self) -> Result<(), Fault> {
         if !self.sample.is_empty() {
-            self.write_pending().map_err(|error| self.fault(&error))?;
+            self.write_pending().map_err(|error| self.to_fault(&error))?;
         }
         self.unchecked_bytes = 0;
         if let Some(PartialFile { writer, file, guard, .. }) = self.current.take() {
             let checksum =
-                finish_writer(writer, &file, &guard).map_err(|error| self.fault(&error))?;
+                finish_writer(writer, &file, &guard).map_err(|error| self.to_fault(&error))?;
             self.finished_files.push(guard.open(checksum, 0)?);
         }
         Ok(())
@@ -150,7 +153,7 @@ impl<'a> SstWriter<'a> {
         Ok(bytes)
     }
 
-    fn fault(&self, error: &lsm_tree::Error) -> Fault {
+    fn to_fault(&self, error: &lsm_tree::Error) -> Fault {
         fault::from_tree_error("writing", &self.dir.sst_dir(), &[], error)
     }
 }
@@ -182,13 +185,14 @@ impl PartialFile {
 /// Completes a file durably, and returns its checksum.
 fn finish_writer(writer: Writer, file: &fs::File, guard: &FileGuard) -> lsm_tree::Result<Checksum> {
     match writer.finish() {
-        // The writer's last step syncs the directory, which some file systems cannot do. If the
-        // error came from an earlier step, this sync fails or the file does not open.
+        // The writer's last step syncs the directory, and some file systems reject that with
+        // `InvalidInput`, although the file is complete. If the error came from an earlier step
+        // instead, it still surfaces: either the sync below fails, or the file does not open.
         Err(lsm_tree::Error::Io(error)) if error.kind() == io::ErrorKind::InvalidInput => {
             file.sync_all()?;
             Ok(fault::file_checksum(&guard.path()).map(Checksum::from_raw).ok_or(error)?)
         }
-        finished => Ok(finished?.expect("a file begins with its first record").1),
+        finished => Ok(finished?.expect("a file is only created for at least one record").1),
     }
 }
 
@@ -197,23 +201,28 @@ fn finish_writer(writer: Writer, file: &fs::File, guard: &FileGuard) -> lsm_tree
 fn partition_bytes(sample: &[InternalValue]) -> u32 {
     const KEYS_MIN: usize = 32;
     let bytes: usize = sample.iter().map(|record| record.key.user_key.len()).sum();
-    let bytes = u32::try_from(KEYS_MIN * (bytes / sample.len())).expect("a key has up to 64 KB");
+    let bytes =
+        u32::try_from(KEYS_MIN * (bytes / sample.len())).expect("keys are at most 64 KB long");
     bytes.max(4 << 10)
 }
 
 /// Compresses the sample's values block by block, to find out whether compression pays off. Keys
 /// are left out, because blocks already prefix-compress them.
 fn choose_compression(sample: &[InternalValue]) -> CompressionType {
-    let (mut block, mut bytes, mut saved) = (Vec::new(), 0, 0);
+    let (mut block, mut bytes, mut saved_bytes) = (Vec::new(), 0, 0);
     let mut block_start = 0;
     for record in sample {
         block.extend_from_slice(&record.value);
         bytes += record.key.user_key.len() + record.value.len();
         if bytes - block_start >= BLOCK_BYTES as usize {
-            saved += block.len().saturating_sub(lz4_flex::compress(&block).len());
+            saved_bytes += block.len().saturating_sub(lz4_flex::compress(&block).len());
             block.clear();
             block_start = bytes;
         }
     }
-    if saved > block_start / SAVINGS_DIVISOR { CompressionType::Lz4 } else { CompressionType::None }
+    if saved_bytes > block_start / SAVINGS_DIVISOR {
+        CompressionType::Lz4
+    } else {
+        CompressionType::None
+    }
 }

@@ -1,7 +1,9 @@
 //! One LSM tree: its memtables and SST files, and the operations that write, flush and merge them.
 //!
-//! Each change to the set of memtables or files publishes a new immutable `TreeState`, which views
-//! read without waiting for the change.
+//! The files form sorted *runs*, each a list of files that do not overlap. Each change to the set
+//! of memtables or files publishes a new immutable `TreeState`, which read views use without
+//! waiting for the change. The *redo file* is a small write-ahead log that can make a small
+//! memtable durable without a flush. A [`Fault`] is a disk or data failure.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,7 +14,7 @@ use backend::{Batch, Fault};
 use lsm_tree::{InternalValue, SeqNo, ValueType};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 
-use crate::bounds::FLAT;
+use crate::bounds::KEY_LAYOUT;
 use crate::bulk_load;
 use crate::changes;
 use crate::fault::{self, catch_panic};
@@ -31,8 +33,8 @@ use crate::view::{LsmView, TreeState};
 /// The number of additional merges that a defragmentation may run for data that is written
 /// meanwhile.
 const EXTRA_MERGES: usize = 16;
-/// A larger memtable is flushed instead of appended to the redo file, because the fixed cost of a
-/// flush then matters little.
+/// The maximum size of a memtable that is appended to the redo file. A larger one is flushed
+/// instead, because the fixed cost of a flush then matters little.
 const REDO_BYTES_MAX: u64 = 2 << 20;
 
 /// The maximum number of incremental syncs in an urgent flush. With a sync per megabyte, a disk
@@ -61,7 +63,7 @@ pub(crate) struct LsmTree {
     /// Earlier states that views may still pin. Freeing a memtable or a file is too slow for the
     /// read path, so this list holds the last reference, and one of the engine's threads drops it.
     old_states: Mutex<Vec<Arc<TreeState>>>,
-    /// Read-locked while old states are freed, so that `free_and_wait` can wait for that to finish.
+    /// Read-locked while old states are freed, so that `free_old_states_and_wait` can wait for that to finish.
     free_lock: RwLock<()>,
     /// The newest view, which is reused until the next batch. Locked while a view is created.
     newest_view: Mutex<Weak<LsmView>>,
@@ -102,8 +104,8 @@ impl LsmTree {
 
     /// Creates an empty tree in a new directory.
     pub(crate) fn create(dir: Arc<TreeDir>, merge_context: MergeContext) -> Result<Self, Fault> {
-        let files = dir.sst_dir();
-        fs::create_dir_all(&files).map_err(|error| fault::io("creating", &files, &error))?;
+        let sst_dir = dir.sst_dir();
+        fs::create_dir_all(&sst_dir).map_err(|error| fault::io("creating", &sst_dir, &error))?;
         Self::from_runs(dir, Vec::new(), merge_context)
     }
 
@@ -125,11 +127,12 @@ impl LsmTree {
         runs: Vec<Vec<SstFile>>,
         merge_context: MergeContext,
     ) -> Self {
-        let highest = runs.iter().flatten().map(|file| file.get_highest_seqno()).max();
-        let (next, active) = (highest.unwrap_or(BULK_LOAD_SEQNO) + 1, Arc::new(Memtable::new()));
-        let state = TreeState::new(vec![active.clone()], runs, next, dir.clone());
+        let highest_seqno = runs.iter().flatten().map(|file| file.get_highest_seqno()).max();
+        let (next_seqno, active) =
+            (highest_seqno.unwrap_or(BULK_LOAD_SEQNO) + 1, Arc::new(Memtable::new()));
+        let state = TreeState::new(vec![active.clone()], runs, next_seqno, dir.clone());
         Self {
-            next_seqno: AtomicU64::new(next),
+            next_seqno: AtomicU64::new(next_seqno),
             active: Mutex::new(active),
             manifest: Mutex::new(manifest),
             state: Mutex::new(Arc::new(state)),
@@ -148,12 +151,12 @@ impl LsmTree {
     /// Returns a view of all visible data.
     pub(crate) fn view(&self) -> Arc<LsmView> {
         let mut newest = self.newest_view.lock();
-        // Load the state before the sequence number. A state contains everything that was visible
-        // when it was published, but a newer state may lack old versions that a lower sequence
-        // number needs.
+        // Load the state before the sequence number. In the opposite order, the state could be
+        // newer than the sequence number, and lack old versions that the view needs. In this order,
+        // the state still has everything that the sequence number makes visible.
         let state = self.state();
         let next_seqno = self.next_seqno.load(Ordering::Acquire);
-        let reusable = newest.upgrade().filter(|view| view.is_at(next_seqno));
+        let reusable = newest.upgrade().filter(|view| view.has_seqno(next_seqno));
         reusable.unwrap_or_else(|| {
             let view = Arc::new(LsmView::new(state, next_seqno));
             *newest = Arc::downgrade(&view);
@@ -229,32 +232,32 @@ impl LsmTree {
         let (manifest, state) = self.lock_state();
         assert_eq!(state.memtables.len(), 1, "sealing would drop an unflushed memtable");
         if state.memtables[0].size() > 0 {
-            let next = Arc::new(Memtable::new());
-            let memtables = vec![next.clone(), state.memtables[0].clone()];
+            let new_memtable = Arc::new(Memtable::new());
+            let memtables = vec![new_memtable.clone(), state.memtables[0].clone()];
             // Publish the new memtable before any batch is inserted into it.
             self.publish(&manifest, memtables, state.runs.clone());
             // Taking the lock waits for the current batch, so the sealed memtable has only whole
             // batches.
-            *self.active.lock() = next;
+            *self.active.lock() = new_memtable;
         }
     }
 
     /// Writes the sealed memtable to files, if there is one.
     fn flush_sealed(&self) -> Result<(), Fault> {
         let Some(sealed) = self.state().memtables.get(1).cloned() else { return Ok(()) };
-        // Put appended records in a file of their own, which overlaps no other and so needs no
-        // merge.
+        // Start a new file after each table's highest stored key. Appended records then get a file
+        // of their own, which overlaps no other and so needs no merge.
         let ends = table_ends(&self.state().runs);
         let split_keys: Vec<&[u8]> = ends.iter().map(Vec::as_slice).collect();
-        let mut output = SstWriter::new(&self.dir, self.file_bytes, &split_keys);
-        output.unsynced_bytes_max = output.unsynced_bytes_max.max(sealed.size() / FLUSH_SYNCS_MAX);
+        let mut writer = SstWriter::new(&self.dir, self.file_bytes, &split_keys);
+        writer.unsynced_bytes_max = writer.unsynced_bytes_max.max(sealed.size() / FLUSH_SYNCS_MAX);
         let mut pacer = JobPacer::new(JobKind::Flush, self.throttle.clone());
         for record in sealed.latest_records() {
             pacer.account(record.key.user_key.len() + record.value.len());
-            output.syncs_often = pacer.syncs_often();
-            output.push(record)?;
+            writer.syncs_often = pacer.syncs_often();
+            writer.push(record)?;
         }
-        self.install_flush(output.finish()?)?;
+        self.install_flush(writer.finish()?)?;
         self.free_old_states();
         Ok(())
     }
@@ -263,7 +266,7 @@ impl LsmTree {
     fn install_flush(&self, files: Vec<SstFile>) -> Result<(), Fault> {
         let (mut manifest, state) = self.lock_state();
         let runs = build_runs(state.runs.iter().flatten().cloned().chain(files));
-        manifest.write_flushed(&runs)?;
+        manifest.write_after_flush(&runs)?;
         self.publish(&manifest, state.memtables[..1].to_vec(), runs);
         self.update_disk_bytes();
         Ok(())
@@ -279,7 +282,7 @@ impl LsmTree {
         };
         let space = &merge_context.space;
         let attempt = if garbage_limit == GarbageLimit::Minimal {
-            space.try_start_now()
+            space.try_start_without_backoff()
         } else {
             space.try_start()
         };
@@ -303,17 +306,18 @@ impl LsmTree {
     /// Replaces a merge's input files with its output files.
     fn install_merge(&self, plan: &MergePlan<SstFile>, files: Vec<SstFile>) -> Result<(), Fault> {
         let (mut manifest, state) = self.lock_state();
-        let merged = plan.inputs.concat();
-        let ids: HashSet<_> = merged.iter().map(|file| file.id()).collect();
+        let inputs = plan.inputs.concat();
+        let input_ids: HashSet<_> = inputs.iter().map(|file| file.id()).collect();
         let mut runs = state.runs.clone();
         debug_assert!(
-            ids.iter().all(|id| runs.iter().flatten().any(|file| file.id() == *id)),
-            "not all merge inputs are in the tree: {ids:?}"
+            input_ids.iter().all(|id| runs.iter().flatten().any(|file| file.id() == *id)),
+            "not all merge inputs are in the tree: {input_ids:?}"
         );
         runs[plan.target_run].extend(files);
-        let runs = build_runs(runs.into_iter().flatten().filter(|file| !ids.contains(&file.id())));
+        let runs =
+            build_runs(runs.into_iter().flatten().filter(|file| !input_ids.contains(&file.id())));
         manifest.write(&runs)?;
-        merged.iter().for_each(SstFile::mark_obsolete);
+        inputs.iter().for_each(SstFile::mark_obsolete);
         self.publish(&manifest, state.memtables.clone(), runs);
         Ok(())
     }
@@ -321,8 +325,8 @@ impl LsmTree {
     /// Merges files until they contain few deleted or overwritten records.
     pub(crate) fn defragment(&self) -> Result<MergeOutcome, Fault> {
         // The limit ends the loop even if writes outpace the merges.
-        let files: usize = self.state().runs.iter().map(Vec::len).sum();
-        for _ in 0..EXTRA_MERGES + 2 * files {
+        let file_count: usize = self.state().runs.iter().map(Vec::len).sum();
+        for _ in 0..EXTRA_MERGES + 2 * file_count {
             match self.merge(GarbageLimit::Minimal)? {
                 MergeOutcome::Completed => {}
                 outcome => return Ok(outcome),
@@ -333,9 +337,9 @@ impl LsmTree {
 
     /// Loads sorted records into an empty tree, and makes them durable.
     pub(crate) fn bulk_load(&self, records: &mut dyn backend::Records) -> Result<(), Fault> {
-        assert!(self.state().runs.is_empty(), "only an empty tree can be filled");
+        assert!(self.state().runs.is_empty(), "a bulk load needs an empty tree");
         assert_eq!(self.active_bytes(), 0, "the memtable would hide bulk-loaded records");
-        let mut records = FLAT.ascending(records);
+        let mut records = KEY_LAYOUT.ascending(records);
         let records = iter::from_fn(|| {
             Some(records.next().transpose()?.map(|(key, value)| {
                 InternalValue::from_components(
@@ -360,7 +364,7 @@ impl LsmTree {
     }
 
     /// Cancels [`mark_obsolete`](Self::mark_obsolete).
-    pub(crate) fn keep(&self) {
+    pub(crate) fn cancel_removal(&self) {
         self.dir.content_dir.keep();
     }
 
@@ -380,10 +384,10 @@ impl LsmTree {
         (manifest, self.state())
     }
 
-    /// Publishes a new state to views.
+    /// Publishes a new state to views. The manifest argument proves that the caller holds its lock.
     fn publish(
         &self,
-        _locked: &TreeManifest,
+        _locked_manifest: &TreeManifest,
         memtables: Vec<Arc<Memtable>>,
         runs: Vec<Vec<SstFile>>,
     ) {
@@ -416,8 +420,8 @@ impl LsmTree {
     }
 
     /// Like [`free_old_states`](Self::free_old_states), but also waits for states that other
-    /// threads are freeing. Afterwards, `disk_bytes` counts no file that is unreferenced.
-    pub(crate) fn free_and_wait(&self) {
+    /// threads are freeing. Afterwards, `disk_bytes` counts only files that are still in use.
+    pub(crate) fn free_old_states_and_wait(&self) {
         self.free_old_states();
         let _exclusive = self.free_lock.write();
         self.update_disk_bytes();
@@ -430,9 +434,9 @@ impl LsmTree {
 
 /// Returns, for each table that has files, the successor of its highest stored key.
 fn table_ends(runs: &[Vec<SstFile>]) -> Vec<Vec<u8>> {
-    let last =
+    let last_key =
         |table| table_runs(runs, table).iter().map(|run| run[run.len() - 1].last_key()).max();
-    (0..=u8::MAX).filter_map(last).map(|key| [key, &[0]].concat()).collect()
+    (0..=u8::MAX).filter_map(last_key).map(|key| [key, &[0]].concat()).collect()
 }
 
 #[cfg(test)]

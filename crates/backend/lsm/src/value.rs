@@ -17,7 +17,8 @@ pub(crate) fn copy_value(value: &[u8]) -> UserValue {
     if value.len() <= MEMCPY_BYTES_MAX {
         return value.into();
     }
-    UserValue::from_reader(&mut ShortReads(value), value.len()).expect("a slice can be read")
+    UserValue::from_reader(&mut ShortReads(value), value.len())
+        .expect("reading from a slice cannot fail")
 }
 
 /// A reader over a slice that copies at most [`MEMCPY_BYTES_MAX`] bytes per call.

@@ -1,4 +1,5 @@
-//! Consistent read views of the LSM tree, and the immutable tree states that they read.
+//! Consistent read views of the LSM tree, and the immutable tree states that they read. Errors are
+//! reported as a [`Fault`], which is a disk or data failure.
 
 use std::sync::Arc;
 
@@ -8,7 +9,7 @@ use lsm_tree::table::filter::standard_bloom::Builder;
 use lsm_tree::{InternalValue, SeqNo, UserValue};
 use parking_lot::RwLock;
 
-use crate::bounds::{FLAT, ScanBounds};
+use crate::bounds::{KEY_LAYOUT, ScanBounds};
 use crate::fault;
 use crate::file::{SstFile, TreeDir};
 use crate::image::OutgoingImage;
@@ -21,7 +22,8 @@ use crate::value::COPIED_BYTES_MAX;
 pub(crate) struct TreeState {
     /// The active memtable, followed by the sealed one if there is one.
     pub(crate) memtables: Vec<Arc<Memtable>>,
-    /// The sorted runs, lowest (oldest) first. A read may have to search one file in each.
+    /// The sorted runs, lowest (oldest) first. A run is a list of files that do not overlap, so a
+    /// point lookup searches at most one file in each.
     pub(crate) runs: Vec<Vec<SstFile>>,
     /// The tree's next sequence number when this state was created. A view with a lower `seqno`
     /// must not use this state, because its files may lack versions that the view needs.
@@ -53,7 +55,7 @@ impl TreeState {
                 return Ok(memtable.value(version));
             }
         }
-        let found = self.get_from_files(key, seqno).map_err(|error| self.fault(&error))?;
+        let found = self.get_from_files(key, seqno).map_err(|error| self.to_fault(&error))?;
         Ok(found.filter(|found| !found.is_tombstone()).map(|found| to_bytes(&found.value)))
     }
 
@@ -83,7 +85,7 @@ impl TreeState {
         Ok(scan)
     }
 
-    fn fault(&self, error: &lsm_tree::Error) -> Fault {
+    fn to_fault(&self, error: &lsm_tree::Error) -> Fault {
         fault::from_tree_error("reading", self.dir.content_dir.path(), &self.runs.concat(), error)
     }
 }
@@ -99,11 +101,15 @@ pub(crate) struct LsmView {
 
 impl LsmView {
     pub(crate) fn new(state: Arc<TreeState>, seqno: SeqNo) -> Self {
-        assert!(seqno >= state.min_seqno, "a view of {seqno} of a state since {}", state.min_seqno);
+        assert!(
+            seqno >= state.min_seqno,
+            "the view's seqno {seqno} is below the state's minimum {}",
+            state.min_seqno
+        );
         Self { state: RwLock::new(state), seqno }
     }
 
-    pub(crate) fn is_at(&self, seqno: SeqNo) -> bool {
+    pub(crate) fn has_seqno(&self, seqno: SeqNo) -> bool {
         self.seqno == seqno
     }
 
@@ -126,13 +132,13 @@ impl LsmView {
     ) -> Result<(), Fault> {
         let Some(bounds) = bounds else { return Ok(()) };
         let state = self.state();
-        state.scan(bounds, self.seqno).and_then(run).map_err(|error| state.fault(&error))
+        state.scan(bounds, self.seqno).and_then(run).map_err(|error| state.to_fault(&error))
     }
 }
 
 impl View for LsmView {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        self.state().get(&FLAT.target(table, key), self.seqno)
+        self.state().get(&KEY_LAYOUT.target(table, key), self.seqno)
     }
 
     fn scan(

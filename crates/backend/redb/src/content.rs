@@ -1,5 +1,9 @@
-//! Opens, writes and syncs the `redb` database in one content directory. `home::Engine` builds the
-//! `Backend` on top of it, and switches to a new directory to replace or defragment the data.
+//! Opens, writes and syncs one `redb` database.
+//!
+//! The database lives in a *content directory*, a numbered subdirectory of the engine's directory.
+//! `home::Engine`, which several engines share, implements `Backend` on top of this store. To
+//! replace or defragment the data, it fills a new content directory and switches to it. Errors are
+//! reported as a `Fault`, which is a disk or data failure.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,14 +23,14 @@ use crate::pages::{ChecksummedFile, FileOpener, OpenMode};
 use crate::view::RedbView;
 
 /// The key layout: the table ID, followed by the record's own key.
-pub(crate) const FLAT: Flat = Flat::behind(b"");
+pub(crate) const KEY_LAYOUT: Flat = Flat::behind(b"");
 
 /// The `redb` table that holds the records of all engine tables.
 const RECORDS: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("records");
 /// The `redb` table that holds statistics about the records.
 const METADATA: TableDefinition<'static, &str, u64> = TableDefinition::new("facts");
 /// The metadata key for the total size of all keys and values, in bytes.
-const LIVE_BYTES: &str = "live-bytes";
+const LIVE_BYTES_KEY: &str = "live-bytes";
 
 const DATABASE_FILE: &str = "redb";
 /// The disk space that a sync needs in addition to the dirty pages, for their ancestors and the
@@ -45,7 +49,7 @@ pub(crate) struct RedbConfig {
 /// An open `redb` database. Views keep it alive, and so keep its file locked.
 pub(crate) struct RedbContentStore {
     database: Database,
-    pub(crate) file: PathBuf,
+    pub(crate) path: PathBuf,
     cache_bytes: u64,
     /// Whether the last sync found too little disk space.
     is_disk_full: AtomicBool,
@@ -64,23 +68,23 @@ impl home::ContentStore for RedbContentStore {
         config: &RedbConfig,
         records: &mut dyn Records,
     ) -> Result<Self, backend::Fault> {
-        let this = Self::open_database(dir, config, OpenMode::Create)?;
-        this.transact("writing", Durability::Immediate, |transaction| {
-            let file = &this.file;
-            let failed = |error| fault::from_table_error("writing", file, error);
-            let mut metadata = transaction.open_table(METADATA).map_err(failed)?;
-            let stored = metadata.insert(LIVE_BYTES, 0);
+        let store = Self::open_database(dir, config, OpenMode::Create)?;
+        store.transact("writing", Durability::Immediate, |transaction| {
+            let file = &store.path;
+            let to_fault = |error| fault::from_table_error("writing", file, error);
+            let mut metadata = transaction.open_table(METADATA).map_err(to_fault)?;
+            let stored = metadata.insert(LIVE_BYTES_KEY, 0);
             stored.map_err(|error| fault::from_storage_error("writing", file, &error))?;
-            transaction.open_table(RECORDS).map_err(failed).map(drop)
+            transaction.open_table(RECORDS).map_err(to_fault).map(drop)
         })?;
-        this.bulk_load(records)?;
-        Ok(this)
+        store.bulk_load(records)?;
+        Ok(store)
     }
 
     fn open(dir: ContentDir, config: &RedbConfig) -> Result<Self, Fault> {
-        let this = Self::open_database(dir, config, OpenMode::Existing)?;
-        this.snapshot()?;
-        Ok(this)
+        let store = Self::open_database(dir, config, OpenMode::Existing)?;
+        store.snapshot()?;
+        Ok(store)
     }
 
     fn dir(&self) -> &ContentDir {
@@ -96,16 +100,17 @@ impl home::ContentStore for RedbContentStore {
             for (table, operation) in batch.into_operations() {
                 match operation {
                     Operation::Put { key, value } => {
-                        put(records, live_bytes, &FLAT.key(table, &key), &value)?;
+                        put(records, live_bytes, &KEY_LAYOUT.key(table, &key), &value)?;
                     }
                     Operation::Delete { key } => {
-                        let key = FLAT.key(table, &key);
+                        let key = KEY_LAYOUT.key(table, &key);
                         if let Some(value) = records.remove(key.as_slice())? {
                             *live_bytes -= (key.len() + value.value().len()) as u64;
                         }
                     }
                     Operation::DeleteRange { start, end } => {
-                        let Some(key_range) = FLAT.range(table, &start, end.as_deref()) else {
+                        let Some(key_range) = KEY_LAYOUT.range(table, &start, end.as_deref())
+                        else {
                             continue;
                         };
                         records.retain_in::<&[u8], _>(key_range.range(), |key, value| {
@@ -129,7 +134,7 @@ impl home::ContentStore for RedbContentStore {
             Err(_) => true,
         };
         self.is_disk_full.store(!has_space, Ordering::Relaxed);
-        let operation = || format!("syncing {}", self.file.display());
+        let operation = || format!("syncing {}", self.path.display());
         if has_space { Ok(()) } else { Err(Fault::Full { doing: operation() }) }
     }
 
@@ -155,18 +160,18 @@ impl home::ContentStore for RedbContentStore {
 impl RedbContentStore {
     fn open_database(dir: ContentDir, config: &RedbConfig, mode: OpenMode) -> Result<Self, Fault> {
         let file = dir.path().join(DATABASE_FILE);
-        let failed = |error: std::io::Error| match error.kind() {
+        let to_fault = |error: std::io::Error| match error.kind() {
             std::io::ErrorKind::WouldBlock => {
                 Fault::Locked { directory: dir.path().display().to_string() }
             }
             _ => fault::from_storage_error("opening", &file, &error.into()),
         };
-        let raw_file = config.disk.open(&file, mode).map_err(failed)?;
+        let raw_file = config.disk.open(&file, mode).map_err(to_fault)?;
         // `redb` would create a new database in an empty file.
-        if mode == OpenMode::Existing && raw_file.len().map_err(failed)? == 0 {
+        if mode == OpenMode::Existing && raw_file.len().map_err(to_fault)? == 0 {
             return Err(Fault::corrupt(&file, "the file is empty"));
         }
-        let pages = ChecksummedFile::new(raw_file).map_err(failed)?;
+        let pages = ChecksummedFile::new(raw_file).map_err(to_fault)?;
         let database = catch_damage(&file, || {
             let opened =
                 Database::builder().set_cache_size(config.cache_bytes).create_with_backend(pages);
@@ -174,7 +179,7 @@ impl RedbContentStore {
         })?;
         Ok(Self {
             database,
-            file,
+            path: file,
             cache_bytes: config.cache_bytes as u64,
             is_disk_full: AtomicBool::new(false),
             dir,
@@ -183,9 +188,9 @@ impl RedbContentStore {
 
     /// Loads sorted records into an empty database, and makes them durable.
     fn bulk_load(&self, records: &mut dyn Records) -> Result<(), backend::Fault> {
-        let mut ascending = FLAT.ascending(records);
-        // Pass a fault from `records` out separately, so that it is not blamed on the database
-        // file.
+        let mut ascending = KEY_LAYOUT.ascending(records);
+        // Return an error from `records` separately, so that it is not reported as an error of the
+        // database file.
         let mut source_result = Ok(());
         self.update_records(Durability::Immediate, |records, live_bytes| {
             loop {
@@ -204,40 +209,41 @@ impl RedbContentStore {
 
     /// Returns the total size of all keys and values, in bytes.
     fn live_bytes(&self) -> Result<u64, Fault> {
-        let failed = |error| fault::from_transaction_error("reading", &self.file, error);
-        let transaction = self.database.begin_read().map_err(failed)?;
+        let to_fault = |error| fault::from_transaction_error("reading", &self.path, error);
+        let transaction = self.database.begin_read().map_err(to_fault)?;
         let metadata = transaction.open_table(METADATA);
         let metadata =
-            metadata.map_err(|error| fault::from_table_error("reading", &self.file, error))?;
-        let bytes = ReadableTable::get(&metadata, LIVE_BYTES);
+            metadata.map_err(|error| fault::from_table_error("reading", &self.path, error))?;
+        let bytes = ReadableTable::get(&metadata, LIVE_BYTES_KEY);
         let bytes =
-            bytes.map_err(|error| fault::from_storage_error("reading", &self.file, &error))?;
+            bytes.map_err(|error| fault::from_storage_error("reading", &self.path, &error))?;
         Ok(bytes.map_or(0, |bytes| bytes.value()))
     }
 
     /// Returns a read-only snapshot of the records.
     fn snapshot(&self) -> Result<RecordsSnapshot, Fault> {
-        let failed = |error| fault::from_transaction_error("reading", &self.file, error);
-        let transaction = self.database.begin_read().map_err(failed)?;
+        let to_fault = |error| fault::from_transaction_error("reading", &self.path, error);
+        let transaction = self.database.begin_read().map_err(to_fault)?;
         let tree = transaction.open_table(RECORDS);
-        tree.map_err(|error| fault::from_table_error("reading", &self.file, error))
+        tree.map_err(|error| fault::from_table_error("reading", &self.path, error))
     }
 
-    /// Runs `update` in a write transaction, and stores the total record size that it maintains.
+    /// Runs `update` in a write transaction. It receives the records and their total size, which it
+    /// must keep up to date. The new size is stored in the same transaction.
     fn update_records(
         &self,
         durability: Durability,
         update: impl FnOnce(&mut RecordsWriter<'_>, &mut u64) -> redb::Result<()>,
     ) -> Result<(), Fault> {
-        let table_fault = |error| fault::from_table_error("writing", &self.file, error);
-        let storage_fault = |error| fault::from_storage_error("writing", &self.file, &error);
+        let table_fault = |error| fault::from_table_error("writing", &self.path, error);
+        let storage_fault = |error| fault::from_storage_error("writing", &self.path, &error);
         self.transact("writing", durability, |transaction| {
             let mut metadata = transaction.open_table(METADATA).map_err(table_fault)?;
-            let stored = metadata.get(LIVE_BYTES).map_err(storage_fault)?;
+            let stored = metadata.get(LIVE_BYTES_KEY).map_err(storage_fault)?;
             let mut live_bytes = stored.map_or(0, |bytes| bytes.value());
             let mut records = transaction.open_table(RECORDS).map_err(table_fault)?;
             update(&mut records, &mut live_bytes).map_err(storage_fault)?;
-            metadata.insert(LIVE_BYTES, live_bytes).map_err(storage_fault)?;
+            metadata.insert(LIVE_BYTES_KEY, live_bytes).map_err(storage_fault)?;
             Ok(())
         })
     }
@@ -250,13 +256,15 @@ impl RedbContentStore {
     ) -> Result<(), Fault> {
         let started = self.database.begin_write();
         let mut transaction =
-            started.map_err(|error| fault::from_transaction_error(operation, &self.file, error))?;
-        let set = transaction.set_durability(durability);
-        set.expect("it fails only with savepoints or with a shared file, and neither is used");
+            started.map_err(|error| fault::from_transaction_error(operation, &self.path, error))?;
+        let result = transaction.set_durability(durability);
+        result.expect(
+            "`set_durability` fails only with savepoints or a shared file, and neither is used",
+        );
         // Quick repair persists the free list, so that opening after a crash need not rebuild it.
         transaction.set_quick_repair(matches!(durability, Durability::Immediate));
         body(&transaction)?;
-        transaction.commit().map_err(|error| fault::from_commit_error(operation, &self.file, error))
+        transaction.commit().map_err(|error| fault::from_commit_error(operation, &self.path, error))
     }
 }
 

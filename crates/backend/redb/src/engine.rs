@@ -1,5 +1,5 @@
-//! The public `redb` engine: a wrapper around `home::Engine` that lets tests substitute a simulated
-//! disk.
+//! The public `redb` engine. It wraps `home::Engine`, the directory management that several engines
+//! share, so that tests can substitute a simulated disk.
 
 use std::path::Path;
 use std::sync::Arc;

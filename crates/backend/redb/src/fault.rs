@@ -1,4 +1,4 @@
-//! Converts `redb` errors into storage faults.
+//! Converts `redb` errors into [`Fault`], the error type for disk and data failures.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -13,7 +13,7 @@ pub(crate) fn from_storage_error(operation: &str, file: &Path, error: &StorageEr
         error: error.to_string(),
     };
     match error {
-        StorageError::Corrupted(what) => Fault::corrupt(file, what),
+        StorageError::Corrupted(reason) => Fault::corrupt(file, reason),
         // `ChecksummedFile` reports a checksum mismatch as an I/O error of this kind.
         StorageError::Io(error) if is_damage(error) => Fault::corrupt(file, error),
         StorageError::Io(error) => Fault::io(operation, file, error),

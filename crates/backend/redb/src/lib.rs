@@ -10,7 +10,7 @@
 //!
 //! | path | purpose |
 //! |---|---|
-//! | `engine` | marks the directory as this engine's, and names the current content directory |
+//! | `engine` | identifies the engine, and records which content directory is current |
 //! | `lock` | locked while the engine is open |
 //! | `content-N/redb` | the database; [`replace`](backend::Backend::replace) increments `N` |
 //!
@@ -28,7 +28,7 @@
 //! - The header is written only after the pages that it refers to are synced (`pages.rs`).
 //! - Every page read verifies a checksum that this crate adds. `redb` has its own checksums, but
 //!   verifies them only after a crash.
-//! - `engine` always names a complete and durable content directory.
+//! - The `engine` file always points to a complete and durable content directory.
 //!
 //! # Known limits
 //!
@@ -48,7 +48,7 @@
 //!   the engine stops, because `redb` cannot continue after a failed write.
 //! - Reads copy values, because `redb` only lends out pages for the duration of a read.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
 //! The meaning of keys and values, and the Raft log.
 //!

@@ -114,7 +114,7 @@ pub(crate) struct ChecksummedFile {
     file: Box<dyn RawFile>,
     header: Mutex<HeaderState>,
     /// Whether pages were written since the last sync.
-    dirty: AtomicBool,
+    has_unsynced_pages: AtomicBool,
 }
 
 /// The header page as it was last written, and the state of its two slots.
@@ -137,14 +137,14 @@ impl ChecksummedFile {
             len if len < HEADERS_BYTES => return Err(invalid_data("the file is too short")),
             _ => HeaderState::read(&*file)?,
         };
-        Ok(Self { file, header: Mutex::new(header), dirty: AtomicBool::new(false) })
+        Ok(Self { file, header: Mutex::new(header), has_unsynced_pages: AtomicBool::new(false) })
     }
 }
 
 impl StorageBackend for ChecksummedFile {
     fn len(&self) -> io::Result<u64> {
-        let physical = self.file.len()?;
-        Ok(match physical.checked_sub(HEADERS_BYTES) {
+        let physical_len = self.file.len()?;
+        Ok(match physical_len.checked_sub(HEADERS_BYTES) {
             None => 0,
             Some(bytes) => (1 + bytes / FRAME_BYTES as u64) * PAGE_BYTES as u64,
         })
@@ -152,11 +152,11 @@ impl StorageBackend for ChecksummedFile {
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         if offset < PAGE_BYTES as u64 {
-            let at = usize::try_from(offset).expect("it is within a page");
+            let start = usize::try_from(offset).expect("the offset is within the header page");
             let header = self.header.lock();
-            let end = at.checked_add(out.len()).filter(|end| *end <= PAGE_BYTES);
+            let end = start.checked_add(out.len()).filter(|end| *end <= PAGE_BYTES);
             let end = end.ok_or_else(|| invalid_data("the header is longer than a page"))?;
-            out.copy_from_slice(&header.page[at..end]);
+            out.copy_from_slice(&header.page[start..end]);
             return Ok(());
         }
         let (first, count) = page_range(offset, out.len());
@@ -182,7 +182,7 @@ impl StorageBackend for ChecksummedFile {
     fn sync_data(&self) -> io::Result<()> {
         let mut header = self.header.lock();
         // Clear the flag first, because the sync may not cover concurrent page writes.
-        self.dirty.store(false, Ordering::SeqCst);
+        self.has_unsynced_pages.store(false, Ordering::SeqCst);
         self.file.sync()?;
         header.mark_durable();
         Ok(())
@@ -193,12 +193,12 @@ impl StorageBackend for ChecksummedFile {
             let mut header = self.header.lock();
             // The new header may refer to these pages, so they must be durable before it is
             // written.
-            if self.dirty.swap(false, Ordering::SeqCst) {
+            if self.has_unsynced_pages.swap(false, Ordering::SeqCst) {
                 self.file.sync()?;
                 header.mark_durable();
             }
-            let at = usize::try_from(offset).expect("it is within a page");
-            header.page[at..at + data.len()].copy_from_slice(data);
+            let start = usize::try_from(offset).expect("the offset is within the header page");
+            header.page[start..start + data.len()].copy_from_slice(data);
             return header.write(&*self.file);
         }
         let (first, count) = page_range(offset, data.len());
@@ -210,7 +210,7 @@ impl StorageBackend for ChecksummedFile {
         self.file.write(frame_offset(first), &frames)?;
         // Set the flag last, because a concurrent sync may have cleared it without covering this
         // write.
-        self.dirty.store(true, Ordering::SeqCst);
+        self.has_unsynced_pages.store(true, Ordering::SeqCst);
         Ok(())
     }
 }
@@ -225,12 +225,15 @@ impl HeaderState {
         let mut newest: Option<Self> = None;
         let mut is_blank = true;
         for slot in 0..2 {
+            // A slot holds a checksum, a sequence number of the same size, and the header page.
             let mut frame = vec![0; CHECKSUM_BYTES + CHECKSUM_BYTES + PAGE_BYTES];
             file.read(slot * HEADER_STRIDE, &mut frame)?;
             is_blank &= frame.iter().all(|byte| *byte == 0);
             let (checksum, rest) = frame.split_at(CHECKSUM_BYTES);
             let (sequence, page) = rest.split_at(CHECKSUM_BYTES);
-            let sequence = u64::from_le_bytes(sequence.try_into().expect("it has eight bytes"));
+            let sequence = u64::from_le_bytes(
+                sequence.try_into().expect("the sequence number is eight bytes long"),
+            );
             let is_valid = checksum == xxh3_64_with_seed(page, sequence).to_le_bytes();
             if is_valid && newest.as_ref().is_none_or(|newest| newest.sequence < sequence) {
                 newest = Some(Self { page: page.to_vec(), sequence, slot, is_pending: false });
@@ -267,19 +270,22 @@ impl HeaderState {
 /// Converts a page-aligned byte range into its first page number and its page count.
 fn page_range(offset: u64, len: usize) -> (u64, usize) {
     let page = PAGE_BYTES as u64;
-    assert!(offset.is_multiple_of(page) && len.is_multiple_of(PAGE_BYTES), "{offset}, {len}");
+    assert!(
+        offset.is_multiple_of(page) && len.is_multiple_of(PAGE_BYTES),
+        "offset {offset} and length {len} must be page-aligned"
+    );
     (offset / page, len / PAGE_BYTES)
 }
 
 /// Returns the physical offset of a page, which is also the length of a file that ends before that
 /// page.
 fn frame_offset(page: u64) -> u64 {
-    assert!(page > 0, "the first page is the header");
+    assert!(page > 0, "page 0 is the header, which has no frame");
     HEADERS_BYTES + (page - 1) * FRAME_BYTES as u64
 }
 
-fn invalid_data(what: &str) -> io::Error {
-    io::Error::new(ErrorKind::InvalidData, what)
+fn invalid_data(message: &str) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, message)
 }
 
 #[cfg(test)]

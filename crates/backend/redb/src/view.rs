@@ -1,4 +1,6 @@
-//! Read views of the `redb` engine, backed by read transactions.
+//! Read views of the `redb` engine, backed by read transactions. All tables share one B-tree, whose
+//! keys start with the table ID. Errors are reported as a [`Fault`], which is a disk or data
+//! failure.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -7,7 +9,7 @@ use backend::flat::is_beyond;
 use backend::{Bounds, Direction, Fault, Projection, Step, Table, View};
 use bytes::Bytes;
 
-use crate::content::{FLAT, RecordsSnapshot, RedbContentStore};
+use crate::content::{KEY_LAYOUT, RecordsSnapshot, RedbContentStore};
 use crate::fault;
 
 /// A consistent snapshot of all tables.
@@ -31,15 +33,15 @@ impl RedbView {
         self.snapshot.as_ref().map_err(Clone::clone)
     }
 
-    fn fault(&self, error: &redb::StorageError) -> home::Fault {
-        fault::from_storage_error("reading", &self.store.file, error)
+    fn to_fault(&self, error: &redb::StorageError) -> home::Fault {
+        fault::from_storage_error("reading", &self.store.path, error)
     }
 }
 
 impl View for RedbView {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        let found = self.snapshot()?.get(FLAT.target(table, key).as_slice());
-        let found = found.map_err(|error| self.fault(&error))?;
+        let found = self.snapshot()?.get(KEY_LAYOUT.target(table, key).as_slice());
+        let found = found.map_err(|error| self.to_fault(&error))?;
         Ok(found.map(|value| Bytes::copy_from_slice(value.value())))
     }
 
@@ -51,25 +53,25 @@ impl View for RedbView {
         projection: Projection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault> {
-        let (snapshot, mut remaining) = (self.snapshot()?, FLAT.within(table, bounds));
+        let (snapshot, mut remaining) = (self.snapshot()?, KEY_LAYOUT.within(table, bounds));
         while let Some(key_range) = remaining.take() {
             let range = snapshot.range::<&[u8]>(key_range.range());
-            let mut range = range.map_err(|error| self.fault(&error))?;
+            let mut range = range.map_err(|error| self.to_fault(&error))?;
             loop {
                 let next = match direction {
                     Direction::Ascending => range.next(),
                     Direction::Descending => range.next_back(),
                 };
                 let Some(record) = next else { return Ok(()) };
-                let (key, value) = record.map_err(|error| self.fault(&error))?;
-                let key = &key.value()[FLAT.prefix_bytes()..];
+                let (key, value) = record.map_err(|error| self.to_fault(&error))?;
+                let key = &key.value()[KEY_LAYOUT.prefix_bytes()..];
                 let step = match projection {
                     Projection::Keys => visit(key, &[]),
                     Projection::Records => visit(key, value.value()),
                 };
                 match step {
                     Step::Seek(target) if is_beyond(&target, key, direction) => {
-                        let target = Bound::Included(FLAT.target(table, &target));
+                        let target = Bound::Included(KEY_LAYOUT.target(table, &target));
                         remaining = key_range.from(target, direction);
                         break;
                     }

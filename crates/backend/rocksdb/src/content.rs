@@ -1,5 +1,9 @@
-//! Opens, writes and syncs the RocksDB database in one content directory. `home::Engine` builds the
-//! `Backend` on top of it, and switches to a new directory to replace or defragment the data.
+//! Opens, writes and syncs one RocksDB database.
+//!
+//! The database lives in a *content directory*, a numbered subdirectory of the engine's directory.
+//! `home::Engine`, which several engines share, implements `Backend` on top of this store. To
+//! replace or defragment the data, it fills a new content directory and switches to it. Errors are
+//! reported as a `Fault`, which is a disk or data failure.
 
 use std::ops::Bound;
 use std::path::PathBuf;
@@ -24,7 +28,8 @@ const MEMTABLES_MAX: i32 = 4;
 const BLOCK_BYTES: usize = 16 << 10;
 /// The Bloom filter size, which gives a false positive rate of about 1%.
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
-/// The upper levels are not compressed, because they are soon rewritten, and are read most often.
+/// The compression of each level. The upper levels are not compressed, because they are soon
+/// rewritten, and are read most often.
 const COMPRESSION: [DBCompressionType; 3] =
     [DBCompressionType::None, DBCompressionType::None, DBCompressionType::Snappy];
 
@@ -76,6 +81,7 @@ impl Options {
 pub struct RocksdbContentStore {
     database: DB,
     pub(crate) db_path: PathBuf,
+    /// Counts the written and the synced batches, so that `open` detects lost batches.
     batch_counter: BatchCounter,
     /// Declared last, so that it is dropped after all files are closed.
     dir: ContentDir,
@@ -95,10 +101,10 @@ impl home::ContentStore for RocksdbContentStore {
         let db_path = dir.path().join(DATABASE_DIR);
         let database = store_rocksdb::create(&db_path, options.rocksdb_options())?;
         let batch_counter = BatchCounter::create(&dir)?;
-        let this = Self { database, db_path, batch_counter, dir };
-        this.bulk_load(options, records)?;
-        sync_recursively(&this.db_path)?;
-        Ok(this)
+        let store = Self { database, db_path, batch_counter, dir };
+        store.bulk_load(options, records)?;
+        sync_recursively(&store.db_path)?;
+        Ok(store)
     }
 
     fn open(dir: ContentDir, options: &Options) -> Result<Self, Fault> {
@@ -159,12 +165,13 @@ impl home::ContentStore for RocksdbContentStore {
         // Ignore errors here. The next read or write reports them.
         let property =
             |name| self.database.property_int_value(name).ok().flatten().unwrap_or_default();
-        let (disk_bytes, memtables) = (self.dir.disk_bytes(), property(CUR_SIZE_ALL_MEM_TABLES));
+        let (disk_bytes, memtable_bytes) =
+            (self.dir.disk_bytes(), property(CUR_SIZE_ALL_MEM_TABLES));
         Stats {
             disk_bytes,
             // The current SST files, plus the unflushed data.
-            live_bytes: (property(LIVE_SST_FILES_SIZE) + memtables).min(disk_bytes),
-            memory_bytes: property(BLOCK_CACHE_USAGE) + memtables,
+            live_bytes: (property(LIVE_SST_FILES_SIZE) + memtable_bytes).min(disk_bytes),
+            memory_bytes: property(BLOCK_CACHE_USAGE) + memtable_bytes,
             // This engine stops on a full disk instead of buffering writes.
             cramped: false,
         }
@@ -188,30 +195,30 @@ impl RocksdbContentStore {
         options: &Options,
         records: &mut dyn Records,
     ) -> Result<(), backend::Fault> {
-        let failed = |error| fault("writing", &self.db_path, &error);
+        let to_fault = |error| fault("writing", &self.db_path, &error);
         let (file_bytes, options) = (options.memtable_bytes as u64, options.rocksdb_options());
         let mut records = BatchCounter::RECORD_KEYS.ascending(records);
         let (mut record, mut paths) = (records.next()?, Vec::new());
         while record.is_some() {
             let path = self.dir.path().join(format!("filling-{}.sst", paths.len()));
             let mut file = SstFileWriter::create(&options);
-            file.open(&path).map_err(failed)?;
+            file.open(&path).map_err(to_fault)?;
             while let Some((key, value)) = record.take_if(|_| file.file_size() < file_bytes) {
-                file.put(key, value).map_err(failed)?;
+                file.put(key, value).map_err(to_fault)?;
                 record = records.next()?;
             }
-            file.finish().map_err(failed)?;
+            file.finish().map_err(to_fault)?;
             paths.push(path);
         }
         if !paths.is_empty() {
             let mut ingest_options = IngestExternalFileOptions::default();
             ingest_options.set_move_files(true);
-            self.database.ingest_external_file_opts(&ingest_options, paths).map_err(failed)?;
+            self.database.ingest_external_file_opts(&ingest_options, paths).map_err(to_fault)?;
         }
         let mut writes = WriteBatch::default();
         writes.put(BatchCounter::COUNT_KEY, BatchCounter::FIRST.to_be_bytes());
         self.commit(writes)?;
-        Ok(self.database.flush_wal(true).map_err(failed)?)
+        Ok(self.database.flush_wal(true).map_err(to_fault)?)
     }
 }
 
@@ -228,7 +235,7 @@ pub(crate) fn half_open_range(key_range: Within) -> (Vec<u8>, Vec<u8>) {
         (Bound::Included(low), Bound::Included(high)) => (low, successor(high)),
         (Bound::Excluded(low), Bound::Included(high)) => (successor(low), successor(high)),
         (Bound::Unbounded, _) | (_, Bound::Unbounded) => {
-            unreachable!("records have a prefix, so their bounds are limited on both sides")
+            unreachable!("keys have a prefix, so their ranges are bounded on both sides")
         }
     }
 }

@@ -7,8 +7,9 @@
 //!   view  ──► a snapshot: a sequence number
 //! ```
 //!
-//! The [`home`] crate manages the directory. `content-N/rocksdb` contains RocksDB's files, and
-//! `content-N/synced` holds the number of batches that the last sync covered.
+//! The [`home`] crate manages the engine's directory, which keeps the data in a numbered *content
+//! directory*. `content-N/rocksdb` contains RocksDB's files, and `content-N/synced` holds the
+//! number of batches that the last sync covered.
 //!
 //! All tables share one column family, with the table ID as a key prefix. The same column family
 //! stores a batch counter. Because all tables share the memtables and SST files, a crash leaves a
@@ -44,7 +45,7 @@
 //!   content directory, so both copies take disk space for a while. Writes continue, but block once
 //!   more than 64 MB have been written during the copy.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
 //! The meaning of keys and values, and the Raft log.
 //!

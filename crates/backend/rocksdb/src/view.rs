@@ -1,4 +1,7 @@
 //! Read views of the RocksDB engine, backed by RocksDB snapshots.
+//!
+//! All tables share one keyspace. `BatchCounter::RECORD_KEYS` maps a table and a key to the stored
+//! key, by adding a prefix.
 
 use std::sync::Arc;
 
@@ -32,6 +35,7 @@ impl RocksdbView {
         Self { snapshot: OwnedSnapshot::new(store, |store| store.database().snapshot()) }
     }
 
+    /// Converts a RocksDB read error into a `Fault`, a disk or data error that stops the member.
     fn fault(&self, error: &rocksdb::Error) -> Fault {
         fault("reading", &self.snapshot.borrow_owner().db_path, error).into()
     }
@@ -39,12 +43,12 @@ impl RocksdbView {
 
 impl View for RocksdbView {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        let found = self
+        let pinned = self
             .snapshot
             .borrow_dependent()
             .get_pinned(BatchCounter::RECORD_KEYS.target(table, key));
-        let found = found.map_err(|error| self.fault(&error))?;
-        Ok(found.map(|value| Bytes::copy_from_slice(&value)))
+        let pinned = pinned.map_err(|error| self.fault(&error))?;
+        Ok(pinned.map(|value| Bytes::copy_from_slice(&value)))
     }
 
     fn scan(
@@ -62,12 +66,12 @@ impl View for RocksdbView {
         let mut options = ReadOptions::default();
         options.set_iterate_lower_bound(low);
         options.set_iterate_upper_bound(high);
-        let mut records = self.snapshot.borrow_dependent().raw_iterator_opt(options);
+        let mut iter = self.snapshot.borrow_dependent().raw_iterator_opt(options);
         match direction {
-            Direction::Ascending => records.seek_to_first(),
-            Direction::Descending => records.seek_to_last(),
+            Direction::Ascending => iter.seek_to_first(),
+            Direction::Descending => iter.seek_to_last(),
         }
-        while let Some((key, value)) = records.item() {
+        while let Some((key, value)) = iter.item() {
             let key = &key[BatchCounter::RECORD_KEYS.prefix_bytes()..];
             let step = match projection {
                 Projection::Keys => visit(key, &[]),
@@ -75,30 +79,27 @@ impl View for RocksdbView {
             };
             match step {
                 Step::Seek(target) if is_beyond(&target, key, direction) => {
-                    seek(
-                        &mut records,
-                        &BatchCounter::RECORD_KEYS.target(table, &target),
-                        direction,
-                    );
+                    seek(&mut iter, &BatchCounter::RECORD_KEYS.target(table, &target), direction);
                 }
-                Step::Next | Step::Seek(_) => advance(&mut records, direction),
+                // A seek to a key that is not ahead of the current one acts like `Next`.
+                Step::Next | Step::Seek(_) => advance(&mut iter, direction),
                 Step::Stop => return Ok(()),
             }
         }
-        records.status().map_err(|error| self.fault(&error))
+        iter.status().map_err(|error| self.fault(&error))
     }
 }
 
-fn advance(records: &mut DBRawIterator<'_>, direction: Direction) {
+fn advance(iter: &mut DBRawIterator<'_>, direction: Direction) {
     match direction {
-        Direction::Ascending => records.next(),
-        Direction::Descending => records.prev(),
+        Direction::Ascending => iter.next(),
+        Direction::Descending => iter.prev(),
     }
 }
 
-fn seek(records: &mut DBRawIterator<'_>, target: &[u8], direction: Direction) {
+fn seek(iter: &mut DBRawIterator<'_>, target: &[u8], direction: Direction) {
     match direction {
-        Direction::Ascending => records.seek(target),
-        Direction::Descending => records.seek_for_prev(target),
+        Direction::Ascending => iter.seek(target),
+        Direction::Descending => iter.seek_for_prev(target),
     }
 }

@@ -1,6 +1,12 @@
-//! Opens, writes and syncs the `sled` database in one content directory, and maintains the undo log
-//! for views. `home::Engine` builds the `Backend` on top of it, and switches to a new directory to
+//! Opens, writes and syncs a `sled` database, and maintains the undo log with which read views
+//! emulate snapshots.
+//!
+//! The database lives in a *content directory*, a numbered subdirectory of the engine's directory.
+//! `home::Engine` builds the `Backend` on top of it, and switches to a new content directory to
 //! replace or defragment the data.
+//!
+//! Errors are reported as a `Fault`, a disk or data error. `sled` can panic on damaged files, and
+//! `catch_damage` converts such a panic into a `Fault`.
 
 use std::sync::Arc;
 
@@ -30,16 +36,16 @@ pub struct Options {
     /// The size of the page cache, in bytes.
     pub cache_bytes: u64,
     /// The caller's acknowledgement that a power failure can destroy the data.
-    pub power_failure: PowerFailure,
+    pub power_failure: PowerFailureRisk,
 }
 
 /// The effect of a power failure on synced data. It has a single variant, which forces callers to
 /// acknowledge the risk that the crate documentation describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PowerFailure {
+pub enum PowerFailureRisk {
     /// A power failure can make all data unreadable. The next start then fails, and the member must
     /// be replaced.
-    MayCostTheData,
+    MayLoseAllData,
 }
 
 impl Options {
@@ -73,7 +79,7 @@ impl home::ContentStore for SledContentStore {
         options: &Options,
         records: &mut dyn Records,
     ) -> Result<Self, backend::Fault> {
-        let Options { cache_bytes, power_failure: PowerFailure::MayCostTheData } = *options;
+        let Options { cache_bytes, power_failure: PowerFailureRisk::MayLoseAllData } = *options;
         let database = SledDatabase::open(
             &dir.path().join(DATABASE_DIR),
             cache_bytes,
@@ -88,7 +94,7 @@ impl home::ContentStore for SledContentStore {
     }
 
     fn open(dir: ContentDir, options: &Options) -> Result<Self, Fault> {
-        let Options { cache_bytes, power_failure: PowerFailure::MayCostTheData } = *options;
+        let Options { cache_bytes, power_failure: PowerFailureRisk::MayLoseAllData } = *options;
         let mut batch_counter = BatchCounter::open(&dir)?;
         let database = SledDatabase::open(
             &dir.path().join(DATABASE_DIR),
@@ -115,7 +121,7 @@ impl home::ContentStore for SledContentStore {
 
     fn write(&self, batch: Batch) -> Result<(), Fault> {
         let path = self.database.path();
-        let failed = |error| fault("writing", path, &error);
+        let to_fault = |error| fault("writing", path, &error);
         let mut changes =
             BatchCounter::RECORD_KEYS.changes(batch, |key_range| self.keys_in(key_range))?;
         // Keep the undo log locked until the whole batch is in the tree, so that no view sees half
@@ -124,7 +130,7 @@ impl home::ContentStore for SledContentStore {
         catch_damage(path, || {
             if undo_log.has_views() {
                 for key in changes.keys() {
-                    undo_log.save_old_value(key, self.database.tree().get(key).map_err(failed)?);
+                    undo_log.save_old_value(key, self.database.tree().get(key).map_err(to_fault)?);
                 }
             }
             changes.insert(
@@ -152,7 +158,8 @@ impl home::ContentStore for SledContentStore {
             // `sled` reports only the total size of its files.
             live_bytes: disk_bytes,
             memory_bytes: self.cache_bytes + self.undo_log().bytes() as u64,
-            // This engine stops on a full disk instead of buffering writes.
+            // `cramped` means that the disk is full and writes are buffered in memory. This engine
+            // stops on a full disk instead.
             cramped: false,
         }
     }
@@ -176,9 +183,8 @@ impl SledContentStore {
     fn keys_in(&self, key_range: &Within) -> Result<Vec<Vec<u8>>, Fault> {
         let path = self.database.path();
         catch_damage(path, || {
-            let found = self.database.tree().range::<&[u8], _>(key_range.range()).keys();
-            found
-                .map(|key| key.map(|key| key.to_vec()))
+            let keys = self.database.tree().range::<&[u8], _>(key_range.range()).keys();
+            keys.map(|key| key.map(|key| key.to_vec()))
                 .collect::<Result<_, _>>()
                 .map_err(|error| fault("reading", path, &error))
         })
@@ -207,7 +213,7 @@ fn bulk_load(
             bytes = 0;
         }
     }
-    let first = BatchCounter::FIRST.to_be_bytes().to_vec();
-    writes.insert(BatchCounter::COUNT_KEY.into(), Some(first.into()));
+    let first_batch_number = BatchCounter::FIRST.to_be_bytes().to_vec();
+    writes.insert(BatchCounter::COUNT_KEY.into(), Some(first_batch_number.into()));
     Ok(apply(writes, bytes)?)
 }

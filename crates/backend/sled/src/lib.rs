@@ -16,11 +16,11 @@
 //! | `content-N/synced` | the number of batches that the last sync covered |
 //!
 //! All tables share one `sled` tree, with the table ID as a key prefix. The same tree stores a
-//! batch counter.
+//! counter of the write batches. A *view* is a consistent read snapshot of all tables.
 //!
-//! # What it is good for
+//! # When to use it
 //!
-//! Benchmarks, and data that can be restored from elsewhere.
+//! Use this engine only for benchmarks, and for data that can be restored from elsewhere.
 //!
 //! This crate uses the last non-alpha release of `sled`, from 2021. Its authors call it a beta that
 //! must not be trusted with important data. That release and some of its dependencies are
@@ -44,7 +44,7 @@
 //!   (`sync_file_range`), which flushes neither the disk's cache nor the file's metadata. It then
 //!   overwrites older pages as if the new ones were durable. This crate's sync makes the whole file
 //!   durable, but between two syncs `sled` can write in any order. The next start detects the loss
-//!   and fails. Callers must acknowledge this risk with [`PowerFailure`].
+//!   and fails. Callers must acknowledge this risk with [`PowerFailureRisk`].
 //! - The files take several times the size of their data, and never shrink. `sled` reuses the space
 //!   of deleted records, but not immediately.
 //! - To reclaim the space of deleted records, [`home::Engine`] copies the live records to a new
@@ -63,16 +63,16 @@
 //! - Opening the engine replays the log from `sled`'s last snapshot, and then reads all records,
 //!   however large they are.
 //!
-//! # What it does not know
+//! # Scope
 //!
-//! The meaning of keys and values, and the Raft log.
+//! The engine treats keys and values as opaque bytes, and does not depend on the Raft log.
 //!
 //! # Where to start
 //!
-//! [`SledBackend`], then `undo_log.rs` and `content.rs`.
+//! Read [`SledBackend`], then `undo_log.rs` and `content.rs`.
 
 mod content;
 mod undo_log;
 mod view;
 
-pub use content::{Options, PowerFailure, SledBackend};
+pub use content::{Options, PowerFailureRisk, SledBackend};

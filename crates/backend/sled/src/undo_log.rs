@@ -1,5 +1,7 @@
-//! An in-memory undo log that emulates snapshots, which `sled` lacks. It keeps the overwritten
-//! values that open views still need.
+//! An in-memory undo log that emulates snapshots, which `sled` lacks.
+//!
+//! Write batches are numbered consecutively. A *view* of batch `n` reads the `sled` tree as it was
+//! just after that batch. The undo log keeps the overwritten values that open views still need.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -22,7 +24,7 @@ pub(crate) struct UndoLog {
     /// The number of the last batch.
     last_batch: u64,
     /// The number of open views of each batch.
-    views: BTreeMap<u64, usize>,
+    view_counts: BTreeMap<u64, usize>,
     /// For each key, the batches that changed it and the value before each of them, oldest first.
     old_values: BTreeMap<IVec, VecDeque<(u64, OldValue)>>,
     change_order: VecDeque<(u64, IVec)>,
@@ -44,34 +46,37 @@ impl UndoLog {
     /// Registers a view of the last batch, and returns the batch's number. The caller must pass it
     /// to `close_view` later.
     pub(crate) fn open_view(&mut self) -> u64 {
-        *self.views.entry(self.last_batch).or_default() += 1;
+        *self.view_counts.entry(self.last_batch).or_default() += 1;
         self.last_batch
     }
 
     pub(crate) fn close_view(&mut self, batch_number: u64) {
-        let count = self.views.get_mut(&batch_number).expect("a view is closed once");
+        let count = self.view_counts.get_mut(&batch_number).expect("the view must be open");
         *count -= 1;
         if *count == 0 {
-            self.views.remove(&batch_number);
+            self.view_counts.remove(&batch_number);
             self.prune();
         }
     }
 
     /// Returns whether any view is open, in which case old values must be saved.
     pub(crate) fn has_views(&self) -> bool {
-        !self.views.is_empty()
+        !self.view_counts.is_empty()
     }
 
     /// Saves the value that a key has before the next batch. Must be called once for each key in
     /// that batch.
     pub(crate) fn save_old_value(&mut self, key: &[u8], old_value: OldValue) {
-        assert!(self.has_views(), "without views, the value would never be removed");
+        assert!(
+            self.has_views(),
+            "an old value must be saved only while a view is open, or it would never be removed"
+        );
         let (batch_number, key) = (self.last_batch + 1, IVec::from(key));
         self.bytes += key.len() + old_value.as_ref().map_or(0, |value| value.len());
         let old_values = self.old_values.entry(key.clone()).or_default();
         assert!(
             old_values.back().is_none_or(|(last, _)| *last < batch_number),
-            "called twice for a batch"
+            "a key's old value must be saved at most once per batch"
         );
         old_values.push_back((batch_number, old_value));
         self.change_order.push_back((batch_number, key));
@@ -83,8 +88,8 @@ impl UndoLog {
         self.last_batch
     }
 
-    /// Returns the value that a view of this batch sees, or `None` if the key has not changed
-    /// since, and the tree has the right value.
+    /// Returns the value of `key` that a view of `batch_number` sees. Returns `None` if the key has
+    /// not changed since that batch, in which case the caller reads the tree.
     pub(crate) fn value_for_view(&self, key: &[u8], batch_number: u64) -> Option<&OldValue> {
         value_as_of(self.old_values.get(key)?, batch_number)
     }
@@ -102,20 +107,26 @@ impl UndoLog {
         })
     }
 
-    /// Removes the values that no view needs. Views of batch `n` or later do not need the values
-    /// from before `n`.
+    /// Removes the old values that no open view needs. A value that batch `n` replaced is needed
+    /// only by views of batches before `n`.
     fn prune(&mut self) {
-        let oldest = self.views.keys().next().copied().unwrap_or(u64::MAX);
+        let oldest_view = self.view_counts.keys().next().copied().unwrap_or(u64::MAX);
         while let Some((batch_number, _)) = self.change_order.front()
-            && *batch_number <= oldest
+            && *batch_number <= oldest_view
         {
             let (batch_number, key) =
-                self.change_order.pop_front().expect("the loop has checked it");
-            let old_values =
-                self.old_values.get_mut(&key).expect("every changed key has a former value");
-            let (first, old_value) =
-                old_values.pop_front().expect("every change has a former value");
-            assert_eq!(first, batch_number, "both are in the order of batches");
+                self.change_order.pop_front().expect("the loop condition found a front element");
+            let old_values = self
+                .old_values
+                .get_mut(&key)
+                .expect("every key in `change_order` must be in `old_values`");
+            let (changed_by, old_value) = old_values
+                .pop_front()
+                .expect("every entry in `change_order` must have an old value");
+            assert_eq!(
+                changed_by, batch_number,
+                "`change_order` and `old_values` must both be sorted by batch number"
+            );
             self.bytes -= key.len() + old_value.map_or(0, |value| value.len());
             if old_values.is_empty() {
                 self.old_values.remove(&key);
@@ -124,7 +135,8 @@ impl UndoLog {
     }
 }
 
-/// Returns the value as of `batch_number`, which is the one that the first later batch replaced.
+/// Returns a key's value as of `batch_number`. That is the old value saved for the key's first
+/// change after that batch.
 fn value_as_of(old_values: &VecDeque<(u64, OldValue)>, batch_number: u64) -> Option<&OldValue> {
     let position = old_values.partition_point(|(batch, _)| *batch <= batch_number);
     old_values.get(position).map(|(_, old_value)| old_value)
@@ -161,7 +173,7 @@ mod tests {
         assert_eq!(
             undo_log.value_for_view(b"a", undo_log.last_batch),
             None,
-            "the tree has the value"
+            "the key has not changed since the last batch"
         );
         assert_eq!(undo_log.value_for_view(b"c", early), None, "the key never changed");
         let all = (Bound::Unbounded, Bound::Unbounded);
@@ -172,13 +184,17 @@ mod tests {
     #[test]
     fn values_that_no_view_sees_are_removed() {
         let mut undo_log = UndoLog::new(0);
-        let (first, duplicate) = (undo_log.open_view(), undo_log.open_view());
+        let (first, same_batch) = (undo_log.open_view(), undo_log.open_view());
         change(&mut undo_log, "a", None);
         let second = undo_log.open_view();
         change(&mut undo_log, "a", value("1"));
         undo_log.close_view(first);
-        assert_eq!(undo_log.value_for_view(b"a", duplicate), Some(&None), "there is a second view");
-        undo_log.close_view(duplicate);
+        assert_eq!(
+            undo_log.value_for_view(b"a", same_batch),
+            Some(&None),
+            "another view of the same batch is still open"
+        );
+        undo_log.close_view(same_batch);
         assert_eq!(undo_log.value_for_view(b"a", second), Some(&value("1")));
         assert_eq!(undo_log.change_order.len(), 1);
         undo_log.close_view(second);

@@ -1,5 +1,8 @@
 //! Read views of the `sled` engine. `sled` has no snapshots, so a view reads the live tree, and
-//! overlays the old values from the undo log.
+//! overlays the old values of changed keys, which the in-memory undo log keeps.
+//!
+//! All tables share one tree. `BatchCounter::RECORD_KEYS` maps a table and a key to the stored key,
+//! by adding a prefix. `Within` is a range of stored keys.
 
 use std::cmp::Ordering;
 use std::collections::VecDeque;
@@ -24,7 +27,7 @@ const CHUNK_RECORDS_MAX: usize = 256;
 /// A chunk ends once its values have this many bytes.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// The tree as it was after the batch `batch_number`.
+/// A consistent snapshot of the tree as it was after the write batch `batch_number`.
 pub(crate) struct SledView {
     batch_number: u64,
     store: Arc<SledContentStore>,
@@ -36,7 +39,7 @@ type OldValueIter<'a> = Box<dyn Iterator<Item = (&'a IVec, &'a OldValue)> + 'a>;
 /// The next records of a scan, and the key range that remains, if any.
 struct ScanChunk {
     records: VecDeque<(IVec, IVec)>,
-    rest: Option<Within>,
+    remaining: Option<Within>,
 }
 
 impl SledView {
@@ -46,18 +49,20 @@ impl SledView {
         Self { batch_number, store }
     }
 
-    /// Runs a read, and converts its error or panic into a fault.
+    /// Runs a read, and converts its error or panic into a `Fault` (a disk or data error). `sled`
+    /// can panic on damaged files.
     fn guarded_read<T>(&self, read: impl FnOnce() -> sled::Result<T>) -> Result<T, Fault> {
         let path = self.store.database().path();
         catch_damage(path, || Ok(read().map_err(|error| fault("reading", path, &error))?))
     }
 
-    /// Reads up to `count` records within the bounds, in the direction of the scan.
+    /// Reads up to `records_max` records in `key_range`, in the direction of the scan, by merging
+    /// the tree with the undo log.
     fn read_chunk(
         &self,
         key_range: Within,
         direction: Direction,
-        count: usize,
+        records_max: usize,
     ) -> Result<ScanChunk, Fault> {
         let undo_log = self.store.undo_log();
         self.guarded_read(|| {
@@ -69,30 +74,32 @@ impl SledView {
             };
             let (mut tree, mut old_values) = (tree.peekable(), old_values.peekable());
             let (mut records, mut bytes) = (VecDeque::new(), 0);
-            while records.len() < count && bytes < CHUNK_BYTES {
+            while records.len() < records_max && bytes < CHUNK_BYTES {
+                // `Less` takes the next item from the tree, which also surfaces a read error.
+                // `Greater` takes it from the undo log, and `Equal` from both.
                 let order = match (tree.peek(), old_values.peek()) {
-                    (None, None) => return Ok(ScanChunk { records, rest: None }),
+                    (None, None) => return Ok(ScanChunk { records, remaining: None }),
                     (Some(Err(_)) | Some(Ok(_)), None) | (Some(Err(_)), _) => Ordering::Less,
                     (None, Some(_)) => Ordering::Greater,
-                    (Some(Ok((key, _))), Some((other, _))) => match direction {
-                        Direction::Ascending => key.cmp(other),
-                        Direction::Descending => other.cmp(&key),
+                    (Some(Ok((key, _))), Some((old_key, _))) => match direction {
+                        Direction::Ascending => key.cmp(old_key),
+                        Direction::Descending => old_key.cmp(&key),
                     },
                 };
                 // If both the tree and the undo log have the key, the view sees the old value.
-                let in_tree = if order.is_le() { tree.next().transpose()? } else { None };
+                let tree_record = if order.is_le() { tree.next().transpose()? } else { None };
                 let old_value = if order.is_ge() { old_values.next() } else { None };
                 let visible = match old_value {
                     Some((key, old_value)) => old_value.clone().map(|value| (key.clone(), value)),
-                    None => in_tree,
+                    None => tree_record,
                 };
                 bytes += visible.as_ref().map_or(0, |(_, value)| value.len());
                 records.extend(visible);
             }
             drop((tree, old_values));
             let last = records.back().map(|(key, _)| Bound::Excluded(key.to_vec()));
-            let rest = last.and_then(|last| key_range.from(last, direction));
-            Ok(ScanChunk { records, rest })
+            let remaining = last.and_then(|last| key_range.from(last, direction));
+            Ok(ScanChunk { records, remaining })
         })
     }
 }
@@ -121,11 +128,12 @@ impl View for SledView {
         projection: Projection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault> {
-        let (mut remaining, mut count) =
+        let (mut remaining, mut records_max) =
             (BatchCounter::RECORD_KEYS.within(table, bounds), FIRST_CHUNK_RECORDS);
         while let Some(key_range) = remaining.take() {
-            let ScanChunk { mut records, rest } = self.read_chunk(key_range, direction, count)?;
-            (remaining, count) = (rest, CHUNK_RECORDS_MAX.min(2 * count));
+            let ScanChunk { mut records, remaining: next_range } =
+                self.read_chunk(key_range, direction, records_max)?;
+            (remaining, records_max) = (next_range, CHUNK_RECORDS_MAX.min(2 * records_max));
             while let Some((key, value)) = records.pop_front() {
                 let key = &key[BatchCounter::RECORD_KEYS.prefix_bytes()..];
                 let step = match projection {
@@ -135,9 +143,9 @@ impl View for SledView {
                 match step {
                     Step::Seek(target) if is_beyond(&target, key, direction) => {
                         let target = BatchCounter::RECORD_KEYS.target(table, &target);
-                        let skipped =
+                        let is_before_target =
                             |(next, _): &(IVec, IVec)| is_beyond(&target, next, direction);
-                        while records.front().is_some_and(skipped) {
+                        while records.front().is_some_and(is_before_target) {
                             records.pop_front();
                         }
                         if records.is_empty() {
@@ -146,6 +154,7 @@ impl View for SledView {
                                 remaining.and_then(|remaining| remaining.from(target, direction));
                         }
                     }
+                    // A seek to a key that is not ahead of the current one acts like `Next`.
                     Step::Next | Step::Seek(_) => {}
                     Step::Stop => return Ok(()),
                 }

@@ -31,8 +31,9 @@ const CHUNKS_MAX: u64 = 10_000;
 /// this allows a backup every minute for nine years.
 const LIST_PAGES_MAX: usize = 10_000;
 
+/// A client for the objects under one prefix of a bucket. Object names are relative to the prefix.
 pub(crate) struct Bucket {
-    service: ObjectStoreClient,
+    client: ObjectStoreClient,
     /// The URL of the prefix, with a trailing slash.
     url: String,
     prefix: Path,
@@ -89,21 +90,26 @@ impl Bucket {
         }
         Ok(Self {
             prefix: Path::parse(prefix).map_err(|_| invalid())?,
-            service: providers::open(scheme, bucket, options)?,
+            client: providers::create_client(scheme, bucket, options)?,
             url: format!("{scheme}://{location}/"),
         })
     }
 
+    /// Returns the quoted URL of an object, for use in messages.
     pub(crate) fn describe(&self, name: &str) -> String {
         format!("{:?}", format!("{}{name}", self.url))
     }
 
     /// Lists the objects whose names start with `name_prefix`. Every command begins with a listing,
-    /// so this is also where missing credentials are reported.
+    /// so this is also where missing credentials are reported. Credentials come from environment
+    /// variables, or from a cloud IAM role.
     pub(crate) async fn list(&self, name_prefix: &str) -> Result<Vec<ListedObject>, Error> {
-        (self.service.authenticate)().await.map_err(|error| {
-            let (url, hint) = (self.describe(""), self.service.credential_hint);
-            Error::new(format!("{url} needs {hint}, or a role; found none ({})", reason(&error)))
+        (self.client.authenticate)().await.map_err(|error| {
+            let (url, hint) = (self.describe(""), self.client.credential_hint);
+            Error::new(format!(
+                "{url} needs {hint}, or a role; found none ({})",
+                error_message(&error)
+            ))
         })?;
         let prefix = (!self.prefix.as_ref().is_empty()).then(|| format!("{}/", self.prefix));
         // Filter on the server, because `object_store` rejects a whole page if an unrelated object
@@ -113,7 +119,7 @@ impl Bucket {
         for _ in 0..LIST_PAGES_MAX {
             let delimiter = Some("/".into());
             let options = PaginatedListOptions { delimiter, page_token, ..Default::default() };
-            let page = self.service.lister.list_paginated(Some(&list_prefix), options).await;
+            let page = self.client.lister.list_paginated(Some(&list_prefix), options).await;
             let page = page.map_err(self.wrap_error("list", ""))?;
             listed.extend(page.result.objects.iter().filter_map(|object| {
                 let name =
@@ -129,6 +135,7 @@ impl Bucket {
                 return Ok(listed);
             }
         }
+        // The listing still has more pages after `LIST_PAGES_MAX`.
         Err(Error::new(format!(
             "the server does not complete the listing of {}",
             self.describe("")
@@ -137,22 +144,23 @@ impl Bucket {
 
     pub(crate) async fn get(&self, name: &str) -> Result<Bytes, Error> {
         let path = self.path(name);
-        let read = self.service.objects.get(&path).and_then(|object| object.bytes());
+        let read = self.client.objects.get(&path).and_then(|object| object.bytes());
         read.await.map_err(self.wrap_error("read", name))
     }
 
     /// Writes a small object. Fails if it exists, provided that the server supports conditional
     /// writes.
     pub(crate) async fn create(&self, name: &str, body: Bytes) -> Result<(), Error> {
-        let written = match self.put(name, body.clone(), PutMode::Create).await {
+        let result = match self.put(name, body.clone(), PutMode::Create).await {
             Err(error) if is_conditional_put_unsupported(&error) => {
                 self.put(name, body, PutMode::Overwrite).await
             }
-            // The object may be this call's own, if the response to an earlier attempt was lost.
+            // If the response to an earlier attempt was lost, the retry finds the object that this
+            // call has written. Identical content therefore counts as success.
             Err(error) if is_already_exists(&error) && self.get(name).await? == body => Ok(()),
-            written => written,
+            result => result,
         };
-        written.map_err(self.wrap_error("create", name))
+        result.map_err(self.wrap_error("create", name))
     }
 
     /// Tests whether the server refuses to overwrite an object in a conditional write. `name` must
@@ -161,15 +169,15 @@ impl Bucket {
         match self.put(name, Bytes::new(), PutMode::Create).await {
             Err(error) if is_already_exists(&error) => Ok(true),
             Err(error) if is_conditional_put_unsupported(&error) => Ok(false),
-            written => written.map(|()| false).map_err(self.wrap_error("create", name)),
+            result => result.map(|()| false).map_err(self.wrap_error("create", name)),
         }
     }
 
     pub(crate) async fn delete(&self, name: &str) -> Result<(), Error> {
-        match self.service.objects.delete(&self.path(name)).await {
+        match self.client.objects.delete(&self.path(name)).await {
             Err(object_store::Error::NotFound { .. }) => Ok(()),
-            Err(error) if status(&error) == Some(StatusCode::NOT_FOUND) => Ok(()),
-            deleted => deleted.map_err(self.wrap_error("remove", name)),
+            Err(error) if http_status(&error) == Some(StatusCode::NOT_FOUND) => Ok(()),
+            result => result.map_err(self.wrap_error("remove", name)),
         }
     }
 
@@ -182,7 +190,7 @@ impl Bucket {
     ) -> Result<(), Error> {
         let path = self.path(name);
         for start in (0..length).step_by(CHUNK_BYTES as usize) {
-            let chunk = self.service.objects.get_range(&path, start..start + CHUNK_BYTES).await;
+            let chunk = self.client.objects.get_range(&path, start..start + CHUNK_BYTES).await;
             let chunk = chunk.map_err(self.wrap_error("read", name))?;
             file.append(&chunk)?;
             if chunk.len() as u64 != CHUNK_BYTES {
@@ -192,6 +200,8 @@ impl Bucket {
         Ok(())
     }
 
+    /// Uploads the first `length` bytes of `file`, overwriting any existing object. More than one
+    /// chunk is sent as a multipart upload, which is aborted if it fails.
     pub(crate) async fn upload(
         &self,
         name: &str,
@@ -199,10 +209,10 @@ impl Bucket {
         length: u64,
     ) -> Result<(), Error> {
         if length <= CHUNK_BYTES {
-            let written = self.put(name, read_chunk(file, 0, length)?, PutMode::Overwrite).await;
-            return written.map_err(self.wrap_error("write", name));
+            let result = self.put(name, read_chunk(file, 0, length)?, PutMode::Overwrite).await;
+            return result.map_err(self.wrap_error("write", name));
         }
-        let upload = self.service.objects.put_multipart(&self.path(name)).await;
+        let upload = self.client.objects.put_multipart(&self.path(name)).await;
         let mut upload = upload.map_err(self.wrap_error("write", name))?;
         let Err(error) = self.upload_chunks(name, &mut *upload, file, length).await else {
             return Ok(());
@@ -220,16 +230,21 @@ impl Bucket {
         file: &PendingFile,
         length: u64,
     ) -> Result<(), Error> {
-        let size = CHUNK_BYTES.max(length.div_ceil(CHUNKS_MAX));
-        for start in (0..length).step_by(size as usize) {
-            let chunk = read_chunk(file, start, size.min(length - start))?;
+        let chunk_bytes = CHUNK_BYTES.max(length.div_ceil(CHUNKS_MAX));
+        for start in (0..length).step_by(chunk_bytes as usize) {
+            let chunk = read_chunk(file, start, chunk_bytes.min(length - start))?;
             upload.put_part(chunk.into()).await.map_err(self.wrap_error("write", name))?;
         }
         let Err(error) = upload.complete().await else { return Ok(()) };
         // If the response to a successful attempt was lost, the retry finds no upload. Check
         // whether the object exists.
-        if status(&error) == Some(StatusCode::NOT_FOUND)
-            && self.service.objects.head(&self.path(name)).await.is_ok_and(|it| it.size == length)
+        if http_status(&error) == Some(StatusCode::NOT_FOUND)
+            && self
+                .client
+                .objects
+                .head(&self.path(name))
+                .await
+                .is_ok_and(|object| object.size == length)
         {
             return Ok(());
         }
@@ -237,7 +252,7 @@ impl Bucket {
     }
 
     async fn put(&self, name: &str, body: Bytes, mode: PutMode) -> object_store::Result<()> {
-        self.service.objects.put_opts(&self.path(name), body.into(), mode.into()).await.map(drop)
+        self.client.objects.put_opts(&self.path(name), body.into(), mode.into()).await.map(drop)
     }
 
     fn path(&self, name: &str) -> Path {
@@ -246,7 +261,7 @@ impl Bucket {
 
     fn wrap_error(&self, verb: &str, name: &str) -> impl Fn(object_store::Error) -> Error {
         let context = format!("could not {verb} {}", self.describe(name));
-        move |error| Error::bucket(&context, &reason(&error))
+        move |error| Error::bucket(&context, &error_message(&error))
     }
 }
 
@@ -256,11 +271,11 @@ fn read_chunk(file: &PendingFile, start: u64, length: u64) -> Result<Bytes, Erro
     Ok(chunk.into())
 }
 
-fn status(error: &object_store::Error) -> Option<StatusCode> {
+fn http_status(error: &object_store::Error) -> Option<StatusCode> {
     HttpFailure::find_in(error)?.status
 }
 
-fn reason(error: &object_store::Error) -> String {
+fn error_message(error: &object_store::Error) -> String {
     HttpFailure::find_in(error).map_or_else(|| tls::innermost(error), HttpFailure::to_string)
 }
 
@@ -268,12 +283,12 @@ fn reason(error: &object_store::Error) -> String {
 /// responds with 409, and some servers with 304.
 fn is_already_exists(error: &object_store::Error) -> bool {
     use StatusCode as Is;
-    matches!(status(error), Some(Is::PRECONDITION_FAILED | Is::CONFLICT | Is::NOT_MODIFIED))
+    matches!(http_status(error), Some(Is::PRECONDITION_FAILED | Is::CONFLICT | Is::NOT_MODIFIED))
 }
 
 /// Returns whether the server does not implement conditional writes. Some servers send the
 /// `NotImplemented` code with status 400.
 fn is_conditional_put_unsupported(error: &object_store::Error) -> bool {
-    status(error) == Some(StatusCode::NOT_IMPLEMENTED)
-        || HttpFailure::find_in(error).is_some_and(|wrap_error| wrap_error.code == "NotImplemented")
+    http_status(error) == Some(StatusCode::NOT_IMPLEMENTED)
+        || HttpFailure::find_in(error).is_some_and(|failure| failure.code == "NotImplemented")
 }

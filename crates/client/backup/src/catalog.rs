@@ -1,8 +1,10 @@
 //! Lists a backup store, and reads and validates the manifests of its backups.
 //!
-//! A chain is a full backup with the incremental ones that follow it. A hold is a marker that keeps
-//! all earlier backups from being pruned. A claim is a marker with which concurrent writers compete
-//! for a backup number.
+//! Each backup has a number, a JSON *manifest* that describes it, and a data file. A *chain* is a
+//! full backup with the incremental ones that follow it. There are also two kinds of marker file:
+//!
+//! - A *hold* on a backup keeps all earlier backups from being pruned.
+//! - A *claim* announces that a writer is about to commit a backup with a certain number.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +19,8 @@ use crate::store::BackupStore;
 /// How many manifests are read concurrently. This hides most of a bucket's latency.
 pub(crate) const CONCURRENT_READS_MAX: usize = 16;
 
-/// Returns the manifests of all backups, oldest first. A damaged one yields an error in its place.
+/// Returns the manifests of all backups, oldest first. A damaged manifest yields an error in its
+/// place.
 pub async fn list(store: &BackupStore) -> Result<Vec<Result<Manifest, Error>>, Error> {
     let catalog = Catalog::read(store).await?;
     Ok(catalog.manifests(catalog.numbers.iter().copied()).collect().await)
@@ -28,8 +31,8 @@ pub async fn newest(store: &BackupStore) -> Result<Option<Manifest>, Error> {
     Catalog::read(store).await?.newest().await
 }
 
-/// Returns the newest backup whose chain has all its files, with the right sizes. Their content is
-/// not read.
+/// Returns the newest backup whose chain has all its files, with the right sizes. The files'
+/// content is not checked.
 pub async fn newest_complete(store: &BackupStore) -> Result<Manifest, Error> {
     let catalog = Catalog::read(store).await?;
     let mut first_error = None;
@@ -42,12 +45,13 @@ pub async fn newest_complete(store: &BackupStore) -> Result<Manifest, Error> {
             Err(error) => first_error.get_or_insert(error.into()),
         };
     }
+    // "It" in this message is the store, which the caller names.
     Err(first_error.unwrap_or_else(|| Error::new("it contains no backup".to_owned())))
 }
 
 /// Returns the newest backup whose manifest is not damaged.
 pub async fn newest_readable(store: &BackupStore) -> Result<Option<Manifest>, Error> {
-    Catalog::read(store).await?.readable_before(u64::MAX).await
+    Catalog::read(store).await?.last_intact_before(u64::MAX).await
 }
 
 /// A listing of a store at one point in time, indexed by backup number. Files that this crate did
@@ -58,11 +62,11 @@ pub(crate) struct Catalog<'a> {
     pub(crate) numbers: BTreeSet<u64>,
     /// The data files of each backup. There can be several, because each interrupted or concurrent
     /// attempt has its own.
-    pub(crate) files: BTreeMap<u64, Vec<String>>,
-    /// The backups that have a hold, because their predecessor may come from another cluster or
-    /// history.
+    pub(crate) data_files: BTreeMap<u64, Vec<String>>,
+    /// The numbers of the backups that have a hold. The backup before each of them may come from
+    /// another cluster, or from before the cluster was restored or replaced.
     pub(crate) holds: BTreeSet<u64>,
-    /// The claims on each backup number, as their write time and file name.
+    /// The claims on each backup number. Each is a pair of its Unix write time and its file name.
     pub(crate) claims: BTreeMap<u64, Vec<(i64, String)>>,
     /// The sizes of all files.
     sizes: BTreeMap<String, u64>,
@@ -71,14 +75,14 @@ pub(crate) struct Catalog<'a> {
 impl<'a> Catalog<'a> {
     pub(crate) async fn read(store: &'a BackupStore) -> Result<Self, Error> {
         let (numbers, files, holds, claims, sizes) = Default::default();
-        let mut catalog = Self { store, numbers, files, holds, claims, sizes };
+        let mut catalog = Self { store, numbers, data_files: files, holds, claims, sizes };
         for ListedObject { name, written_s, bytes } in store.list("backup-").await? {
             catalog.sizes.extend(bytes.map(|bytes| (name.clone(), bytes)));
             if let Some(number) = data_file_number(&name) {
-                catalog.files.entry(number).or_default().push(name);
+                catalog.data_files.entry(number).or_default().push(name);
             } else if let Some((number, ".claim")) = split_attempt_name(&name) {
-                // A non-empty claim has been withdrawn. Give it time 0, so that it counts as
-                // expired.
+                // A writer withdraws a claim that it cannot delete by writing content into it. Give
+                // such a claim time 0, so that it counts as expired.
                 let written_s = if bytes > Some(0) { 0 } else { written_s };
                 catalog.claims.entry(number).or_default().push((written_s, name));
             } else if let Some((number, ".json")) = split_number(&name) {
@@ -94,35 +98,37 @@ impl<'a> Catalog<'a> {
         self.numbers.last().map_or(1, |last| last + 1)
     }
 
-    pub(crate) fn files(&self, number: u64) -> &[String] {
-        self.files.get(&number).map_or(&[], Vec::as_slice)
+    pub(crate) fn data_files(&self, number: u64) -> &[String] {
+        self.data_files.get(&number).map_or(&[], Vec::as_slice)
     }
 
     pub(crate) fn claims(&self, number: u64) -> &[(i64, String)] {
         self.claims.get(&number).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns whether `backup` is stored, which means that the manifest with its number names its
-    /// data file.
+    /// Returns whether `backup` is stored. That is the case if the stored manifest with the same
+    /// number refers to the same data file.
     pub(crate) async fn contains(&self, backup: &Manifest) -> Result<bool, Error> {
         let stored = self.find(backup.number).await?;
         Ok(stored.is_some_and(|stored| stored.file == backup.file))
     }
 
-    pub(crate) fn is_held_at(&self, number: u64) -> bool {
+    pub(crate) fn has_hold(&self, number: u64) -> bool {
         self.holds.contains(&number)
     }
 
-    /// Returns whether any hold [follows a copy of the
-    /// cluster](crate::commit::RetentionHold::follows_copy).
+    /// Returns whether any hold records that a copy of the cluster saved the preceding backup. Only
+    /// such holds are non-empty files. See
+    /// [`follows_copy`](crate::commit::RetentionHold::follows_copy).
     pub(crate) fn has_hold_after_copy(&self) -> bool {
         self.holds.iter().any(|number| self.sizes.get(&hold_name(*number)) > Some(&0))
     }
 
-    /// Returns whether a hold has preserved this backup, while the ones after it have been pruned.
-    pub(crate) fn is_before_gap(&self, number: u64) -> bool {
+    /// Returns whether the backups right after `number` have been pruned, while a hold on `number +
+    /// 1` has preserved this one.
+    pub(crate) fn is_before_pruned_gap(&self, number: u64) -> bool {
         let next = self.numbers.range(number + 1..).next();
-        self.is_held_at(number + 1) && next.is_some_and(|next| *next > number + 1)
+        self.has_hold(number + 1) && next.is_some_and(|next| *next > number + 1)
     }
 
     pub(crate) async fn newest(&self) -> Result<Option<Manifest>, Error> {
@@ -134,7 +140,7 @@ impl<'a> Catalog<'a> {
     }
 
     /// Returns the last backup before number `end` whose manifest is not damaged.
-    pub(crate) async fn readable_before(&self, end: u64) -> Result<Option<Manifest>, Error> {
+    pub(crate) async fn last_intact_before(&self, end: u64) -> Result<Option<Manifest>, Error> {
         for number in self.numbers.range(..end).rev() {
             match self.manifest(*number).await {
                 Err(ReadFailure::Damaged(_)) => {}
@@ -150,12 +156,13 @@ impl<'a> Catalog<'a> {
         let (mut min_bytes, mut max_bytes) = (0_u64, 0_u64);
         for number in last.chain.first..=last.number {
             let is_empty = self.sizes.get(&manifest_name(number)) == Some(&0);
-            if !self.numbers.contains(&number) || self.files(number).is_empty() || is_empty {
+            if !self.numbers.contains(&number) || self.data_files(number).is_empty() || is_empty {
                 return Ok(false);
             }
-            // Use a range, because an interrupted attempt leaves a second file, and an unknown size
-            // does not indicate damage.
-            let sizes = || self.files(number).iter().map(|name| self.sizes.get(name).copied());
+            // Compute a lower and an upper bound for the total size. A backup can have a second
+            // data file from an interrupted attempt, and the listing may lack a file's size.
+            // Neither indicates damage.
+            let sizes = || self.data_files(number).iter().map(|name| self.sizes.get(name).copied());
             min_bytes = min_bytes.saturating_add(sizes().min().flatten().unwrap_or(0));
             max_bytes = max_bytes
                 .saturating_add(sizes().map(|it| it.unwrap_or(u64::MAX)).fold(0, u64::max));
@@ -166,25 +173,25 @@ impl<'a> Catalog<'a> {
             // manifest.
             Some(_) => match self.manifest(last.chain.first).await {
                 Err(ReadFailure::Damaged(_)) => return Ok(false),
-                first => first?.bytes,
+                first_manifest => first_manifest?.bytes,
             },
         };
-        let expected = snapshot_bytes.saturating_add(last.chain.changes_bytes);
-        Ok((min_bytes..=max_bytes).contains(&expected)
-            && self.files(last.number).contains(&last.file))
+        let expected_bytes = snapshot_bytes.saturating_add(last.chain.changes_bytes);
+        Ok((min_bytes..=max_bytes).contains(&expected_bytes)
+            && self.data_files(last.number).contains(&last.file))
     }
 
     /// Returns the backups that are needed to restore `last`, starting with the full one.
     pub(crate) async fn chain(&self, last: Manifest) -> Result<Vec<Manifest>, Error> {
         let mut chain: Vec<_> = self.manifests(last.chain.first..last.number).try_collect().await?;
         chain.push(last);
-        let mut previous = None;
+        let mut previous_sha256 = None;
         for backup in &chain {
-            if backup.chain.previous_sha256.as_ref() != previous {
+            if backup.chain.previous_sha256.as_ref() != previous_sha256 {
                 let name = self.store.describe(&manifest_name(backup.number));
                 return Err(Error::new(format!("{name} does not continue the backup before it")));
             }
-            previous = Some(&backup.sha256);
+            previous_sha256 = Some(&backup.sha256);
         }
         Ok(chain)
     }

@@ -1,10 +1,11 @@
-//! Commits a backup to the store, so that only one of several concurrent writers gets its number.
+//! Commits a backup to the store, by writing its manifest (the JSON file that describes it). If
+//! several writers try to commit the same backup number at once, at most one of them succeeds.
 //!
 //! A file system and most object stores refuse to create a manifest that already exists, but
 //! servers without conditional writes overwrite it. In a bucket, a writer therefore first creates
 //! an empty object, its *claim*, and then lists the bucket. Of two concurrent writers, at least one
 //! sees the other's claim or manifest. On a server without conditional writes, a writer creates its
-//! manifest only after a listing that shows neither.
+//! manifest only after a listing shows no other writer's claim or manifest for that number.
 
 use std::time::{Duration, Instant};
 
@@ -19,30 +20,37 @@ use crate::pending::PendingFile;
 use crate::save::{CommitIdentity, SaveOutcome};
 use crate::store::BackupStore;
 
-/// The age at which a claim counts as left behind by a killed process. The requests of a running
-/// one would have timed out by then.
+/// The age at which a claim is assumed to be left over from a killed process. The requests of a
+/// live process would have timed out by then.
 const CLAIM_AGE_MAX_S: i64 = 20 * 60;
-/// How many times the earlier of two writers polls for the later one to withdraw its claim, which
-/// takes three requests.
+/// If two claims conflict, the writer with the older claim waits for the other writer to withdraw,
+/// which takes three requests. This is the maximum number of polls while it waits.
 const POLLS_MAX: usize = 120;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The content of a hold that [follows a copy](RetentionHold::follows_copy). Other holds are empty
+/// The content of a hold file if [`RetentionHold::follows_copy`] is set. Other holds are empty
 /// files.
-const FOLLOWS_COPY: &str = "a cluster at other addresses has saved the backup before this one\n";
+const FOLLOWS_COPY_TEXT: &str =
+    "a cluster at other addresses has saved the backup before this one\n";
 
-/// A marker to write with a new backup, which keeps all earlier backups from being pruned.
+/// A *hold*: a marker file that is written with a new backup, and keeps all earlier backups from
+/// being pruned.
 #[derive(Clone, Copy)]
 pub(crate) struct RetentionHold {
     /// Why the hold is needed. See [`SaveOutcome::hold_reason`].
     pub(crate) reason: &'static str,
-    /// Whether the previous backup was saved by a copy of the cluster, with the same timeline but
-    /// other addresses. That proves a second writer, even if the two have not alternated yet.
+    /// Whether the previous backup was saved by a copy of this cluster. A copy has the same
+    /// timeline (the ID of a cluster's history), but other peer URLs. It proves that two clusters
+    /// write to the store, even before their backups have alternated.
     pub(crate) follows_copy: bool,
 }
 
-/// Stores a backup's data, then its hold if it has one, and finally its manifest. For a scheduled
-/// backup, adds the time since `started` to the monotonic clock that retention uses.
+/// Stores a backup's data, then its hold if it has one, and finally its manifest.
+///
+/// `commit_identity` is set for a scheduled backup. It commits a random backup ID through Raft,
+/// with which the cluster later recognizes the backup as its own. A scheduled backup also adds the
+/// time since `started` to its backup clock, the accumulated monotonic time by which backups
+/// expire.
 pub(crate) async fn commit(
     store: &BackupStore,
     (mut backup, data): (Manifest, PendingFile),
@@ -50,22 +58,22 @@ pub(crate) async fn commit(
     hold: Option<RetentionHold>,
     commit_identity: Option<CommitIdentity<'_>>,
 ) -> Result<SaveOutcome, Error> {
-    store.put(&backup, data).await?;
+    store.put_data_file(&backup, data).await?;
     let mut clock = backup.clock();
     if let Some(commit_identity) = commit_identity {
-        let inherited = backup.provenance().identity;
+        let inherited_identity = backup.provenance().identity;
         backup.extension.provenance.identity =
-            commit_identity().await.map(BackupIdentity::Committed).or(inherited);
-        // Count the time spent on saving, which can be most of the interval for a large database.
-        // Otherwise no backup would expire.
+            commit_identity().await.map(BackupIdentity::Committed).or(inherited_identity);
+        // Count the time spent on saving. For a large database it can be most of the backup
+        // interval, so without it the clock would barely advance, and no backup would expire.
         clock = clock.advanced_by(started.elapsed());
     }
     backup.extension.clock =
         if backup.kind == BackupKind::Changes { clock } else { clock.in_new_chain() };
     let publish = async {
         let catalog = acquire_number(store, &backup).await?;
-        if let Some(hold) = hold.filter(|_| !catalog.is_held_at(backup.number)) {
-            let content = if hold.follows_copy { FOLLOWS_COPY } else { "" };
+        if let Some(hold) = hold.filter(|_| !catalog.has_hold(backup.number)) {
+            let content = if hold.follows_copy { FOLLOWS_COPY_TEXT } else { "" };
             store.create(&hold_name(backup.number), content.into()).await?;
         }
         store.create(&manifest_name(backup.number), backup.encode()).await?;
@@ -73,8 +81,8 @@ pub(crate) async fn commit(
     };
     match publish.await {
         Ok(catalog) => {
-            // A failed cleanup is not fatal, so that credentials that may only add objects can save
-            // backups too.
+            // A failed cleanup is not fatal, so that backups also work with credentials that cannot
+            // delete objects.
             let cleanup_error = remove_other_attempts(store, &catalog, &backup).await.err();
             Ok(SaveOutcome {
                 backup,
@@ -102,20 +110,23 @@ async fn acquire_number<'a>(
     let mut lacks_conditional_put = false;
     for _ in 0..POLLS_MAX {
         let catalog = Catalog::read(store).await?;
-        // Check the number even with conditional writes, because pruning may have freed the
-        // manifest's name.
-        let may_skip = backup.kind == BackupKind::NewHistory;
+        // Check the number even if the server has conditional writes. Another writer may have used
+        // the number, and pruning may have deleted that manifest again.
+        let may_skip_numbers = backup.kind == BackupKind::NewHistory;
         if catalog.next_number() > backup.number
-            || catalog.next_number() < backup.number && !may_skip
+            || catalog.next_number() < backup.number && !may_skip_numbers
         {
             return Err(Error::overtaken(format!(
                 "another process has changed {location} meanwhile; try again"
             )));
         }
         let claims = catalog.claims(backup.number);
+        // The newest claim's timestamp stands in for the server's current time.
         let now_s = claims.iter().map(|(written_s, _)| *written_s).max().unwrap_or_default();
-        let live = || claims.iter().filter(|(written_s, _)| now_s - written_s < CLAIM_AGE_MAX_S);
-        let Some(bucket) = store.bucket().filter(|_| live().any(|(_, name)| *name != own_claim))
+        let live_claims =
+            || claims.iter().filter(|(written_s, _)| now_s - written_s < CLAIM_AGE_MAX_S);
+        let Some(bucket) =
+            store.bucket().filter(|_| live_claims().any(|(_, name)| *name != own_claim))
         else {
             return Ok(catalog);
         };
@@ -123,10 +134,10 @@ async fn acquire_number<'a>(
             if bucket.supports_conditional_put(&own_claim).await? {
                 return Ok(catalog);
             }
-            // The test rewrote the claim and changed its time, so list again before comparing
-            // times.
+            // The probe for conditional writes may have overwritten this writer's claim, and
+            // changed its timestamp. List again before comparing timestamps.
             lacks_conditional_put = true;
-        } else if live().min().is_some_and(|(_, name)| *name == own_claim) {
+        } else if live_claims().min().is_some_and(|(_, name)| *name == own_claim) {
             sleep(POLL_INTERVAL).await;
         } else {
             break;
@@ -145,28 +156,29 @@ async fn remove_other_attempts(
     catalog: &Catalog<'_>,
     backup: &Manifest,
 ) -> Result<(), Error> {
-    let files = catalog.files(backup.number).iter().filter(|name| **name != backup.file);
+    let files = catalog.data_files(backup.number).iter().filter(|name| **name != backup.file);
     for name in files.chain(catalog.claims(backup.number).iter().map(|(_, name)| name)) {
         store.delete(name).await?;
     }
     Ok(())
 }
 
-/// Removes the files of a failed attempt.
+/// Removes the data file and the claim of a failed attempt.
 async fn withdraw_attempt(store: &BackupStore, backup: &Manifest) -> Result<(), Error> {
-    // The manifest can exist although writing it returned an error. Its data must be kept then.
-    let removed = match Catalog::read(store).await?.contains(backup).await? {
+    // The manifest can exist even though writing it returned an error. In that case, keep the data
+    // file.
+    let data_deletion = match Catalog::read(store).await?.contains(backup).await? {
         true => Ok(()),
         false => store.delete(&backup.file).await,
     };
     let claim = claim_name(backup);
-    let unclaimed = store.delete(&claim).await;
-    // Without permission to delete, mark the claim as withdrawn. Otherwise each retry's claim would
-    // block the next retry.
-    if let (Err(_), Some(bucket)) = (&unclaimed, store.bucket())
+    let claim_deletion = store.delete(&claim).await;
+    // If the claim cannot be deleted, mark it as withdrawn by writing content into it. Otherwise
+    // the claim of each failed attempt would block the next attempt.
+    if let (Err(_), Some(bucket)) = (&claim_deletion, store.bucket())
         && !bucket.supports_conditional_put(&claim).await?
     {
         bucket.create(&claim, "withdrawn".into()).await?;
     }
-    removed.and(unclaimed)
+    data_deletion.and(claim_deletion)
 }

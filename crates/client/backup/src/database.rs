@@ -22,13 +22,15 @@ use crate::pending::PendingFile;
 pub(crate) const KEY_BUCKET: &[u8] = b"key";
 pub(crate) const LEASE_BUCKET: &[u8] = b"lease";
 pub(crate) const META_BUCKET: &[u8] = b"meta";
-/// The record in [`META_BUCKET`] with the revision up to which a member compacts when it starts.
+/// The key in [`META_BUCKET`] whose value is the revision up to which a member compacts when it
+/// starts.
 pub(crate) const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
 const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
-/// The byte that follows the revision in the key of a deletion.
+/// The suffix that marks a revision key in [`KEY_BUCKET`] as a deletion.
 pub(crate) const TOMBSTONE: u8 = b't';
 
-/// The buffer size for reads and writes, at which the cost of system calls is negligible.
+/// The buffer size for reads and writes. It is large enough to make the cost of system calls
+/// negligible.
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// Leases by unsigned ID. This is the order of the `lease` bucket, in which negative IDs come last.
@@ -47,7 +49,7 @@ impl BoltInput {
     }
 
     /// Extracts the revision from a [`revision_key`].
-    pub(crate) fn revision(&self, mut key: &[u8]) -> Result<i64, Error> {
+    pub(crate) fn parse_revision(&self, mut key: &[u8]) -> Result<i64, Error> {
         let revision = key.try_get_i64();
         revision.map_err(|_| Error::new(format!("{}: {} is not a revision", self.name, hex(key))))
     }
@@ -60,8 +62,9 @@ impl BoltInput {
 
     /// Returns the compacted revision, or -1 if there is none.
     pub(crate) fn compact_revision(&self) -> Result<i64, Error> {
-        let read =
-            |key| self.reader.get(META_BUCKET, key)?.map_or(Ok(-1), |value| self.revision(&value));
+        let read = |key| {
+            self.reader.get(META_BUCKET, key)?.map_or(Ok(-1), |value| self.parse_revision(&value))
+        };
         Ok(read(SCHEDULED_COMPACTION)?.max(read(FINISHED_COMPACTION)?))
     }
 
@@ -80,6 +83,7 @@ pub(crate) struct BoltOutput<'a> {
 
 impl<'a> BoltOutput<'a> {
     pub(crate) fn new(file: &'a PendingFile) -> Result<Self, Error> {
+        // Reserve space for the header pages, which `finish` fills in.
         file.append(&[0; FileHead::BYTES])?;
         Ok(Self {
             writer: BoltWriter::new(BufWriter::with_capacity(BUFFER_BYTES, file.file())),
@@ -87,7 +91,7 @@ impl<'a> BoltOutput<'a> {
         })
     }
 
-    pub(crate) fn bucket(&mut self, name: &[u8]) -> Result<(), Error> {
+    pub(crate) fn start_bucket(&mut self, name: &[u8]) -> Result<(), Error> {
         self.writer.bucket(name).map_err(Error::file("write", self.file.path()))
     }
 
@@ -108,7 +112,8 @@ impl<'a> BoltOutput<'a> {
         let path = self.file.path();
         let (_, head) = self.writer.finish().map_err(Error::file("write", path))?;
         self.file.file().write_all_at(&head.pages(), 0).map_err(Error::file("write", path))?;
-        self.file.append(&hash(path, head.size()).await.map_err(Error::file("read", path))?)
+        self.file
+            .append(&sha256_of_prefix(path, head.size()).await.map_err(Error::file("read", path))?)
     }
 }
 
@@ -118,7 +123,7 @@ pub(crate) fn revision_key(revision: i64, sub: i64) -> Vec<u8> {
 }
 
 /// Returns the length of a file, and the digest stored at its end, in hex.
-pub(crate) fn trailer(path: &Path) -> Result<(u64, String), Error> {
+pub(crate) fn length_and_stored_digest(path: &Path) -> Result<(u64, String), Error> {
     let read = |file: File| {
         let (length, mut stored) = (file.metadata()?.len(), [0; digest::BYTES]);
         file.read_exact_at(&mut stored, length.saturating_sub(digest::BYTES as u64))?;
@@ -128,19 +133,20 @@ pub(crate) fn trailer(path: &Path) -> Result<(u64, String), Error> {
 }
 
 /// Returns the length of a file, and the SHA-256 of its entire content, in hex.
-pub(crate) async fn file_digest(path: &Path) -> Result<(u64, String), Error> {
+pub(crate) async fn length_and_sha256(path: &Path) -> Result<(u64, String), Error> {
     let length = path.metadata().map_err(Error::file("read", path))?.len();
-    Ok((length, hex(&hash(path, length).await.map_err(Error::file("read", path))?)))
+    Ok((length, hex(&sha256_of_prefix(path, length).await.map_err(Error::file("read", path))?)))
 }
 
 /// Returns whether a file ends with the `expected` digest, and its content matches that digest.
 pub(crate) async fn has_digest(path: &Path, expected: &str) -> Result<bool, Error> {
-    let (length, stored) = trailer(path)?;
-    let computed = hash(path, length - digest::BYTES as u64).await;
+    let (length, stored) = length_and_stored_digest(path)?;
+    let computed = sha256_of_prefix(path, length - digest::BYTES as u64).await;
     Ok(hex(&computed.map_err(Error::file("read", path))?) == expected && stored == expected)
 }
 
-async fn hash(path: &Path, length: u64) -> io::Result<[u8; digest::BYTES]> {
+/// Returns the SHA-256 of the first `length` bytes of a file.
+async fn sha256_of_prefix(path: &Path, length: u64) -> io::Result<[u8; digest::BYTES]> {
     let mut file = File::open(path)?.take(length);
     let (mut hasher, mut buffer) = (Hasher::new(), vec![0; BUFFER_BYTES]);
     while let read @ 1.. = file.read(&mut buffer)? {
@@ -158,12 +164,12 @@ pub(crate) mod samples {
 
     use super::*;
 
-    fn put(key: &'static str, created: i64, changed: i64, version: i64) -> KeyValue {
-        let (create_revision, mod_revision) = (created, changed);
+    fn put(key: &'static str, create_rev: i64, mod_rev: i64, version: i64) -> KeyValue {
+        let (create_revision, mod_revision) = (create_rev, mod_rev);
         KeyValue { key: key.into(), create_revision, mod_revision, version, ..KeyValue::default() }
     }
 
-    pub(crate) fn leased(key: &'static str, revision: i64, lease: i64) -> KeyValue {
+    pub(crate) fn leased_put(key: &'static str, revision: i64, lease: i64) -> KeyValue {
         KeyValue { lease, ..put(key, revision, revision, 1) }
     }
 
@@ -172,18 +178,18 @@ pub(crate) mod samples {
     }
 
     pub(crate) async fn database(records: &[KeyValue], leases: &[i64]) -> BoltInput {
-        let file = PendingFile::temporary().expect("created");
-        let mut output = BoltOutput::new(&file).expect("written");
-        output.bucket(KEY_BUCKET).expect("written");
+        let file = PendingFile::temporary().expect("the temporary file is created");
+        let mut output = BoltOutput::new(&file).expect("the write succeeds");
+        output.start_bucket(KEY_BUCKET).expect("the write succeeds");
         for record in records {
             let mut key = revision_key(record.mod_revision, 0);
             key.extend((record.version == 0).then_some(TOMBSTONE));
-            output.put(&key, &record.encode_to_vec()).await.expect("written");
+            output.put(&key, &record.encode_to_vec()).await.expect("the write succeeds");
         }
-        output.bucket(LEASE_BUCKET).expect("written");
+        output.start_bucket(LEASE_BUCKET).expect("the write succeeds");
         let lease = |&id: &i64| (id.cast_unsigned(), Lease { id, ttl: 100, remaining_ttl: 0 });
-        output.put_leases(&leases.iter().map(lease).collect()).await.expect("written");
-        output.finish().await.expect("written");
-        BoltInput::open(file.path(), "sample".to_owned()).expect("opened")
+        output.put_leases(&leases.iter().map(lease).collect()).await.expect("the write succeeds");
+        output.finish().await.expect("the write succeeds");
+        BoltInput::open(file.path(), "sample".to_owned()).expect("the sample database opens")
     }
 }

@@ -17,24 +17,28 @@ pub fn can_drain(directory: &Path) -> bool {
 /// Reads a file once, and deallocates the data that it has read.
 pub(crate) struct DrainingReader {
     file: File,
-    read: u64,
-    freed: u64,
+    read_bytes: u64,
+    freed_bytes: u64,
 }
 
 impl DrainingReader {
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
-        Ok(Self { file: File::options().read(true).write(true).open(path)?, read: 0, freed: 0 })
+        Ok(Self {
+            file: File::options().read(true).write(true).open(path)?,
+            read_bytes: 0,
+            freed_bytes: 0,
+        })
     }
 }
 
 impl Read for DrainingReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.file.read(buffer)?;
-        self.read += count as u64;
-        while self.read - self.freed >= STEP_BYTES {
+        self.read_bytes += count as u64;
+        while self.read_bytes - self.freed_bytes >= STEP_BYTES {
             // If this fails, the space is freed when the file is deleted.
-            drop(punch_hole(&self.file, self.freed));
-            self.freed += STEP_BYTES;
+            drop(punch_hole(&self.file, self.freed_bytes));
+            self.freed_bytes += STEP_BYTES;
         }
         Ok(count)
     }

@@ -1,4 +1,5 @@
-//! Encrypts and decrypts backups with `age`. An encrypted data file is a standard `age` file.
+//! Encrypts and decrypts backups with `age`. An encrypted data file is a standard `age` file. As in
+//! `age`, a *recipient* is a public key, and an *identity* is a private key.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
@@ -21,7 +22,7 @@ const YIELD_BYTES: u64 = 64 << 10;
 #[derive(Default)]
 pub struct Recipients {
     /// The keys in text form, sorted.
-    pub(crate) names: Vec<String>,
+    pub(crate) encoded_keys: Vec<String>,
     keys: Vec<Box<dyn Recipient + Send + Sync>>,
 }
 
@@ -32,11 +33,14 @@ pub struct Identities(Vec<Box<dyn Identity + Send + Sync>>);
 impl Recipients {
     /// Parses public keys in the format that `age-keygen` prints.
     #[expect(deprecated, reason = "most versions of `age-keygen` make only X25519 keys")]
-    pub fn parse(names: &[String]) -> Result<Self, Error> {
+    pub fn parse(encoded_keys: &[String]) -> Result<Self, Error> {
         let mut recipients = Self::default();
-        for (number, name) in (1..).zip(names.iter().map(|name| name.trim())) {
+        for (number, encoded) in (1..).zip(encoded_keys.iter().map(|encoded| encoded.trim())) {
             recipients.keys.push(
-                match (name.parse::<age::x25519::Recipient>(), name.parse::<age::pq::Recipient>()) {
+                match (
+                    encoded.parse::<age::x25519::Recipient>(),
+                    encoded.parse::<age::pq::Recipient>(),
+                ) {
                     (Ok(key), _) => Box::new(key),
                     (_, Ok(key)) => Box::new(key),
                     // The error omits the value, because it may be a private key.
@@ -47,12 +51,12 @@ impl Recipients {
                     }
                 },
             );
-            recipients.names.push(name.to_owned());
+            recipients.encoded_keys.push(encoded.to_owned());
         }
-        recipients.names.sort();
-        if !recipients.names.is_empty() {
+        recipients.encoded_keys.sort();
+        if !recipients.encoded_keys.is_empty() {
             // Encrypt once as a test, because `age` rejects some combinations of key types.
-            recipients.seal("")?;
+            recipients.encrypt_text("")?;
         }
         Ok(recipients)
     }
@@ -70,13 +74,14 @@ impl Recipients {
         copied.await.map_err(|error| Error::io(&error, error.to_string()))
     }
 
-    /// Encrypts a short text for a manifest, and returns it in Base64.
-    pub(crate) fn seal(&self, text: &str) -> Result<String, Error> {
-        let sealed = self.writer(Vec::new()).and_then(|mut writer| {
+    /// Encrypts a short text that is stored in a backup's manifest, and returns the result in
+    /// Base64.
+    pub(crate) fn encrypt_text(&self, text: &str) -> Result<String, Error> {
+        let ciphertext = self.writer(Vec::new()).and_then(|mut writer| {
             writer.write_all(text.as_bytes())?;
             writer.finish()
         });
-        Ok(BASE64_STANDARD.encode(sealed.map_err(|error| Error::new(error.to_string()))?))
+        Ok(BASE64_STANDARD.encode(ciphertext.map_err(|error| Error::new(error.to_string()))?))
     }
 
     fn writer<W: Write>(&self, output: W) -> io::Result<StreamWriter<W>> {
@@ -108,8 +113,8 @@ impl Identities {
         copy(self.reader(File::open(from)?)?, to.buffered()).await?.flush()
     }
 
-    pub(crate) fn unseal(&self, sealed: &str) -> io::Result<String> {
-        let bytes = BASE64_STANDARD.decode(sealed).map_err(io::Error::other)?;
+    pub(crate) fn decrypt_text(&self, ciphertext: &str) -> io::Result<String> {
+        let bytes = BASE64_STANDARD.decode(ciphertext).map_err(io::Error::other)?;
         io::read_to_string(self.reader(&bytes[..])?)
     }
 

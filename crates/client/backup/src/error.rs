@@ -20,14 +20,15 @@ impl Error {
         self.is_out_of_space
     }
 
-    /// Returns whether the backup was refused because the target has another cluster's backups.
-    /// Only an operator can resolve that.
+    /// Returns whether the backup was refused because the target directory or bucket contains
+    /// another cluster's backups. Only an operator can resolve that.
     #[must_use]
     pub fn is_refusal(&self) -> bool {
         self.is_refusal
     }
 
-    /// Returns whether a concurrent backup took this backup's number.
+    /// Returns whether the backup lost a race: a concurrent writer committed a backup with the same
+    /// number first.
     #[must_use]
     pub fn is_overtaken(&self) -> bool {
         self.is_overtaken
@@ -107,7 +108,7 @@ impl From<Error> for String {
 pub(crate) enum ReadFailure {
     /// The file was read, and its content is wrong.
     Damaged(Error),
-    /// The file could not be read, so it may well be intact.
+    /// The file could not be read. Its content may still be intact.
     Unreadable(Error),
 }
 
@@ -128,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_disk_or_bucket_is_recognized_but_a_file_name_is_not() {
+    fn out_of_space_is_detected_from_the_cause_and_not_from_the_file_name() {
         let write = Error::file("write", Path::new("quota exceeded"));
         assert!(write(io::ErrorKind::StorageFull.into()).is_out_of_space());
         assert!(!write(io::ErrorKind::NotFound.into()).is_out_of_space());

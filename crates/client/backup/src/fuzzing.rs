@@ -1,4 +1,4 @@
-//! Exposes the manifest codec to the fuzz targets.
+//! Lets the fuzz targets encode and decode a manifest, the JSON file that describes one backup.
 
 use crate::manifest::Manifest;
 

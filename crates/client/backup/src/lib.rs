@@ -20,10 +20,11 @@
 //! - A chain contains every revision after its snapshot, and has the same users, roles, limits and
 //!   v2 data throughout. A backup that cannot extend the chain in this way starts a new one.
 //! - Data is checked against the SHA-256 in its manifest before it is used.
-//! - If encryption recipients are set, no key, value or user reaches the store in plain text, not
-//!   even in a temporary file. Saving and pruning need no private key.
-//! - A backup whose predecessor may come from another cluster or history gets a *hold*, which is a
-//!   marker file. Pruning deletes nothing before the last hold, until an operator releases it.
+//! - If encryption recipients (public keys) are set, no key, value or user reaches the store in
+//!   plain text, not even in a temporary file. Saving and pruning need no private key.
+//! - If the previous backup may come from another cluster, or from before the cluster was restored
+//!   or replaced, the new backup gets a marker file called a *hold*. Pruning deletes no backup
+//!   before the last hold, until an operator releases the hold.
 //!
 //! # Scope
 //!

@@ -1,8 +1,10 @@
 //! The manifest, a JSON file that describes one backup.
 //!
-//! A *chain* is a full backup with the incremental ones that follow it. The *registry* is the
-//! replicated state of etcdd's autopilot. A *timeline* identifies one history of a cluster, from a
-//! bootstrap, restore or forced start.
+//! - A *chain* is a full backup with the incremental ones that follow it.
+//! - A *target* is the directory or bucket that stores the backups.
+//! - The *registry* is the replicated state of the autopilot, etcdd's automatic cluster management.
+//! - A *history* of a cluster runs from its bootstrap, restore or forced start to the next such
+//!   event. Both the *timeline* and the *history ID* identify it.
 
 use std::fmt;
 
@@ -15,13 +17,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 /// The base format version of manifests and data files.
-const FORMAT: u32 = 1;
+const FORMAT_BASE: u32 = 1;
 
-/// The format version for a cluster with v2 API data. It locks out older releases, which would add
-/// backups that miss the changes to that data.
+/// The format version for a cluster with v2 API data. It locks out older releases, whose
+/// incremental backups would miss the changes to that data.
 const FORMAT_WITH_V2: u32 = 2;
 
-/// The format version for a cluster with prefix quotas or per-user limits, for the same reason.
+/// The format version for a cluster with prefix quotas or per-user limits. It locks out older
+/// releases, whose incremental backups would miss the changes to those.
 const FORMAT_WITH_LIMITS: u32 = 3;
 
 /// The format version for encrypted backups, and for a cluster with a registry.
@@ -53,9 +56,10 @@ pub struct Manifest {
     /// The digest at the end of the data file, or the digest of the entire file if it is encrypted.
     pub(crate) sha256: String,
     pub(crate) chain: ChainSummary,
+    /// The state of the source cluster just before the backup.
     pub(crate) origin: SourceState,
-    /// Only releases up to 0.1.4 read this field, but it appears in the JSON output. It is `None`
-    /// in an encrypted backup.
+    /// A recently written key with the digest of its record, or `None` in an encrypted backup. Only
+    /// releases up to 0.1.4 read this field, but it appears in the JSON output.
     pub(crate) sample: Option<KeySample>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) encryption: Option<EncryptionInfo>,
@@ -67,7 +71,9 @@ pub struct Manifest {
 /// digest, so that those releases can still read the manifest.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(crate) struct ManifestExtension {
+    /// The cluster and the member that the backup was read from.
     pub(crate) provenance: Provenance,
+    /// See [`Manifest::clock`].
     pub(crate) clock: BackupClock,
     /// The member's time-to-revision map for the revisions in this backup, in Base64.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -76,16 +82,17 @@ pub(crate) struct ManifestExtension {
     /// time map.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) clock_ahead_s: Option<i64>,
-    /// The reason for a full backup, if it has no [`BackupKind`] that earlier releases know.
+    /// The reason for a full backup, if no [`BackupKind`] expresses it. Earlier releases could not
+    /// parse a new kind.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) reason: String,
-    /// Set if the backup was saved by a command instead of the schedule.
+    /// Set if the backup was saved by a command, and not by a member's backup schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) manual: Option<ManualSave>,
 }
 
-/// The schedule state that a manual backup carries forward, so that the schedule needs to read only
-/// the newest manifest.
+/// The state of the backup schedule, which each manual backup copies from its predecessor. The
+/// schedule then needs to read only the newest manifest.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
 pub(crate) struct ManualSave {
     /// The Unix time of the last scheduled backup in the same history.
@@ -102,7 +109,10 @@ pub(crate) enum DecodeError {
     Malformed(#[from] serde_json::Error),
     #[error("the manifest is damaged: its SHA-256 does not match")]
     Digest,
-    #[error("it has format {0}, and this program reads format {FORMAT} to {FORMAT_WITH_REGISTRY}")]
+    /// The manifest has a format version that this release cannot read.
+    #[error(
+        "it has format {0}, and this program reads format {FORMAT_BASE} to {FORMAT_WITH_REGISTRY}"
+    )]
     Format(u64),
 }
 
@@ -110,7 +120,8 @@ pub(crate) enum DecodeError {
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct EncryptionInfo {
     pub(crate) recipients: Vec<String>,
-    /// The cluster's CAs with their keys, or an empty string, encrypted and in Base64.
+    /// The cluster's CA certificates and private keys, encrypted and in Base64. The plaintext can
+    /// be empty.
     pub(crate) authorities: String,
 }
 
@@ -123,7 +134,7 @@ pub enum BackupKind {
     Changes,
     /// The store had no backup.
     First,
-    /// The last full backup was older than `full_every`.
+    /// The last full backup was older than the configured interval between full backups.
     Due,
     /// The chain's incremental backups had grown larger than its snapshot.
     ChainTooLarge,
@@ -133,10 +144,11 @@ pub enum BackupKind {
     AuthChanged,
     /// The server does not report whether users or roles have changed.
     AuthUnknown,
-    /// A compaction had removed the changes since the previous backup, or the hash that proves that
-    /// the cluster continues it.
+    /// A compaction had removed the changes since the previous backup. Alternatively, it had
+    /// removed the data needed to compare the cluster's hash with that backup's.
     Compacted,
-    /// The cluster does not continue the history of the previous backup.
+    /// The cluster's data does not continue the previous backup, for example because the cluster
+    /// was restored or replaced.
     NewHistory,
     /// The v2 API data had changed. Only snapshots contain it.
     V2Changed,
@@ -154,6 +166,7 @@ pub enum BackupKind {
 pub(crate) struct ChainSummary {
     /// The number of the full backup.
     pub(crate) first: u64,
+    /// The time of the full backup.
     #[serde(with = "rfc3339")]
     pub(crate) began: Timestamp,
     pub(crate) snapshot_bytes: u64,
@@ -190,6 +203,7 @@ pub(crate) struct KeySample {
     pub(crate) sha256: String,
 }
 
+/// The top-level JSON object of a manifest file.
 #[derive(Deserialize, Serialize)]
 struct ManifestEnvelope<T> {
     format: u32,
@@ -224,11 +238,11 @@ impl Manifest {
 
     /// Describes the saved cluster for an operator, by its peer URLs or its ID.
     pub(crate) fn describe_writer(&self) -> String {
-        let describe_writer = match self.peer_urls() {
+        let writer = match self.peer_urls() {
             [] => format!("cluster {}", self.cluster_id()),
             urls => urls.join(","),
         };
-        describe_writer.escape_debug().to_string()
+        writer.escape_debug().to_string()
     }
 
     /// Returns the information that identifies the cluster and the member that the backup was read
@@ -243,23 +257,25 @@ impl Manifest {
     }
 
     /// Returns the time of the last scheduled backup in this history, up to and including this one.
-    /// Release 0.1.4 does not mark manual backups, so they count as scheduled.
+    /// Manual backups saved by release 0.1.4 are not marked, so they count as scheduled.
     pub fn scheduled_time(&self) -> Option<Timestamp> {
         let Some(manual) = self.extension.manual else { return Some(self.time) };
         Timestamp::from_millisecond(manual.scheduled_ms?).ok()
     }
 
-    /// Returns whether a member's schedule or `--new-cluster` has chosen this target for this
-    /// history. A plain manual backup proves nothing, because a cron job also saves into the empty
-    /// mount point of a missing disk.
+    /// Returns whether the target is known to be the intended one for this history. A scheduled
+    /// backup confirms that, and so does a manual one with `--new-cluster`. Other manual backups do
+    /// not: if the backup disk is not mounted, a cron job still saves into the empty mount point.
     pub fn is_target_confirmed(&self) -> bool {
-        self.extension.manual.is_none_or(|it| it.scheduled_ms.is_some() || it.is_confirmed)
+        self.extension
+            .manual
+            .is_none_or(|manual| manual.scheduled_ms.is_some() || manual.is_confirmed)
     }
 
-    /// Returns whether the `later` backup records that this backup's member was found corrupt, or
-    /// was repaired.
+    /// Returns whether the `later` backup records that this backup's source member was afterwards
+    /// found to be corrupt, or was repaired.
     pub fn is_distrusted_by(&self, later: &Self) -> bool {
-        later.provenance().distrusts(self.provenance(), self.origin.raft_index)
+        later.provenance().found_source_corrupt(self.provenance(), self.origin.raft_index)
     }
 
     /// Describes the kind of the backup for an operator, with the reason if it is full.
@@ -270,8 +286,9 @@ impl Manifest {
         }
     }
 
-    /// Returns the monotonic time that members had accumulated as of this backup, which retention
-    /// uses in addition to the wall clock.
+    /// Returns the backup clock: the monotonic time that members have accumulated from backup to
+    /// backup, up to this one. Retention checks it in addition to the wall clock, which can be
+    /// wrong.
     pub fn clock(&self) -> BackupClock {
         self.extension.clock
     }
@@ -281,9 +298,11 @@ impl Manifest {
         self.encryption.as_ref().map_or(&[], |encryption| &encryption.recipients)
     }
 
-    /// Returns the manifest as single-line JSON, without the timeline and the clock.
+    /// Returns the manifest as single-line JSON, without the extension fields such as the timeline
+    /// and the clock.
     pub fn to_json(&self) -> String {
-        serde_json::to_string(self).expect("a manifest contains no map")
+        serde_json::to_string(self)
+            .expect("a manifest has no maps, so it always serializes to JSON")
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -298,9 +317,10 @@ impl Manifest {
         } else if origin.v2_index.is_some() || *kind == BackupKind::V2Changed {
             FORMAT_WITH_V2
         } else {
-            FORMAT
+            FORMAT_BASE
         };
-        let extension = serde_json::to_value(&self.extension).expect("it contains no map");
+        let extension = serde_json::to_value(&self.extension)
+            .expect("the extension has no maps, so it always serializes to JSON");
         let envelope = ManifestEnvelope {
             format,
             backup: self,
@@ -308,12 +328,13 @@ impl Manifest {
             extension_sha256: Some(sha256(extension.to_string())),
             extension: Some(extension),
         };
-        serde_json::to_vec(&envelope).expect("a manifest contains no map")
+        serde_json::to_vec(&envelope)
+            .expect("a manifest has no maps, so it always serializes to JSON")
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let json: Value = serde_json::from_slice(bytes)?;
-        let supported = u64::from(FORMAT)..=u64::from(FORMAT_WITH_REGISTRY);
+        let supported = u64::from(FORMAT_BASE)..=u64::from(FORMAT_WITH_REGISTRY);
         if let Some(format) = json["format"].as_u64().filter(|format| !supported.contains(format)) {
             return Err(DecodeError::Format(format));
         }

@@ -2,10 +2,10 @@
 //!
 //! | name | content |
 //! |---|---|
-//! | `backup-NUMBER.json` | the manifest |
+//! | `backup-NUMBER.json` | the manifest, which describes the backup |
 //! | `backup-NUMBER.hold` | a marker that keeps earlier backups from being pruned |
 //! | `backup-NUMBER-RANDOM.snapshot`, `.changes` | the data of a full or an incremental backup |
-//! | `backup-NUMBER-RANDOM.claim` | a marker with which a writer competes for the number |
+//! | `backup-NUMBER-RANDOM.claim` | a marker that a writer is about to commit this number |
 //!
 //! `RANDOM` distinguishes concurrent attempts to save the same backup number.
 
@@ -42,6 +42,7 @@ pub(crate) fn split_attempt_name(name: &str) -> Option<(u64, &str)> {
     is_random.then_some((number, extension))
 }
 
+/// Splits a name that starts with `backup-NUMBER` into the number and the rest.
 pub(crate) fn split_number(name: &str) -> Option<(u64, &str)> {
     let (digits, rest) = name.strip_prefix("backup-")?.split_at_checked(10)?;
     Some((go::parse_uint(digits, go::NumberBase::Ten).ok()?, rest))

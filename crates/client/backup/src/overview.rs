@@ -1,9 +1,12 @@
 //! Summarizes which clusters have saved to a backup store, and reports problems that need an
 //! operator.
 //!
-//! A *hold* marks a backup whose predecessor may come from another cluster or history, and keeps
-//! all earlier backups from being pruned. A *tip* is the last backup of a history: the one before a
-//! hold, or the newest.
+//! - A *writer* is a cluster that saves backups to the store.
+//! - A *history* is a run of backups in which each continues the previous one. A restored or
+//!   replaced cluster starts a new history.
+//! - A *hold* marks a backup whose predecessor may belong to another cluster or history. It keeps
+//!   all earlier backups from being pruned.
+//! - A *tip* is the last backup of a history: the one before a hold, or the newest.
 
 use proto::autopilotpb::BackupProblem;
 use recovery::succession::{BackupProblemKind, ClusterPlacement, Provenance, has_second_writer};
@@ -37,8 +40,8 @@ pub async fn overview(store: &BackupStore) -> Result<StoreOverview, Error> {
     StoreOverview::read(&Catalog::read(store).await?).await
 }
 
-/// Builds a problem report, with the `etcdctl` arguments that resolve it for this target and these
-/// encryption recipients.
+/// Builds a problem report. It includes the `etcdctl` arguments that resolve the problem, for the
+/// store at `target` and the encryption keys in `recipients`.
 pub fn problem(
     reason: BackupProblemKind,
     evidence: Vec<String>,
@@ -46,8 +49,8 @@ pub fn problem(
 ) -> BackupProblem {
     let command = |verb| Vec::from(["backup", verb, target, "--new-cluster"].map(String::from));
     let arguments = match reason {
-        // Save a new backup, because merely releasing the holds would not last if the other
-        // cluster's backup is the newest.
+        // Suggest saving a new backup. Releasing the holds is not enough: if the newest backup is
+        // the other cluster's, the problem would return with the next backup.
         BackupProblemKind::Refused | BackupProblemKind::SecondWriter => {
             command("save").into_iter().chain(encryption_flags(recipients)).collect()
         }
@@ -96,24 +99,24 @@ impl StoreOverview {
         Some(problem(reason, evidence, (target, recipients)))
     }
 
-    /// Determines whether `cluster` runs at the addresses of a cluster that has saved to the store
-    /// or restored from it.
+    /// Determines whether `cluster` shares a peer URL with an earlier writer, or has reserved this
+    /// store as its backup target when it was restored from it.
     pub async fn placement(
         &self,
         store: &BackupStore,
         cluster: &Provenance,
     ) -> Result<ClusterPlacement, Error> {
-        let reserved = store.reservations_of(&cluster.peer_urls).await?;
+        let restore_reservations = store.reservations_of(&cluster.peer_urls).await?;
         let newest = self.newest().map_or(0, |newest| newest.number);
-        Ok(cluster.placement(&writers(&self.tips), newest, &reserved))
+        Ok(cluster.placement(&provenances(&self.tips), newest, &restore_reservations))
     }
 
     pub(crate) async fn read(catalog: &Catalog<'_>) -> Result<Self, Error> {
         let (mut tips, mut read_error) =
-            (Vec::from_iter(catalog.readable_before(u64::MAX).await?), None);
-        for end in catalog.holds.iter().rev().take(HOLDS_MAX) {
-            if tips.last().is_some_and(|later| later.number >= *end) {
-                match catalog.readable_before(*end).await {
+            (Vec::from_iter(catalog.last_intact_before(u64::MAX).await?), None);
+        for hold in catalog.holds.iter().rev().take(HOLDS_MAX) {
+            if tips.last().is_some_and(|later| later.number >= *hold) {
+                match catalog.last_intact_before(*hold).await {
                     Ok(tip) => tips.extend(tip),
                     // An unreadable old manifest must not block new backups.
                     Err(error) => {
@@ -125,16 +128,18 @@ impl StoreOverview {
         tips.reverse();
         let last_hold = catalog.holds.last().copied().unwrap_or_default();
         let held_count = catalog.numbers.range(..last_hold).count();
-        let has_second_writer = catalog.has_hold_after_copy() || has_second_writer(&writers(&tips));
+        let has_second_writer =
+            catalog.has_hold_after_copy() || has_second_writer(&provenances(&tips));
         Ok(Self { tips, last_hold, held_count, has_second_writer, read_error })
     }
 
-    /// Returns a line for the operator about the last backup of each writer.
+    /// Returns a line for the operator about the last backup of each writer. A tip is omitted if a
+    /// later one comes from the same member process.
     pub(crate) fn describe_writers(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for (index, tip) in self.tips.iter().enumerate() {
             let later = &self.tips[index + 1..];
-            if later.iter().any(|it| it.provenance().shares_run(tip.provenance())) {
+            if later.iter().any(|later_tip| later_tip.provenance().shares_run(tip.provenance())) {
                 continue;
             }
             let Manifest { number, time, revision, .. } = tip;
@@ -145,17 +150,21 @@ impl StoreOverview {
         lines
     }
 
-    /// Describes how many writes `tip` has that the newest backup lacks, if their timelines have
-    /// forked.
+    /// Describes how many writes are in `tip` but not in the newest backup. Returns `None` if there
+    /// are none, or if the two backups are not on forked timelines. A timeline forks when a cluster
+    /// is restored or force-started.
     pub(crate) fn describe_lost_writes(&self, tip: &Manifest) -> Option<String> {
         let newest_timeline = self.newest()?.timeline();
-        let lost = tip.timeline().writes_since_fork(newest_timeline, tip.revision);
-        (newest_timeline.compare(tip.timeline()).is_fork() && lost > 0).then(|| {
-            format!("backup {} is ahead, with writes that the newest lacks: {lost}", tip.number)
+        let lost_writes = tip.timeline().writes_since_fork(newest_timeline, tip.revision);
+        (newest_timeline.compare(tip.timeline()).is_fork() && lost_writes > 0).then(|| {
+            format!(
+                "backup {} is ahead, with writes that the newest lacks: {lost_writes}",
+                tip.number
+            )
         })
     }
 }
 
-fn writers(tips: &[Manifest]) -> Vec<&Provenance> {
+fn provenances(tips: &[Manifest]) -> Vec<&Provenance> {
     tips.iter().map(Manifest::provenance).collect()
 }

@@ -1,7 +1,8 @@
 //! Temporary files that are renamed to their final name only when they are complete.
 //!
-//! Downloads into such a file are paced, so that they do not delay the WAL fsyncs of a member on
-//! the same disk.
+//! Backups and snapshots are downloaded into such files. Those writes are paced: the data is
+//! flushed to disk in small steps, so that it does not delay the WAL fsyncs of a member on the same
+//! disk.
 
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, BufWriter, Seek, Write};
@@ -26,7 +27,7 @@ pub struct PendingFile {
     /// Declared first so that it is dropped first, which unlinks the file while it is still locked.
     path: TempPath,
     file: File,
-    /// The file length at which a download is fsynced next.
+    /// The file length at which the next periodic fsync of a download is due.
     sync_at: AtomicU64,
 }
 
@@ -37,10 +38,12 @@ impl PendingFile {
         let mut path = PathBuf::from(target);
         path.as_mut_os_string().push(".part");
         let not_regular = |path: &Path| Err(Error::new(format!("{path:?} is not a regular file")));
-        if target.file_name().is_none() || target.metadata().is_ok_and(|old| !old.is_file()) {
+        if target.file_name().is_none()
+            || target.metadata().is_ok_and(|existing| !existing.is_file())
+        {
             return not_regular(target);
         }
-        if path.symlink_metadata().is_ok_and(|old| !old.is_file()) {
+        if path.symlink_metadata().is_ok_and(|existing| !existing.is_file()) {
             return not_regular(&path);
         }
         Self::open(&path).map_err(Error::file("open", &path))
@@ -62,7 +65,7 @@ impl PendingFile {
     }
 
     /// Fsyncs the file and renames it to `target`. Fails if `target` exists.
-    pub(crate) fn publish(self, target: &Path) -> Result<(), Error> {
+    pub(crate) fn persist_new(self, target: &Path) -> Result<(), Error> {
         self.rename(target, |path| Ok(path.persist_noclobber(target)?))
     }
 
@@ -101,9 +104,10 @@ impl PendingFile {
             TryLockError::WouldBlock => busy(),
             TryLockError::Error(error) => error,
         })?;
-        // The previous holder of the lock may have renamed the file after it was opened here.
-        let (opened, named) = (file.metadata()?, fs::symlink_metadata(path)?);
-        if (opened.dev(), opened.ino()) != (named.dev(), named.ino()) {
+        // Check that `path` still refers to the opened file. The previous lock holder may have
+        // renamed it between the `open` and the `try_lock` above.
+        let (opened, at_path) = (file.metadata()?, fs::symlink_metadata(path)?);
+        if (opened.dev(), opened.ino()) != (at_path.dev(), at_path.ino()) {
             return Err(busy());
         }
         let path = TempPath::try_from_path(path)?;
@@ -153,12 +157,12 @@ const BUFFER_BYTES: usize = 256 << 10;
 #[cfg(target_os = "linux")]
 const WRITEBACK_BYTES: u64 = 64 << 10;
 
-/// How much of the end of a download may stay in the page cache. Earlier data is on disk by then,
-/// and would only evict a member's files.
+/// How many bytes at the end of a download may stay in the page cache. Earlier data is already on
+/// disk, and caching it would only evict a member's files.
 #[cfg(target_os = "linux")]
 const CACHED_TAIL_BYTES: u64 = 2 << 20;
 
-/// How much of the start of a download also stays in the page cache, because the file is often
+/// How many bytes at the start of a download also stay in the page cache, because the file is often
 /// verified next.
 #[cfg(target_os = "linux")]
 const CACHED_HEAD_BYTES: u64 = 256 << 20;
@@ -171,25 +175,28 @@ const SYNC_INTERVAL_BYTES: u64 = 1 << 20;
 /// Otherwise a download to a network file system would spend most of its time in fsync.
 const FAST_SYNC_TIME: Duration = Duration::from_millis(4);
 
-/// The limit for that factor N, which keeps the queue of a slow disk short.
+/// The maximum factor by which slow fsyncs extend the sync interval. It keeps the write queue of a
+/// slow disk short.
 const SYNC_INTERVAL_FACTOR_MAX: u64 = 8;
 
-/// Writes `bytes`, and has the kernel write data back in small chunks. It would otherwise flush
-/// gigabytes at once, and delay the fsyncs of a member on the same disk.
+/// Writes `bytes`, and makes the kernel write dirty pages back in small chunks. The kernel would
+/// otherwise flush gigabytes at once, and delay the fsyncs of a member on the same disk.
 fn write_paced(mut file: &File, sync_at: &AtomicU64, bytes: &[u8]) -> io::Result<usize> {
     let written = file.write(bytes)?;
     let end = file.stream_position()?;
     #[cfg(target_os = "linux")]
-    if let Some(to) = crossed_boundary(end, written, WRITEBACK_BYTES) {
+    if let Some(boundary) = crossed_boundary(end, written, WRITEBACK_BYTES) {
         // `DontNeed` starts the writeback of dirty pages, and evicts those that are already on
         // disk.
         let write_start = (end - written as u64) / WRITEBACK_BYTES * WRITEBACK_BYTES;
-        let from = if to <= CACHED_HEAD_BYTES { write_start } else { to - CACHED_TAIL_BYTES };
-        let length = std::num::NonZero::new(to - from);
+        let advice_start =
+            if boundary <= CACHED_HEAD_BYTES { write_start } else { boundary - CACHED_TAIL_BYTES };
+        let length = std::num::NonZero::new(boundary - advice_start);
         // A file system may reject the advice. The final fsync reports any failed writes.
-        let _ = rustix::fs::fadvise(file, from, length, rustix::fs::Advice::DontNeed);
+        let _ = rustix::fs::fadvise(file, advice_start, length, rustix::fs::Advice::DontNeed);
     }
-    // The fsync comes after the advice, which would otherwise evict the new pages too.
+    // Call fsync only after `fadvise`. In the other order, the new pages would be clean already,
+    // and `DontNeed` would evict them too.
     if end >= sync_at.load(Relaxed) {
         let started = Instant::now();
         file.sync_data()?;
@@ -215,14 +222,14 @@ fn crossed_boundary(end: u64, written: usize, step: u64) -> Option<u64> {
 /// Removes the temporary files of backups from `directory`, if it exists. Other files are left
 /// alone.
 pub fn remove_temporary_files(directory: &Path) -> Result<(), Error> {
-    let failed = Error::file("clean", directory);
-    if !directory.try_exists().map_err(&failed)? {
+    let to_error = Error::file("clean", directory);
+    if !directory.try_exists().map_err(&to_error)? {
         return Ok(());
     }
-    for entry in fs::read_dir(directory).map_err(&failed)? {
-        let entry = entry.map_err(&failed)?;
+    for entry in fs::read_dir(directory).map_err(&to_error)? {
+        let entry = entry.map_err(&to_error)?;
         if entry.file_name().to_string_lossy().starts_with(TEMPORARY_PREFIX) {
-            fs::remove_file(entry.path()).map_err(&failed)?;
+            fs::remove_file(entry.path()).map_err(&to_error)?;
         }
     }
     Ok(())
@@ -248,7 +255,7 @@ mod tests {
     #[test]
     fn each_boundary_is_crossed_by_exactly_one_write() {
         let writes = [(9, 9), (10, 1), (10, 0), (19, 9), (35, 16)];
-        let passed = writes.map(|(end, written)| crossed_boundary(end, written, 10));
-        assert_eq!(passed, [None, Some(10), None, None, Some(30)]);
+        let boundaries = writes.map(|(end, written)| crossed_boundary(end, written, 10));
+        assert_eq!(boundaries, [None, Some(10), None, None, Some(30)]);
     }
 }

@@ -1,5 +1,8 @@
 //! Restores a backup, by merging its chain (a full backup and the incremental ones after it) into
 //! one snapshot file.
+//!
+//! Incremental backups contain only keys and leases. Everything else, such as users, roles and
+//! limits, is called *settings* here, and comes from a full backup.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -29,8 +32,8 @@ pub struct RestoreOutcome {
     pub backup: Manifest,
     /// The revision of the restored snapshot.
     pub revision: i64,
-    /// The number of leases that have keys at this revision, but are in none of the backups used.
-    /// They get a default TTL.
+    /// The number of leases that keys refer to at this revision, but that none of the merged
+    /// backups contains. They are recreated with a default TTL.
     pub unknown_leases: usize,
     /// The warnings for the user, as in [`BackupSelection::warnings`].
     pub warnings: Vec<String>,
@@ -46,8 +49,9 @@ pub struct RestoreOptions<'a> {
     pub point: RestorePoint,
     /// The TTL for [unknown leases](RestoreOutcome::unknown_leases).
     pub lease_ttl_s: i64,
-    /// Verifies the result, if the backup records the cluster's hash at that revision. The string
-    /// is the flag that skips this check, for error messages.
+    /// A callback that verifies the result, if the backup records the cluster's hash at the
+    /// restored revision. The string is the command-line flag that skips this check, for use in
+    /// error messages.
     pub hash_check: Option<(HashCheck<'a>, &'a str)>,
     /// Called before each backup is read, with its 1-based position and the length of the chain.
     pub progress: &'a dyn Fn(usize, usize),
@@ -79,21 +83,25 @@ pub async fn restore(
     let file = PendingFile::for_target(target)?;
     let restored = merge_chain(store, &file, options, RestoredAuth::AsSaved).await?;
     let Manifest { number, revision, hash, .. } = restored.backup;
-    if let Some(((has_hash, flag), hash)) = options.hash_check.zip(hash)
+    if let Some(((has_hash, skip_flag), hash)) = options.hash_check.zip(hash)
         && restored.revision == revision
         && !has_hash(file.path(), hash).map_err(|cause| {
-            Error::new(format!("cannot verify backup {number}: {cause}; {flag} skips this check"))
+            Error::new(format!(
+                "cannot verify backup {number}: {cause}; {skip_flag} skips this check"
+            ))
         })?
     {
         return Err(Error::new(format!(
             "backup {number} does not restore the state that the cluster had at revision \
-             {revision}, whose HashKV was {hash}; select an earlier backup, or pass {flag}"
+             {revision}, whose HashKV was {hash}; select an earlier backup, or pass {skip_flag}"
         )));
     }
-    file.publish(target)?;
+    file.persist_new(target)?;
     Ok(restored)
 }
 
+/// Selects the backup for the restore point, and merges its chain into `file`, one bbolt bucket at
+/// a time.
 pub(crate) async fn merge_chain(
     store: &BackupStore,
     file: &PendingFile,
@@ -105,24 +113,25 @@ pub(crate) async fn merge_chain(
     let BackupSelection {
         backup, revision, mut warnings, before_time, is_before_first_backup, ..
     } = catalog.select(point).await?;
-    warnings.extend(is_before_first_backup.then(|| later_users_warning(&backup)));
+    warnings.extend(is_before_first_backup.then(|| later_settings_warning(&backup)));
     let chain = catalog.chain(backup.clone()).await?;
     progress(1, chain.len());
     let snapshot = store.open(&chain[0]).await?;
     let earlier = match &before_time {
         Some(before) => {
-            Some(open_earlier(&catalog, before, (&backup, revision), &mut warnings).await?)
+            Some(open_earlier_settings(&catalog, before, (&backup, revision), &mut warnings).await?)
         }
         None => None,
     };
-    let settings = earlier.as_ref().map_or(&snapshot, |(snapshot, _)| snapshot);
-    let mut buckets = BTreeSet::from_iter(settings.reader.buckets()?);
+    let settings_source = earlier.as_ref().map_or(&snapshot, |(snapshot, _)| snapshot);
+    let mut buckets = BTreeSet::from_iter(settings_source.reader.buckets()?);
     buckets.extend([KEY_BUCKET, LEASE_BUCKET, META_BUCKET].map(Bytes::from_static));
 
     let mut output = BoltOutput::new(file)?;
     let (mut copier, mut unknown_leases) = (KeyHistoryCopier::default(), 0);
     for bucket in buckets {
-        output.bucket(&bucket)?;
+        output.start_bucket(&bucket)?;
+        // `replacement` is a record to add or overwrite while the bucket is copied.
         let replacement = match &bucket[..] {
             KEY_BUCKET => {
                 copier.copy_snapshot(&snapshot, &mut output, revision).await?;
@@ -141,15 +150,16 @@ pub(crate) async fn merge_chain(
             // Drop alarms. They concern members of the old cluster, and may have been cleared
             // since.
             b"alarm" => continue,
-            // Make the member redo the cluster's last compaction, so that their hashes are equal.
+            // Make the restored member redo the source cluster's last compaction, so that both have
+            // the same `HashKV`.
             META_BUCKET if (0..=revision).contains(&backup.compact_revision) => {
                 Some((SCHEDULED_COMPACTION, revision_key(backup.compact_revision, 0)))
             }
             b"auth" if auth == RestoredAuth::Disabled => Some((&b"authEnabled"[..], vec![0])),
             _ => None,
         };
-        let source = if bucket == META_BUCKET { &snapshot } else { settings };
-        let Some((name, replaced)) = replacement else {
+        let source = if bucket == META_BUCKET { &snapshot } else { settings_source };
+        let Some((replaced_key, new_value)) = replacement else {
             for record in source.reader.records(&bucket)? {
                 let (key, value) = record?;
                 output.put(&key, &value).await?;
@@ -158,7 +168,7 @@ pub(crate) async fn merge_chain(
         };
         // These buckets fit into memory, since a member keeps them there too.
         let mut records = source.reader.records(&bucket)?.collect::<Result<BTreeMap<_, _>, _>>()?;
-        records.insert(Bytes::from(name), Bytes::from(replaced));
+        records.insert(Bytes::from(replaced_key), Bytes::from(new_value));
         for (key, value) in records {
             output.put(&key, &value).await?;
         }
@@ -167,24 +177,28 @@ pub(crate) async fn merge_chain(
     Ok(RestoreOutcome { backup, revision, unknown_leases, warnings })
 }
 
-fn later_users_warning(Manifest { number, time, .. }: &Manifest) -> String {
+/// Returns the warning for a restore to a time before the first backup of the cluster's history.
+fn later_settings_warning(Manifest { number, time, .. }: &Manifest) -> String {
     format!(
-        "its history has no backup from before that time, so users, roles, limits, v2 data and \
-         cluster settings are restored as in backup {number} of {time:.3}"
+        "the \
+         cluster's history has no backup from before that time, so users, roles, limits, v2 data and cluster settings are restored as in backup {number} of {time:.3}"
     )
 }
 
-/// Returns the snapshot of `backup`'s chain, and the leases of `backup` itself. A restore by time
-/// takes the keys from the `later` backup, but users and settings from this earlier one.
-async fn open_earlier(
+/// Opens the snapshot of `backup`'s chain, and reads the leases of `backup` itself. If the settings
+/// changed around the requested time, a restore takes the keys from the `later` backup, but the
+/// settings from this earlier one.
+async fn open_earlier_settings(
     catalog: &Catalog<'_>,
     backup: &Manifest,
     (later, revision): (&Manifest, i64),
     warnings: &mut Vec<String>,
 ) -> Result<(BoltInput, LeaseMap), Error> {
     let Manifest { number, time, .. } = backup;
-    let advice =
-        format!("for those of backup {}, select it with revision {revision}", later.number);
+    let advice = format!(
+        "for the users and settings of backup {}, select that backup with revision {revision}",
+        later.number
+    );
     warnings.push(format!(
         "users, roles, limits, v2 data or cluster settings changed around that time, and are \
          restored as in backup {number} of {time:.3}; {advice}"
@@ -206,7 +220,7 @@ async fn open_earlier(
 #[derive(Default)]
 struct KeyHistoryCopier {
     /// The lease ID of each key whose newest version has a lease.
-    leased: HashMap<Vec<u8>, i64>,
+    lease_by_key: HashMap<Vec<u8>, i64>,
     /// The leases of the last file copied. `earlier_leases` has those of the file before it.
     leases: LeaseMap,
     earlier_leases: LeaseMap,
@@ -221,22 +235,25 @@ impl KeyHistoryCopier {
     ) -> Result<(), Error> {
         for record in from.reader.records(KEY_BUCKET)? {
             let (key, value) = record?;
-            if from.revision(&key)? > last_revision {
+            if from.parse_revision(&key)? > last_revision {
                 break;
             }
             to.put(&key, &value).await?;
             match from.decode((key, value))? {
-                KeyValue { key, lease: 0, .. } => self.leased.remove(&key[..]),
-                KeyValue { key, lease, .. } => self.leased.insert(key.to_vec(), lease),
+                KeyValue { key, lease: 0, .. } => self.lease_by_key.remove(&key[..]),
+                KeyValue { key, lease, .. } => self.lease_by_key.insert(key.to_vec(), lease),
             };
         }
         self.earlier_leases = mem::replace(&mut self.leases, from.leases()?);
         Ok(())
     }
 
-    /// Copies the snapshot that starts a chain. Its keys and leases are from the same instant, so
-    /// if a key's newest version names a lease that the snapshot lacks, the cluster lacked it too.
-    /// Such a key never expires, and the restore must not create its lease.
+    /// Copies the snapshot that starts a chain, and stops tracking the leases that the cluster
+    /// itself lacked.
+    ///
+    /// A snapshot's keys and leases are from the same instant. If a key's newest version refers to
+    /// a lease that is not in the snapshot, the cluster did not have that lease either. Such an
+    /// orphaned key never expires, so the restore must not create its lease.
     async fn copy_snapshot(
         &mut self,
         snapshot: &BoltInput,
@@ -244,38 +261,40 @@ impl KeyHistoryCopier {
         last_revision: i64,
     ) -> Result<(), Error> {
         self.copy(snapshot, to, last_revision).await?;
-        let mut orphans: HashMap<_, _> = (self.leased.iter())
+        let mut orphaned_keys: HashMap<_, _> = (self.lease_by_key.iter())
             .filter(|(_, id)| !self.leases.contains_key(&id.cast_unsigned()))
             .map(|(key, id)| (&key[..], *id))
             .collect();
+        // A key that changes after `last_revision` is not orphaned, because its lease may have
+        // existed at that revision.
         for record in snapshot.reader.records(KEY_BUCKET)? {
             consume_budget().await;
-            if orphans.is_empty() {
+            if orphaned_keys.is_empty() {
                 break;
             }
             let record = record?;
-            if snapshot.revision(&record.0)? > last_revision {
-                orphans.remove(&snapshot.decode::<KeyValue>(record)?.key[..]);
+            if snapshot.parse_revision(&record.0)? > last_revision {
+                orphaned_keys.remove(&snapshot.decode::<KeyValue>(record)?.key[..]);
             }
         }
-        let absent: HashSet<i64> = orphans.into_values().collect();
-        self.leased.retain(|_, id| !absent.contains(id));
+        let missing_leases: HashSet<i64> = orphaned_keys.into_values().collect();
+        self.lease_by_key.retain(|_, id| !missing_leases.contains(id));
         Ok(())
     }
 
-    /// Adds the leases that expired or were revoked between the restored revision and its backup,
-    /// because their keys would otherwise never expire. Returns how many of them got `ttl`, because
-    /// their own TTL is unknown.
+    /// Adds the leases that keys refer to at the restored revision, but that had expired or were
+    /// revoked by the time of the backup. Without them, those keys would never expire. A lease that
+    /// is not in `earlier_leases` either gets `ttl`. Returns the number of those leases.
     fn add_missing_leases(&mut self, ttl: i64) -> usize {
-        let mut unknown = 0;
-        for id in self.leased.values().copied() {
+        let mut unknown_count = 0;
+        for id in self.lease_by_key.values().copied() {
             if let Entry::Vacant(entry) = self.leases.entry(id.cast_unsigned()) {
                 let earlier = self.earlier_leases.remove(entry.key());
-                unknown += usize::from(earlier.is_none());
+                unknown_count += usize::from(earlier.is_none());
                 entry.insert(earlier.unwrap_or(Lease { id, ttl, remaining_ttl: 0 }));
             }
         }
-        unknown
+        unknown_count
     }
 }
 
@@ -284,24 +303,29 @@ mod tests {
     //! Tests which leases a restored database gets.
 
     use super::*;
-    use crate::database::samples::{database, deletion, leased};
+    use crate::database::samples::{database, deletion, leased_put};
 
     #[tokio::test]
     async fn a_lease_that_the_cluster_lacked_is_not_recreated() {
         let (absent, live, revoked) = (7, 8, 9);
         let records = [
-            leased("orphan", 2, absent),
-            leased("living", 3, live),
-            leased("revoked", 4, revoked),
+            leased_put("orphan", 2, absent),
+            leased_put("living", 3, live),
+            leased_put("revoked", 4, revoked),
             deletion("revoked", 5),
         ];
         let snapshot = database(&records, &[live]).await;
         for (revision, expected) in [(5, vec![live]), (4, vec![live, revoked])] {
-            let file = PendingFile::temporary().expect("created");
-            let (mut output, mut copier) =
-                (BoltOutput::new(&file).expect("new"), KeyHistoryCopier::default());
-            output.bucket(KEY_BUCKET).expect("written");
-            copier.copy_snapshot(&snapshot, &mut output, revision).await.expect("copied");
+            let file = PendingFile::temporary().expect("the temporary file is created");
+            let (mut output, mut copier) = (
+                BoltOutput::new(&file).expect("the output is initialized"),
+                KeyHistoryCopier::default(),
+            );
+            output.start_bucket(KEY_BUCKET).expect("the write succeeds");
+            copier
+                .copy_snapshot(&snapshot, &mut output, revision)
+                .await
+                .expect("the snapshot is copied");
             assert_eq!(copier.add_missing_leases(60), expected.len() - 1);
             assert_eq!(Vec::from_iter(copier.leases.values().map(|lease| lease.id)), expected);
         }

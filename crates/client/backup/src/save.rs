@@ -1,8 +1,13 @@
 //! Saves a backup to a store, and decides whether it can be incremental.
 //!
-//! A chain is a full backup with the incremental ones that follow it. If the previous backup may
-//! come from another cluster or history, the new one is refused, or starts a chain with a *hold*,
-//! which keeps the earlier backups from being pruned.
+//! - A *chain* is a full backup with the incremental ones that follow it.
+//! - A *history* of a cluster runs from its bootstrap, restore or forced start to the next such
+//!   event. A *timeline* identifies it.
+//! - A *hold* is a marker file that keeps all earlier backups from being pruned.
+//! - A *recipient* is a public key to which backups are encrypted.
+//!
+//! If the previous backup may come from another cluster or history, the new backup is either
+//! refused, or starts a new chain and gets a hold.
 
 use std::time::{Duration, Instant};
 
@@ -29,12 +34,14 @@ use crate::prune::release_holds;
 use crate::source::{DataFileInfo, HashInput, SourceMember};
 use crate::store::BackupStore;
 
-/// A chain ends when its changes exceed its snapshot, because a restored database contains all of
-/// them. Changes up to this size, which is 3 % of etcd's default quota, are always allowed.
-const CHANGES_ALLOWANCE_BYTES: u64 = 64 << 20;
+/// A new chain starts when the incremental backups are larger in total than their snapshot, because
+/// a restored database contains all their revisions. They may always grow to this size, which is 3
+/// % of etcd's default quota.
+const CHANGES_LIMIT_MIN_BYTES: u64 = 64 << 20;
 
-/// How many backup numbers are left free for a competing writer during an upload. At the shortest
-/// interval, they last about 15 minutes.
+/// How many backup numbers to skip after a competing writer has won the last attempt, so that it
+/// cannot reach this backup's number during the upload. At the shortest backup interval, it needs
+/// about 15 minutes to use them up.
 const NUMBERS_SKIPPED: u64 = 1_000;
 
 /// The options of [`save`].
@@ -49,17 +56,21 @@ pub struct SaveOptions<'a> {
     pub scheduled: Option<ScheduledSave<'a>>,
 }
 
-/// A callback that commits a random ID for the backup through Raft, and returns it. It returns
-/// `None` if the cluster cannot do that.
+/// A callback that commits a random ID for the backup through Raft, and returns it. The cluster
+/// later recognizes its own backups by these IDs. The callback returns `None` if the cluster cannot
+/// commit an ID.
 pub type CommitIdentity<'a> = &'a (dyn Fn() -> BoxFuture<'static, Option<u64>> + Sync);
 
 /// The extra inputs for a backup that a member saves on its schedule.
 #[derive(Clone, Copy)]
 pub struct ScheduledSave<'a> {
-    /// The `elapsed_ms` of the newest backup's clock, and the monotonic time since the member first
-    /// saw that value. Manual backups copy the value, so they do not restart the measurement.
+    /// The input for the backup clock, the accumulated monotonic time by which backups expire. The
+    /// first value is the newest backup's `elapsed_ms`, and the second is the monotonic time since
+    /// the member first saw that value. Manual backups keep the same `elapsed_ms`, so they do not
+    /// restart the measurement.
     pub waited: (u64, Duration),
-    /// Whether [`scrub`](crate::scrub()) has found damage in the newest chain.
+    /// Whether the background verification ([`scrub`](crate::scrub())) has found damage in the
+    /// newest chain.
     pub is_damaged: bool,
     /// Whether the last attempt [lost its number to a concurrent backup](Error::is_overtaken).
     pub was_overtaken: bool,
@@ -73,12 +84,13 @@ pub struct ScheduledSave<'a> {
 pub struct SaveOutcome {
     /// The new backup.
     pub backup: Manifest,
-    /// Set if the backup has a hold. Explains why it may not continue the previous backup.
+    /// Set if the backup has a hold. Explains why the backup might not continue the previous one.
     pub hold_reason: Option<&'static str>,
     /// The error that prevented the removal of holds or of unused files. The backup is saved
     /// nevertheless.
     pub cleanup_error: Option<Error>,
-    /// A recipient whose private key has leaked. If set, the backup omits the CAs.
+    /// A recipient whose private key is known to have leaked. If set, the backup omits the
+    /// cluster's CA keys.
     pub leaked_recipient: Option<String>,
 }
 
@@ -106,12 +118,17 @@ pub async fn save(
     options: SaveOptions<'_>,
     progress: impl FnMut(&Download),
 ) -> Result<SaveOutcome, Error> {
-    let (staged, draft) = (store.stage()?, store.draft()?);
-    let abandoned_error = store.remove_abandoned(&staged).await.err();
+    // `staged` is the temporary file that is committed to the store. If there is a `draft`, the
+    // data is written to that file first, and `finish_data` moves it to `staged`.
+    let (staged, draft) = (store.create_staging_file()?, store.create_draft()?);
+    let stale_files_error = store.remove_abandoned(&staged).await.err();
     let data = draft.as_ref().unwrap_or(&staged);
     let catalog = Catalog::read(store).await?;
-    // Start the timer only now. The previous backup already exists, so no time is counted twice.
+    // Start the timer only after the listing. The previous backup exists by then, so the backup
+    // clock counts no time twice.
     let started = Instant::now();
+    // Request etcdd's backup metadata. `names_history` assigns an ID to the cluster's history if it
+    // has none, and `wants_authorities` requests the CA keys.
     let request = proto::message!(BackupFactsRequest {
         names_history: store.is_encrypted() || options.scheduled.is_some(),
         wants_authorities: store.is_encrypted(),
@@ -120,8 +137,9 @@ pub async fn save(
     });
     let source = &SourceMember::choose(cluster, request).await?;
     let previous = match options.scheduled {
-        // Skip damaged manifests, because no operator is present to move them away.
-        Some(_) => catalog.readable_before(u64::MAX).await?,
+        // A scheduled backup skips damaged manifests, because no operator is present to remove
+        // them.
+        Some(_) => catalog.last_intact_before(u64::MAX).await?,
         None => catalog.newest().await?,
     };
     let BackupPlan { mut kind, hold, mut extension } = match &previous {
@@ -132,7 +150,7 @@ pub async fn save(
         None => BackupPlan::new(source, options, BackupKind::First),
     };
     let changes = match previous.as_ref().filter(|_| kind == BackupKind::Changes) {
-        Some(previous) => source.changes(data, previous).await?,
+        Some(previous) => source.download_changes(data, previous).await?,
         None => None,
     };
     if changes.is_none() && kind == BackupKind::Changes {
@@ -141,9 +159,9 @@ pub async fn save(
     }
     let contents = match changes {
         Some(contents) => contents,
-        None => source.snapshot(data, progress).await?,
+        None => source.download_snapshot(data, progress).await?,
     };
-    source.add_times(&contents, &mut extension).await?;
+    source.add_time_map(&contents, &mut extension).await?;
     let backup = new_manifest(catalog.next_number(), kind, source, contents, data)?;
     let mut backup = Manifest { extension, ..backup };
     finish_data(store, source, &mut backup, (draft, &staged)).await?;
@@ -156,11 +174,11 @@ pub async fn save(
     } else if kind == BackupKind::NewHistory {
         renumber(store, source, options, &mut backup).await?;
     }
-    let commit_identity = options.scheduled.map(|it| it.commit_identity);
+    let commit_identity = options.scheduled.map(|scheduled| scheduled.commit_identity);
     let saved = commit(store, (backup, staged), started, hold, commit_identity).await?;
     let mut release_error = None;
-    // A failure is not fatal, so that credentials that may only add objects can still hand the
-    // target to a new cluster.
+    // A failure to release the holds is not fatal, so that a new cluster can take over the store
+    // even with credentials that cannot delete objects.
     if options.allow_new_cluster
         && let Err(error) = release_holds(store).await
     {
@@ -168,7 +186,7 @@ pub async fn save(
             Some(Error::new(format!("the backup is saved, but the holds remain: {error}")));
     }
     let (cleanup_error, leaked_recipient) = (
-        release_error.or(saved.cleanup_error).or(abandoned_error),
+        release_error.or(saved.cleanup_error).or(stale_files_error),
         leaked_recipient(store, source),
     );
     Ok(SaveOutcome { cleanup_error, leaked_recipient, ..saved })
@@ -192,9 +210,12 @@ impl BackupPlanner<'_> {
     /// refused.
     async fn plan(&self) -> Result<BackupPlan, Error> {
         let Self { source, options, previous, .. } = *self;
-        let kind =
-            if self.is_broken().await? { BackupKind::ChainIncomplete } else { self.next_kind() };
-        let attempt = self.assess(kind).await?;
+        let kind = if self.is_chain_broken().await? {
+            BackupKind::ChainIncomplete
+        } else {
+            self.next_kind()
+        };
+        let attempt = self.gather_evidence(kind).await?;
         let mut plan = BackupPlan::new(source, options, BackupKind::NewHistory);
         match attempt.decide() {
             BackupDecision::Continue => plan.kind = kind,
@@ -230,15 +251,16 @@ impl BackupPlanner<'_> {
             manual.scheduled_ms = previous.scheduled_time().map(Timestamp::as_millisecond);
             manual.is_confirmed |= previous.is_target_confirmed();
         }
+        // Advance the backup clock only if the member has measured its wait from this same value.
         let clock = previous.clock();
         let waited = options.scheduled.map(|it| it.waited).filter(|it| it.0 == clock.elapsed_ms);
         plan.extension.clock = clock.advanced_by(waited.unwrap_or_default().1);
         Ok(plan)
     }
 
-    /// Gathers the evidence for that decision. The hash and the addresses are compared only if they
-    /// can change the outcome.
-    async fn assess(&self, kind: BackupKind) -> Result<BackupAttempt, Error> {
+    /// Gathers the inputs of [`BackupAttempt::decide`]. It starts from the worst case, and compares
+    /// hashes and peer URLs only if they can change the decision.
+    async fn gather_evidence(&self, kind: BackupKind) -> Result<BackupAttempt, Error> {
         let Self { store, catalog, source, previous, .. } = *self;
         let mut attempt = BackupAttempt {
             relation: source.provenance.timeline.compare(previous.timeline()),
@@ -248,8 +270,8 @@ impl BackupPlanner<'_> {
         };
         if attempt.decide() != (BackupAttempt { data: Continuity::Continues, ..attempt }).decide() {
             let is_incremental = kind == BackupKind::Changes;
-            let input = if is_incremental { HashInput::Cached } else { HashInput::Stored };
-            attempt.data = source.compare(previous, input).await?;
+            let hash_input = if is_incremental { HashInput::Cached } else { HashInput::Stored };
+            attempt.data = source.check_continuity(previous, hash_input).await?;
         }
         if matches!(attempt.decide(), BackupDecision::Refuse(_)) {
             let overview = StoreOverview::read(catalog).await?;
@@ -261,9 +283,10 @@ impl BackupPlanner<'_> {
     /// Builds the error for a refused backup. A copy of the cluster, or one that has lost its data,
     /// must not displace the good backups.
     async fn refusal_error(&self, attempt: BackupAttempt, cause: BackupRefusal) -> Error {
-        let (stored, current) = (self.previous.cluster_id(), &self.source.origin.cluster_id);
+        let (stored_cluster_id, current_cluster_id) =
+            (self.previous.cluster_id(), &self.source.state.cluster_id);
         let refusal = Error::refusal(format!(
-            "{} has backups of cluster {stored:?}, and the data of cluster {current:?} at the \
+            "{} has backups of cluster {stored_cluster_id:?}, and the data of cluster {current_cluster_id:?} at the \
              endpoint does not continue them ({cause}){}",
             self.store.describe(""),
             match self.options.scheduled {
@@ -271,47 +294,50 @@ impl BackupPlanner<'_> {
                 None => "; if it was restored or replaced on purpose, pass --new-cluster",
             }
         ));
-        // Write a hold now. A later compaction will hide that this etcd has lost writes, and its
-        // backups will then be accepted again.
-        let next = self.catalog.next_number();
+        // If the cluster has no timeline, as with etcd, write a hold despite the refusal. A later
+        // compaction will hide that the cluster has lost writes, and its backups will be accepted
+        // again. The hold then protects the earlier backups.
+        let next_number = self.catalog.next_number();
         if attempt.relation == TimelineRelation::Unknown
-            && stored == current
-            && !self.catalog.is_held_at(next)
-            && let Err(error) = self.store.create(&hold_name(next), Vec::new()).await
+            && stored_cluster_id == current_cluster_id
+            && !self.catalog.has_hold(next_number)
+            && let Err(error) = self.store.create(&hold_name(next_number), Vec::new()).await
         {
             return refusal.with_cleanup_error(&error);
         }
         refusal
     }
 
-    async fn is_broken(&self) -> Result<bool, Error> {
+    /// Returns whether the previous backup's chain is incomplete or damaged, or is followed by a
+    /// damaged manifest.
+    async fn is_chain_broken(&self) -> Result<bool, Error> {
         Ok(!self.catalog.is_complete(self.previous).await?
             || self.catalog.next_number() != self.previous.number + 1
-            || self.options.scheduled.is_some_and(|it| it.is_damaged))
+            || self.options.scheduled.is_some_and(|scheduled| scheduled.is_damaged))
     }
 
     /// Chooses the kind of a backup that continues the previous one's history.
     fn next_kind(&self) -> BackupKind {
         let Self { store, source, options, previous, .. } = *self;
         let chain = &previous.chain;
-        // A time in the future counts as equally far in the past, so that a wrong clock cannot
-        // prolong a chain.
+        // Use the absolute difference, so that a start time far in the future, from a wrong clock,
+        // also ends the chain.
         let age = Timestamp::now().duration_since(chain.began).unsigned_abs();
-        if previous.recipients() != store.recipients.names {
+        if previous.recipients() != store.recipients.encoded_keys {
             BackupKind::RecipientsChanged
-        } else if source.origin.auth.is_none() {
+        } else if source.state.auth.is_none() {
             BackupKind::AuthUnknown
-        } else if source.origin.auth != previous.origin.auth {
+        } else if source.state.auth != previous.origin.auth {
             BackupKind::AuthChanged
-        } else if source.origin.v2_index != previous.origin.v2_index {
+        } else if source.state.v2_index != previous.origin.v2_index {
             BackupKind::V2Changed
-        } else if source.origin.limits_sha256 != previous.origin.limits_sha256 {
+        } else if source.state.limits_sha256 != previous.origin.limits_sha256 {
             BackupKind::LimitsChanged
-        } else if source.origin.registry_version != previous.origin.registry_version {
+        } else if source.state.registry_version != previous.origin.registry_version {
             BackupKind::RegistryChanged
         } else if age >= options.full_every {
             BackupKind::Due
-        } else if chain.changes_bytes > chain.snapshot_bytes.max(CHANGES_ALLOWANCE_BYTES) {
+        } else if chain.changes_bytes > chain.snapshot_bytes.max(CHANGES_LIMIT_MIN_BYTES) {
             BackupKind::ChainTooLarge
         } else {
             BackupKind::Changes
@@ -320,9 +346,10 @@ impl BackupPlanner<'_> {
 }
 
 /// Gives the first backup of a new history the next free number, just before it is committed.
-/// Otherwise a competing writer whose interval is shorter than this backup takes would always win.
-/// If the last attempt was overtaken during its upload, this also skips ahead by
-/// [`NUMBERS_SKIPPED`].
+///
+/// Without this, a competing writer would always win the number if it saves more often than this
+/// backup takes to complete. If the last attempt lost its number during the upload, this function
+/// also skips ahead by [`NUMBERS_SKIPPED`].
 async fn renumber(
     store: &BackupStore,
     source: &SourceMember,
@@ -330,19 +357,21 @@ async fn renumber(
     backup: &mut Manifest,
 ) -> Result<(), Error> {
     let catalog = Catalog::read(store).await?;
-    let skips = options.scheduled.is_some_and(|it| it.was_overtaken);
-    let newest = catalog.readable_before(u64::MAX).await?;
-    let Some(newest) = newest.filter(|newest| skips || newest.number >= backup.number) else {
+    let should_skip_ahead = options.scheduled.is_some_and(|scheduled| scheduled.was_overtaken);
+    let newest = catalog.last_intact_before(u64::MAX).await?;
+    let Some(newest) = newest.filter(|newest| should_skip_ahead || newest.number >= backup.number)
+    else {
         return Ok(());
     };
-    // Do not renumber if another member of this cluster has just saved an equivalent backup.
+    // Renumber only if the newest backup is a competitor's. If another member of this cluster has
+    // just saved an equivalent backup, keep the number.
     if options.allow_new_cluster
         || newest.timeline().compare(backup.timeline()).differs()
         || source.provenance.may_be_copy_of(newest.provenance())
         || options.scheduled.is_some() && newest.extension.manual.is_some()
         || newest.provenance().is_foreign_to(&source.current_ledger().await?)
     {
-        let number = catalog.next_number() + if skips { NUMBERS_SKIPPED } else { 0 };
+        let number = catalog.next_number() + if should_skip_ahead { NUMBERS_SKIPPED } else { 0 };
         (backup.number, backup.chain.first) = (number, number);
         backup.file = new_data_name(number, backup.kind);
         // A restore by time needs the backups in chronological order.
@@ -364,8 +393,8 @@ fn check_stays_encrypted(store: &BackupStore, previous: &Manifest) -> Result<(),
     )))
 }
 
-/// Moves the data from the draft, if there is one, to the staged file. If the store has recipients,
-/// encrypts the data and records that in the manifest.
+/// Moves the data from the draft file, if there is one, to the staged file that will be committed.
+/// If the store has recipients, encrypts the data and records that in the manifest.
 async fn finish_data(
     store: &BackupStore,
     source: &SourceMember,
@@ -375,22 +404,30 @@ async fn finish_data(
     let Some(draft) = draft else { return Ok(()) };
     store.recipients.move_encrypting(draft.path(), staged).await?;
     if store.is_encrypted() {
-        (backup.bytes, backup.sha256) = database::file_digest(staged.path()).await?;
-        let is_safe = leaked_recipient(store, source).is_none();
-        let sealed_cas =
-            store.recipients.seal(if is_safe { &source.facts.authorities } else { "" })?;
-        let recipients = store.recipients.names.clone();
+        (backup.bytes, backup.sha256) = database::length_and_sha256(staged.path()).await?;
+        let no_key_leaked = leaked_recipient(store, source).is_none();
+        let encrypted_cas = store.recipients.encrypt_text(if no_key_leaked {
+            &source.metadata.authorities
+        } else {
+            ""
+        })?;
+        let recipients = store.recipients.encoded_keys.clone();
         (backup.sample, backup.encryption) =
-            (None, Some(EncryptionInfo { recipients, authorities: sealed_cas }));
+            (None, Some(EncryptionInfo { recipients, authorities: encrypted_cas }));
     }
     Ok(())
 }
 
+/// Returns a recipient of the store whose private key the cluster reports as leaked.
 fn leaked_recipient(store: &BackupStore, source: &SourceMember) -> Option<String> {
-    let is_leaked = |name: &&String| {
-        source.facts.leaked_recipients.iter().any(|leaked| leaked.eq_ignore_ascii_case(name))
+    let is_leaked = |recipient: &&String| {
+        source
+            .metadata
+            .leaked_recipients
+            .iter()
+            .any(|leaked| leaked.eq_ignore_ascii_case(recipient))
     };
-    store.recipients.names.iter().find(is_leaked).cloned()
+    store.recipients.encoded_keys.iter().find(is_leaked).cloned()
 }
 
 /// Builds the manifest for a data file, as the start of a new chain.
@@ -402,7 +439,7 @@ fn new_manifest(
     data: &PendingFile,
 ) -> Result<Manifest, Error> {
     let DataFileInfo { time, oldest_revision, revision, compact_revision, hash, sample } = contents;
-    let (bytes, sha256) = database::trailer(data.path())?;
+    let (bytes, sha256) = database::length_and_stored_digest(data.path())?;
     Ok(Manifest {
         number,
         kind,
@@ -415,7 +452,7 @@ fn new_manifest(
         bytes,
         sha256,
         chain: ChainSummary::starting_at(number, time, bytes),
-        origin: source.origin.clone(),
+        origin: source.state.clone(),
         sample,
         encryption: None,
         extension: ManifestExtension::default(),

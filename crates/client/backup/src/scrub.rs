@@ -8,22 +8,25 @@ use crate::error::{Error, ReadFailure};
 use crate::manifest::Manifest;
 use crate::store::BackupStore;
 
-/// Verifies the next few backups in the chain of `saved`, as far as `budget` allows. Returns the
-/// first damage found. An `Err` means that a file could not be read, which says nothing about its
-/// content.
+/// Verifies the next few backups in the chain (a full backup and its incremental ones) that ends
+/// with `newest`, the backup that was just saved. `budget` tracks the position in the chain, and
+/// limits the bytes read.
+///
+/// Returns `Ok(Some(_))` with the first damage found. An `Err` means that a file could not be read,
+/// so its content may still be intact.
 pub async fn scrub(
     store: &BackupStore,
-    saved: &Manifest,
+    newest: &Manifest,
     budget: &mut ScrubBudget,
 ) -> Result<Option<Error>, Error> {
     let catalog = Catalog::read(store).await?;
     let check = async {
-        for number in budget.record_save(saved.chain.first..=saved.number, saved.bytes) {
+        for number in budget.record_save(newest.chain.first..=newest.number, newest.bytes) {
             let backup = catalog.manifest(number).await?;
-            if !budget.try_take(backup.bytes, saved.number) {
+            if !budget.try_take(backup.bytes, newest.number) {
                 break;
             }
-            store.fetch(&backup).await?;
+            store.fetch_verified(&backup).await?;
         }
         Ok(())
     };

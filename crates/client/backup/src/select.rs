@@ -1,13 +1,14 @@
 //! Resolves a restore point (the newest backup, a number, a revision or a time) to a backup and a
 //! revision.
 //!
-//! A *history* is a run of backups of which each continues the previous one. Restoring or replacing
-//! the cluster starts a new history. Each backup includes a *time map*, which tells the revision
-//! that was current at a given time.
+//! A *history* is a run of backups in which each continues the previous one. Restoring or replacing
+//! the cluster starts a new history, with a new *timeline* (an ID that also records where the
+//! history forked). Each backup includes a *time map*, which records the revision that was current
+//! at each time.
 //!
-//! A time selects the last history that had started by then, and is looked up in that history's
-//! time map, as with `etcdctl get --time`. The backups' own timestamps come from the hosts that
-//! saved them, so they are used only where no map applies.
+//! To restore to a time, the last history that had started by then is selected, and the time is
+//! looked up in that history's time map, as with `etcdctl get --time`. The backups' own timestamps
+//! come from the hosts that saved them, so they are used only where no time map applies.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -29,9 +30,10 @@ use crate::store::BackupStore;
 /// The limit on the candidates that an error lists. More would not fit on a screen.
 const CANDIDATES_MAX: usize = 20;
 
-/// The advice that precedes a list of candidates. It names `backup restore`, because commands that
-/// only read a target take no number.
-const SELECT_NUMBER: &str = "select a backup by its number, as with `backup restore --number`";
+/// The advice that precedes a list of candidate backups in an error. It mentions `backup restore`,
+/// because the commands that only read from a backup store have no option for a number.
+const SELECT_BY_NUMBER_HINT: &str =
+    "select a backup by its number, as with `backup restore --number`";
 
 /// The state of the cluster to restore.
 #[derive(Clone, Copy, Debug)]
@@ -40,11 +42,11 @@ pub enum RestorePoint {
     Newest,
     /// The backup with this number.
     Number(u64),
-    /// Exactly this revision, in the history of the backup with the given number, or else in the
-    /// newest history.
+    /// Exactly this revision. It is looked up in the history of the backup with the given number,
+    /// or in the newest history if no number is given.
     Revision(i64, Option<u64>),
-    /// The state at this time, in the history of the backup with the given number, or else in any
-    /// history.
+    /// The state at this time. It is looked up in the history of the backup with the given number,
+    /// or in all histories if no number is given.
     Time(Timestamp, Option<u64>),
 }
 
@@ -63,19 +65,20 @@ pub struct BackupSelection {
     /// Whether the revision at the requested time is unknown, so that the last backup before it was
     /// selected.
     pub is_approximate: bool,
-    /// The last backup before the requested time, if `backup` was saved after that time and has
-    /// different users or settings. A restore takes everything except the keys from it.
+    /// The last backup before the requested time. It is set only if `backup` was saved after that
+    /// time, and has different users or settings. A restore then takes the keys from `backup`, and
+    /// everything else from this one.
     pub before_time: Option<Manifest>,
     /// Whether the requested time precedes the first backup of its history, so that the restored
     /// users and settings are from after that time.
     pub is_before_first_backup: bool,
 }
 
-/// Consecutive backups of which each continues the previous one, with their merged time map.
+/// A run of backups in which each continues the previous one, with their merged time map.
 struct BackupHistory<'a> {
-    /// Never empty.
+    /// The backups, oldest first. Never empty.
     backups: &'a [Manifest],
-    times: TimeMap,
+    time_map: TimeMap,
 }
 
 /// Resolves `point` to a backup and a revision.
@@ -115,15 +118,16 @@ impl BackupSelection {
 
 impl Catalog<'_> {
     pub(crate) async fn select(&self, point: RestorePoint) -> Result<BackupSelection, Error> {
-        // Skip the check for a second writer if a number is given. It already identifies one
-        // cluster's backup, and must work even if a later manifest is unreadable.
+        // Check whether two clusters have saved to the store, unless the user gave a backup number.
+        // A number already identifies one cluster's backup, and must work even if a later manifest
+        // is unreadable.
         let overview = match point.number() {
             Some(_) => StoreOverview::default(),
             None => StoreOverview::read(self).await?,
         };
         if overview.has_second_writer {
             return Err(Error::new(format!(
-                "two clusters have saved to {}; {SELECT_NUMBER}:\n  {}",
+                "two clusters have saved to {}; {SELECT_BY_NUMBER_HINT}:\n  {}",
                 self.store.describe(""),
                 overview.describe_writers().join("\n  ")
             )));
@@ -133,13 +137,17 @@ impl Catalog<'_> {
             RestorePoint::Number(number) => {
                 self.find(number).await?.map(BackupSelection::entire_backup)
             }
-            RestorePoint::Revision(revision, last) => self.find_revision(revision, last).await?,
-            RestorePoint::Time(time, last) => self.find_time(time, last).await?,
+            RestorePoint::Revision(revision, last_number) => {
+                self.find_by_revision(revision, last_number).await?
+            }
+            RestorePoint::Time(time, last_number) => self.find_by_time(time, last_number).await?,
         };
         let mut selection = found.ok_or_else(|| self.not_found(point))?;
         if matches!(point, RestorePoint::Newest) {
-            let earlier = overview.tips().iter().rev().nth(1);
-            selection.warnings.extend(earlier.and_then(|tip| overview.describe_lost_writes(tip)));
+            let earlier_tip = overview.tips().iter().rev().nth(1);
+            selection
+                .warnings
+                .extend(earlier_tip.and_then(|tip| overview.describe_lost_writes(tip)));
         }
         selection.warnings.extend(overview.read_error);
         selection.warnings.extend(self.corruption_warning(&selection.backup).await);
@@ -164,37 +172,44 @@ impl Catalog<'_> {
                     ));
                 }
                 Ok(_) => {}
-                Err(error) => warning = Some(format!("a later corruption may be unknown: {error}")),
+                Err(error) => {
+                    warning = Some(format!(
+                        "cannot check whether a later backup reports corruption: {error}"
+                    ))
+                }
             }
         }
         warning
     }
 
-    async fn find_revision(
+    /// Finds a backup that contains `revision`, searching backwards from backup `last_number` to
+    /// the start of its history.
+    async fn find_by_revision(
         &self,
         revision: i64,
-        last: Option<u64>,
+        last_number: Option<u64>,
     ) -> Result<Option<BackupSelection>, Error> {
-        let numbers = self.numbers.range(..=last.unwrap_or(u64::MAX));
+        let numbers = self.numbers.range(..=last_number.unwrap_or(u64::MAX));
         let mut backups = self.manifests(numbers.rev().copied());
         // Prefer the oldest backup that has the revision, because its users and leases are closest
         // to it.
         let (mut found, mut later) = (None, None::<Manifest>);
         while let Some(backup) = backups.try_next().await? {
             let is_other_history = later.replace(backup.clone()).is_some_and(|later| {
-                !self.is_one_history(&backup, &later)
-                    || found.is_some() && self.is_held_at(later.number)
+                !self.is_same_history(&backup, &later)
+                    || found.is_some() && self.has_hold(later.number)
             });
             if is_other_history {
                 break;
             }
-            let is_last = backup.kind == BackupKind::NewHistory || backup.revision < revision;
+            let is_search_done =
+                backup.kind == BackupKind::NewHistory || backup.revision < revision;
             if (backup.oldest_revision..=backup.revision).contains(&revision)
                 && (found.is_none() || self.is_complete(&backup).await?)
             {
                 found = Some(backup);
             }
-            if is_last {
+            if is_search_done {
                 break;
             }
         }
@@ -202,61 +217,70 @@ impl Catalog<'_> {
             .map(|backup| BackupSelection { revision, ..BackupSelection::entire_backup(backup) }))
     }
 
-    async fn find_time(
+    /// Finds the backup and the revision for `time`, among the backups up to `last_number`.
+    async fn find_by_time(
         &self,
         time: Timestamp,
-        last: Option<u64>,
+        last_number: Option<u64>,
     ) -> Result<Option<BackupSelection>, Error> {
-        if let Some(number) = last.filter(|number| !self.numbers.contains(number)) {
+        if let Some(number) = last_number.filter(|number| !self.numbers.contains(number)) {
             return Err(self.not_found(RestorePoint::Number(number)));
         }
-        let (backups, damage) = self.manifests_up_to(last).await?;
+        let (backups, damaged) = self.manifests_up_to(last_number).await?;
         let mut histories = Vec::new();
         for backups in self.histories(&backups) {
-            histories.push(BackupHistory { backups, times: merged_time_map(backups)? });
+            histories.push(BackupHistory { backups, time_map: merged_time_map(backups)? });
         }
-        let Some(newest) = histories.len().checked_sub(1) else {
-            return damage.into_iter().next().map_or(Ok(None), |(_, error)| Err(error));
+        let Some(newest_index) = histories.len().checked_sub(1) else {
+            return damaged.into_iter().next().map_or(Ok(None), |(_, error)| Err(error));
         };
-        let index = if last.is_some() { newest } else { history_at(&histories, time)? };
-        let clocks_agree = histories[index].prefer_agreeing_clocks(time)?;
-        let BackupHistory { backups: history, times } = &histories[index];
-        let lookup = times.revision_of_date(time.as_second());
-        let mut selection = match (history.iter().rfind(|it| it.time == time), lookup) {
+        let index =
+            if last_number.is_some() { newest_index } else { history_at(&histories, time)? };
+        let is_skew_free = histories[index].drop_skewed_time_maps(time)?;
+        let BackupHistory { backups: history, time_map } = &histories[index];
+        let lookup = time_map.revision_of_date(time.as_second());
+        let mut selection = match (history.iter().rfind(|candidate| candidate.time == time), lookup)
+        {
             (Some(backup), _) => BackupSelection::entire_backup(backup.clone()),
             (None, Ok(revision)) => match before_history_error(&backups, time) {
                 Some(error) if revision < history[0].oldest_revision => return Err(error),
                 _ => self.find_by_mapped_revision(&histories[index], time, revision).await?,
             },
             (None, Err(ambiguous)) => {
-                match histories[index].fallback(time, &ambiguous, &backups, damage)? {
-                    Some(previous) => self.approximate(previous)?,
+                match histories[index].fallback_backup(time, &ambiguous, &backups, damaged)? {
+                    Some(previous) => self.approximate_selection(previous)?,
                     None => return before_history_error(&backups, time).map_or(Ok(None), Err),
                 }
             }
         };
-        selection.is_of_earlier_history = index < newest;
-        // The time map after a backup comes from the member that saved the next one, so check both
-        // clocks.
-        let sources = history.iter().skip_while(|it| it.number < selection.backup.number).take(2);
+        selection.is_of_earlier_history = index < newest_index;
+        // Warn about clock skew. The time map for the period after a backup is stored in the next
+        // backup, so check the source members of both.
+        let sources = history
+            .iter()
+            .skip_while(|candidate| candidate.number < selection.backup.number)
+            .take(2);
         selection
             .warnings
-            .extend(sources.filter(|_| !clocks_agree).filter_map(skew_warning).take(1));
+            .extend(sources.filter(|_| !is_skew_free).filter_map(skew_warning).take(1));
         Ok(Some(selection))
     }
 
-    /// Finds a backup that contains `revision`, which the time map gives for the start of the
-    /// second that contains `time`.
+    /// Finds a backup that contains `revision`. According to the time map, that revision was
+    /// current at `time`, rounded down to a whole second.
     async fn find_by_mapped_revision(
         &self,
         history: &BackupHistory<'_>,
         time: Timestamp,
         revision: i64,
     ) -> Result<BackupSelection, Error> {
-        // A backup saved just before `time` is more precise than the map, and has the users of that
-        // time.
-        let end = history.times.revision_of_date(time.as_second() + 1).unwrap_or(i64::MAX);
-        let is_exact = |it: &&Manifest| it.time < time && (revision..=end).contains(&it.revision);
+        // The time map has a resolution of one second. A backup that was saved just before `time`,
+        // with a revision from that second, is more precise, and also has the users of that time.
+        let next_second_revision =
+            history.time_map.revision_of_date(time.as_second() + 1).unwrap_or(i64::MAX);
+        let is_exact = |candidate: &&Manifest| {
+            candidate.time < time && (revision..=next_second_revision).contains(&candidate.revision)
+        };
         if let Some(backup) = history.backups.iter().rfind(is_exact) {
             return Ok(BackupSelection::entire_backup(backup.clone()));
         }
@@ -269,12 +293,17 @@ impl Catalog<'_> {
             }
         }
         let found = found.map(|backup| {
-            let is_before = |it: &&Manifest| it.number < backup.number && it.time <= time;
+            let is_before =
+                |candidate: &&Manifest| candidate.number < backup.number && candidate.time <= time;
             let before = history.backups.iter().rfind(is_before);
-            let differs = |it: &&Manifest| !it.origin.has_same_settings(&backup.origin);
+            let has_other_settings =
+                |candidate: &&Manifest| !candidate.origin.has_same_settings(&backup.origin);
             BackupSelection {
                 revision,
-                before_time: before.filter(|_| backup.time > time).filter(differs).cloned(),
+                before_time: before
+                    .filter(|_| backup.time > time)
+                    .filter(has_other_settings)
+                    .cloned(),
                 is_before_first_backup: backup.time > time && before.is_none(),
                 ..BackupSelection::entire_backup(backup.clone())
             }
@@ -287,16 +316,17 @@ impl Catalog<'_> {
         })
     }
 
-    /// Selects `backup`, the last one before the requested time, because no later state is known.
-    fn approximate(&self, backup: &Manifest) -> Result<BackupSelection, Error> {
+    /// Selects `backup`, the last one before the requested time, with a warning. This is the
+    /// fallback if the time map does not cover that time.
+    fn approximate_selection(&self, backup: &Manifest) -> Result<BackupSelection, Error> {
         let Manifest { number, time, .. } = backup;
-        if self.is_before_gap(*number) {
+        if self.is_before_pruned_gap(*number) {
             return Err(Error::new(format!(
                 "the backups of that time have expired, and backup {number} may be of another \
                  history; to restore it, select it by its number"
             )));
         }
-        let reason = "the backups of its history have no times for later writes";
+        let reason = "the backups of its history record no times for later writes";
         let warnings = vec![format!("using backup {number} of {time:.3}, because {reason}")];
         Ok(BackupSelection {
             warnings,
@@ -305,35 +335,36 @@ impl Catalog<'_> {
         })
     }
 
-    /// Returns the intact manifests up to number `last`, and the numbers and errors of the damaged
+    /// Returns the intact manifests up to number `last_number`, and the numbers and errors of the damaged
     /// ones.
     async fn manifests_up_to(
         &self,
-        last: Option<u64>,
+        last_number: Option<u64>,
     ) -> Result<(Vec<Manifest>, Vec<(u64, Error)>), Error> {
-        let mut all = stream::iter(self.numbers.range(..=last.unwrap_or(u64::MAX)).copied())
-            .map(async |number| (number, self.manifest(number).await))
-            .buffered(CONCURRENT_READS_MAX);
-        let (mut intact, mut damage) = (Vec::new(), Vec::new());
-        while let Some((number, read)) = all.next().await {
+        let mut reads =
+            stream::iter(self.numbers.range(..=last_number.unwrap_or(u64::MAX)).copied())
+                .map(async |number| (number, self.manifest(number).await))
+                .buffered(CONCURRENT_READS_MAX);
+        let (mut intact, mut damaged) = (Vec::new(), Vec::new());
+        while let Some((number, read)) = reads.next().await {
             match read {
-                Err(ReadFailure::Damaged(error)) => damage.push((number, error)),
+                Err(ReadFailure::Damaged(error)) => damaged.push((number, error)),
                 read => intact.push(read?),
             }
         }
-        Ok((intact, damage))
+        Ok((intact, damaged))
     }
 
     fn histories<'a>(&self, backups: &'a [Manifest]) -> impl Iterator<Item = &'a [Manifest]> {
-        backups.chunk_by(|earlier, later| self.is_one_history(earlier, later))
+        backups.chunk_by(|earlier, later| self.is_same_history(earlier, later))
     }
 
     /// Returns whether two adjacent backups belong to the same history. Checking the kind is not
     /// enough, because the first backup of the later history may have been pruned.
-    fn is_one_history(&self, earlier: &Manifest, later: &Manifest) -> bool {
+    fn is_same_history(&self, earlier: &Manifest, later: &Manifest) -> bool {
         later.kind != BackupKind::NewHistory
             && !later.timeline().compare(earlier.timeline()).differs()
-            && !self.is_before_gap(earlier.number)
+            && !self.is_before_pruned_gap(earlier.number)
     }
 }
 
@@ -373,33 +404,33 @@ impl BackupHistory<'_> {
         &self.backups[self.backups.len() - 1]
     }
 
-    /// Drops the time maps from members with a skewed clock, if the remaining maps cover `time`.
-    /// Returns whether they do.
-    fn prefer_agreeing_clocks(&mut self, time: Timestamp) -> Result<bool, Error> {
-        let agreeing = self.backups.iter().filter(|it| it.extension.clock_ahead_s.is_none());
-        let times = merged_time_map(agreeing)?;
-        let has_time = times.revision_of_date(time.as_second()).is_ok();
-        if has_time {
-            self.times = times;
+    /// Drops the time maps of members with a skewed clock, provided that the remaining maps cover
+    /// `time`. Returns whether they cover it.
+    fn drop_skewed_time_maps(&mut self, time: Timestamp) -> Result<bool, Error> {
+        let unskewed = self.backups.iter().filter(|it| it.extension.clock_ahead_s.is_none());
+        let time_map = merged_time_map(unskewed)?;
+        let covers_time = time_map.revision_of_date(time.as_second()).is_ok();
+        if covers_time {
+            self.time_map = time_map;
         }
-        Ok(has_time)
+        Ok(covers_time)
     }
 
-    /// Returns the last backup before a time that lies outside the time map. Fails if the map is
-    /// ambiguous at that time, or if a damaged manifest may cover it. `all` lists the intact
-    /// backups in the store.
-    fn fallback(
+    /// Handles a time that the time map could not resolve. If the time is outside the map, returns
+    /// the last backup before it. Fails if the map is ambiguous at that time, or if a damaged
+    /// manifest may cover it. `all_backups` lists the intact backups in the store.
+    fn fallback_backup(
         &self,
         time: Timestamp,
         ambiguous: &AmbiguousTime,
-        all: &[Manifest],
-        damage: Vec<(u64, Error)>,
+        all_backups: &[Manifest],
+        damaged: Vec<(u64, Error)>,
     ) -> Result<Option<&Manifest>, Error> {
         let previous = last_before(self.backups, time);
-        let after = previous.iter().flatten().next().map_or(0, |it| it.number);
-        let next = all.iter().find(|backup| backup.number > after);
-        let skipped = after..next.map_or(u64::MAX, |next| next.number);
-        if let Some((_, error)) = damage.into_iter().find(|it| skipped.contains(&it.0)) {
+        let previous_number = previous.iter().flatten().next().map_or(0, |it| it.number);
+        let next = all_backups.iter().find(|backup| backup.number > previous_number);
+        let gap = previous_number..next.map_or(u64::MAX, |next| next.number);
+        if let Some((_, error)) = damaged.into_iter().find(|it| gap.contains(&it.0)) {
             return Err(error);
         }
         match ambiguous.cause {
@@ -413,7 +444,8 @@ impl BackupHistory<'_> {
     fn ambiguous_time_error(&self, time: Timestamp, ambiguous: &AmbiguousTime) -> Error {
         let AmbiguousTime { cause, nearest } = ambiguous;
         let revisions = Vec::from_iter(nearest.iter().map(|sample| {
-            let time = Timestamp::from_second(sample.second).expect("a map has only valid times");
+            let time = Timestamp::from_second(sample.second)
+                .expect("a time map contains only valid timestamps");
             format!("{} ({time})", sample.revision)
         }));
         let reason = format!(
@@ -429,36 +461,48 @@ impl BackupHistory<'_> {
         candidates_error(&reason, positions.into_iter().filter_map(|index| self.backups.get(index)))
     }
 
-    /// Returns whether this history had started at `time`: it had a backup by then, or a revision
-    /// that the previous history lacks. An inherited revision does not count, because a
-    /// force-started member may have been lagging.
+    /// Returns whether this history had started at `time`. `earlier` is the last backup of the
+    /// previous history.
+    ///
+    /// A history has started once it has a backup, or a revision that the previous history lacks. A
+    /// revision that both share does not count, because a force-started member may have been
+    /// lagging.
     fn has_started(&self, earlier: &Manifest, time: Timestamp) -> bool {
-        let (timeline, other) = (self.first().timeline(), earlier.timeline());
-        let shared = timeline.fork_point(other).unwrap_or(0).min(earlier.revision);
+        let (timeline, earlier_timeline) = (self.first().timeline(), earlier.timeline());
+        let last_shared_revision =
+            timeline.fork_point(earlier_timeline).unwrap_or(0).min(earlier.revision);
         self.first().time <= time
-            || timeline.compare(other).differs()
-                && timeline.compare(other) != TimelineRelation::Ancestor
-                && self.times.revision_of_date(time.as_second()).is_ok_and(|it| it > shared)
+            || timeline.compare(earlier_timeline).differs()
+                && timeline.compare(earlier_timeline) != TimelineRelation::Ancestor
+                && self
+                    .time_map
+                    .revision_of_date(time.as_second())
+                    .is_ok_and(|revision| revision > last_shared_revision)
     }
 }
 
-/// Returns the index of the last history that had started at `time`. Fails if another history may
-/// have been running then: an earlier one that saved a backup after `time`, or one whose timeline
-/// reappears later.
+/// Returns the index of the last history that had started at `time`.
+///
+/// Fails if another history may have been running at the same time. That is the case if an earlier
+/// history saved a backup after `time`, or if the timeline of a started history reappears in a
+/// later one.
 fn history_at(histories: &[BackupHistory<'_>], time: Timestamp) -> Result<usize, Error> {
     let has_started =
         |index: &usize| histories[*index].has_started(histories[index - 1].last(), time);
     let index = (1..histories.len()).rfind(has_started).unwrap_or(0);
     let (started, later) = histories.split_at(index + 1);
-    let resumes_timeline = |start: &&Manifest| {
-        started.iter().map(BackupHistory::last).any(|end| {
-            match start.timeline().compare(end.timeline()) {
-                TimelineRelation::Same => end.time < time,
+    let resumes_timeline = |first_backup: &&Manifest| {
+        started.iter().map(BackupHistory::last).any(|last_backup| {
+            match first_backup.timeline().compare(last_backup.timeline()) {
+                TimelineRelation::Same => last_backup.time < time,
                 relation => relation == TimelineRelation::Ancestor,
             }
         })
     };
-    let overlapping = started[..index].iter().map(BackupHistory::last).find(|end| end.time > time);
+    let overlapping = started[..index]
+        .iter()
+        .map(BackupHistory::last)
+        .find(|last_backup| last_backup.time > time);
     match overlapping.or(later.iter().map(BackupHistory::first).find(resumes_timeline)) {
         None => Ok(index),
         Some(conflicting) => {
@@ -481,11 +525,12 @@ fn last_before(history: &[Manifest], time: Timestamp) -> Result<Option<&Manifest
     Ok(found.map(|index| &history[index]))
 }
 
-/// For a selected history that starts after `time`, builds an error that suggests the backups
-/// around that time. Returns `None` if no backup is that old.
+/// Builds the error for a selected history that starts after `time`. It suggests the backups around
+/// that time. Returns `None` if the store has no backup from `time` or earlier.
 fn before_history_error(backups: &[Manifest], time: Timestamp) -> Option<Error> {
     let index = backups.iter().rposition(|backup| backup.time <= time)?;
-    // If two writers alternate, these four include a backup of each from before and after the time.
+    // List four backups. If two clusters save alternately, that includes one from each cluster
+    // before the time, and one from each after it.
     let around = backups[index.saturating_sub(1)..].iter().take(4);
     Some(candidates_error("the history of that backup begins after that time", around))
 }
@@ -520,7 +565,7 @@ fn candidates_error<'a>(reason: &str, candidates: impl Iterator<Item = &'a Manif
         format!("\n  backup {number}: {time:.3}, revisions {revisions}, from {writer}")
     });
     Error::new(format!(
-        "{reason}; {SELECT_NUMBER}, also for a revision:{}",
+        "{reason}; {SELECT_BY_NUMBER_HINT}, also for a revision:{}",
         String::from_iter(lines)
     ))
 }

@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::manifest::{BackupKind, ChainSummary, Manifest, ManifestExtension, SourceState};
 
 /// The name under which the snapshot appears in that store.
-pub(crate) const DATA_NAME: &str = "backup-0000000001-00000000.snapshot";
+pub(crate) const DATA_FILE_NAME: &str = "backup-0000000001-00000000.snapshot";
 
 /// A record in the `members` bucket.
 #[derive(Deserialize)]
@@ -20,19 +20,23 @@ struct StoredMember {
     peer_urls: Vec<String>,
 }
 
-/// Builds a manifest for a snapshot file. The backup's time is the file's modification time.
+/// Builds a manifest (the description of a backup) for a snapshot file. The backup's time is the
+/// file's modification time.
 pub(crate) fn manifest(path: &Path) -> Result<Manifest, Error> {
     let input = BoltInput::open(path, format!("{path:?}"))?;
     let compact_revision = input.compact_revision()?;
     let oldest_revision = compact_revision.max(1);
-    let last = input.reader.last(KEY_BUCKET)?.map(|(key, _)| input.revision(&key)).transpose()?;
+    let last_revision =
+        input.reader.last(KEY_BUCKET)?.map(|(key, _)| input.parse_revision(&key)).transpose()?;
     let modified =
         path.metadata().and_then(|it| it.modified()).map_err(Error::file("read", path))?;
     let time = Timestamp::try_from(modified).unwrap_or_default();
-    let (bytes, sha256) = database::trailer(path)?;
+    let (bytes, sha256) = database::length_and_stored_digest(path)?;
 
     let mut extension = ManifestExtension::default();
     let invalid = |problem: &str| Error::new(format!("{path:?} has {problem}"));
+    // etcdd's snapshots record a timeline, which identifies the cluster's history since its last
+    // bootstrap, restore or forced start.
     if let Some(text) = input.reader.get(b"etcdd_timeline", b"timeline")? {
         let timeline = String::from_utf8_lossy(&text).parse();
         extension.provenance.timeline = timeline.map_err(|_| invalid("an invalid timeline"))?;
@@ -47,10 +51,10 @@ pub(crate) fn manifest(path: &Path) -> Result<Manifest, Error> {
         kind: BackupKind::First,
         time,
         oldest_revision,
-        revision: last.unwrap_or_default().max(oldest_revision),
+        revision: last_revision.unwrap_or_default().max(oldest_revision),
         compact_revision,
         hash: None,
-        file: DATA_NAME.to_owned(),
+        file: DATA_FILE_NAME.to_owned(),
         bytes,
         sha256,
         chain: ChainSummary::starting_at(1, time, bytes),

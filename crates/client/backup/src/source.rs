@@ -34,8 +34,9 @@ use crate::pending::PendingFile;
 const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The limit on concurrent lease TTL requests. More would compete with the cluster's clients.
 const LEASE_REQUESTS_MAX: usize = 32;
-/// How long a request is retried once the member is chosen. No other member can take its place.
-const RETRY_TIME: Duration = Duration::from_secs(5);
+/// How long a request is retried after the source member has been chosen. A backup cannot fail over
+/// to another member.
+const RETRY_PERIOD: Duration = Duration::from_secs(5);
 
 /// The member from which a backup is read. All requests go to it, so that no response is older than
 /// the previous one.
@@ -46,10 +47,14 @@ pub(crate) struct SourceMember {
     /// Whether the endpoint is a proxy that limits reads and watches to a namespace. Snapshots
     /// still contain all keys.
     has_namespace: bool,
-    pub(crate) origin: SourceState,
+    /// The cluster's state when the backup started.
+    pub(crate) state: SourceState,
+    /// Identifies the cluster, its history and this member.
     pub(crate) provenance: Provenance,
+    /// The cluster's replicated record of its backup IDs and of past corruptions.
     pub(crate) ledger: BackupLedger,
-    pub(crate) facts: BackupFactsResponse,
+    /// The etcdd-specific backup metadata, which is empty for etcd.
+    pub(crate) metadata: BackupFactsResponse,
 }
 
 /// The data from which a member computes `HashKV`.
@@ -72,7 +77,8 @@ pub(crate) struct DataFileInfo {
 }
 
 impl SourceMember {
-    /// Connects to the first endpoint that is up to date.
+    /// Connects to the first endpoint that is up to date and can serve a backup. A client without
+    /// endpoints is used as it is.
     pub(crate) async fn choose(
         cluster: &Client,
         request: BackupFactsRequest,
@@ -87,7 +93,8 @@ impl SourceMember {
                 Err(error) => failures.push(format!("endpoint {endpoint:?}: {error}")),
             }
         }
-        // A read replica lacks the CA keys that an encrypted backup needs, so try its voters.
+        // An encrypted backup includes the CA keys, which a read replica (a learner) does not have.
+        // If the endpoint is such a replica, try the cluster's voters.
         let voters = match request.wants_authorities {
             true => voters_behind_replica(cluster).await,
             false => Vec::new(),
@@ -111,14 +118,17 @@ impl SourceMember {
             Err(error) => return Err(error.into()),
         };
         let status = client.status().await?;
-        // An alarm without a member ID means that no majority has the same data.
-        let own_member = format!("memberID:{} ", header.member_id);
+        // Do not back up corrupt data. An alarm without a member ID applies to every member,
+        // because it means that no majority has the same data.
+        let member_id_text = format!("memberID:{} ", header.member_id);
         let mut alarms = status.errors.iter().filter(|alarm| alarm.contains("alarm:CORRUPT"));
-        if alarms.any(|alarm| alarm.contains(&own_member) || !alarm.contains("memberID:")) {
+        if alarms.any(|alarm| alarm.contains(&member_id_text) || !alarm.contains("memberID:")) {
             return Err(Error::new(
                 "the alarm CORRUPT is active for this member's data".to_owned(),
             ));
         }
+        // `V2_PROBE_REVISION` is a sentinel. A member with v2 data responds with its v2 store's
+        // index, and any other rejects it as a future revision.
         let v2_index = match client.hash_kv(V2_PROBE_REVISION).await {
             Ok(response) => Some(response.hash_revision),
             Err(error) if error.reason() == Reason::FutureRevision => None,
@@ -129,11 +139,11 @@ impl SourceMember {
             Err(client::Error::Refused { code: Code::Unimplemented, .. }) => None,
             Err(error) => return Err(error.into()),
         };
-        let (facts, ledger) = fetch_backup_facts(&client, request).await?;
-        let registry_version = Some(facts.registry_version).filter(|version| *version > 0);
-        let history = Some(facts.history.clone()).filter(|id| !id.is_empty());
+        let (metadata, ledger) = fetch_backup_metadata(&client, request).await?;
+        let registry_version = Some(metadata.registry_version).filter(|version| *version > 0);
+        let history = Some(metadata.history.clone()).filter(|id| !id.is_empty());
         let (cluster_id, raft_index) = (format!("{:x}", header.cluster_id), status.raft_index);
-        let origin = SourceState {
+        let state = SourceState {
             cluster_id,
             raft_index,
             auth,
@@ -143,29 +153,31 @@ impl SourceMember {
             history,
         };
         let provenance = Provenance {
-            timeline: facts.timeline.parse().map_err(|error| Error::new(format!("{error}")))?,
-            run: facts.run.clone(),
-            peer_urls: facts.peer_urls.clone(),
+            timeline: metadata.timeline.parse().map_err(|error| Error::new(format!("{error}")))?,
+            run: metadata.run.clone(),
+            peer_urls: metadata.peer_urls.clone(),
             member: header.member_id,
             identity: None,
             corruptions: ledger.corruptions.clone(),
         };
         let is_remote = !client.endpoints().is_empty();
         let has_namespace = is_remote && has_namespace(&client).await?;
-        let client = if is_remote { client.retrying_for(RETRY_TIME) } else { client };
+        let client = if is_remote { client.retrying_for(RETRY_PERIOD) } else { client };
         let revision = header.revision;
-        Ok(Self { client, revision, has_namespace, origin, provenance, ledger, facts })
+        Ok(Self { client, revision, has_namespace, state, provenance, ledger, metadata })
     }
 
     /// Returns the cluster's current ledger of backup IDs, including those committed since this
     /// backup started.
     pub(crate) async fn current_ledger(&self) -> Result<BackupLedger, Error> {
+        // The linearizable read makes the member catch up first.
         self.client.get(Get::new("backup").count_only()).await?;
-        Ok(fetch_backup_facts(&self.client, BackupFactsRequest::default()).await?.1)
+        Ok(fetch_backup_metadata(&self.client, BackupFactsRequest::default()).await?.1)
     }
 
-    /// Checks whether the member's data continues the state in `backup`.
-    pub(crate) async fn compare(
+    /// Checks whether the member's data continues `backup`, that is, whether it had the backup's
+    /// state at the backup's revision.
+    pub(crate) async fn check_continuity(
         &self,
         backup: &Manifest,
         input: HashInput,
@@ -179,24 +191,24 @@ impl SourceMember {
         backup: &Manifest,
         input: HashInput,
     ) -> Result<Continuity, Error> {
-        if self.origin.cluster_id != backup.origin.cluster_id
-            || self.origin.raft_index < backup.origin.raft_index
+        if self.state.cluster_id != backup.origin.cluster_id
+            || self.state.raft_index < backup.origin.raft_index
             || self.revision < backup.revision
-            || self.origin.v2_index < backup.origin.v2_index
+            || self.state.v2_index < backup.origin.v2_index
         {
             return Ok(Continuity::Differs);
         }
-        // Every history begins with revision 1, which has no keys.
+        // Revision 1 has no keys, and every cluster starts from it.
         if backup.revision == 1 {
             return Ok(Continuity::Continues);
         }
         let Some(hash) = backup.hash else { return Ok(Continuity::Unknown) };
-        // At its compacted revision, a member returns the hash from before the compaction, unless
-        // the request is for the newest revision (0).
+        // A request for the compacted revision returns the hash from before the compaction. In that
+        // case, request the newest revision (0) instead.
         let hash_revision =
             if backup.revision == backup.compact_revision { 0 } else { backup.revision };
         // Hashes are comparable only if they have the same compacted revision.
-        let current = unless_compacted(self.hash(hash_revision, input).await)?.filter(|current| {
+        let current = none_if_compacted(self.hash(hash_revision, input).await)?.filter(|current| {
             (current.hash_revision, current.compact_revision)
                 == (backup.revision, backup.compact_revision)
         });
@@ -208,17 +220,21 @@ impl SourceMember {
         Ok(if is_inconclusive { Continuity::Unknown } else { Continuity::Differs })
     }
 
-    /// Adds the time map for the revisions in a data file to `extension`, and the member's clock
-    /// skew if it is significant.
-    pub(crate) async fn add_times(
+    /// Adds the member's time map, which records when each revision was written, to `extension`. It
+    /// covers only the revisions in the data file. Also adds the member's clock skew, if that is
+    /// significant.
+    pub(crate) async fn add_time_map(
         &self,
         contents: &DataFileInfo,
         extension: &mut ManifestExtension,
     ) -> Result<(), Error> {
         let sent_s = Timestamp::now().as_second();
         let Some(times) = self.client.revision_times().await? else { return Ok(()) };
+        // Of all local times during the request, take the one closest to the member's time, so that
+        // latency does not count as skew.
         let local_s = times.now_seconds.min(Timestamp::now().as_second()).max(sent_s);
-        let offsets = [self.facts.clock_ahead_seconds, times.now_seconds.saturating_sub(local_s)];
+        let offsets =
+            [self.metadata.clock_ahead_seconds, times.now_seconds.saturating_sub(local_s)];
         extension.clock_ahead_s = offsets.into_iter().find(|it| it.saturating_abs() > TOLERANCE_S);
         let revisions = contents.oldest_revision..=contents.revision;
         extension.times =
@@ -227,15 +243,15 @@ impl SourceMember {
     }
 
     /// Downloads a snapshot into `file`.
-    pub(crate) async fn snapshot(
+    pub(crate) async fn download_snapshot(
         &self,
         file: &PendingFile,
         mut progress: impl FnMut(&Download),
     ) -> Result<DataFileInfo, Error> {
         let snapshot = self.client.snapshot().await?;
-        // Take the time at the first chunk, when the snapshot's content is fixed. A later time
-        // would delay the next backup by the whole download, and its changes might be compacted by
-        // then.
+        // Record the time when the first chunk arrives, because the snapshot's content is fixed by
+        // then. The next backup is scheduled from this time. Using the end of the download would
+        // delay that backup, and the changes that it needs might be compacted in the meantime.
         let mut started = None;
         let progress = |download: &Download| {
             started.get_or_insert_with(Timestamp::now);
@@ -250,13 +266,14 @@ impl SourceMember {
         let compacted = input.compact_revision()?;
         let oldest_revision = compacted.max(1);
         let record = input.reader.last(KEY_BUCKET)?;
-        let last = record.as_ref().map(|(key, _)| input.revision(key)).transpose()?;
-        let sample = record.map(|it| input.decode(it)).transpose()?.and_then(sample_of);
-        let revision = last.unwrap_or_default().max(oldest_revision);
-        // At its compacted revision, a member returns the hash from before the compaction. A
-        // request for the newest revision (0) makes it compute a new one.
+        let last_revision =
+            record.as_ref().map(|(key, _)| input.parse_revision(key)).transpose()?;
+        let sample = record.map(|it| input.decode(it)).transpose()?.and_then(key_sample);
+        let revision = last_revision.unwrap_or_default().max(oldest_revision);
+        // A request for the compacted revision returns the hash from before the compaction. A
+        // request for the newest revision (0) makes the member compute a new hash.
         let hash_revision = if revision == compacted { 0 } else { revision };
-        let mut hash = unless_compacted(self.hash(hash_revision, HashInput::Stored).await)?
+        let mut hash = none_if_compacted(self.hash(hash_revision, HashInput::Stored).await)?
             .filter(|hash| hash.hash_revision == revision && hash.compact_revision >= compacted);
         if let Some(response) = &hash
             && self.may_be_compaction_hash(response).await?
@@ -275,7 +292,7 @@ impl SourceMember {
 
     /// Writes the changes since the `previous` backup, and all leases, to `file`. Returns `None` if
     /// some of the changes have been compacted.
-    pub(crate) async fn changes(
+    pub(crate) async fn download_changes(
         &self,
         file: &PendingFile,
         previous: &Manifest,
@@ -289,17 +306,18 @@ impl SourceMember {
         let (revision, time) = (hash.hash_revision, Timestamp::now());
         let leases = self.leases().await?;
         let mut output = BoltOutput::new(file)?;
-        output.bucket(KEY_BUCKET)?;
+        output.start_bucket(KEY_BUCKET)?;
         let mut sample = previous.sample.clone();
         if revision != previous.revision {
-            let last = self.copy_events(&mut output, previous.revision, revision).await?;
-            // A watch can start at the compacted revision, but may miss some of its events.
-            if last.is_none() || self.is_compacted(previous.revision).await? {
+            let last_record = self.copy_events(&mut output, previous.revision, revision).await?;
+            // A watch that starts exactly at the compacted revision succeeds, but may miss some of
+            // that revision's events. So check for a compaction afterwards.
+            if last_record.is_none() || self.is_compacted(previous.revision).await? {
                 return Ok(None);
             }
-            sample = last.and_then(sample_of);
+            sample = last_record.and_then(key_sample);
         }
-        output.bucket(LEASE_BUCKET)?;
+        output.start_bucket(LEASE_BUCKET)?;
         output.put_leases(&leases).await?;
         output.finish().await?;
         Ok(Some(DataFileInfo {
@@ -312,45 +330,46 @@ impl SourceMember {
         }))
     }
 
-    /// Writes the revisions after `after`, up to and including `last`, in etcd's storage format.
-    /// Returns the last record, or `None` if revisions are missing.
+    /// Writes the revisions after `after_revision`, up to and including `last_revision`, in etcd's
+    /// storage format. Returns the last record, or `None` if revisions are missing.
     async fn copy_events(
         &self,
         output: &mut BoltOutput<'_>,
-        after: i64,
-        last: i64,
+        after_revision: i64,
+        last_revision: i64,
     ) -> Result<Option<KeyValue>, Error> {
         let stalled = |stalled_at| {
             Error::new(format!("the member stopped sending changes after revision {stalled_at}"))
         };
-        let watch = self.client.watch_fragments(Watch::new(Keys::all()).start_revision(after + 1));
+        let watch =
+            self.client.watch_fragments(Watch::new(Keys::all()).start_revision(after_revision + 1));
         let mut fragments =
-            timeout(WATCH_IDLE_TIMEOUT, watch).await.map_err(|_| stalled(after))??;
-        let (mut revision, mut sub, mut copied) = (after, 0, None);
+            timeout(WATCH_IDLE_TIMEOUT, watch).await.map_err(|_| stalled(after_revision))??;
+        let (mut revision, mut sub_revision, mut last_record) = (after_revision, 0, None);
         loop {
             let response = timeout(WATCH_IDLE_TIMEOUT, fragments.next()).await;
             let response = response.map_err(|_| stalled(revision))?;
-            let Some(response) = unless_compacted(response)? else { return Ok(None) };
+            let Some(response) = none_if_compacted(response)? else { return Ok(None) };
             for event in response.events {
                 let is_deletion = event.r#type() == EventType::Delete;
                 let mut record = event.kv.unwrap_or_default();
                 match record.mod_revision - revision {
-                    0 => sub += 1,
-                    _ if revision == last => return Ok(copied),
-                    1 => (revision, sub) = (record.mod_revision, 0),
+                    0 => sub_revision += 1,
+                    _ if revision == last_revision => return Ok(last_record),
+                    1 => (revision, sub_revision) = (record.mod_revision, 0),
                     _ => return Ok(None),
                 }
-                let mut key = revision_key(revision, sub);
+                let mut key = revision_key(revision, sub_revision);
                 if is_deletion {
                     key.push(TOMBSTONE);
                     record = KeyValue { key: record.key, ..KeyValue::default() };
                 }
                 output.put(&key, &record.encode_to_vec()).await?;
-                copied = Some(record);
+                last_record = Some(record);
             }
             // The last revision may continue in the next fragment.
-            if revision >= last && !response.fragment {
-                return Ok(copied);
+            if revision >= last_revision && !response.fragment {
+                return Ok(last_record);
             }
         }
     }
@@ -372,15 +391,18 @@ impl SourceMember {
 
     async fn is_compacted(&self, revision: i64) -> Result<bool, Error> {
         let get = Get::new("backup").revision(revision).count_only();
-        Ok(unless_compacted(self.client.get(get).await)?.is_none())
+        Ok(none_if_compacted(self.client.get(get).await)?.is_none())
     }
 
-    /// Returns whether `hash` may have been computed by a compaction. A compaction stores a hash
-    /// for its revision, which the member returns from then on. That hash names the previous
-    /// compacted revision, but can cover different key versions than an ordinary hash.
+    /// Returns whether `hash` may have been computed by a compaction.
+    ///
+    /// A compaction stores a hash for its revision, and the member returns that hash from then on.
+    /// The response reports the previous compacted revision, like an ordinary hash from before the
+    /// compaction. But it can cover different key versions, so the two are not comparable.
     async fn may_be_compaction_hash(&self, hash: &HashKvResponse) -> Result<bool, Error> {
-        let before = hash.hash_revision - 1;
-        Ok(before >= hash.compact_revision.max(1) && self.is_compacted(before).await?)
+        let previous_revision = hash.hash_revision - 1;
+        Ok(previous_revision >= hash.compact_revision.max(1)
+            && self.is_compacted(previous_revision).await?)
     }
 
     /// Requests `HashKV`. There is no timeout, because the member may read its whole database.
@@ -401,17 +423,17 @@ impl SourceMember {
 
 /// Fetches the etcdd-specific backup metadata, and decodes its ledger of backup IDs. Both are empty
 /// for etcd, and for releases up to 0.1.2.
-async fn fetch_backup_facts(
+async fn fetch_backup_metadata(
     client: &Client,
     request: BackupFactsRequest,
 ) -> Result<(BackupFactsResponse, BackupLedger), Error> {
-    let facts = match client.backup_facts(request).await {
+    let metadata = match client.backup_facts(request).await {
         Err(client::Error::Refused { code: Code::Unimplemented, .. }) => Default::default(),
-        facts => facts?,
+        metadata => metadata?,
     };
     let malformed = |error| Error::new(format!("the member's backup ledger is malformed: {error}"));
-    let ledger = BackupLedger::decode(&facts.ledger[..]).map_err(malformed)?;
-    Ok((facts, ledger))
+    let ledger = BackupLedger::decode(&metadata.ledger[..]).map_err(malformed)?;
+    Ok((metadata, ledger))
 }
 
 /// Returns the client URLs of the voters, if the responding member is a learner. Errors are
@@ -433,8 +455,8 @@ async fn has_namespace(client: &Client) -> Result<bool, client::Error> {
     }
 }
 
-/// Returns whether `hash` is what etcdd releases up to 0.1.2 computed at `revision`. Their backups
-/// contain such hashes.
+/// Returns whether `hash` matches the hash at `revision` by the legacy algorithm of etcdd releases
+/// up to 0.1.2. Backups saved from those releases contain such hashes.
 pub(crate) async fn matches_legacy_hash(
     client: &Client,
     revision: i64,
@@ -448,15 +470,15 @@ pub(crate) async fn matches_legacy_hash(
     }
 }
 
-/// Builds the key sample from the last record of a backup. A deletion has version 0, and is hashed
-/// as empty.
-fn sample_of(record: KeyValue) -> Option<KeySample> {
+/// Builds the manifest's key sample (a recently written key and the digest of its record) from the
+/// last record of a backup. A deletion has version 0, and is hashed as empty.
+fn key_sample(record: KeyValue) -> Option<KeySample> {
     let current = if record.version > 0 { record.encode_to_vec() } else { Vec::new() };
     (!record.key.is_empty())
         .then(|| KeySample { key: record.key.to_vec(), sha256: sha256(current) })
 }
 
-fn unless_compacted<T>(response: Result<T, client::Error>) -> Result<Option<T>, Error> {
+fn none_if_compacted<T>(response: Result<T, client::Error>) -> Result<Option<T>, Error> {
     match response {
         Err(error) if error.reason() == Reason::Compacted => Ok(None),
         response => Ok(Some(response?)),

@@ -1,5 +1,9 @@
-//! The storage for backups, which is a directory or a prefix in a bucket. Files appear in it
-//! atomically.
+//! The storage for backups, which is a directory or a prefix in an object storage bucket. Files
+//! appear in it atomically.
+//!
+//! Each backup has a data file, and a JSON *manifest* that describes it. Data files can be
+//! encrypted with `age`, which calls the public keys *recipients* and the private keys
+//! *identities*.
 
 use std::fs::{self, DirBuilder, DirEntry, File};
 use std::io::{ErrorKind, Read};
@@ -18,8 +22,9 @@ use crate::names::{manifest_name, split_number};
 use crate::pending::{PendingFile, sync_parent};
 use crate::snapshot_file;
 
-/// The size limit for a manifest. It contains one key, at up to four characters per byte, so this
-/// covers the largest request size that etcd recommends, 10 MiB.
+/// The size limit for a manifest. A manifest contains one etcd key as a sample, encoded with up to
+/// four characters per byte. This limit fits a key of 10 MiB, the largest request size that etcd
+/// recommends.
 pub(crate) const MANIFEST_BYTES_MAX: usize = 48 << 20;
 
 /// The delays between attempts to reserve a restore. In total, they give another host enough time
@@ -38,7 +43,7 @@ pub struct BackupStore {
     location: StoreLocation,
     pub(crate) recipients: Recipients,
     identities: Identities,
-    scratch: Option<PathBuf>,
+    scratch_dir: Option<PathBuf>,
 }
 
 enum StoreLocation {
@@ -80,36 +85,37 @@ impl BackupStore {
     /// there first, so that a hung store does not stall the member's snapshot or watch stream.
     #[must_use]
     pub fn with_scratch(self, directory: PathBuf) -> Self {
-        Self { scratch: Some(directory), ..self }
+        Self { scratch_dir: Some(directory), ..self }
     }
 
-    /// Decrypts the cluster's CAs from a backup's manifest. Returns an empty string if the backup
-    /// has none. Fails without the right private key.
+    /// Decrypts the cluster's CA certificates and keys from a backup's manifest. Returns an empty
+    /// string if the backup has none. Fails without the right private key.
     pub fn decrypt_cas(&self, backup: &Manifest) -> Result<String, Error> {
         let Some(encryption) = &backup.encryption else { return Ok(String::new()) };
         self.identities
-            .unseal(&encryption.authorities)
+            .decrypt_text(&encryption.authorities)
             .map_err(|error| decrypt_error(backup, &error))
     }
 
-    /// Records that `owner` is restoring the cluster that succeeds this backup. If another owner
-    /// was first, returns that owner and the location of its reservation.
+    /// Reserves the restore of this backup for `owner`, by creating a reservation file in the
+    /// store. Returns `None` on success. If another owner has reserved the backup first, returns
+    /// that owner and the location of its reservation.
     pub async fn reserve_restore(
         &self,
         backup: &Manifest,
         owner: &str,
     ) -> Result<Option<(String, String)>, Error> {
         let name = reservation_name(backup);
-        let (mut delays, mut failure) = (RESERVE_RETRY_DELAYS.into_iter(), None);
+        let (mut delays, mut create_error) = (RESERVE_RETRY_DELAYS.into_iter(), None);
         loop {
             match (self.read(&name).await, delays.next()) {
                 (Ok(existing), _) if existing == owner.as_bytes() => return Ok(None),
                 (Ok(existing), _) => {
                     return Ok(Some((existing.escape_ascii().to_string(), self.describe(&name))));
                 }
-                (Err(error), None) => return Err(failure.unwrap_or(error)),
+                (Err(error), None) => return Err(create_error.unwrap_or(error)),
                 (Err(_), Some(delay)) => {
-                    failure = self.create(&name, owner.into()).await.err();
+                    create_error = self.create(&name, owner.into()).await.err();
                     tokio::time::sleep(delay).await;
                 }
             }
@@ -120,12 +126,13 @@ impl BackupStore {
     pub async fn check_writable(&self, id: &str) -> Result<(), Error> {
         let name = format!("write-test-{id}");
         self.create(&name, Vec::new()).await?;
-        // Ignore a failure in a bucket, whose credentials need no permission to delete.
+        // In a bucket, ignore a failed deletion, because backup credentials do not need permission
+        // to delete.
         self.delete(&name).await.or_else(|error| self.bucket().map(drop).ok_or(error))
     }
 
-    /// Returns the numbers of the backups that one of these peer URLs has
-    /// [reserved](Self::reserve_restore).
+    /// Returns the numbers of the backups whose restore is [reserved](Self::reserve_restore) by one
+    /// of these peer URLs.
     pub(crate) async fn reservations_of(&self, urls: &[String]) -> Result<Vec<u64>, Error> {
         let mut numbers = Vec::new();
         for ListedObject { name, .. } in self.list("restore-").await? {
@@ -140,15 +147,16 @@ impl BackupStore {
         Ok(numbers)
     }
 
-    /// Removes the unfinished files of dead processes. The current time is taken from the newly
-    /// created `staged` file, because the file server's clock may differ from the local one.
+    /// Removes the unfinished files of dead processes. The current time is taken from the
+    /// modification time of the newly created `staged` file, because a file server's clock may
+    /// differ from the local one.
     pub(crate) async fn remove_abandoned(&self, staged: &PendingFile) -> Result<(), Error> {
         let StoreLocation::Directory(path) = &self.location else { return Ok(()) };
-        let now = modified(staged.path()).map_err(Error::file("read", staged.path()))?;
+        let now = modification_time(staged.path()).map_err(Error::file("read", staged.path()))?;
         for ListedObject { name, .. } in self.list("backup-").await? {
-            // Release 0.1.4 names an unfinished manifest after its number.
+            // Release 0.1.4 uses the name `backup-NUMBER.json.part` for an unfinished manifest.
             let is_unfinished = name.starts_with(UNFINISHED_PREFIX) && name.ends_with(".part")
-                || split_number(&name).is_some_and(|(_, end)| end == ".json.part");
+                || split_number(&name).is_some_and(|(_, suffix)| suffix == ".json.part");
             if is_unfinished && is_abandoned(&path.join(&name), now) {
                 self.delete(&name).await?;
             }
@@ -158,22 +166,23 @@ impl BackupStore {
 
     fn new(location: StoreLocation) -> Self {
         let (recipients, identities) = Default::default();
-        Self { location, recipients, identities, scratch: None }
+        Self { location, recipients, identities, scratch_dir: None }
     }
 
     pub(crate) fn is_encrypted(&self) -> bool {
-        !self.recipients.names.is_empty()
+        !self.recipients.encoded_keys.is_empty()
     }
 
-    fn temporary(&self) -> Result<PendingFile, Error> {
-        PendingFile::create_in(&self.scratch.clone().unwrap_or_else(std::env::temp_dir))
+    fn create_temporary(&self) -> Result<PendingFile, Error> {
+        PendingFile::create_in(&self.scratch_dir.clone().unwrap_or_else(std::env::temp_dir))
     }
 
-    /// Creates a temporary file for the plain text of the next backup. Returns `None` if the data
-    /// can be written directly to the [staged](Self::stage) file.
-    pub(crate) fn draft(&self) -> Result<Option<PendingFile>, Error> {
-        let needs_draft = self.is_encrypted() || self.scratch.is_some() && self.bucket().is_none();
-        needs_draft.then(|| self.temporary()).transpose()
+    /// Creates a *draft*: a temporary file for the unencrypted data of the next backup. Returns
+    /// `None` if the data can be written directly to the [staging file](Self::create_staging_file).
+    pub(crate) fn create_draft(&self) -> Result<Option<PendingFile>, Error> {
+        let needs_draft =
+            self.is_encrypted() || self.scratch_dir.is_some() && self.bucket().is_none();
+        needs_draft.then(|| self.create_temporary()).transpose()
     }
 
     pub(crate) fn bucket(&self) -> Option<&Bucket> {
@@ -191,19 +200,21 @@ impl BackupStore {
 
     /// Lists the files whose names start with `prefix`. Only a bucket reports their write times.
     pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<ListedObject>, Error> {
-        let listed = |entry: DirEntry| ListedObject {
+        let to_listed_object = |entry: DirEntry| ListedObject {
             name: entry.file_name().display().to_string(),
             written_s: 0,
             bytes: fs::metadata(entry.path()).ok().map(|metadata| metadata.len()),
         };
         let mut files: Vec<ListedObject> = match &self.location {
             StoreLocation::Directory(path) => fs::read_dir(path)
-                .and_then(|entries| entries.map(|entry| entry.map(listed)).collect())
+                .and_then(|entries| entries.map(|entry| entry.map(to_listed_object)).collect())
                 .map_err(Error::file("list", path))?,
             StoreLocation::Bucket(bucket) => bucket.list(prefix).await?,
-            StoreLocation::Snapshot(_) => [manifest_name(1), snapshot_file::DATA_NAME.to_owned()]
-                .map(|name| ListedObject { name, written_s: 0, bytes: None })
-                .into(),
+            StoreLocation::Snapshot(_) => {
+                [manifest_name(1), snapshot_file::DATA_FILE_NAME.to_owned()]
+                    .map(|name| ListedObject { name, written_s: 0, bytes: None })
+                    .into()
+            }
         };
         files.retain(|file| file.name.starts_with(prefix));
         Ok(files)
@@ -230,45 +241,51 @@ impl BackupStore {
             StoreLocation::Directory(path) => {
                 let file = create_pending(path)?;
                 file.append(&bytes)?;
-                file.publish(&path.join(name))
+                file.persist_new(&path.join(name))
             }
             StoreLocation::Bucket(bucket) => bucket.create(name, bytes.into()).await,
-            StoreLocation::Snapshot(path) => Err(read_only(path)),
+            StoreLocation::Snapshot(path) => Err(read_only_error(path)),
         }
     }
 
-    /// Creates a local file for the data of the next backup.
-    pub(crate) fn stage(&self) -> Result<PendingFile, Error> {
-        let StoreLocation::Directory(path) = &self.location else { return self.temporary() };
+    /// Creates the *staging file*: a local file for the final data of the next backup, to pass to
+    /// [`put_data_file`](Self::put_data_file).
+    pub(crate) fn create_staging_file(&self) -> Result<PendingFile, Error> {
+        let StoreLocation::Directory(path) = &self.location else { return self.create_temporary() };
         if !path.is_dir() {
             let created = DirBuilder::new().mode(0o700).create(path);
             created.map_err(Error::file("create the directory", path))?;
         }
-        // Fsync the path even if the directory existed, because a killed attempt or the operator
-        // may just have created it.
+        // Fsync the directory's ancestors even if it already existed, because a killed attempt or
+        // the operator may have just created it.
         home::sync_ancestors(path).map_err(Error::file("fsync the path of", path))?;
         create_pending(path)
     }
 
-    /// Stores a file from [`stage`](Self::stage) as the data of a backup.
-    pub(crate) async fn put(&self, backup: &Manifest, data: PendingFile) -> Result<(), Error> {
+    /// Stores a staging file as the data file of `backup`.
+    pub(crate) async fn put_data_file(
+        &self,
+        backup: &Manifest,
+        data: PendingFile,
+    ) -> Result<(), Error> {
         match &self.location {
-            StoreLocation::Directory(path) => data.publish(&path.join(&backup.file)),
+            StoreLocation::Directory(path) => data.persist_new(&path.join(&backup.file)),
             StoreLocation::Bucket(bucket) => bucket.upload(&backup.file, &data, backup.bytes).await,
-            StoreLocation::Snapshot(path) => Err(read_only(path)),
+            StoreLocation::Snapshot(path) => Err(read_only_error(path)),
         }
     }
 
-    /// Opens the data file of a backup, after verifying and decrypting it. A temporary copy is
-    /// unlinked on return, but stays open in the reader.
+    /// Opens the data file of a backup, after verifying and decrypting it. If that needs a
+    /// temporary copy, the copy is unlinked on return, but stays open in the reader.
     pub(crate) async fn open(&self, backup: &Manifest) -> Result<BoltInput, Error> {
         // Detect a wrong private key before the download.
         self.decrypt_cas(backup)?;
-        let ((path, _copy), name) = (self.fetch(backup).await?, self.describe(&backup.file));
+        let ((path, _copy), name) =
+            (self.fetch_verified(backup).await?, self.describe(&backup.file));
         if backup.encryption.is_none() {
             return BoltInput::open(&path, name);
         }
-        let plaintext = self.temporary()?;
+        let plaintext = self.create_temporary()?;
         self.identities
             .decrypt(&path, &plaintext)
             .await
@@ -278,7 +295,7 @@ impl BackupStore {
 
     /// Verifies a backup's data file against its manifest. Returns the file's local path, and the
     /// temporary copy if it had to be downloaded.
-    pub(crate) async fn fetch(
+    pub(crate) async fn fetch_verified(
         &self,
         backup: &Manifest,
     ) -> Result<(PathBuf, Option<PendingFile>), ReadFailure> {
@@ -286,7 +303,7 @@ impl BackupStore {
             StoreLocation::Directory(path) => (path.join(&backup.file), None),
             StoreLocation::Snapshot(path) => (path.clone(), None),
             StoreLocation::Bucket(bucket) => {
-                let copy = self.temporary()?;
+                let copy = self.create_temporary()?;
                 bucket.download(&backup.file, &copy, backup.bytes).await?;
                 (copy.path().to_owned(), Some(copy))
             }
@@ -299,7 +316,7 @@ impl BackupStore {
             return damaged(format!("it has {length} bytes instead of {}", backup.bytes));
         }
         let is_intact = match backup.encryption {
-            Some(_) => database::file_digest(&path).await?.1 == backup.sha256,
+            Some(_) => database::length_and_sha256(&path).await?.1 == backup.sha256,
             None => database::has_digest(&path, &backup.sha256).await?,
         };
         if !is_intact {
@@ -320,7 +337,7 @@ impl BackupStore {
                 }
             },
             StoreLocation::Bucket(bucket) => bucket.delete(name).await,
-            StoreLocation::Snapshot(path) => Err(read_only(path)),
+            StoreLocation::Snapshot(path) => Err(read_only_error(path)),
         }
     }
 }
@@ -330,22 +347,25 @@ fn reservation_name(backup: &Manifest) -> String {
     format!("restore-{}-{:.12}", backup.number, backup.sha256)
 }
 
-fn read_only(snapshot: &Path) -> Error {
+/// Returns the error for an attempt to write to a store that is a plain snapshot file.
+fn read_only_error(snapshot: &Path) -> Error {
     Error::new(format!("{snapshot:?} is a snapshot file, and no backup target"))
 }
 
-fn modified(path: &Path) -> std::io::Result<SystemTime> {
+fn modification_time(path: &Path) -> std::io::Result<SystemTime> {
     path.metadata()?.modified()
 }
 
+/// Returns whether an unfinished file is very old, or is not locked by any process.
 fn is_abandoned(unfinished: &Path, now: SystemTime) -> bool {
-    let age = modified(unfinished).ok().and_then(|time| now.duration_since(time).ok());
+    let age = modification_time(unfinished).ok().and_then(|time| now.duration_since(time).ok());
     age > Some(ABANDONED_AFTER)
         || File::options().write(true).open(unfinished).is_ok_and(|file| file.try_lock().is_ok())
 }
 
-/// Creates a file with a unique name, so that no other process can block it with a lock. When run
-/// as root, gives the file to the directory's owner, whose next backup must read it.
+/// Creates an unfinished file with a unique name, so that no other process can hold its lock. When
+/// run as root, transfers the file to the directory's owner, who must be able to read it during the
+/// next backup.
 fn create_pending(directory: &Path) -> Result<PendingFile, Error> {
     let name = format!("{UNFINISHED_PREFIX}-{:016x}", fastrand::u64(..));
     let file = PendingFile::for_target(&directory.join(name))?;

@@ -6,7 +6,7 @@ use jiff::fmt::rfc2822;
 use jiff::tz::{Offset, TimeZone};
 use jiff::{SignedDuration, Timestamp, Zoned};
 
-/// The value of a flag that names a time in the past.
+/// A point in the past, as given in a command-line flag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PastTime {
     /// This many seconds before the current time.
@@ -19,8 +19,8 @@ const FORMAT_HINT: &str =
     "is not a time like 10m, 15:04, \"2026-01-31 15:04:05\" or 2026-01-31T15:04:05Z";
 
 impl PastTime {
-    /// Parses `text`, taking a missing date and time zone from `now`. The error is a phrase to
-    /// print after the text, such as "is not a time".
+    /// Parses `text`. If it has no date or no time zone, those of `now` are used. The error is the
+    /// rest of a sentence that starts with the text, such as "is not a time like ...".
     pub fn parse(text: &str, now: &Zoned) -> Result<Self, &'static str> {
         let text = text.trim().trim_end_matches(',').replace('\u{202f}', " ");
         // Reject a bare number. It is probably a revision, although `1200` is also ISO 8601 for
@@ -43,8 +43,8 @@ impl PastTime {
         }
     }
 
-    /// Parses the time of a restore, and rejects a time of day that is still in the future. Shortly
-    /// after midnight, `23:50` would otherwise select the newest backup.
+    /// Parses the time to restore to. Rejects a time without a date if it is still in the future.
+    /// Otherwise `23:50`, typed shortly after midnight, would select the newest backup.
     pub fn parse_past(text: &str, now: &Zoned) -> Result<Timestamp, &'static str> {
         let time = Self::parse(text, now)?.resolve(now.timestamp());
         if time > now.timestamp() && Self::is_relative(text) {
@@ -84,18 +84,18 @@ fn parse_absolute(text: &str) -> Option<Timestamp> {
 /// only `UTC` and that of the local zone are accepted.
 fn parse_tool_output(text: &str, now: &Zoned) -> Option<Timestamp> {
     let words = Vec::from_iter(text.split_whitespace());
-    let (format, local, name) = match words[..] {
-        [_, month, day, time_of_day, name, year] => {
-            ("%b %e %T %Y", [month, day, time_of_day, year].join(" "), name)
+    let (format, local, zone_name) = match words[..] {
+        [_, month, day, time_of_day, zone_name, year] => {
+            ("%b %e %T %Y", [month, day, time_of_day, year].join(" "), zone_name)
         }
-        [_, day, time_of_day, name] => ("%F %T", [day, time_of_day].join(" "), name),
+        [_, day, time_of_day, zone_name] => ("%F %T", [day, time_of_day].join(" "), zone_name),
         _ => return None,
     };
     let local = DateTime::strptime(format, local).ok()?;
-    let zone = if name == "UTC" { &TimeZone::UTC } else { now.time_zone() };
-    let times = zone.to_ambiguous_timestamp(local);
-    let mut times = [times.earlier(), times.later()].into_iter().flatten();
-    times.find(|time| zone.to_offset_info(*time).abbreviation() == name)
+    let zone = if zone_name == "UTC" { &TimeZone::UTC } else { now.time_zone() };
+    let candidates = zone.to_ambiguous_timestamp(local);
+    let mut candidates = [candidates.earlier(), candidates.later()].into_iter().flatten();
+    candidates.find(|time| zone.to_offset_info(*time).abbreviation() == zone_name)
 }
 
 /// Splits off a trailing time zone: `[Europe/Berlin]`, `+01:00`, Go's `+0100 CET`, `UTC` or `Z`.
@@ -103,9 +103,12 @@ fn split_zone<'a>(text: &'a str, now: &Zoned) -> Result<(&'a str, TimeZone), &'s
     if let Some((local, name)) = text.strip_suffix(']').and_then(|text| text.split_once('[')) {
         return Ok((local, jiff::tz::db().get(name).map_err(|_| "names an unknown time zone")?));
     }
-    // A hyphen starts an offset only after a colon. Earlier ones belong to the date.
+    // A hyphen starts a UTC offset only if it comes after a colon. Earlier hyphens belong to the
+    // date.
     if let Some(index) = text.rfind(['+', '-']).filter(|index| text[..*index].contains(':')) {
         let offset = text[index..].split(' ').next().unwrap_or_default();
+        // Parse the offset by applying it to the Unix epoch. The resulting timestamp is the negated
+        // offset.
         let epoch: Timestamp =
             format!("1970-01-01T00:00{offset}").parse().map_err(|_| FORMAT_HINT)?;
         let offset = Offset::try_from(-epoch.as_duration()).map_err(|_| FORMAT_HINT)?;
@@ -147,7 +150,8 @@ mod tests {
     const MORNING: Timestamp = Timestamp::constant(1_769_846_700, 0);
 
     fn parse(text: &str) -> Result<Timestamp, &'static str> {
-        let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").expect("it is valid");
+        let zone =
+            TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").expect("the time zone string is valid");
         let now = MORNING + SignedDuration::from_mins(10);
         PastTime::parse(text, &now.to_zoned(zone)).map(|time| time.resolve(now))
     }
@@ -161,7 +165,7 @@ mod tests {
             Sat Jan 31 08:05:00 UTC 2026|@1769846700|Sat Jan 31 09:05:00 CET 2026|\
             Sat 2026-01-31 09:05:00 CET|Jan 31 09:05:00|2026/01/31 09:05:00";
         texts.split('|').for_each(|text| assert_eq!(parse(text), Ok(MORNING), "{text}"));
-        for (text, later_ms) in [
+        for (text, offset_ms) in [
             ("yesterday 9:05pm", -12 * 3_600_000),
             ("2026-01-31", -(9 * 60 + 5) * 60_000),
             ("1 week 10 minutes ago", -7 * 86_400_000),
@@ -169,7 +173,7 @@ mod tests {
             ("now", 600_000),
             ("Dec 31 09:05:00", -31 * 86_400_000),
         ] {
-            assert_eq!(parse(text), Ok(MORNING + SignedDuration::from_millis(later_ms)), "{text}");
+            assert_eq!(parse(text), Ok(MORNING + SignedDuration::from_millis(offset_ms)), "{text}");
         }
     }
 
@@ -192,7 +196,10 @@ mod tests {
         for text in ["2025-10-26 02:30", "2025-03-30 02:30"] {
             assert!(parse(text).is_err_and(|error| error.contains("add an offset")), "{text}");
             assert!(parse(&format!("{text}+01:00")).is_ok(), "{text}");
-            assert!(parse(&format!("{text} -03:30")).is_ok(), "the console's form of {text}");
+            assert!(
+                parse(&format!("{text} -03:30")).is_ok(),
+                "the format that the web console uses must be accepted: {text}"
+            );
         }
     }
 }

@@ -24,12 +24,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const START_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// How many of a child's last output lines an error includes. The cause of a failure is at the end.
 const LOG_LINES_MAX: usize = 5;
-/// The TTL for unknown leases. Any value works, because the member is read at a fixed revision.
+/// The TTL for leases that keys refer to, but that the backup lacks. Any value works, because the
+/// member is read at a fixed revision.
 const LEASE_TTL_S: i64 = 3600;
 
 /// The name of the member's Unix socket for clients. etcd requires the form `host:port`.
 const SOCKET: &str = "localhost:1";
-/// The flags that the restore and the member share.
+/// The flags that are passed both to `etcdutl snapshot restore` and to the member.
 const MEMBERSHIP_FLAGS: [&str; 4] = [
     "--name=verify",
     "--data-dir=data",
@@ -46,7 +47,8 @@ pub struct VerifyOutcome {
     pub keys: i64,
     /// The member's `HashKV`.
     pub hash: u32,
-    /// Whether the backup records the cluster's hash at this revision. If so, `hash` matched it.
+    /// Whether the backup records the cluster's hash at this revision. If so, `hash` was compared
+    /// with that hash, and matched.
     pub hash_compared: bool,
 }
 
@@ -58,9 +60,9 @@ pub struct VerifyOutcome {
 /// directory that other users cannot enter.
 pub async fn verify(store: &BackupStore, point: RestorePoint) -> Result<VerifyOutcome, Error> {
     let etcdutl = find_binary("etcdutl")?;
-    let renamed = etcdutl.with_file_name("etcd");
-    let etcdd =
-        find_binary("etcdd").or_else(|cause| renamed.is_file().then_some(renamed).ok_or(cause))?;
+    let etcd_alias = etcdutl.with_file_name("etcd");
+    let etcdd = find_binary("etcdd")
+        .or_else(|cause| etcd_alias.is_file().then_some(etcd_alias).ok_or(cause))?;
     let directory = tempfile::Builder::new()
         .prefix("etcdctl-verify-")
         .permissions(Permissions::from_mode(0o700))
@@ -83,25 +85,27 @@ pub async fn verify(store: &BackupStore, point: RestorePoint) -> Result<VerifyOu
 
     let mut command = Command::new(etcdd);
     command.arg("--listen-peer-urls=unix://localhost:2");
-    command.args(["listen", "advertise"].map(|to| format!("--{to}-client-urls=unix://{SOCKET}")));
+    command
+        .args(["listen", "advertise"].map(|flag| format!("--{flag}-client-urls=unix://{SOCKET}")));
     let mut member = ChildProcess::start(command, work_dir)?;
     let client = match timeout(START_TIMEOUT, member.connect(&work_dir.join(SOCKET))).await {
         Ok(client) => client?,
-        Err(_) => return Err(member.failure("does not serve clients")),
+        Err(_) => return Err(member.error_with_log("does not serve clients")),
     };
-    compare(&client, restored).await
+    compare_hash(&client, restored).await
 }
 
-async fn compare(member: &Client, restored: RestoreOutcome) -> Result<VerifyOutcome, Error> {
+/// Counts the member's keys, and compares its `HashKV` with the one that the backup records.
+async fn compare_hash(member: &Client, restored: RestoreOutcome) -> Result<VerifyOutcome, Error> {
     let RestoreOutcome { backup, revision, .. } = &restored;
-    let failed =
+    let to_error =
         |error| Error::new(format!("the member with backup {} fails: {error}", backup.number));
     let count = Get::new(Keys::all()).revision(*revision).count_only();
-    let keys = member.get(count).await.map_err(failed)?.count;
-    let hash = member.hash_kv(*revision).await.map_err(failed)?.hash;
+    let keys = member.get(count).await.map_err(to_error)?.count;
+    let hash = member.hash_kv(*revision).await.map_err(to_error)?.hash;
     let expected = backup.hash.filter(|_| *revision == backup.revision);
     if let Some(expected) = expected.filter(|expected| *expected != hash)
-        && !matches_legacy_hash(member, *revision, expected).await.map_err(failed)?
+        && !matches_legacy_hash(member, *revision, expected).await.map_err(to_error)?
     {
         return Err(Error::new(format!(
             "backup {} differs from the cluster: its HashKV at revision {revision} is {hash} \
@@ -113,13 +117,14 @@ async fn compare(member: &Client, restored: RestoreOutcome) -> Result<VerifyOutc
     Ok(VerifyOutcome { restored, keys, hash, hash_compared: expected.is_some() })
 }
 
+/// Looks for a binary next to the running executable, and then in `PATH`.
 fn find_binary(binary: &str) -> Result<PathBuf, Error> {
     let sibling =
         env::current_exe().into_iter().map(|current_exe| current_exe.with_file_name(binary));
-    let search = env::var_os("PATH").unwrap_or_default();
+    let path_variable = env::var_os("PATH").unwrap_or_default();
     // An empty `PATH` entry would select a file in the working directory.
     let directories =
-        env::split_paths(&search).filter(|directory| !directory.as_os_str().is_empty());
+        env::split_paths(&path_variable).filter(|directory| !directory.as_os_str().is_empty());
     let found =
         sibling.chain(directories.map(|directory| directory.join(binary))).find(|it| it.is_file());
     let missing = || Error::new(format!("{binary} is needed beside this program or in PATH"));
@@ -138,8 +143,8 @@ impl ChildProcess {
     fn start(mut command: Command, work_dir: &Path) -> Result<Self, Error> {
         let (binary, log) = (PathBuf::from(command.get_program()), work_dir.join("log"));
         let output = File::create(&log).map_err(Error::file("create", &log))?;
-        // On the host of a real member, these environment variables may refer to its files and its
-        // systemd service.
+        // Remove the environment variables that may refer to the files or the systemd service of a
+        // real member on this host.
         for (name, _) in env::vars_os() {
             if name.as_encoded_bytes().starts_with(b"ETCD") || name == "NOTIFY_SOCKET" {
                 command.env_remove(name);
@@ -153,9 +158,9 @@ impl ChildProcess {
 
     async fn wait(mut self) -> Result<(), Error> {
         loop {
-            match self.status()? {
+            match self.exit_status()? {
                 Some(status) if status.success() => return Ok(()),
-                Some(status) => return Err(self.failure(&format!("failed ({status})"))),
+                Some(status) => return Err(self.error_with_log(&format!("failed ({status})"))),
                 None => sleep(POLL_INTERVAL).await,
             }
         }
@@ -168,8 +173,8 @@ impl ChildProcess {
         })?;
         let client = Client::new(Options::new([format!("unix://{}", socket.display())]))?;
         loop {
-            if let Some(status) = self.status()? {
-                return Err(self.failure(&format!("exited ({status})")));
+            if let Some(status) = self.exit_status()? {
+                return Err(self.error_with_log(&format!("exited ({status})")));
             }
             if socket.exists() && client.status().await.is_ok() {
                 return Ok(client.with_timeout(None));
@@ -178,16 +183,16 @@ impl ChildProcess {
         }
     }
 
-    fn status(&mut self) -> Result<Option<ExitStatus>, Error> {
+    fn exit_status(&mut self) -> Result<Option<ExitStatus>, Error> {
         self.child.try_wait().map_err(Error::file("wait for", &self.binary))
     }
 
-    fn failure(&self, problem: &str) -> Error {
+    fn error_with_log(&self, problem: &str) -> Error {
         let log =
             fs::read_to_string(&self.log).unwrap_or_else(|cause| format!("no output: {cause}"));
         let lines: Vec<_> = log.lines().collect();
-        let last = lines[lines.len().saturating_sub(LOG_LINES_MAX)..].join("\n");
-        Error::new(format!("{:?} {problem}:\n{last}", self.binary))
+        let last_lines = lines[lines.len().saturating_sub(LOG_LINES_MAX)..].join("\n");
+        Error::new(format!("{:?} {problem}:\n{last_lines}", self.binary))
     }
 }
 

@@ -1,5 +1,5 @@
-//! Client methods for the autopilot, which joins machines to a cluster, issues certificates and
-//! schedules backups. etcd, and etcdd up to 0.1.2, reject these RPCs with
+//! Client methods for the autopilot, the etcdd feature that joins machines to a cluster, issues
+//! certificates and schedules backups. etcd, and etcdd up to 0.1.2, reject these RPCs with
 //! [`Code::Unimplemented`](crate::Code).
 
 use proto::autopilotpb as pb;
@@ -54,6 +54,7 @@ calls! {
     config_set(pb::ConfigSetRequest) -> pb::ConfigResponse;
     /// Previews a change to the cluster-wide settings, and lists what it would destroy or expose.
     config_preview(pb::ConfigSetRequest) -> pb::ConfigPreviewResponse;
-    /// Revokes a certificate, or all certificates of a user, and reports which ones.
+    /// Revokes a certificate, or all certificates of a user, and reports which certificates were
+    /// revoked.
     revoke_with_report(pb::RevokeRequest) -> pb::RevocationReport;
 }

@@ -1,4 +1,7 @@
 //! The retry loop: sends a request to a member, and retries it with backoff where that is safe.
+//!
+//! A *call* consists of one or more *attempts*. The `Pool` of cluster members picks the member for
+//! each attempt. `Caller` is a request's context, with its auth token and timeout.
 
 use std::collections::hash_map::RandomState;
 use std::error::Error as _;
@@ -31,8 +34,9 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// timeout.
 const ATTEMPTS_MAX: usize = 100;
 
-/// The delay between retries of a rate-limited call, and the number of such retries. They add up to
-/// a minute, in which even the lowest rate limit admits a few dozen concurrent calls.
+/// The delay between retries of a rate-limited call, and the number of such retries. Together they
+/// allow a wait of one minute. In that time, even the lowest rate limit admits a few dozen
+/// concurrent calls.
 const RATE_LIMIT_DELAY: Duration = Duration::from_millis(100);
 const RATE_LIMIT_RETRIES_MAX: usize = 600;
 
@@ -58,7 +62,7 @@ impl<A: Send> ResponseSlot<A> {
     }
 
     pub(crate) fn take(&self) -> A {
-        self.0.lock().take().expect("a call succeeds only after an attempt has")
+        self.0.lock().take().expect("a successful attempt must have stored its response")
     }
 }
 
@@ -116,21 +120,21 @@ pub(crate) use send;
 /// Exponential backoff between attempts. There is no delay until every member has been tried. Each
 /// such round is followed by a delay, which doubles up to [`BACKOFF_MAX`].
 pub(crate) struct RetryBackoff {
-    members: usize,
+    member_count: usize,
     attempts: usize,
     delay: Duration,
 }
 
 impl RetryBackoff {
-    pub(crate) fn new(members: usize) -> Self {
-        assert!(members > 0, "a pool has at least one member");
-        Self { members, attempts: 0, delay: BACKOFF_MIN }
+    pub(crate) fn new(member_count: usize) -> Self {
+        assert!(member_count > 0, "a pool has at least one member");
+        Self { member_count, attempts: 0, delay: BACKOFF_MIN }
     }
 
     /// Counts a failed attempt. Returns how long to wait before the next one.
     pub(crate) fn next_delay(&mut self) -> Duration {
         self.attempts += 1;
-        if !self.attempts.is_multiple_of(self.members) {
+        if !self.attempts.is_multiple_of(self.member_count) {
             return Duration::ZERO;
         }
         let delay = self.delay;
@@ -155,33 +159,39 @@ impl Client {
         F: Future<Output = Result<R, Status>> + Send,
     {
         let slot = ResponseSlot::new();
-        let attempt = |link, caller| slot.capture(send(link, caller, message.clone()));
+        let attempt = |member, caller| slot.capture(send(member, caller, message.clone()));
         self.call_as_user(message.retry_policy(), &attempt).await.map(|()| slot.take())
     }
 
     /// Runs the retry loop with the client's auth token. Also refreshes a rejected token and, if
     /// enabled, waits out the user's rate limit.
     async fn call_as_user(&self, policy: RetryPolicy, attempt: AttemptFn<'_>) -> Result<(), Error> {
-        let (mut deadline, mut refreshes, mut waits) = (self.deadline(), 0, 0);
+        let (mut deadline, mut token_refreshes, mut rate_limit_retries) = (self.deadline(), 0, 0);
         loop {
             let token = self.tokens.get(deadline).await?;
-            let attempts = deadline.or_else(|| Instant::now().checked_add(self.retry_time?));
-            let (caller, deadlines) =
-                (self.caller(&token), CallDeadlines { attempts, response: deadline });
+            let attempts_deadline =
+                deadline.or_else(|| Instant::now().checked_add(self.retry_period?));
+            let (caller, deadlines) = (
+                self.caller(&token),
+                CallDeadlines { attempts: attempts_deadline, response: deadline },
+            );
             let error = match self.pool.call(deadlines, policy, &caller, attempt).await {
                 Ok(()) => return Ok(()),
                 Err(failure) => Error::from(failure),
             };
-            if self.waits_at_rate_limit && waits < RATE_LIMIT_RETRIES_MAX && is_rate_limit(&error) {
+            if self.waits_at_rate_limit
+                && rate_limit_retries < RATE_LIMIT_RETRIES_MAX
+                && is_rate_limited(&error)
+            {
                 time::sleep(RATE_LIMIT_DELAY).await;
-                (deadline, waits) = (self.deadline(), waits + 1);
+                (deadline, rate_limit_retries) = (self.deadline(), rate_limit_retries + 1);
                 continue;
             }
-            if refreshes == TOKEN_REFRESHES_MAX || !self.tokens.allows_retry(&error) {
+            if token_refreshes == TOKEN_REFRESHES_MAX || !self.tokens.allows_retry(&error) {
                 return Err(error);
             }
             self.tokens.invalidate(&token);
-            refreshes += 1;
+            token_refreshes += 1;
         }
     }
 }
@@ -196,60 +206,61 @@ impl Pool {
         attempt: AttemptFn<'_>,
     ) -> Result<(), CallFailure> {
         let mut backoff = RetryBackoff::new(self.member_count());
-        let mut previous = None;
-        // A request that stalls every member that executes it must not fail over forever.
-        let mut failovers_left = backoff.members;
+        let mut previous_status = None;
+        // Limit the failovers. If the request itself stalls each member that executes it, it would
+        // otherwise fail over forever.
+        let mut failovers_left = backoff.member_count;
         loop {
-            let link = self.pick();
+            let member = self.pick();
             let mut caller = caller.clone();
             // Propagate the timeout, so that the member does not keep working for a client that has
             // stopped waiting.
             caller.timeout =
                 deadlines.response.map(|end| end.saturating_duration_since(Instant::now()));
             let outcome = {
-                let sending = attempt(Arc::clone(&link), caller);
+                let sending = attempt(Arc::clone(&member), caller);
                 let running =
-                    pin!(self.run_with_failover(&link, policy, &mut failovers_left, sending));
-                await_response(&link, deadlines, running).await
+                    pin!(self.run_with_failover(&member, policy, &mut failovers_left, sending));
+                await_response(&member, deadlines, running).await
             };
             let status = match outcome {
                 Some(Ok(())) => {
-                    self.record_success(link.index);
+                    self.record_success(member.index);
                     return Ok(());
                 }
                 Some(Err(status)) => status,
                 None => {
                     // This member may be stuck, so route later calls to the others.
-                    self.record_failure(link.index);
-                    return Err(CallFailure::TimedOutInAttempt { previous });
+                    self.record_failure(member.index);
+                    return Err(CallFailure::TimedOutInAttempt { previous: previous_status });
                 }
             };
             let error = Error::from_status(&status);
             let timed_out = matches!(error, Error::Deadline { .. });
-            // Avoid this member for later calls even if this one cannot be retried, because another
-            // member may not have the problem.
+            // Avoid this member for later calls, even if the current call cannot be retried. The
+            // other members may not have the same problem.
             if timed_out || RetryPolicy::Idempotent.allows(&error) {
-                self.record_failure(link.index);
+                self.record_failure(member.index);
             }
-            // A status with a source is local: the connection's own timer for the same timeout
-            // fired first.
+            // A status with an error source was created locally, and not by the member. The
+            // connection has its own timer for the same timeout, and that timer fired first.
             if timed_out && status.source().is_some() {
-                return Err(CallFailure::TimedOutInAttempt { previous });
+                return Err(CallFailure::TimedOutInAttempt { previous: previous_status });
             }
-            // A learner is unlikely to be promoted during a call, so each member is tried only
-            // once.
+            // If a learner has rejected the request, try each member only once. The learner is
+            // unlikely to be promoted during the call.
             let attempts_max = match error.reason() {
                 Reason::NotSupportedForLearner => self.member_count(),
                 _ => ATTEMPTS_MAX,
             };
             if !policy.allows(&error) || backoff.attempts + 1 >= attempts_max {
-                return Err(CallFailure::Final { status, previous });
+                return Err(CallFailure::Final { status, previous: previous_status });
             }
             if with_deadline(deadlines.attempts, time::sleep(backoff.next_delay())).await.is_none()
             {
                 return Err(CallFailure::TimedOutInBackoff { status });
             }
-            previous = Some(status);
+            previous_status = Some(status);
         }
     }
 
@@ -257,24 +268,24 @@ impl Pool {
     /// and the request can safely go to another member.
     async fn run_with_failover(
         &self,
-        link: &PoolMember,
+        member: &PoolMember,
         policy: RetryPolicy,
         failovers_left: &mut usize,
         mut attempt: BoxFuture<'_, Result<(), Status>>,
     ) -> Result<(), Status> {
-        let Some(liveness) = &link.liveness else { return attempt.await };
-        if policy == RetryPolicy::AtMostOnce && !link.is_connected() {
-            // A request that is waiting for a connection is sent as soon as there is one, and
-            // cannot be canceled reliably. So connect with a harmless request first, and only then
-            // start the write.
-            let connected = self.unless_unresponsive(link, liveness.connect()).await;
+        let Some(liveness) = &member.liveness else { return attempt.await };
+        if policy == RetryPolicy::AtMostOnce && !member.is_connected() {
+            // A request that waits for a connection is sent as soon as the connection is up, and
+            // cannot be canceled reliably. So first connect with a harmless request, which can be
+            // abandoned, and only then start the write.
+            let connected = self.unless_unresponsive(member, liveness.connect()).await;
             if let Err(status) = connected.unwrap_or_else(|| Err(unsent_status()))
                 && policy.allows(&Error::from_status(&status))
             {
                 return Err(status);
             }
         }
-        if let Some(output) = self.unless_unresponsive(link, attempt.as_mut()).await {
+        if let Some(output) = self.unless_unresponsive(member, attempt.as_mut()).await {
             return output;
         }
         if policy == RetryPolicy::Idempotent && *failovers_left > 0 {
@@ -287,21 +298,21 @@ impl Pool {
 
 /// Returns whether the user hit a per-user rate limit. Only the message distinguishes this from
 /// other causes of `ResourceExhausted`.
-fn is_rate_limit(error: &Error) -> bool {
+fn is_rate_limited(error: &Error) -> bool {
     matches!(error, Error::Refused { message, .. } if message.ends_with("requests per second"))
 }
 
 /// Returns the output of an attempt, or `None` on timeout. The attempt may run past
 /// `deadlines.attempts` only if the member is connected.
 async fn await_response<F: Future>(
-    link: &PoolMember,
+    member: &PoolMember,
     deadlines: CallDeadlines,
     mut attempt: Pin<&mut F>,
 ) -> Option<F::Output> {
     if let Some(output) = with_deadline(deadlines.attempts, attempt.as_mut()).await {
         return Some(output);
     }
-    if deadlines.response == deadlines.attempts || !link.is_connected() {
+    if deadlines.response == deadlines.attempts || !member.is_connected() {
         return None;
     }
     with_deadline(deadlines.response, attempt).await

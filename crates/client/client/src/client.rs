@@ -25,8 +25,8 @@ pub struct Options {
     /// The credentials that identify the user. A cluster with authentication enabled requires
     /// either these or a client certificate in `tls`.
     pub credentials: Option<Credentials>,
-    /// The timeout for connecting to a member. It applies again to the member's response to the
-    /// HTTP/2 preface.
+    /// The timeout for connecting to a member. The same timeout then applies to the member's
+    /// response to the HTTP/2 preface.
     pub connect_timeout: Duration,
     /// The timeout of a call, including all retries. `None` means no limit.
     pub timeout: Option<Duration>,
@@ -68,10 +68,11 @@ pub struct Client {
     pub(crate) timeout: Option<Duration>,
     pub(crate) require_leader: bool,
     pub(crate) waits_at_rate_limit: bool,
-    pub(crate) retry_time: Option<Duration>,
+    /// See [`Client::retrying_for`].
+    pub(crate) retry_period: Option<Duration>,
     /// Runs background requests that outlive their callers, such as releasing a dropped lock.
     pub(crate) runtime: Handle,
-    pub(crate) lock_requests: PendingLockRequests,
+    pub(crate) pending_lock_requests: PendingLockRequests,
     options: Arc<Options>,
 }
 
@@ -87,10 +88,12 @@ impl Client {
         Self::connect_lazy(options, CommonNamePolicy::Allowed)
     }
 
-    /// Creates a client for use with [`Client::remote`]. Neither it nor any client derived from it
-    /// ever presents a certificate with a common name, which members would treat as a user name. If
-    /// the certificate file is replaced by such a certificate, the client logs this and keeps using
-    /// the previous one.
+    /// Creates a client for a proxy, which serves the cluster's API through [`Client::remote`].
+    ///
+    /// Members treat the common name of a client certificate as a user name. So this client, and
+    /// all clients derived from it, never present a certificate that has one. If the certificate
+    /// file is replaced by such a certificate, the client logs this and keeps using the previous
+    /// one.
     ///
     /// # Errors
     ///
@@ -99,8 +102,9 @@ impl Client {
         Self::connect_lazy(options, CommonNamePolicy::Refused)
     }
 
-    /// Creates a client that calls `services` directly instead of over a socket, for example to
-    /// reach a member in this process. Must be called within a Tokio runtime.
+    /// Creates an in-process client, which calls `services` (an implementation of the client API)
+    /// directly instead of over a socket. Use it to reach a member in this process. Must be called
+    /// within a Tokio runtime.
     ///
     /// The client has no endpoints and no message size limits, and uses the default timeout. See
     /// [`Client::with_credentials`] and [`Client::with_timeout`].
@@ -109,9 +113,9 @@ impl Client {
             .expect("only credentials can be invalid, and there are none")
     }
 
-    /// Like [`Client::over`], but for a protocol front end that is serving a request on
-    /// `connection`. Calls are charged to that connection's memory budget and queues. The
-    /// connection's certificate is not used to identify a user.
+    /// Like [`Client::over`], but for a protocol front end, such as the v2 API, that is serving a
+    /// request on `connection`. Calls count against that connection's memory budget and request
+    /// queues. The connection's certificate is not used to identify a user.
     pub fn over_connection(services: Services, connection: &Arc<Connection>) -> Self {
         let mut caller = Caller::default();
         (caller.connection, caller.is_forwarded) = (Arc::clone(connection), true);
@@ -133,9 +137,9 @@ impl Client {
             timeout: options.timeout,
             require_leader: false,
             waits_at_rate_limit: false,
-            retry_time: None,
+            retry_period: None,
             runtime: Handle::current(),
-            lock_requests: PendingLockRequests::default(),
+            pending_lock_requests: PendingLockRequests::default(),
             options: Arc::new(options),
         })
     }
@@ -164,11 +168,15 @@ impl Client {
         let client = if options.endpoints.is_empty() {
             Self::from_pool(Arc::clone(&self.pool), options)?
         } else {
-            Self::connect_lazy(Options { endpoints, ..options }, self.pool.common_name)?
+            Self::connect_lazy(Options { endpoints, ..options }, self.pool.common_name_policy)?
         };
         // All members accept the same tokens.
         client.tokens.copy_from(&self.tokens);
-        Ok(Self { lock_requests: self.lock_requests.clone(), timeout: self.timeout, ..client })
+        Ok(Self {
+            pending_lock_requests: self.pending_lock_requests.clone(),
+            timeout: self.timeout,
+            ..client
+        })
     }
 
     /// Sends all later calls of this client and its clones to other endpoints of the same cluster.
@@ -181,7 +189,7 @@ impl Client {
     pub fn redirect(&self, endpoints: Vec<String>) -> Result<(), Error> {
         if !self.options.endpoints.is_empty() {
             let options = Options { endpoints, ..(*self.options).clone() };
-            self.pool.replace(Pool::new(&options, self.pool.common_name)?);
+            self.pool.replace(Pool::new(&options, self.pool.common_name_policy)?);
         }
         Ok(())
     }
@@ -196,10 +204,11 @@ impl Client {
         Self { timeout, ..self.clone() }
     }
 
-    /// Returns a clone of this client whose calls, if they have no timeout, stop connecting and
-    /// retrying after `time`. A connected member still has unlimited time to respond.
+    /// Returns a clone of this client that limits retries. A call without a timeout then stops
+    /// connecting and retrying after `time`. A connected member still has unlimited time to
+    /// respond.
     pub fn retrying_for(&self, time: Duration) -> Self {
-        Self { retry_time: Some(time), ..self.clone() }
+        Self { retry_period: Some(time), ..self.clone() }
     }
 
     /// Returns a clone of this client whose calls wait for up to a minute while the user is rate

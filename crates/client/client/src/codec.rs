@@ -13,7 +13,7 @@ pub(crate) trait Encodable: Send + Sync {
 
 impl<M: Message> Encodable for M {
     fn encode_into(&self, buffer: &mut EncodeBuf<'_>) {
-        self.encode(buffer).expect("the buffer grows");
+        self.encode(buffer).expect("encoding cannot fail, because the buffer grows as needed");
     }
 }
 

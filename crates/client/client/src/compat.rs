@@ -1,6 +1,9 @@
-//! Legacy fallbacks for the limits and migration RPCs, which are encoded as extra actions of
-//! `Maintenance.Downgrade`. Older etcdd releases understand only this encoding, and etcd's proxies
-//! forward no other.
+//! Legacy fallbacks for two groups of etcdd RPCs: limits (prefix quotas and per-user limits), and
+//! the migration of a cluster between etcd and etcdd.
+//!
+//! The legacy encoding sends each request as an extra action of `Maintenance.Downgrade`. The
+//! `version` string of the request carries the argument, and that of the response carries the
+//! result. Older etcdd releases understand only this encoding, and etcd's proxies forward no other.
 
 use proto::MigrationAction;
 use proto::etcdserverpb::DowngradeRequest;
@@ -13,8 +16,9 @@ use crate::call::send;
 use crate::client::Client;
 use crate::error::Error;
 
-/// Replaces the server's error message, which only says that the call is unknown.
-const NOT_SUPPORTED: &str = "quotas and limits are not supported by this member: it runs etcd or \
+/// The error message for a server without limits. The server's own message only says that the call
+/// is unknown.
+const LIMITS_UNSUPPORTED_MESSAGE: &str = "quotas and limits are not supported by this member: it runs etcd or \
     an older version of etcdd";
 
 /// Returns whether the server does not implement the RPC, in which case the call had no effect.
@@ -31,8 +35,9 @@ impl Client {
     /// # Errors
     ///
     /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
-    /// etcd rejects all of these actions. If the migration cannot be finished or reopened, the code
-    /// is `FailedPrecondition`, and the message lists the reasons.
+    /// etcd rejects all of these actions. If the cluster cannot be made etcdd-only, or cannot be
+    /// opened to etcd members again, the code is `FailedPrecondition`, and the message lists the
+    /// reasons.
     #[deprecated(since = "0.1.5", note = "use `migrate_status` and its siblings")]
     pub async fn migrate(&self, action: MigrationAction, argument: &str) -> Result<String, Error> {
         self.send_migration_action(action, argument).await
@@ -47,15 +52,17 @@ impl Client {
         Ok(self.call(request, send!(maintenance.downgrade)).await?.version)
     }
 
+    /// Returns whether each member runs etcd or etcdd, which the response calls its `program`.
     pub(crate) async fn legacy_migrate_status(&self) -> Result<StatusResponse, Error> {
         let response = self.send_migration_action(MigrationAction::Status, "").await?;
-        let member = |entry: &Value| {
+        let parse_member = |entry: &Value| {
             Some(MemberProgram::named(entry["id"].as_u64()?, entry["program"].as_str()?))
         };
         parse_json(&response, |json, status: &mut StatusResponse| {
+            // `open` is the etcd version that can join, if the cluster accepts etcd members.
             status.open_for = json["open"].as_str().map(str::to_owned);
             status.members =
-                json["members"].as_array()?.iter().map(member).collect::<Option<_>>()?;
+                json["members"].as_array()?.iter().map(parse_member).collect::<Option<_>>()?;
             Some(())
         })
     }
@@ -76,6 +83,7 @@ impl Client {
         })
     }
 
+    /// Lets members that run this etcd version join the cluster again.
     pub(crate) async fn legacy_migrate_reopen(&self, version: &str) -> Result<String, Error> {
         match self.send_migration_action(MigrationAction::Reopen, version).await {
             // Release 0.1.2 does not record the etcd version that the cluster came from, so it
@@ -93,7 +101,7 @@ impl Client {
     ) -> Result<LimitList, Error> {
         let response =
             self.call(request, send!(maintenance.downgrade)).await.map_err(explain_unsupported)?;
-        LimitList::from_answer(&response.version).ok_or_else(malformed)
+        LimitList::from_answer(&response.version).ok_or_else(malformed_response)
     }
 }
 
@@ -104,21 +112,25 @@ fn parse_json<M: Default>(
 ) -> Result<M, Error> {
     let mut message = M::default();
     let filled = serde_json::from_str(text).ok().and_then(|json| fill(&json, &mut message));
-    filled.map(|()| message).ok_or_else(malformed)
+    filled.map(|()| message).ok_or_else(malformed_response)
 }
 
-fn malformed() -> Error {
+fn malformed_response() -> Error {
     Error::Transport { message: "the member's answer is malformed".to_owned() }
 }
 
-/// Replaces the errors of a server without limits with a clear message. etcd 3.4 lacks the
-/// `Downgrade` RPC, and later versions reject the action.
+/// Replaces the error from a server that does not support limits with a clear message. etcd 3.4
+/// lacks the `Downgrade` RPC, and later versions reject the action.
 fn explain_unsupported(error: Error) -> Error {
     match error {
         Error::Refused { code, message, reason }
             if code == Code::Unimplemented || message == UNSUPPORTED =>
         {
-            Error::Refused { code: Code::Unimplemented, message: NOT_SUPPORTED.to_owned(), reason }
+            Error::Refused {
+                code: Code::Unimplemented,
+                message: LIMITS_UNSUPPORTED_MESSAGE.to_owned(),
+                reason,
+            }
         }
         error => error,
     }

@@ -1,5 +1,8 @@
-//! The gRPC connection to one member. `table.rs` implements every `Services` method on top of the
-//! three call shapes here: unary, server-streaming and bidirectional.
+//! The gRPC connection to one member. It provides three kinds of call: unary, server-streaming and
+//! bidirectional. `table.rs` builds every RPC of the client API on top of them.
+//!
+//! `Caller` is a request's context, such as its auth token and timeout. `Messages` is a boxed
+//! stream. The type parameters `Q` and `A` are the request and response messages.
 //!
 //! A stream counts as open once the member has sent its response headers, which etcd sends with the
 //! first response. Statuses from `tonic` are returned unchanged, because their error source shows
@@ -31,7 +34,7 @@ pub(crate) struct MemberConnection {
     /// request as a broken connection.
     pub(crate) send_bytes_max: usize,
     /// Whether the client has other endpoints. If so, requests carry the failover header, which
-    /// lets the member divert the client to them.
+    /// allows a member that cannot serve them to send the client to another endpoint.
     pub(crate) can_fail_over: bool,
 }
 
@@ -48,7 +51,7 @@ impl MemberConnection {
         A: Message + Default + 'static,
     {
         check_length(&message, self.send_bytes_max)?;
-        let response = self.unary_untyped(method.route(), caller, Box::new(message)).await?;
+        let response = self.unary_untyped(method.http_path(), caller, Box::new(message)).await?;
         A::decode(response).map_err(|error| Status::internal(error.to_string()))
     }
 
@@ -59,8 +62,8 @@ impl MemberConnection {
         caller: &Caller,
         message: Box<dyn Encodable>,
     ) -> Result<Bytes, Status> {
-        let request = self.request(caller, message)?;
-        let mut grpc = self.ready().await?;
+        let request = self.build_request(caller, message)?;
+        let mut grpc = self.ready_channel().await?;
         Ok(grpc.unary(request, path, UntypedCodec).await?.into_inner())
     }
 
@@ -76,10 +79,10 @@ impl MemberConnection {
         A: Message + Default + 'static,
     {
         check_length(&message, self.send_bytes_max)?;
-        let request = self.request(caller, message)?;
-        let mut grpc = self.ready().await?;
+        let request = self.build_request(caller, message)?;
+        let mut grpc = self.ready_channel().await?;
         let codec = ProstCodec::<Q, A>::new();
-        Ok(grpc.server_streaming(request, method.route(), codec).await?.into_inner().boxed())
+        Ok(grpc.server_streaming(request, method.http_path(), codec).await?.into_inner().boxed())
     }
 
     /// Makes a bidirectional streaming call. An error in `requests` ends the call.
@@ -94,23 +97,26 @@ impl MemberConnection {
         A: Message + Default + 'static,
     {
         let bytes_max = self.send_bytes_max;
-        let checked = move |item: Q| check_length(&item, bytes_max).map(|()| item);
-        let requests = requests.map(move |item| item.and_then(checked)).boxed();
+        let check_request = move |item: Q| check_length(&item, bytes_max).map(|()| item);
+        let requests = requests.map(move |item| item.and_then(check_request)).boxed();
         let (error_sender, error_receiver) = oneshot::channel();
         let mut error_receiver = error_receiver.fuse();
-        let mut request =
-            self.request(caller, RequestStream { requests, error_sender: Some(error_sender) })?;
+        let mut request = self
+            .build_request(caller, RequestStream { requests, error_sender: Some(error_sender) })?;
         let metadata = request.metadata_mut();
-        // A proxy cannot refresh its caller's token, so it may be unable to reopen the stream at
-        // another member. It therefore does not offer to fail over.
+        // Omit the failover header for an authenticated watch, unless the caller can resume it at
+        // another member (`moves_streams`). A proxy cannot refresh its caller's token, so it may be
+        // unable to reopen the stream elsewhere.
         if method == Method::WatchWatch && caller.token.is_some() && !caller.moves_streams {
             metadata.remove(proto::FAILOVER_HEADER);
         }
+        // Resume points are unsolicited progress notifications, which let an idle watcher resume
+        // from a recent revision.
         if caller.wants_resume_points {
             metadata.insert(proto::RESUME_POINTS_HEADER, MetadataValue::from_static("true"));
         }
-        let mut grpc = self.ready().await?;
-        let opening = grpc.streaming(request, method.route(), ProstCodec::<Q, A>::new());
+        let mut grpc = self.ready_channel().await?;
+        let opening = grpc.streaming(request, method.http_path(), ProstCodec::<Q, A>::new());
         let response = tokio::select! {
             biased;
             Ok(status) = &mut error_receiver => Err(status),
@@ -121,7 +127,7 @@ impl MemberConnection {
 
     /// Wraps `message` in a request with the caller's metadata, using the same header names as
     /// etcd's clients.
-    fn request<M>(&self, caller: &Caller, message: M) -> Result<Request<M>, Status> {
+    fn build_request<M>(&self, caller: &Caller, message: M) -> Result<Request<M>, Status> {
         let mut request = Request::new(message);
         if let Some(token) = &caller.token {
             let invalid = || services::status(Reason::InvalidAuthToken);
@@ -141,7 +147,7 @@ impl MemberConnection {
         Ok(request)
     }
 
-    async fn ready(&self) -> Result<Grpc<Channel>, Status> {
+    async fn ready_channel(&self) -> Result<Grpc<Channel>, Status> {
         let mut grpc = self.grpc.clone();
         let ready = grpc.ready().await;
         ready.map_err(|error| Status::unknown(format!("Service was not ready: {error}")))?;
@@ -167,20 +173,21 @@ pub(crate) fn token_metadata(token: &str) -> Option<MetadataValue<Ascii>> {
     Some(value)
 }
 
-/// An RPC method of either etcd's services or etcdd's own.
+/// An RPC method of either enum: `Method`, which has etcd's methods, or `OwnMethod`, which has most
+/// of etcdd's extensions.
 pub(crate) trait RpcPath: Send {
     /// Returns the HTTP/2 request path of the method.
-    fn route(self) -> PathAndQuery;
+    fn http_path(self) -> PathAndQuery;
 }
 
 impl RpcPath for Method {
-    fn route(self) -> PathAndQuery {
+    fn http_path(self) -> PathAndQuery {
         PathAndQuery::from_static(self.path())
     }
 }
 
 impl RpcPath for OwnMethod {
-    fn route(self) -> PathAndQuery {
+    fn http_path(self) -> PathAndQuery {
         PathAndQuery::from_static(self.path())
     }
 }
@@ -226,8 +233,8 @@ fn until_request_error<A: 'static>(
         if let Poll::Ready(Ok(status)) = error_receiver.poll_unpin(context) {
             return Poll::Ready(responses.take().map(|_| Err(status)));
         }
-        let Some(open) = &mut responses else { return Poll::Ready(None) };
-        let next = open.poll_next_unpin(context);
+        let Some(open_responses) = &mut responses else { return Poll::Ready(None) };
+        let next = open_responses.poll_next_unpin(context);
         if matches!(next, Poll::Ready(None | Some(Err(_)))) {
             responses = None;
         }

@@ -41,10 +41,10 @@ impl Session {
         value: impl Into<Bytes>,
     ) -> Result<Leadership, Error> {
         let name = name.as_ref();
-        let permit = self.local_lock(name).lock_owned().await;
+        let local_guard = self.local_lock(name).lock_owned().await;
         let campaign = locks::campaign(self.client(), name, self.lease(), value.into());
         let (ownership, _) = campaign.await?;
-        Ok(Leadership { held_key: HeldKey::new(self, ownership, permit) })
+        Ok(Leadership { held_key: HeldKey::new(self, ownership, local_guard) })
     }
 }
 

@@ -86,8 +86,8 @@ impl Error {
         }
     }
 
-    /// Builds one of etcd's errors on the client side. etcd's client library does the same when a
-    /// response signals failure only through a number, such as a TTL of 0.
+    /// Builds one of etcd's errors on the client side. etcd's client library does the same if a
+    /// response reports a failure only through a field's value, such as a TTL of 0.
     pub(crate) fn refused(code: Code, reason: Reason) -> Self {
         let message = reason.message().unwrap_or_default().to_owned();
         Self::Refused { code, message, reason }
@@ -134,10 +134,11 @@ fn is_typed_in_go(reason: Reason) -> bool {
     )
 }
 
-// Not derived, because the message format depends on the reason, and the error source is optional.
+// `Display` is implemented by hand, because the message format depends on the reason, and the error
+// source is optional.
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let as_grpc = |f: &mut fmt::Formatter<'_>, code: Code, message: &str| {
+        let write_grpc_error = |f: &mut fmt::Formatter<'_>, code: Code, message: &str| {
             write!(f, "rpc error: code = {} desc = {message}", code_name(code))
         };
         match self {
@@ -145,7 +146,7 @@ impl fmt::Display for Error {
                 f.write_str("etcdserver: mvcc: required revision has been compacted")
             }
             Self::Connect { message } | Self::Transport { message } => {
-                as_grpc(f, Code::Unavailable, message)
+                write_grpc_error(f, Code::Unavailable, message)
             }
             Self::Credentials { why } => f.write_str(why),
             Self::Deadline { .. } => f.write_str("context deadline exceeded"),
@@ -154,7 +155,7 @@ impl fmt::Display for Error {
             Self::Refused { message, reason, .. } if is_typed_in_go(*reason) => {
                 f.write_str(message)
             }
-            Self::Refused { code, message, .. } => as_grpc(f, *code, message),
+            Self::Refused { code, message, .. } => write_grpc_error(f, *code, message),
             Self::Tls(error) => error.fmt(f),
             Self::WatchCanceled { reason } => f.write_str(reason),
         }
@@ -173,8 +174,10 @@ impl std::error::Error for Error {
 /// Extracts the message from a watch's cancel reason. For a missing permission or an invalid token,
 /// the member prefixes the message with the gRPC code.
 pub(crate) fn strip_grpc_code(reason: &str) -> &str {
-    let coded = reason.strip_prefix("rpc error: code = ");
-    coded.and_then(|coded| coded.split_once(" desc = ")).map_or(reason, |(_, message)| message)
+    let without_prefix = reason.strip_prefix("rpc error: code = ");
+    without_prefix
+        .and_then(|without_prefix| without_prefix.split_once(" desc = "))
+        .map_or(reason, |(_, message)| message)
 }
 
 /// Returns the name of a status code as etcd's clients spell it.

@@ -9,9 +9,9 @@ use crate::client::Client;
 use crate::error::Error;
 
 impl Client {
-    /// Like [`hash_kv`](Self::hash_kv), but the member reads only what has changed since the
-    /// previous such call, so this does not detect corruption. etcd, and etcdd up to 0.1.3, read
-    /// everything.
+    /// Like [`hash_kv`](Self::hash_kv), but the member reads only the data that has changed since
+    /// the previous call of this RPC. It therefore does not detect corruption. For etcd, and etcdd
+    /// up to 0.1.3, this falls back to `hash_kv`, which reads everything.
     ///
     /// # Errors
     ///

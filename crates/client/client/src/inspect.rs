@@ -28,14 +28,14 @@ impl Client {
     ///
     /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn top(&self, request: TopRequest) -> Result<Top, Error> {
-        let unlimited = self.with_timeout(None);
-        let started = unlimited.call(request, send!(inspect.top));
-        let reports = with_deadline(self.deadline(), started).await;
+        let client_without_timeout = self.with_timeout(None);
+        let opening = client_without_timeout.call(request, send!(inspect.top));
+        let reports = with_deadline(self.deadline(), opening).await;
         Ok(Top(ResponseStream::new(reports.ok_or(Error::Deadline { last: None })??)))
     }
 }
 
-/// A stream of traffic reports from one member, which collects statistics until this value is
+/// A stream of traffic reports from one member. The member collects statistics until this value is
 /// dropped.
 #[derive(Debug)]
 pub struct Top(ResponseStream<TopResponse>);

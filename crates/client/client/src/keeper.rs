@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::incoming::ResponseStream;
 use crate::tokens::TOKEN_REFRESHES_MAX;
 
-/// Why a [`Keeper`] stopped renewing its lease.
+/// The reason why a [`Keeper`] stopped renewing its lease.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Lost {
     /// The lease has expired or was revoked.
@@ -35,17 +35,18 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    /// Spawns the renewal task. `first` is the response to the first renewal, which was sent at
+    /// Spawns the renewal task. `first_response` is the response to the first renewal, which was sent at
     /// `requested_at`.
     pub(crate) fn spawn(
         client: Client,
         requested_at: Instant,
-        first: LeaseKeepAliveResponse,
+        first_response: LeaseKeepAliveResponse,
     ) -> Self {
-        let (id, expiry) = (first.id, LeaseDeadline::new(requested_at, &first));
-        let (sender, state) = watch::channel(Ok(first));
+        let (id, lease_deadline) =
+            (first_response.id, LeaseDeadline::new(requested_at, &first_response));
+        let (sender, state) = watch::channel(Ok(first_response));
         let task = tokio::spawn(async move {
-            let lost = keep_alive_loop(&client, id, expiry, &sender).await;
+            let lost = keep_alive_loop(&client, id, lease_deadline, &sender).await;
             drop(sender.send_replace(Err(lost)));
         });
         Self { state, task }
@@ -93,8 +94,8 @@ impl Drop for Keeper {
 
 type StateSender = watch::Sender<Result<LeaseKeepAliveResponse, Lost>>;
 
-/// The time until which the lease certainly exists. It is measured from when the request was sent,
-/// because the member restarts the TTL only after that.
+/// The time until which the lease certainly exists. It is one TTL after the last renewal request
+/// was sent, because the member cannot have restarted the TTL any earlier.
 #[derive(Clone, Copy)]
 struct LeaseDeadline {
     ttl: Duration,
@@ -118,37 +119,37 @@ impl LeaseDeadline {
 async fn keep_alive_loop(
     client: &Client,
     id: i64,
-    mut expiry: LeaseDeadline,
+    mut lease_deadline: LeaseDeadline,
     state: &StateSender,
 ) -> Lost {
     let mut backoff = RetryBackoff::new(client.pool.member_count());
     let mut token_refreshes = 0;
     // The caller has just renewed the lease, so the next renewal is due a third of the TTL later.
-    time::sleep_until(expiry.valid_until - expiry.renew_interval() * 2).await;
+    time::sleep_until(lease_deadline.valid_until - lease_deadline.renew_interval() * 2).await;
     loop {
-        let valid_before = expiry.valid_until;
-        let outcome = renew_at_one_member(client, id, &mut expiry, state).await;
+        let valid_before = lease_deadline.valid_until;
+        let outcome = renew_at_one_member(client, id, &mut lease_deadline, state).await;
         // A renewal has succeeded since the last failure, so reset the backoff.
-        if expiry.valid_until > valid_before {
+        if lease_deadline.valid_until > valid_before {
             backoff = RetryBackoff::new(client.pool.member_count());
             token_refreshes = 0;
         }
         match outcome {
-            StreamEnd::Retryable => {}
-            StreamEnd::LeaseGone => return Lost::Ended,
+            KeepAliveStreamEnd::Retryable => {}
+            KeepAliveStreamEnd::LeaseGone => return Lost::Ended,
             // The next attempt uses a new token.
-            StreamEnd::Refused(error)
+            KeepAliveStreamEnd::Refused(error)
                 if client.tokens.allows_retry(&error) && token_refreshes < TOKEN_REFRESHES_MAX =>
             {
                 token_refreshes += 1;
             }
-            StreamEnd::Refused(error) => return Lost::Refused(error),
+            KeepAliveStreamEnd::Refused(error) => return Lost::Refused(error),
         }
         let retry_at = Instant::now() + backoff.next_delay();
-        if retry_at >= expiry.valid_until {
+        if retry_at >= lease_deadline.valid_until {
             // No time is left for a retry. The lease still exists until `valid_until`, so it must
             // not be reported as lost before then.
-            time::sleep_until(expiry.valid_until).await;
+            time::sleep_until(lease_deadline.valid_until).await;
             return Lost::Unanswered;
         }
         time::sleep_until(retry_at).await;
@@ -156,12 +157,12 @@ async fn keep_alive_loop(
 }
 
 /// Why the keep-alive stream to one member ended.
-enum StreamEnd {
+enum KeepAliveStreamEnd {
     /// The member or its connection failed. Another member may still renew the lease.
     Retryable,
     /// The lease has expired or was revoked.
     LeaseGone,
-    /// Other members would reject the renewal, too.
+    /// The member rejected the renewal, and the other members would reject it too.
     Refused(Error),
 }
 
@@ -170,19 +171,21 @@ enum StreamEnd {
 async fn renew_at_one_member(
     client: &Client,
     id: i64,
-    expiry: &mut LeaseDeadline,
+    lease_deadline: &mut LeaseDeadline,
     state: &StateSender,
-) -> StreamEnd {
-    let token = match client.tokens.get(response_deadline(expiry)).await {
+) -> KeepAliveStreamEnd {
+    let token = match client.tokens.get(response_deadline(lease_deadline)).await {
         Ok(token) => token,
         Err(error) => return classify_error(error),
     };
-    let link = client.pool.pick();
-    let failed = |status: Option<Status>| {
-        client.pool.record_failure(link.index);
+    let member = client.pool.pick();
+    let member_failed = |status: Option<Status>| {
+        client.pool.record_failure(member.index);
         // The member may have restarted, and members forget tokens when they restart.
         client.tokens.invalidate(&token);
-        status.map_or(StreamEnd::Retryable, |status| classify_error(Error::from_status(&status)))
+        status.map_or(KeepAliveStreamEnd::Retryable, |status| {
+            classify_error(Error::from_status(&status))
+        })
     };
     // At most one request is in flight at a time.
     let (requests, receiver) = mpsc::channel::<LeaseKeepAliveRequest>(1);
@@ -191,33 +194,35 @@ async fn renew_at_one_member(
     // Queue a request before opening the stream: a member sends the response headers with its first
     // response, so the stream would otherwise never open.
     if requests.send(LeaseKeepAliveRequest { id }).await.is_err() {
-        return failed(None);
+        return member_failed(None);
     }
-    let opening = link.services.lease.lease_keep_alive(&caller, request_stream(receiver));
-    let opening = client.pool.unless_unresponsive(&link, opening);
-    let mut responses = match with_deadline(response_deadline(expiry), opening).await.flatten() {
-        Some(Ok(responses)) => ResponseStream::new(responses),
-        Some(Err(status)) => return failed(Some(status)),
-        None => return failed(None),
-    };
-    loop {
-        let response = client.pool.unless_unresponsive(&link, responses.message());
-        let renewal = match with_deadline(response_deadline(expiry), response).await.flatten() {
-            Some(Ok(Some(renewal))) => renewal,
-            Some(Err(status)) => return failed(Some(status)),
-            Some(Ok(None)) | None => return failed(None),
+    let opening = member.services.lease.lease_keep_alive(&caller, request_stream(receiver));
+    let opening = client.pool.unless_unresponsive(&member, opening);
+    let mut responses =
+        match with_deadline(response_deadline(lease_deadline), opening).await.flatten() {
+            Some(Ok(responses)) => ResponseStream::new(responses),
+            Some(Err(status)) => return member_failed(Some(status)),
+            None => return member_failed(None),
         };
+    loop {
+        let response = client.pool.unless_unresponsive(&member, responses.message());
+        let renewal =
+            match with_deadline(response_deadline(lease_deadline), response).await.flatten() {
+                Some(Ok(Some(renewal))) => renewal,
+                Some(Err(status)) => return member_failed(Some(status)),
+                Some(Ok(None)) | None => return member_failed(None),
+            };
         // A member reports a missing lease with a TTL of 0, not with an error.
         if renewal.ttl <= 0 {
-            return StreamEnd::LeaseGone;
+            return KeepAliveStreamEnd::LeaseGone;
         }
-        client.pool.record_success(link.index);
-        *expiry = LeaseDeadline::new(requested_at, &renewal);
+        client.pool.record_success(member.index);
+        *lease_deadline = LeaseDeadline::new(requested_at, &renewal);
         drop(state.send_replace(Ok(renewal)));
-        time::sleep(expiry.renew_interval()).await;
+        time::sleep(lease_deadline.renew_interval()).await;
         requested_at = Instant::now();
         if requests.send(LeaseKeepAliveRequest { id }).await.is_err() {
-            return failed(None);
+            return member_failed(None);
         }
     }
 }
@@ -231,16 +236,16 @@ fn request_stream(
 
 /// Returns the deadline for a response: one renewal interval from now, which leaves time to try
 /// another member, but never past the lease's expiry.
-fn response_deadline(expiry: &LeaseDeadline) -> Option<Instant> {
-    Some((Instant::now() + expiry.renew_interval()).min(expiry.valid_until))
+fn response_deadline(lease_deadline: &LeaseDeadline) -> Option<Instant> {
+    Some((Instant::now() + lease_deadline.renew_interval()).min(lease_deadline.valid_until))
 }
 
-fn classify_error(error: Error) -> StreamEnd {
+fn classify_error(error: Error) -> KeepAliveStreamEnd {
     match error {
         Error::Refused {
             code: Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated,
             ..
-        } => StreamEnd::Refused(error),
-        _ => StreamEnd::Retryable,
+        } => KeepAliveStreamEnd::Refused(error),
+        _ => KeepAliveStreamEnd::Retryable,
     }
 }

@@ -55,8 +55,8 @@ impl Get {
     pub fn sorted(mut self, by: SortBy, order: Order) -> Self {
         self.0.sort_target = by.into();
         self.0.sort_order = match (by, order) {
-            // This is the default order, so leave it unspecified. An explicit order makes members
-            // read all keys before they apply the limit.
+            // Ascending key order is the default, so leave the order unspecified. An explicit order
+            // makes members read all keys before they apply the limit.
             (SortTarget::Key, Order::Ascending) => SortOrder::None,
             (_, Order::Ascending) => SortOrder::Ascend,
             (_, Order::Descending) => SortOrder::Descend,
@@ -174,7 +174,7 @@ impl Delete {
     }
 }
 
-/// How long [`Client::compact`] waits.
+/// How long [`Client::compact`] waits before it returns.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Compaction {
     /// Returns as soon as the compacted revisions are no longer readable.
@@ -197,8 +197,8 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Fails like [`Client::get`]. Some members do not support range streams, or not with all
-    /// options.
+    /// Fails like [`Client::get`]. Some members do not support range streams, or do not support
+    /// every option in them.
     pub async fn get_stream(&self, get: Get) -> Result<RangeStream, Error> {
         let deadline = self.deadline();
         let chunks = self.call(get.0, send!(kv.range_stream)).await?;
@@ -277,13 +277,14 @@ impl RangeStream {
     ///
     /// Fails like [`RangeStream::next`].
     pub async fn collect(mut self) -> Result<RangeResponse, Error> {
-        let mut whole = RangeResponse::default();
+        let mut merged = RangeResponse::default();
         while let Some(chunk) = self.next().await? {
-            whole.kvs.extend(chunk.kvs);
+            merged.kvs.extend(chunk.kvs);
             if chunk.header.is_some() {
-                (whole.header, whole.count, whole.more) = (chunk.header, chunk.count, chunk.more);
+                (merged.header, merged.count, merged.more) =
+                    (chunk.header, chunk.count, chunk.more);
             }
         }
-        Ok(whole)
+        Ok(merged)
     }
 }

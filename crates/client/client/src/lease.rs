@@ -46,7 +46,7 @@ impl Client {
     ///
     /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn time_to_live(&self, id: i64) -> Result<LeaseTimeToLiveResponse, Error> {
-        self.lease_details(LeaseTimeToLiveRequest { id, keys: false }).await
+        self.send_time_to_live(LeaseTimeToLiveRequest { id, keys: false }).await
     }
 
     /// Returns the remaining TTL of a lease, and the keys attached to it.
@@ -55,10 +55,10 @@ impl Client {
     ///
     /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn time_to_live_with_keys(&self, id: i64) -> Result<LeaseTimeToLiveResponse, Error> {
-        self.lease_details(LeaseTimeToLiveRequest { id, keys: true }).await
+        self.send_time_to_live(LeaseTimeToLiveRequest { id, keys: true }).await
     }
 
-    async fn lease_details(
+    async fn send_time_to_live(
         &self,
         request: LeaseTimeToLiveRequest,
     ) -> Result<LeaseTimeToLiveResponse, Error> {
@@ -81,9 +81,9 @@ impl Client {
     /// Returns [`Error::Refused`] with [`Reason::LeaseNotFound`] if the lease has expired or was
     /// revoked. Also fails if the request fails.
     pub async fn keep_alive_once(&self, id: i64) -> Result<LeaseKeepAliveResponse, Error> {
-        let renew = |link: Arc<PoolMember>, caller, request: LeaseKeepAliveRequest| async move {
+        let renew = |member: Arc<PoolMember>, caller, request: LeaseKeepAliveRequest| async move {
             let (requests, _guard) = keep_open(stream::iter([Ok(request)]));
-            let opening = link.services.lease.lease_keep_alive(&caller, requests);
+            let opening = member.services.lease.lease_keep_alive(&caller, requests);
             let mut responses = ResponseStream::new(opening.await?);
             let first = responses.message().await?;
             // `Unavailable` makes `call` retry at another member.

@@ -27,8 +27,8 @@
 //!   connections break. If it cannot, it ends with an error that gives the reason.
 //! - Dropping a [`Lock`] or a [`Leadership`], or canceling a call that waits for one, deletes its
 //!   key.
-//! - A [`Keeper`] reports that its lease is lost no later than one TTL after it requested the last
-//!   successful renewal.
+//! - A [`Keeper`], which keeps a lease alive in the background, reports the loss of its lease
+//!   within one TTL. That TTL is counted from when the last successful renewal was sent.
 //! - If a member rejects a request's auth token, the request is retried with a new token.
 //!   Concurrent calls share one authentication.
 //! - Passwords and tokens never appear in `Debug` output or in errors.

@@ -1,9 +1,11 @@
-//! Detects whether a member is frozen or partitioned. Its connection stays open in both cases, so a
-//! call alone cannot distinguish it from a member that is still working on the request.
+//! Detects whether a member is frozen or partitioned, by probing it. Its connection stays open in
+//! both cases, so a call alone cannot distinguish such a member from one that is still working on
+//! the request.
 //!
-//! A probe is a `Check` call to the gRPC health service. HTTP/2 pings cannot be used, because etcd
-//! closes connections that ping often. Any response or error status from the server shows that the
-//! member is alive.
+//! A *probe* is a `Check` call to the gRPC health service. HTTP/2 pings cannot be used, because
+//! etcd closes connections that ping often. Any response or error status from the server shows that
+//! the member is alive. While a probe is pending, the socket is checked once per *tick*. A tick is
+//! *idle* if no bytes have arrived during it.
 
 use std::error::Error as _;
 use std::io;
@@ -26,22 +28,22 @@ use crate::preface::SocketCounters;
 /// sooner, and cause no probe.
 pub(crate) const PROBE_DELAY: Duration = Duration::from_millis(250);
 
-/// The interval between the starts of two probes. Together with the probe timeout, it is less than
-/// a second.
+/// The interval between the starts of two probes. This interval plus the minimum probe timeout is
+/// less than a second.
 const PROBE_INTERVAL: Duration = Duration::from_millis(400);
 
-/// A member is unresponsive if a probe is pending and no bytes arrive for this many ticks in a row,
-/// 500 ms in total. With one long timer instead of ticks, a stall of the client's own process would
-/// be mistaken for a frozen member.
+/// A member is unresponsive after this many consecutive idle ticks, 500 ms in total. Ticks are used
+/// instead of one long timer, so that a stall of the client's own process is not mistaken for a
+/// frozen member.
 const IDLE_TICKS_MIN: usize = 5;
 const TICK: Duration = Duration::from_millis(100);
 
-/// The upper limit on idle ticks for a consistently slow member, 3 s in total. A satellite round
-/// trip takes less than half of that.
+/// The upper limit to which that threshold grows for a consistently slow member, 3 s in total. A
+/// round trip over a satellite link takes less than half of that.
 const IDLE_TICKS_MAX: usize = 30;
 
 /// The error message of a call or stream that gave up on an unresponsive member.
-const UNRESPONSIVE: &str = "the member does not answer";
+const UNRESPONSIVE_MESSAGE: &str = "the member does not answer";
 
 /// Tracks whether one member is responsive. At most one probe is in flight, and probing stops when
 /// this value is dropped.
@@ -50,7 +52,7 @@ pub(crate) struct LivenessMonitor {
     prober: Arc<LivenessProber>,
     /// The runtime that runs the member's connection.
     runtime: Handle,
-    /// The probe task, which is spawned for the first waiter.
+    /// The probe task. It is spawned by the first call of `wait_unresponsive`.
     task: OnceLock<JoinHandle<()>>,
 }
 
@@ -89,11 +91,14 @@ impl LivenessMonitor {
 
     /// Probes the member, and returns once it is unresponsive and `can_fail_over` returns true.
     pub(crate) async fn wait_unresponsive(&self, can_fail_over: impl Fn() -> bool) {
-        let mut reports = self.prober.waiters.subscribe();
+        let mut wakeups = self.prober.waiters.subscribe();
         self.task.get_or_init(|| self.runtime.spawn(Arc::clone(&self.prober).run()));
         self.prober.waiter_added.notify_one();
         while !(self.is_unresponsive() && can_fail_over()) {
-            reports.changed().await.expect("this value owns the sender");
+            wakeups
+                .changed()
+                .await
+                .expect("the channel stays open, because the monitor owns its sender");
         }
     }
 
@@ -120,8 +125,8 @@ impl LivenessProber {
         self.is_unresponsive.load(Ordering::Relaxed)
     }
 
-    /// Probes the member while there are waiters or it is unresponsive, and once more after a slow
-    /// response.
+    /// Runs the probe task. It probes while callers are in `wait_unresponsive`, while the member is
+    /// unresponsive, and once more after a slow response.
     async fn run(self: Arc<Self>) {
         let mut latencies = ProbeLatencies::default();
         loop {
@@ -130,11 +135,11 @@ impl LivenessProber {
                 || self.is_unresponsive()
                 || latencies.was_last_slow()
             {
-                let next = Instant::now() + PROBE_INTERVAL;
+                let next_probe_at = Instant::now() + PROBE_INTERVAL;
                 let latency = self.probe(latencies.idle_ticks_max()).await;
                 latencies = latency
                     .map_or_else(ProbeLatencies::default, |ticks| latencies.with_latest(ticks));
-                time::sleep_until(next).await;
+                time::sleep_until(next_probe_at).await;
             }
         }
     }
@@ -181,9 +186,11 @@ impl ProbeLatencies {
         Self([self.0[1], ticks])
     }
 
-    /// Returns the number of idle ticks after which the member counts as unresponsive. One slow
-    /// response may be the end of a freeze, but two in a row indicate a slow network. The limit
-    /// then grows, or streams would bounce between members forever.
+    /// Returns the number of idle ticks after which the member counts as unresponsive.
+    ///
+    /// One slow response may only mean that a freeze has just ended, but two in a row indicate a
+    /// slow network. The threshold is then raised to twice the lower latency. Otherwise streams
+    /// would keep moving between members forever.
     fn idle_ticks_max(self) -> usize {
         self.0[0].min(self.0[1]).saturating_mul(2).clamp(IDLE_TICKS_MIN, IDLE_TICKS_MAX)
     }
@@ -196,15 +203,15 @@ impl ProbeLatencies {
 /// Returns the status for a request that was not sent because the member is unresponsive. It is
 /// classified as a connect error.
 pub(crate) fn unsent_status() -> Status {
-    let mut status = Status::unavailable(UNRESPONSIVE);
-    status.set_source(Arc::new(ConnectError(UNRESPONSIVE.into())));
+    let mut status = Status::unavailable(UNRESPONSIVE_MESSAGE);
+    status.set_source(Arc::new(ConnectError(UNRESPONSIVE_MESSAGE.into())));
     status
 }
 
 /// Returns the status for a call or stream that gave up on an unresponsive member. It is classified
 /// as a broken connection.
 pub(crate) fn abandoned_status() -> Status {
-    let mut status = Status::unavailable(UNRESPONSIVE);
-    status.set_source(Arc::new(io::Error::other(UNRESPONSIVE)));
+    let mut status = Status::unavailable(UNRESPONSIVE_MESSAGE);
+    status.set_source(Arc::new(io::Error::other(UNRESPONSIVE_MESSAGE)));
     status
 }

@@ -32,9 +32,9 @@ impl Session {
     /// fails.
     pub async fn lock(&self, name: impl AsRef<[u8]>) -> Result<Lock, Error> {
         let name = name.as_ref();
-        let permit = self.local_lock(name).lock_owned().await;
+        let local_guard = self.local_lock(name).lock_owned().await;
         let (ownership, header) = locks::lock(self.client(), name, self.lease()).await?;
-        Ok(Lock { held_key: HeldKey::new(self, ownership, permit), revision: header.revision })
+        Ok(Lock { held_key: HeldKey::new(self, ownership, local_guard), revision: header.revision })
     }
 
     /// Acquires the lock `name` if it is free. Returns `None` if it is not.
@@ -44,10 +44,10 @@ impl Session {
     /// Fails if the member rejects the request, is unreachable, or times out.
     pub async fn try_lock(&self, name: impl AsRef<[u8]>) -> Result<Option<Lock>, Error> {
         let name = name.as_ref();
-        let Ok(permit) = self.local_lock(name).try_lock_owned() else { return Ok(None) };
+        let Ok(local_guard) = self.local_lock(name).try_lock_owned() else { return Ok(None) };
         match locks::try_lock(self.client(), name, self.lease()).await {
             Ok((ownership, header)) => {
-                let held_key = HeldKey::new(self, ownership, permit);
+                let held_key = HeldKey::new(self, ownership, local_guard);
                 Ok(Some(Lock { held_key, revision: header.revision }))
             }
             Err(locks::Error::Locked) => Ok(None),
@@ -72,7 +72,7 @@ impl Lock {
         self.held_key.compare()
     }
 
-    /// Waits until the session has lost its lease, and with it the lock.
+    /// Waits until the session has lost its lease, and with it the lock. Returns the reason.
     pub async fn lost(&self) -> Lost {
         self.held_key.session().lost().await
     }

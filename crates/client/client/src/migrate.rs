@@ -25,7 +25,8 @@ impl Client {
         }
     }
 
-    /// Like [`hash_kv`](Self::hash_kv), but for any given member, including a learner.
+    /// Like [`hash_kv`](Self::hash_kv), but returns the hash of the member with the given ID, which
+    /// may be a learner.
     ///
     /// # Errors
     ///
@@ -62,8 +63,8 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Refused`] with the reasons if the cluster cannot be reopened. Also fails on
-    /// a connection error or timeout.
+    /// Returns [`Error::Refused`] with the reasons if the cluster cannot be made mixed again. Also
+    /// fails on a connection error or timeout.
     pub async fn migrate_reopen(&self, version: &str) -> Result<String, Error> {
         let mut request = ReopenRequest::default();
         version.clone_into(&mut request.version);

@@ -1,5 +1,8 @@
 //! The connection pool: one connection per member, and round-robin selection that avoids failed and
 //! unresponsive members.
+//!
+//! Each member is reached through `Services`, the set of traits for the client API. `Caller` is the
+//! context of one call, such as its auth token and timeout.
 
 use std::future;
 use std::pin::Pin;
@@ -33,10 +36,11 @@ const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 
 /// The flow-control window of a connection, in bytes: the maximum that HTTP/2 allows.
 ///
-/// Each stream is limited by its own window, so this one matters only because `h2` uses half of it
-/// as a budget for unread small frames. A frame under 256 bytes is charged its difference from 256,
-/// and `h2` closes a connection that exceeds the budget. With this window, about 25 streams can be
-/// full of unread 12-byte responses, which are the shortest that etcd sends.
+/// Each stream is limited by its own window. The connection window matters only because `h2` uses
+/// half of it as a budget for small frames that have not been read yet. Each frame under 256 bytes
+/// costs 256 minus its size, and `h2` closes a connection that exceeds the budget. With this
+/// window, about 25 streams can be full of unread 12-byte responses, which are the shortest that
+/// etcd sends.
 const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 
 /// The maximum HTTP/2 frame size of a response, in bytes. A snapshot chunk fits into one frame, so
@@ -55,7 +59,7 @@ pub(crate) struct Pool {
     /// `Connection`.
     base_caller: Caller,
     /// The restriction on the client certificate. Pools derived from this one inherit it.
-    pub(crate) common_name: CommonNamePolicy,
+    pub(crate) common_name_policy: CommonNamePolicy,
 }
 
 /// Whether the client certificate may have a common name, which members treat as the user name.
@@ -67,13 +71,13 @@ pub(crate) enum CommonNamePolicy {
 
 #[derive(Debug)]
 struct RoundRobin {
-    links: Vec<Arc<PoolMember>>,
+    members: Vec<Arc<PoolMember>>,
     next: usize,
     /// For each member that has failed, the time until which it is avoided.
     avoided_until: Vec<Option<Instant>>,
 }
 
-/// One member of a pool, and the link to it.
+/// One member of a pool, with its connection.
 #[derive(Debug)]
 pub(crate) struct PoolMember {
     /// The member's position in the pool.
@@ -81,7 +85,8 @@ pub(crate) struct PoolMember {
     pub(crate) services: Services,
     /// The socket counters, or `None` for an in-process member.
     sockets: Option<Arc<SocketCounters>>,
-    /// `None` if the pool has no other member to fail over to.
+    /// Detects whether the member is frozen. `None` if the pool has no other member to fail over
+    /// to.
     pub(crate) liveness: Option<LivenessMonitor>,
 }
 
@@ -113,21 +118,19 @@ impl Pool {
             // call.
             connector.config().map_err(Error::Tls)?;
         }
-        let links = options
+        let members = options
             .endpoints
             .iter()
             .enumerate()
-            .map(|(member, endpoint)| {
-                new_member(member, endpoint, options, &connector).map(Arc::new)
-            })
+            .map(|(index, endpoint)| new_member(index, endpoint, options, &connector).map(Arc::new))
             .collect::<Result<_, _>>()?;
-        Ok(Self::from_links(links, common_name))
+        Ok(Self::from_members(members, common_name))
     }
 
     /// Creates a pool whose only member is an in-process `Services` implementation.
     pub(crate) fn in_process(services: Services) -> Self {
-        let link = PoolMember { index: 0, services, sockets: None, liveness: None };
-        Self::from_links(vec![Arc::new(link)], CommonNamePolicy::Allowed)
+        let member = PoolMember { index: 0, services, sockets: None, liveness: None };
+        Self::from_members(vec![Arc::new(member)], CommonNamePolicy::Allowed)
     }
 
     /// Sets the call context that every call starts from.
@@ -137,17 +140,21 @@ impl Pool {
 
     /// Creates a pool of several in-process members, with liveness probing.
     #[cfg(test)]
-    pub(crate) fn in_process_members(members: impl Iterator<Item = Services>) -> Self {
-        let links = members.enumerate().map(|(member, services)| {
+    pub(crate) fn in_process_members(member_services: impl Iterator<Item = Services>) -> Self {
+        let members = member_services.enumerate().map(|(index, services)| {
             let liveness = Some(LivenessMonitor::new(services.clone(), Arc::default()));
-            Arc::new(PoolMember { index: member, services, sockets: None, liveness })
+            Arc::new(PoolMember { index, services, sockets: None, liveness })
         });
-        Self::from_links(links.collect(), CommonNamePolicy::Allowed)
+        Self::from_members(members.collect(), CommonNamePolicy::Allowed)
     }
 
-    fn from_links(links: Vec<Arc<PoolMember>>, common_name: CommonNamePolicy) -> Self {
-        let round_robin = RoundRobin { next: 0, avoided_until: vec![None; links.len()], links };
-        Self { round_robin: Mutex::new(round_robin), base_caller: Caller::default(), common_name }
+    fn from_members(members: Vec<Arc<PoolMember>>, common_name: CommonNamePolicy) -> Self {
+        let round_robin = RoundRobin { next: 0, avoided_until: vec![None; members.len()], members };
+        Self {
+            round_robin: Mutex::new(round_robin),
+            base_caller: Caller::default(),
+            common_name_policy: common_name,
+        }
     }
 
     /// Replaces this pool's members with those of `other`.
@@ -156,7 +163,7 @@ impl Pool {
     }
 
     pub(crate) fn member_count(&self) -> usize {
-        self.round_robin.lock().links.len()
+        self.round_robin.lock().members.len()
     }
 
     /// Returns a new call context without a token, a timeout or a leader requirement.
@@ -164,38 +171,38 @@ impl Pool {
         self.base_caller.clone()
     }
 
-    /// Picks the next member in round-robin order, skipping those that failed recently. If all
-    /// have, picks the one whose last failure is oldest. Picks an unresponsive member only if all
-    /// are unresponsive.
+    /// Picks the next member in round-robin order, skipping members that failed recently. If all of
+    /// them did, picks the one whose last failure is oldest. Picks an unresponsive member only if
+    /// all are unresponsive.
     pub(crate) fn pick(&self) -> Arc<PoolMember> {
         let now = Instant::now();
         let mut round_robin = self.round_robin.lock();
-        let members = round_robin.links.len();
+        let member_count = round_robin.members.len();
         let first = round_robin.next;
-        let candidates = (first..first + members).map(|position| position % members);
+        let candidates = (first..first + member_count).map(|position| position % member_count);
         // `None` sorts before any time, so members that are not avoided come first.
-        let penalty = |member: &usize| {
-            let until = round_robin.avoided_until[*member].filter(|until| *until > now);
-            (round_robin.links[*member].is_unresponsive(), until)
+        let sort_key = |index: &usize| {
+            let until = round_robin.avoided_until[*index].filter(|until| *until > now);
+            (round_robin.members[*index].is_unresponsive(), until)
         };
         // `min_by_key` returns the first of several equal members, which preserves the round-robin
         // order.
-        let member = candidates.min_by_key(penalty).expect("a pool has at least one member");
-        round_robin.next = (member + 1) % members;
-        Arc::clone(&round_robin.links[member])
+        let index = candidates.min_by_key(sort_key).expect("a pool has at least one member");
+        round_robin.next = (index + 1) % member_count;
+        Arc::clone(&round_robin.members[index])
     }
 
-    /// Returns the output of `future`, or `None` if the member becomes unresponsive first while
-    /// another member is responsive. A future that completes within [`PROBE_DELAY`] costs only a
-    /// timer.
+    /// Returns the output of `future`. Returns `None` if `member` becomes unresponsive first, and
+    /// another member is available. Probing starts only after [`PROBE_DELAY`], so a faster future
+    /// costs only a timer.
     pub(crate) async fn unless_unresponsive<F: Future>(
         &self,
-        link: &PoolMember,
+        member: &PoolMember,
         future: F,
     ) -> Option<F::Output> {
         let failover = async {
             time::sleep(PROBE_DELAY).await;
-            self.wait_for_failover(link).await;
+            self.wait_for_failover(member).await;
         };
         tokio::select! {
             biased;
@@ -204,38 +211,38 @@ impl Pool {
         }
     }
 
-    /// Returns the failover signal for a stream. Probing starts at the first poll, without a delay,
-    /// because an idle stream has no overdue response that would reveal a frozen member.
-    pub(crate) fn failover_signal(self: &Arc<Self>, link: &Arc<PoolMember>) -> FailoverSignal {
-        let (pool, link) = (Arc::clone(self), Arc::clone(link));
-        Box::pin(async move { pool.wait_for_failover(&link).await })
+    /// Returns the failover signal for a stream. Probing starts at the first poll, without a delay.
+    /// An idle stream expects no response, so nothing else would reveal a frozen member.
+    pub(crate) fn failover_signal(self: &Arc<Self>, member: &Arc<PoolMember>) -> FailoverSignal {
+        let (pool, member) = (Arc::clone(self), Arc::clone(member));
+        Box::pin(async move { pool.wait_for_failover(&member).await })
     }
 
     /// Probes a member, and returns once it is unresponsive while another member is responsive.
-    async fn wait_for_failover(&self, link: &PoolMember) {
-        match &link.liveness {
+    async fn wait_for_failover(&self, member: &PoolMember) {
+        match &member.liveness {
             Some(liveness) => liveness.wait_unresponsive(|| self.has_responsive_member()).await,
             None => future::pending().await,
         }
     }
 
     fn has_responsive_member(&self) -> bool {
-        self.round_robin.lock().links.iter().any(|link| !link.is_unresponsive())
+        self.round_robin.lock().members.iter().any(|member| !member.is_unresponsive())
     }
 
     /// Records that a member has responded, so that it is no longer avoided.
-    pub(crate) fn record_success(&self, member: usize) {
-        self.set_avoided_until(member, None);
+    pub(crate) fn record_success(&self, index: usize) {
+        self.set_avoided_until(index, None);
     }
 
     /// Records a failure that may be specific to this member, so that it is avoided for a while.
-    pub(crate) fn record_failure(&self, member: usize) {
-        self.set_avoided_until(member, Some(Instant::now() + FAILURE_COOLDOWN));
+    pub(crate) fn record_failure(&self, index: usize) {
+        self.set_avoided_until(index, Some(Instant::now() + FAILURE_COOLDOWN));
     }
 
-    fn set_avoided_until(&self, member: usize, until: Option<Instant>) {
+    fn set_avoided_until(&self, index: usize, until: Option<Instant>) {
         // The index may be out of range if `replace` shrank the pool while the call was in flight.
-        if let Some(avoided) = self.round_robin.lock().avoided_until.get_mut(member) {
+        if let Some(avoided) = self.round_robin.lock().avoided_until.get_mut(index) {
             *avoided = until;
         }
     }
@@ -254,7 +261,7 @@ impl PoolMember {
 }
 
 fn new_member(
-    member: usize,
+    index: usize,
     endpoint: &str,
     options: &Options,
     connector: &Connector,
@@ -290,7 +297,7 @@ fn new_member(
     }));
     let liveness =
         can_fail_over.then(|| LivenessMonitor::new(services.clone(), Arc::clone(&sockets)));
-    Ok(PoolMember { index: member, services, sockets: Some(sockets), liveness })
+    Ok(PoolMember { index, services, sockets: Some(sockets), liveness })
 }
 
 /// Returns the configured HTTP/2 ping interval, raised to the minimum that servers allow.

@@ -71,11 +71,11 @@ impl Service<Uri> for PrefaceConnector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let (connecting, limit) = (self.connector.call(uri), self.timeout);
+        let (connecting, ack_timeout) = (self.connector.call(uri), self.timeout);
         let sockets = Arc::clone(&self.sockets);
         Box::pin(async move {
             let mut stream = connecting.await?.into_inner();
-            let result = timeout(limit, exchange_settings(&mut stream)).await;
+            let result = timeout(ack_timeout, exchange_settings(&mut stream)).await;
             match result.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into())) {
                 Ok(early_frames) => {
                     sockets.open.fetch_add(1, Ordering::Relaxed);
@@ -87,13 +87,13 @@ impl Service<Uri> for PrefaceConnector {
                     }))
                 }
                 Err(error) => {
-                    let why = match error.kind() {
+                    let reason = match error.kind() {
                         ErrorKind::TimedOut => "i/o timeout".to_owned(),
                         ErrorKind::UnexpectedEof => "EOF".to_owned(),
                         _ => error.to_string(),
                     };
-                    let why = format!("error reading server preface: {why}");
-                    Err(io::Error::new(error.kind(), why))
+                    let reason = format!("error reading server preface: {reason}");
+                    Err(io::Error::new(error.kind(), reason))
                 }
             }
         })
@@ -103,16 +103,16 @@ impl Service<Uri> for PrefaceConnector {
 /// Sends the preface and an empty SETTINGS frame. Returns the frames that the server sent before
 /// its acknowledgement.
 async fn exchange_settings(stream: &mut Box<dyn Stream>) -> io::Result<Bytes> {
-    let sent = stream.write_all(&[PREFACE, &EMPTY_SETTINGS].concat()).await;
+    let write_result = stream.write_all(&[PREFACE, &EMPTY_SETTINGS].concat()).await;
     // Defer a write error: if the server has closed the connection, the read error gives the real
     // reason.
-    let sent = sent.and(stream.flush().await);
+    let write_result = write_result.and(stream.flush().await);
     let mut early_frames = Vec::new();
     loop {
         let mut header = [0; FRAME_HEADER_BYTES];
         stream.read_exact(&mut header).await?;
         if header == SETTINGS_ACK {
-            return sent.map(|()| early_frames.into());
+            return write_result.map(|()| early_frames.into());
         }
         let length = u32::from_be_bytes([0, header[0], header[1], header[2]]) as usize;
         let start = early_frames.len() + FRAME_HEADER_BYTES;

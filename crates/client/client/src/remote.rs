@@ -1,9 +1,14 @@
-//! Exposes a client's whole cluster as a `Services` implementation, so that a proxy can forward
-//! calls with retries and failover. `table.rs` implements each RPC on top of the methods here.
+//! Exposes a client's whole cluster as an implementation of `Services`, the set of traits for the
+//! client API. A proxy uses it to forward calls with retries and failover. `table.rs` implements
+//! each RPC on top of the methods here.
+//!
+//! `Caller` is the context of the proxy's own client, such as its auth token and timeout.
+//! `Messages` is a boxed stream. The type parameters `Q` and `A` are the request and response
+//! messages.
 //!
 //! A watch or keep-alive stream counts as open as soon as a connection has accepted it. etcd sends
-//! the response headers of these streams with the first response, and a client may send its first
-//! request much later, so waiting for the headers would time out idle streams.
+//! the response headers of these streams only with the first response, and a client may send its
+//! first request much later. Waiting for the headers would therefore time out idle streams.
 
 use std::error::Error as _;
 use std::sync::Arc;
@@ -68,14 +73,14 @@ impl Client {
 
     fn remote_with(
         &self,
-        retry_time: Option<Duration>,
+        retry_period: Option<Duration>,
         tokens: Option<Arc<TokenCache>>,
     ) -> Services {
         let pool = Arc::clone(&self.pool);
         Services::with_history_of(Arc::new(RemoteCluster {
             pool,
             timeout: self.timeout,
-            retry_time,
+            retry_period,
             tokens,
         }))
     }
@@ -87,7 +92,7 @@ pub(crate) struct RemoteCluster {
     /// The client's timeout.
     timeout: Option<Duration>,
     /// How long a call keeps retrying. It is not longer than `timeout`.
-    retry_time: Option<Duration>,
+    retry_period: Option<Duration>,
     /// Supplies the client's own token to callers that have none.
     tokens: Option<Arc<TokenCache>>,
 }
@@ -107,7 +112,7 @@ impl RemoteCluster {
         F: Future<Output = Result<A, Status>> + Send,
     {
         let slot = ResponseSlot::new();
-        let attempt = |link, caller| slot.capture(send(link, caller, request.clone()));
+        let attempt = |member, caller| slot.capture(send(member, caller, request.clone()));
         self.forward(caller, request.retry_policy(), request.response_time(), &attempt).await?;
         Ok(slot.take())
     }
@@ -125,17 +130,18 @@ impl RemoteCluster {
         A: 'static,
         F: Future<Output = Result<Messages<A>, Status>> + Send,
     {
-        // etcd does not open an `Observe` stream until the election has a leader. The request type
-        // cannot tell us that, because `Leader`, which responds quickly, uses the same type.
+        // etcd does not open an `Observe` stream until the election has a leader. This has to be
+        // decided by the method, because the `Leader` RPC has the same request type and responds
+        // quickly.
         let response_time = if method == Method::ElectionObserve {
             ResponseTime::Unlimited
         } else {
             request.response_time()
         };
-        let attempt = |link, caller| send(link, caller, request.clone());
-        let (link, responses) =
-            self.open(caller, request.retry_policy(), response_time, attempt).await?;
-        Ok(relay_responses(Arc::clone(&self.pool), link.index, responses))
+        let attempt = |member, caller| send(member, caller, request.clone());
+        let (member, responses) =
+            self.open_stream(caller, request.retry_policy(), response_time, attempt).await?;
+        Ok(relay_responses(Arc::clone(&self.pool), member.index, responses))
     }
 
     /// Forwards a bidirectional streaming call. Tries members until one of them starts to read the
@@ -152,18 +158,19 @@ impl RemoteCluster {
         A: Send + 'static,
         F: Future<Output = Result<Messages<A>, Status>> + Send + 'static,
     {
-        let unread = Mutex::new(Arc::new(Mutex::new(Some(requests))));
-        let (unread, send) = (&unread, &send);
-        let attempt = move |link: Arc<PoolMember>, caller: Caller| {
-            try_open_duplex(unread, move |requests| send(link, caller, requests))
+        let unread_requests = Mutex::new(Arc::new(Mutex::new(Some(requests))));
+        let (unread_requests, send) = (&unread_requests, &send);
+        let attempt = move |member: Arc<PoolMember>, caller: Caller| {
+            try_open_duplex(unread_requests, move |requests| send(member, caller, requests))
         };
-        let (link, responses) =
-            self.open(caller, RetryPolicy::Idempotent, ResponseTime::Short, attempt).await?;
-        let responses = until_failover(responses, self.pool.failover_signal(&link));
-        Ok(relay_responses(Arc::clone(&self.pool), link.index, responses))
+        let (member, responses) =
+            self.open_stream(caller, RetryPolicy::Idempotent, ResponseTime::Short, attempt).await?;
+        let responses = until_failover(responses, self.pool.failover_signal(&member));
+        Ok(relay_responses(Arc::clone(&self.pool), member.index, responses))
     }
 
-    async fn open<A, F>(
+    /// Opens a stream, with retries. Returns the member that accepted it, and its responses.
+    async fn open_stream<A, F>(
         &self,
         caller: &Caller,
         policy: RetryPolicy,
@@ -175,19 +182,22 @@ impl RemoteCluster {
         F: Future<Output = Result<Messages<A>, Status>> + Send,
     {
         let (has_timeout, opened) = (caller.timeout.is_some(), ResponseSlot::new());
-        let attempt = |link: Arc<PoolMember>, mut caller: Caller| {
-            // A member applies the timeout header to the whole stream. The client's own timeout is
-            // only for opening the stream, so it is not sent.
+        let attempt = |member: Arc<PoolMember>, mut caller: Caller| {
+            // A member applies the timeout header to the whole stream. The client's own timeout
+            // limits only the opening of the stream, so send a timeout only if the caller has set
+            // one.
             if !has_timeout {
                 caller.timeout = None;
             }
-            let opening = attempt(Arc::clone(&link), caller);
-            opened.capture(opening.map_ok(|responses| (link, responses)))
+            let opening = attempt(Arc::clone(&member), caller);
+            opened.capture(opening.map_ok(|responses| (member, responses)))
         };
         self.forward(caller, policy, response_time, &attempt).await?;
         Ok(opened.take())
     }
 
+    /// Runs the retry loop for one call. Combines the caller's and the client's timeouts, and
+    /// converts a failure to the status for the caller.
     async fn forward(
         &self,
         caller: &Caller,
@@ -201,7 +211,7 @@ impl RemoteCluster {
         let deadlines = CallDeadlines {
             attempts: caller_deadline
                 .into_iter()
-                .chain(self.retry_time.map(|time| now + time))
+                .chain(self.retry_period.map(|time| now + time))
                 .min(),
             response: match response_time {
                 ResponseTime::Short => caller_deadline.or(client_deadline),
@@ -220,7 +230,7 @@ impl RemoteCluster {
                 status_for_caller(&status)
             }
             CallFailure::TimedOutInAttempt { .. }
-                if caller_deadline.is_some_and(|end| end <= Instant::now()) =>
+                if caller_deadline.is_some_and(|deadline| deadline <= Instant::now()) =>
             {
                 deadline_exceeded()
             }
@@ -261,14 +271,14 @@ impl RemoteCluster {
     }
 }
 
-/// Makes one attempt to open a bidirectional stream with the requests in `unread`. If the attempt
-/// fails or is dropped before reading them, they remain there for the next attempt.
+/// Makes one attempt to open a bidirectional stream with the requests in `unread_requests`. If the
+/// attempt fails or is dropped before it reads them, they remain there for the next attempt.
 ///
 /// The stream counts as open when its requests are first polled, which happens only on an
 /// established connection. This function does not wait for the response headers: etcd sends them
 /// with its first response, and a caller may not send its first request until the stream is open.
 async fn try_open_duplex<Q, A, F>(
-    unread: &Mutex<RequestSlot<Q>>,
+    unread_requests: &Mutex<RequestSlot<Q>>,
     send: impl FnOnce(Messages<Q>) -> F,
 ) -> Result<Messages<A>, Status>
 where
@@ -276,13 +286,13 @@ where
     A: Send + 'static,
     F: Future<Output = Result<Messages<A>, Status>> + Send + 'static,
 {
-    let Some(offered) = reclaim_requests(unread) else {
-        // The previous attempt, at an unresponsive member, took the requests just as it was
-        // abandoned.
+    let Some(slot) = reclaim_requests(unread_requests) else {
+        // The previous attempt was abandoned because its member was unresponsive, but it took the
+        // requests at that same moment. They cannot be sent again.
         return Ok(stream::iter([Err(abandoned_status())]).boxed());
     };
     let (taken_sender, taken_receiver) = oneshot::channel();
-    let mut opening = Box::pin(send(take_on_first_poll(offered, taken_sender)));
+    let mut opening = Box::pin(send(take_on_first_poll(slot, taken_sender)));
     let opened = tokio::select! {
         biased;
         opened = &mut opening => Some(opened),
@@ -292,7 +302,7 @@ where
         None => Ok(opening.try_flatten_stream().boxed()),
         Some(Ok(responses)) => Ok(responses),
         Some(Err(status)) => {
-            if reclaim_requests(unread).is_none() {
+            if reclaim_requests(unread_requests).is_none() {
                 // Do not retry: another member would miss the requests that this one has consumed.
                 return Ok(stream::iter([Err(status)]).boxed());
             }
@@ -303,22 +313,22 @@ where
 
 /// Moves the requests to a new slot, so that an earlier attempt cannot take them later. Returns the
 /// new slot, or `None` if the requests have already been taken.
-fn reclaim_requests<Q>(unread: &Mutex<RequestSlot<Q>>) -> Option<RequestSlot<Q>> {
-    let mut slot = unread.lock();
+fn reclaim_requests<Q>(unread_requests: &Mutex<RequestSlot<Q>>) -> Option<RequestSlot<Q>> {
+    let mut slot = unread_requests.lock();
     let requests = slot.lock().take()?;
-    let fresh = Arc::new(Mutex::new(Some(requests)));
-    *slot = Arc::clone(&fresh);
-    Some(fresh)
+    let new_slot = Arc::new(Mutex::new(Some(requests)));
+    *slot = Arc::clone(&new_slot);
+    Some(new_slot)
 }
 
-/// Returns a stream that takes the requests out of `offered` on its first poll, and then signals
+/// Returns a stream that takes the requests out of `slot` on its first poll, and then signals
 /// `taken_sender`.
 fn take_on_first_poll<Q: Send + 'static>(
-    offered: RequestSlot<Q>,
+    slot: RequestSlot<Q>,
     taken_sender: oneshot::Sender<()>,
 ) -> Messages<Q> {
     let take = future::lazy(move |_| {
-        let requests = offered.lock().take();
+        let requests = slot.lock().take();
         // Sending fails only if the attempt has ended, and then nothing waits for the signal.
         taken_sender.send(()).unwrap_or_default();
         stream::iter(requests).flatten()
@@ -328,9 +338,9 @@ fn take_on_first_poll<Q: Send + 'static>(
 
 /// Yields `responses`, and ends with an error if the member becomes unresponsive.
 fn until_failover<A: 'static>(responses: Messages<A>, failover: FailoverSignal) -> Messages<A> {
-    let mut open = Some((responses, failover));
+    let mut state = Some((responses, failover));
     Box::pin(stream::poll_fn(move |context| {
-        let Some((responses, failover)) = &mut open else { return Poll::Ready(None) };
+        let Some((responses, failover)) = &mut state else { return Poll::Ready(None) };
         let next = match responses.poll_next_unpin(context) {
             Poll::Ready(next) => next,
             Poll::Pending => {
@@ -339,7 +349,7 @@ fn until_failover<A: 'static>(responses: Messages<A>, failover: FailoverSignal) 
             }
         };
         if !matches!(next, Some(Ok(_))) {
-            open = None;
+            state = None;
         }
         Poll::Ready(next)
     }))
@@ -348,14 +358,14 @@ fn until_failover<A: 'static>(responses: Messages<A>, failover: FailoverSignal) 
 /// Relays a member's responses to the caller, translating errors with [`status_for_caller`].
 fn relay_responses<A: 'static>(
     pool: Arc<Pool>,
-    member: usize,
+    member_index: usize,
     responses: Messages<A>,
 ) -> Messages<A> {
     Box::pin(responses.map(move |response| {
         response.map_err(|status| {
-            // The caller's next stream goes to another member.
+            // Avoid this member, so that the caller's next stream goes to another one.
             if RetryPolicy::Idempotent.allows(&Error::from_status(&status)) {
-                pool.record_failure(member);
+                pool.record_failure(member_index);
             }
             status_for_caller(&status)
         })
@@ -384,8 +394,8 @@ fn deadline_exceeded() -> Status {
     Status::deadline_exceeded(Error::Deadline { last: None }.to_string())
 }
 
-/// Returns the status for an attempt that timed out. It must differ from the previous attempt's
-/// status, which could wrongly tell the caller that its write was not executed.
+/// Returns the status for an attempt that timed out. The previous attempt's status must not be
+/// returned as it is, because it could wrongly tell the caller that its write was not executed.
 fn timeout_status(previous: Option<&Status>) -> Status {
     let text = "the cluster is unreachable or too slow: no member answered within the timeout";
     match previous.map(status_for_caller) {

@@ -13,7 +13,7 @@ use tonic::Code;
 
 use crate::error::Error;
 
-/// After which errors a request may be retried.
+/// Determines the errors after which a request may be retried.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum RetryPolicy {
     /// For reads and other idempotent requests: retry after any error that another attempt may
@@ -33,6 +33,8 @@ impl RetryPolicy {
             Error::Refused {
                 reason: Reason::NoLeader | Reason::NotSupportedForLearner, ..
             } => true,
+            // The member has sent the client to another endpoint, or is out of service. In both
+            // cases it has not executed the request.
             Error::Refused { message, .. }
                 if message == DIVERTED || message.starts_with(OUT_OF_SERVICE) =>
             {
@@ -64,7 +66,7 @@ pub(crate) enum ResponseTime {
 
 /// The retry policy and expected response time of a request.
 pub(crate) trait RequestPolicy {
-    /// Returns after which errors the request may be retried.
+    /// Returns the retry policy of the request.
     fn retry_policy(&self) -> RetryPolicy;
 
     /// Returns how long a proxy waits for the response if its caller has no timeout.
@@ -74,6 +76,7 @@ pub(crate) trait RequestPolicy {
 }
 
 /// Implements [`RequestPolicy`] for request types whose policy does not depend on their fields.
+/// Each row is a [`RetryPolicy`], a [`ResponseTime`], and the request types that have them.
 macro_rules! rules {
     ($($repeat:ident, $wait:ident: $($request:ty),+;)+) => {$($(
         impl RequestPolicy for $request {
@@ -137,17 +140,18 @@ impl RequestPolicy for pb::CompactionRequest {
 
 impl RequestPolicy for pb::AlarmRequest {
     fn retry_policy(&self) -> RetryPolicy {
-        let only_lists = self.action == i32::from(AlarmAction::Get);
-        if only_lists { RetryPolicy::Idempotent } else { RetryPolicy::AtMostOnce }
+        let is_query = self.action == i32::from(AlarmAction::Get);
+        if is_query { RetryPolicy::Idempotent } else { RetryPolicy::AtMostOnce }
     }
 }
 
 impl RequestPolicy for pb::DowngradeRequest {
     fn retry_policy(&self) -> RetryPolicy {
-        let only_checks = self.action == i32::from(DowngradeAction::Validate)
+        // etcdd also uses `Downgrade` as the legacy encoding of its migration and limits RPCs.
+        let is_query = self.action == i32::from(DowngradeAction::Validate)
             || MigrationAction::of(self.action).is_some_and(MigrationAction::only_reads)
             || LimitAction::of(self.action).is_some_and(LimitAction::only_reads);
-        if only_checks { RetryPolicy::Idempotent } else { RetryPolicy::AtMostOnce }
+        if is_query { RetryPolicy::Idempotent } else { RetryPolicy::AtMostOnce }
     }
 
     fn response_time(&self) -> ResponseTime {

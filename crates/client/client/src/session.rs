@@ -94,9 +94,9 @@ impl Session {
             return local_locks;
         }
         local_locks.retain(|_, local_locks| local_locks.strong_count() > 0);
-        let new = Arc::default();
-        local_locks.insert(Bytes::copy_from_slice(name), Arc::downgrade(&new));
-        new
+        let mutex = Arc::default();
+        local_locks.insert(Bytes::copy_from_slice(name), Arc::downgrade(&mutex));
+        mutex
     }
 }
 
@@ -113,9 +113,9 @@ impl HeldKey {
     pub(crate) fn new(
         session: &Session,
         ownership: Ownership,
-        permit: sync::OwnedMutexGuard<()>,
+        local_guard: sync::OwnedMutexGuard<()>,
     ) -> Self {
-        Self { session: session.clone(), held: Some((ownership, permit)) }
+        Self { session: session.clone(), held: Some((ownership, local_guard)) }
     }
 
     pub(crate) fn session(&self) -> &Session {
@@ -123,7 +123,7 @@ impl HeldKey {
     }
 
     pub(crate) fn ownership(&self) -> &Ownership {
-        let (ownership, _) = self.held.as_ref().expect("only `release` removes it");
+        let (ownership, _) = self.held.as_ref().expect("the key is held until `release` or `drop`");
         ownership
     }
 
@@ -134,7 +134,7 @@ impl HeldKey {
 
     /// Deletes the key. If the caller drops the future, the deletion continues in the background.
     pub(crate) async fn release(mut self) -> Result<(), Error> {
-        let (ownership, _permit) = self.held.take().expect("a place is released once");
+        let (ownership, _local_guard) = self.held.take().expect("the key is released only once");
         locks::unlock(self.session.client(), &ownership).await?;
         Ok(())
     }
@@ -142,14 +142,14 @@ impl HeldKey {
 
 impl Drop for HeldKey {
     fn drop(&mut self) {
-        if let Some((ownership, permit)) = self.held.take() {
+        if let Some((ownership, local_guard)) = self.held.take() {
             let client = self.session.client().clone();
             self.session.client().spawn(async move {
                 // If this fails, the key is deleted when the lease expires.
                 drop(locks::unlock(&client, &ownership).await);
                 // Release the local mutex only now, so that the session's next call cannot reuse
                 // the key that is being deleted.
-                drop(permit);
+                drop(local_guard);
             });
         }
     }
@@ -181,8 +181,8 @@ impl Keyspace for Client {
     }
 
     async fn next(watcher: &mut Watcher) -> Result<WatchResponse, Error> {
-        let ended = || Error::Transport { message: "the watch has ended".to_owned() };
-        watcher.next().await.ok_or_else(ended)?
+        let watch_ended = || Error::Transport { message: "the watch has ended".to_owned() };
+        watcher.next().await.ok_or_else(watch_ended)?
     }
 
     fn is_compacted(error: &Error) -> bool {
@@ -194,6 +194,6 @@ impl Keyspace for Client {
     }
 
     fn pending_requests(&self) -> &PendingLockRequests {
-        &self.lock_requests
+        &self.pending_lock_requests
     }
 }

@@ -1,8 +1,10 @@
-//! The RPC table. It implements every `Services` trait twice: for the connection to one member
-//! (`MemberConnection`), and for a whole cluster with retries (`RemoteCluster`).
+//! The RPC table. `Services` is the set of traits for the client API, one per gRPC service. This
+//! file implements each trait twice: for the connection to one member (`MemberConnection`), and for
+//! a whole cluster with retries (`RemoteCluster`).
 //!
 //! The `_spliced` methods are the same RPCs, but their responses keep key-value records in wire
-//! format.
+//! format, so that they can be passed on without decoding. A `WatchPiece` is such a watch response,
+//! or a chunk of one. `Messages` is a boxed stream.
 
 use futures_util::TryStreamExt;
 use proto::{
@@ -19,10 +21,12 @@ use crate::call::send;
 use crate::connection::MemberConnection;
 use crate::remote::RemoteCluster;
 
-/// Implements each service for both types. A row gives the call shape (`unary`, `streaming` or
-/// `duplex`, which is a method on both types), the [`Method`], and the trait method with its
-/// request and response types. If the trait's response type differs from the wire type, a
-/// conversion function follows `=>`.
+/// Implements each service for both types. The first argument is the enum of RPC methods:
+/// [`Method`], or [`OwnMethod`] for most of etcdd's extensions.
+///
+/// Each row lists the kind of call (`unary`, `streaming` or `duplex`, which are methods of both
+/// types), the enum variant, and the trait method with its request and response types. If the
+/// trait's response type differs from the wire type, a conversion function follows `=>`.
 macro_rules! calls {
     ($methods:ident; $($field:ident: $service:ident {
         $(

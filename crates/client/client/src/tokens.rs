@@ -67,14 +67,14 @@ pub(crate) struct ClientToken {
 
 impl ClientToken {
     fn new(text: &str) -> Result<Self, Error> {
-        static NEXT: AtomicU64 = AtomicU64::new(1);
+        static NEXT_SERIAL: AtomicU64 = AtomicU64::new(1);
         if token_metadata(text).is_none() {
             return Err(Error::Credentials {
                 why: "the token contains characters that requests cannot contain",
             });
         }
         let value = (!text.is_empty()).then(|| Arc::from(text));
-        Ok(Self { serial: NEXT.fetch_add(1, Ordering::Relaxed), value })
+        Ok(Self { serial: NEXT_SERIAL.fetch_add(1, Ordering::Relaxed), value })
     }
 
     /// Attaches the token to a call.
@@ -100,7 +100,7 @@ struct PasswordLogin {
     name: String,
     password: String,
     /// `None` until the client needs a token, and after a member has rejected the last one.
-    current: Mutex<Option<ClientToken>>,
+    cached_token: Mutex<Option<ClientToken>>,
     /// Locked during an authentication, so that concurrent calls share one.
     authenticating: sync::Mutex<()>,
 }
@@ -118,7 +118,7 @@ impl TokenCache {
             Some(Credentials::User { name, password }) => TokenSource::Password(PasswordLogin {
                 name: name.clone(),
                 password: password.clone(),
-                current: Mutex::new(None),
+                cached_token: Mutex::new(None),
                 authenticating: sync::Mutex::new(()),
             }),
         };
@@ -127,39 +127,40 @@ impl TokenCache {
 
     /// Copies the current token of another client that has the same credentials.
     pub(crate) fn copy_from(&self, other: &Self) {
-        if let (TokenSource::Password(own), TokenSource::Password(other)) =
+        if let (TokenSource::Password(own_login), TokenSource::Password(other)) =
             (&self.source, &other.source)
         {
-            let token = other.current().clone();
-            *own.current() = token;
+            let token = other.cached_token().clone();
+            *own_login.cached_token() = token;
         }
     }
 
     /// Returns the token for the next request. Authenticates first if none is cached.
     pub(crate) async fn get(&self, deadline: Option<Instant>) -> Result<ClientToken, Error> {
-        let user = match &self.source {
+        let login = match &self.source {
             TokenSource::Anonymous => return Ok(ClientToken::default()),
             TokenSource::Fixed(token) => return Ok(token.clone()),
-            TokenSource::Password(user) => user,
+            TokenSource::Password(login) => login,
         };
-        if let Some(token) = user.current().clone() {
+        if let Some(token) = login.cached_token().clone() {
             return Ok(token);
         }
         let timed_out = || Error::Deadline { last: None };
         let guard =
-            with_deadline(deadline, user.authenticating.lock()).await.ok_or_else(timed_out)?;
+            with_deadline(deadline, login.authenticating.lock()).await.ok_or_else(timed_out)?;
         // Another call may have authenticated the user meanwhile.
-        if let Some(token) = user.current().clone() {
+        if let Some(token) = login.cached_token().clone() {
             return Ok(token);
         }
         let auth_deadline = deadline.unwrap_or_else(|| Instant::now() + AUTHENTICATION_TIMEOUT);
         let token =
-            match authenticate(&self.pool, Some(auth_deadline), &user.name, &user.password).await {
+            match authenticate(&self.pool, Some(auth_deadline), &login.name, &login.password).await
+            {
                 Ok(response) => ClientToken::new(&response.token)?,
                 Err(error) if error.reason() == Reason::AuthNotEnabled => ClientToken::new("")?,
                 Err(error) => return Err(error),
             };
-        *user.current() = Some(token.clone());
+        *login.cached_token() = Some(token.clone());
         drop(guard);
         Ok(token)
     }
@@ -167,8 +168,8 @@ impl TokenCache {
     /// Discards `token`, so that the next request gets a new one. Does nothing if a newer token is
     /// already cached.
     pub(crate) fn invalidate(&self, token: &ClientToken) {
-        if let TokenSource::Password(user) = &self.source {
-            user.current().take_if(|current| current.serial == token.serial);
+        if let TokenSource::Password(login) = &self.source {
+            login.cached_token().take_if(|current| current.serial == token.serial);
         }
     }
 
@@ -195,8 +196,8 @@ impl fmt::Debug for TokenCache {
 }
 
 impl PasswordLogin {
-    fn current(&self) -> MutexGuard<'_, Option<ClientToken>> {
-        self.current.lock()
+    fn cached_token(&self) -> MutexGuard<'_, Option<ClientToken>> {
+        self.cached_token.lock()
     }
 }
 
@@ -209,9 +210,9 @@ pub(crate) async fn authenticate(
 ) -> Result<AuthenticateResponse, Error> {
     let request = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
     let slot = ResponseSlot::new();
-    let attempt = |link: Arc<PoolMember>, caller: Caller| {
+    let attempt = |member: Arc<PoolMember>, caller: Caller| {
         let request = request.clone();
-        slot.capture(async move { link.services.auth.authenticate(&caller, request).await })
+        slot.capture(async move { member.services.auth.authenticate(&caller, request).await })
     };
     let caller = pool.caller();
     pool.call(CallDeadlines::single(deadline), request.retry_policy(), &caller, &attempt).await?;

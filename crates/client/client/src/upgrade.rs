@@ -20,8 +20,8 @@ impl Client {
         self.call(StatusRequest::default(), send!(upgrade.upgrade_status)).await
     }
 
-    /// Raises the cluster's command level to the highest one that all members support. Releases
-    /// that lack this level can no longer open the data.
+    /// Raises the cluster's command level to the highest one that all members support. Afterwards,
+    /// releases that do not support this level cannot open the data.
     ///
     /// # Errors
     ///
@@ -31,8 +31,8 @@ impl Client {
         self.call(FinishRequest::default(), send!(upgrade.upgrade_finish)).await
     }
 
-    /// Like [`hash_kv`](Self::hash_kv), but uses the hash algorithm of etcdd up to 0.1.2. Backups
-    /// from those releases contain that hash.
+    /// Like [`hash_kv`](Self::hash_kv), but uses the legacy hash algorithm of etcdd up to 0.1.2.
+    /// Backups from those releases contain that hash.
     ///
     /// # Errors
     ///

@@ -22,7 +22,7 @@ use session::{WatchCommand, WatchRegistration};
 /// the watch at the member. Once the watcher has read half of its responses, the client recreates
 /// the watch from where it stopped. A slow watcher therefore neither delays others nor exhausts
 /// memory.
-const UNREAD_MAX: usize = 128;
+const UNREAD_RESPONSES_MAX: usize = 128;
 
 /// The keys to watch, and the options of the watch.
 #[derive(Clone, Debug, PartialEq)]
@@ -100,16 +100,17 @@ impl Drop for Watcher {
     }
 }
 
-/// A client's watch sessions: background tasks that each multiplex watchers over one stream. There
-/// is one for watches that require a leader and one for the rest, because that requirement applies
-/// to a whole stream. Each is spawned for its first watch.
+/// A client's watch sessions. A session is a background task that multiplexes watchers over one
+/// stream. There is one session for watches that require a leader and one for the rest, because
+/// that requirement applies to a whole stream. Each session is spawned when its first watch is
+/// created.
 #[derive(Debug)]
 pub(crate) struct WatchSessions {
     pool: Arc<Pool>,
     tokens: Arc<TokenCache>,
-    /// The command channel of each session, indexed by `require_leader`. They can be unbounded: a
-    /// watcher sends only its registration, its cancellation and a message when it has caught up,
-    /// and the session handles commands without waiting.
+    /// The command channel of each session, indexed by `require_leader`. Unbounded channels are
+    /// safe here. The session handles commands without blocking, and a watcher sends only three
+    /// kinds: its registration, its cancellation, and a message when it has caught up.
     commands: [OnceLock<mpsc::UnboundedSender<WatchCommand>>; 2],
 }
 
@@ -134,7 +135,7 @@ impl Client {
     /// Fails if a member rejects the watch.
     pub async fn watch(&self, watch: Watch) -> Result<Watcher, Error> {
         let commands = self.watch_sessions.get_or_spawn(self.require_leader).clone();
-        let (sender, responses) = mpsc::channel(UNREAD_MAX);
+        let (sender, responses) = mpsc::channel(UNREAD_RESPONSES_MAX);
         let (created, creation) = oneshot::channel();
         let id = session::next_watcher_id();
         let registration = WatchRegistration { id, request: watch.0, responses: sender, created };
@@ -149,9 +150,9 @@ impl Client {
         Ok(watcher)
     }
 
-    /// Requests a progress notification for all watchers of this client, which gives the revision
-    /// up to which they have received all changes. A member does not send it while any of them is
-    /// behind.
+    /// Requests a progress notification for all watchers of this client. The notification reports
+    /// the revision up to which they have received all changes. A member does not send it while any
+    /// of the watchers is behind.
     pub fn request_progress(&self) {
         // Without a session there are no watchers, so there is no need to open a stream.
         if let Some(commands) = self.watch_sessions.commands[usize::from(self.require_leader)].get()

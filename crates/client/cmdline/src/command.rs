@@ -1,5 +1,5 @@
-//! The command tree. Finds the subcommand that the arguments name, as the Go library `cobra` does,
-//! and runs it.
+//! The command tree. Finds the subcommand that the command-line arguments select, as the Go library
+//! `cobra` does, and runs it.
 
 use crate::complete;
 use crate::failure::{CliFailure, ExitKind, write_stdout};
@@ -44,7 +44,7 @@ pub type CommandFn<C> = fn(&C) -> Result<(), CliFailure>;
 pub enum CommandAction<C: 'static> {
     /// The command only has subcommands. Called without one, it prints its help.
     Group(CommandGroups<C>),
-    /// The command prints the help of the command that its arguments name.
+    /// The command prints the help of another command, which its arguments select.
     Help,
     /// The command calls this function.
     Run(CommandFn<C>),
@@ -141,8 +141,8 @@ impl<C> CliCommand<C> {
         groups.iter().flat_map(|(_, commands)| commands.iter())
     }
 
-    /// Returns the subcommand with this name or reserved abbreviation, or else the only one whose
-    /// name has this prefix.
+    /// Looks up a subcommand by its name, its alias or a reserved abbreviation. Otherwise returns
+    /// the only subcommand whose name starts with `name`, if there is exactly one.
     fn child(&self, name: &[u8]) -> Option<&'static Self> {
         let is_abbreviation =
             |child: &Self| !name.is_empty() && child.abbreviation.as_bytes().starts_with(name);
@@ -168,11 +168,11 @@ pub type CommandPath<C> = Vec<&'static CliCommand<C>>;
 /// Returns the flags that the last command in `path` accepts: its own flags, and the persistent
 /// flags of every command in the path.
 pub(crate) fn accepted_flags<C>(path: &CommandPath<C>) -> impl Iterator<Item = &'static Flag> {
-    let own = path.last().map_or(&[][..], |command| command.flags);
-    own.iter().chain(path.iter().flat_map(|command| command.persistent_flags))
+    let own_flags = path.last().map_or(&[][..], |command| command.flags);
+    own_flags.iter().chain(path.iter().flat_map(|command| command.persistent_flags))
 }
 
-/// Finds the command that the arguments name, parses its flags and runs it.
+/// Finds the command that the arguments select, parses its flags and runs it.
 ///
 /// # Errors
 ///
@@ -186,13 +186,16 @@ pub fn run<C: From<ParsedArgs>>(
     {
         return write_stdout(complete::candidates(root, words).as_bytes());
     }
-    let (path, rest) = find(root, arguments);
+    let (path, rest) = find_command(root, arguments);
     let command = path.last().expect("a path has at least the root command");
     // As in `cobra`, only the root rejects an unknown subcommand. Other groups print their help.
     if path.len() == 1
-        && let Some(unknown) = first_argument(&path, &rest)
+        && let Some(position) = first_positional(&path, &rest)
     {
-        return Err(CliFailure::new(ExitKind::Error, unknown_command(root, &rest[unknown])));
+        return Err(CliFailure::new(
+            ExitKind::Error,
+            unknown_command_message(root, &rest[position]),
+        ));
     }
     let flags = match parse_flags(&path, &rest) {
         Ok(flags) => flags,
@@ -212,7 +215,7 @@ pub fn run<C: From<ParsedArgs>>(
 /// help or a usage error instead.
 #[must_use]
 pub fn parse<C>(root: &'static CliCommand<C>, arguments: &[Vec<u8>]) -> Option<ParsedArgs> {
-    let (path, rest) = find(root, arguments);
+    let (path, rest) = find_command(root, arguments);
     let CommandAction::Run(_) = path.last()?.action else { return None };
     parse_flags(&path, &rest).ok()
 }
@@ -225,13 +228,13 @@ fn parse_flags<C>(path: &CommandPath<C>, arguments: &[Vec<u8>]) -> Result<Parsed
 
 /// Follows the arguments from the root to a subcommand. Returns the command path and the remaining
 /// arguments.
-pub(crate) fn find<C>(
+pub(crate) fn find_command<C>(
     root: &'static CliCommand<C>,
     arguments: &[Vec<u8>],
 ) -> (CommandPath<C>, Vec<Vec<u8>>) {
     let mut path = vec![root];
     let mut rest = arguments.to_vec();
-    while let Some(position) = first_argument(&path, &rest) {
+    while let Some(position) = first_positional(&path, &rest) {
         let command = path.last().expect("a path has at least the root command");
         let Some(child) = command.child(&rest[position]) else { break };
         path.push(child);
@@ -242,7 +245,7 @@ pub(crate) fn find<C>(
 
 /// Returns the position of the first argument that is neither a flag nor a flag's value. As in
 /// `cobra`, an unknown flag is assumed to take the next argument as its value.
-pub(crate) fn first_argument<C>(path: &CommandPath<C>, arguments: &[Vec<u8>]) -> Option<usize> {
+pub(crate) fn first_positional<C>(path: &CommandPath<C>, arguments: &[Vec<u8>]) -> Option<usize> {
     let takes_value = |argument: &[u8]| match argument {
         [b'-', b'-', name @ ..] if !name.contains(&b'=') => {
             !accepted_flags(path)
@@ -269,7 +272,7 @@ pub(crate) fn first_argument<C>(path: &CommandPath<C>, arguments: &[Vec<u8>]) ->
     None
 }
 
-fn unknown_command<C>(root: &CliCommand<C>, name: &[u8]) -> String {
+fn unknown_command_message<C>(root: &CliCommand<C>, name: &[u8]) -> String {
     let name = String::from_utf8_lossy(name);
     let mut text = format!("unknown command \"{name}\" for \"{}\"\n", root.name);
     let suggestions: Vec<&str> = root
@@ -302,10 +305,10 @@ fn edit_distance(a: &str, b: &str) -> usize {
     row[b.len()]
 }
 
-/// Prints the help of the command that `words` names. An unknown command is not a failure, because
-/// etcd's tools also exit with 0 in that case.
+/// Prints the help of the command that `words` selects. An unknown command is not a failure,
+/// because etcd's tools also exit with 0 in that case.
 fn run_help_command<C>(root: &'static CliCommand<C>, words: &[Vec<u8>]) -> Result<(), CliFailure> {
-    let (path, rest) = find(root, words);
+    let (path, rest) = find_command(root, words);
     if path.len() == 1 && !rest.is_empty() {
         let words: Vec<_> = words.iter().map(|word| String::from_utf8_lossy(word)).collect();
         eprintln!("Unknown help topic [`{}`]", words.join("` `"));

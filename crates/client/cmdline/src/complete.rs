@@ -3,15 +3,16 @@
 //! The scripts contain no list of commands. Each script runs the binary with the words typed so
 //! far, and the binary prints the candidates, so they always match the installed version.
 
-use crate::command::{CliCommand, CommandFn, accepted_flags, find, first_argument};
+use crate::command::{CliCommand, CommandFn, accepted_flags, find_command, first_positional};
 use crate::failure::CliFailure;
 
 /// The hidden subcommand that the scripts call, followed by the words typed so far. The last word,
 /// which is being completed, is prefixed with `=` because some shells drop empty arguments.
 pub const COMPLETE_COMMAND: &[u8] = b"__complete";
 
-/// Bash splits `COMP_WORDS` at `=` and `:`, so the script splits the line itself. The appended dot
-/// preserves an empty last word.
+/// The Bash script. Bash splits `COMP_WORDS` at `=` and `:`, so the script splits the line itself.
+/// The appended dot preserves an empty last word. In all scripts, `NAME` stands for the binary's
+/// name.
 const BASH: &str = r#"_NAME() {
     local -a words
     IFS=$' \t' read -a words <<<"${COMP_LINE:0:COMP_POINT}."
@@ -53,11 +54,11 @@ pub const fn command<C>(run: CommandFn<C>) -> CliCommand<C> {
     CliCommand::new("completion", "<bash|fish|powershell|zsh>", about, run)
 }
 
-/// Returns the completion script of `binary` for the shell that the only argument names.
+/// Returns the completion script of `binary`. `arguments` must contain only the name of the shell.
 ///
 /// # Errors
 ///
-/// Fails unless there is exactly one argument and it names a supported shell.
+/// Fails unless there is exactly one argument, and it is a supported shell.
 pub fn script(binary: &str, arguments: &[Vec<u8>]) -> Result<String, CliFailure> {
     let script = match arguments {
         [shell] => match shell.as_slice() {
@@ -81,18 +82,18 @@ fn unknown_shell(binary: &str) -> CliFailure {
 /// Returns the candidates for the last word, one per line: flags if the word starts with a dash,
 /// and subcommands otherwise.
 pub(crate) fn candidates<C>(root: &'static CliCommand<C>, words: &[Vec<u8>]) -> String {
-    let Some(([b'=', word @ ..], before)) =
-        words.split_last().map(|(word, before)| (word.as_slice(), before))
+    let Some(([b'=', word @ ..], preceding_words)) =
+        words.split_last().map(|(word, preceding_words)| (word.as_slice(), preceding_words))
     else {
         return String::new();
     };
-    let (path, rest) = find(root, before);
+    let (path, rest) = find_command(root, preceding_words);
     let mut matches: Vec<String> = if word.starts_with(b"-") {
         accepted_flags(&path)
             .map(|flag| format!("--{}", flag.name))
             .chain(["--help".into()])
             .collect()
-    } else if first_argument(&path, &rest).is_none() {
+    } else if first_positional(&path, &rest).is_none() {
         let children = path.last().into_iter().flat_map(|command| command.children());
         children.map(|command| command.name.to_owned()).collect()
     } else {

@@ -27,7 +27,7 @@ pub enum ExitKind {
     BrokenPipe = 141,
 }
 
-/// Why a command failed, and what the process prints before it exits.
+/// The failure of a command: its exit code, and the text to print before the process exits.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct CliFailure {
     /// The exit code.

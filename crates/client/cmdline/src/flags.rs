@@ -12,7 +12,7 @@ use go::{NumberBase, format_duration, parse_bool, parse_duration, parse_int};
 #[cfg(test)]
 mod tests;
 
-/// Why a text is not a valid value for a flag.
+/// The reason why a flag's value could not be parsed.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidValue {
     /// The flag takes a duration.
@@ -94,7 +94,7 @@ impl Flag {
             ("", FlagType::Duration | FlagType::Int | FlagType::Period) => "0",
             (text, _) => text,
         };
-        self.parse_value(text).expect("the default of a flag is valid for its kind")
+        self.parse_value(text).expect("a flag's default must be valid for its type")
     }
 }
 
@@ -162,12 +162,12 @@ struct FlagState {
 impl ParsedArgs {
     /// Starts with every flag at its default value, and no positional arguments.
     pub fn new(flags: impl IntoIterator<Item = &'static Flag>) -> Self {
-        let settings = flags.into_iter().map(|flag| {
-            let setting = FlagState { flag, value: flag.default_value(), is_set: false };
-            (flag.name, setting)
+        let states = flags.into_iter().map(|flag| {
+            let state = FlagState { flag, value: flag.default_value(), is_set: false };
+            (flag.name, state)
         });
         Self {
-            flags: settings.collect(),
+            flags: states.collect(),
             command: Vec::new(),
             arguments: Vec::new(),
             dash_position: None,
@@ -180,16 +180,18 @@ impl ParsedArgs {
     ///
     /// Fails if the arguments request help, or if a flag is unknown or has an invalid value.
     pub fn parse(mut self, arguments: &[Vec<u8>]) -> Result<Self, FlagError> {
-        let mut rest = arguments.iter();
-        while let Some(argument) = rest.next() {
+        let mut remaining_arguments = arguments.iter();
+        while let Some(argument) = remaining_arguments.next() {
             if argument == b"--" {
                 self.dash_position = Some(self.arguments.len());
-                self.arguments.extend(rest.cloned());
+                self.arguments.extend(remaining_arguments.cloned());
                 break;
             }
             match argument.as_slice() {
-                [b'-', b'-', long @ ..] => self.parse_long(long, &mut rest)?,
-                [b'-', short @ ..] if !short.is_empty() => self.parse_short(short, &mut rest)?,
+                [b'-', b'-', long @ ..] => self.parse_long(long, &mut remaining_arguments)?,
+                [b'-', short @ ..] if !short.is_empty() => {
+                    self.parse_short(short, &mut remaining_arguments)?
+                }
                 _ => self.arguments.push(argument.clone()),
             }
         }
@@ -199,7 +201,7 @@ impl ParsedArgs {
     fn parse_long<'a>(
         &mut self,
         long: &[u8],
-        rest: &mut impl Iterator<Item = &'a Vec<u8>>,
+        remaining_arguments: &mut impl Iterator<Item = &'a Vec<u8>>,
     ) -> Result<(), FlagError> {
         let text = String::from_utf8_lossy(long);
         if text.starts_with(['-', '=']) {
@@ -212,30 +214,31 @@ impl ParsedArgs {
         if name == "help" {
             return Err(FlagError::Help);
         }
-        let Some(setting) = self.flags.get(name) else {
+        let Some(state) = self.flags.get(name) else {
             return Err(FlagError::Unknown(name.to_owned()));
         };
-        let value = match (value, setting.flag.kind) {
+        let value = match (value, state.flag.kind) {
             (Some(value), _) => value,
             (None, FlagType::Bool) => "true".to_owned(),
             (None, _) => {
                 let missing_value =
                     || FlagError::Invalid(format!("flag needs an argument: --{name}"));
-                String::from_utf8_lossy(rest.next().ok_or_else(missing_value)?).into_owned()
+                String::from_utf8_lossy(remaining_arguments.next().ok_or_else(missing_value)?)
+                    .into_owned()
             }
         };
-        self.set(setting.flag, &value)
+        self.set_from_argument(state.flag, &value)
     }
 
     fn parse_short<'a>(
         &mut self,
         short: &[u8],
-        rest: &mut impl Iterator<Item = &'a Vec<u8>>,
+        remaining_arguments: &mut impl Iterator<Item = &'a Vec<u8>>,
     ) -> Result<(), FlagError> {
         let text = String::from_utf8_lossy(short).into_owned();
         let mut letters = text.chars();
         while let Some(letter) = letters.next() {
-            let mut flags = self.flags.values().map(|setting| setting.flag);
+            let mut flags = self.flags.values().map(|state| state.flag);
             let Some(flag) = flags.find(|flag| flag.short == Some(letter)) else {
                 // A command may define its own `-h`, so `-h` means help only if it does not.
                 if letter == 'h' {
@@ -246,25 +249,26 @@ impl ParsedArgs {
             };
             let remainder = letters.as_str();
             if let Some(value) = remainder.strip_prefix('=') {
-                return self.set(flag, value);
+                return self.set_from_argument(flag, value);
             }
-            // Other flags may follow in the same argument, because this one takes no value.
+            // A boolean flag takes no value, so more short flags may follow it in the same
+            // argument.
             if flag.kind == FlagType::Bool {
-                self.set(flag, "true")?;
+                self.set_from_argument(flag, "true")?;
                 continue;
             }
             if !remainder.is_empty() {
-                return self.set(flag, remainder);
+                return self.set_from_argument(flag, remainder);
             }
             let missing_value =
                 || FlagError::Invalid(format!("flag needs an argument: '{letter}' in -{text}"));
-            let value = rest.next().ok_or_else(missing_value)?;
-            return self.set(flag, &String::from_utf8_lossy(value));
+            let value = remaining_arguments.next().ok_or_else(missing_value)?;
+            return self.set_from_argument(flag, &String::from_utf8_lossy(value));
         }
         Ok(())
     }
 
-    fn set(&mut self, flag: &'static Flag, text: &str) -> Result<(), FlagError> {
+    fn set_from_argument(&mut self, flag: &'static Flag, text: &str) -> Result<(), FlagError> {
         self.assign(flag.name, text).map_err(|reason| {
             let names = match flag.short {
                 Some(short) => format!("-{short}, --{}", flag.name),
@@ -284,18 +288,18 @@ impl ParsedArgs {
     ///
     /// Panics if the command has no such flag.
     pub fn assign(&mut self, name: &str, text: &str) -> Result<(), InvalidValue> {
-        let setting = self.flags.get_mut(name).expect("the flag exists");
-        let mut value = setting.flag.parse_value(text)?;
+        let state = self.flags.get_mut(name).expect("the command must have this flag");
+        let mut value = state.flag.parse_value(text)?;
         // The first use of a list flag replaces its default. Only later uses append.
-        if let (FlagValue::Strings(new), FlagValue::Strings(old)) = (&mut value, &mut setting.value)
-            && setting.is_set
+        if let (FlagValue::Strings(new), FlagValue::Strings(old)) = (&mut value, &mut state.value)
+            && state.is_set
         {
             let added = mem::take(new);
             new.append(old);
             new.extend(added);
         }
-        setting.value = value;
-        setting.is_set = true;
+        state.value = value;
+        state.is_set = true;
         Ok(())
     }
 
@@ -312,7 +316,7 @@ impl ParsedArgs {
     /// Panics if the command has no such flag.
     #[must_use]
     pub fn is_set(&self, name: &str) -> bool {
-        self.setting(name).is_set
+        self.flag_state(name).is_set
     }
 
     /// Returns the value of a [`FlagType::Bool`] flag.
@@ -322,7 +326,7 @@ impl ParsedArgs {
     /// Panics if the command has no such flag, or the flag has a different type.
     #[must_use]
     pub fn bool(&self, name: &str) -> bool {
-        match &self.setting(name).value {
+        match &self.flag_state(name).value {
             FlagValue::Bool(value) => *value,
             other => panic!("--{name} is not a bool: {other:?}"),
         }
@@ -335,7 +339,7 @@ impl ParsedArgs {
     /// Panics if the command has no such flag, or the flag has a different type.
     #[must_use]
     pub fn duration(&self, name: &str) -> Duration {
-        match &self.setting(name).value {
+        match &self.flag_state(name).value {
             FlagValue::Duration(value) => *value,
             other => panic!("--{name} is not a duration: {other:?}"),
         }
@@ -348,7 +352,7 @@ impl ParsedArgs {
     /// Panics if the command has no such flag, or the flag has a different type.
     #[must_use]
     pub fn int(&self, name: &str) -> i64 {
-        match &self.setting(name).value {
+        match &self.flag_state(name).value {
             FlagValue::Int(value) => *value,
             other => panic!("--{name} is not an int: {other:?}"),
         }
@@ -361,7 +365,7 @@ impl ParsedArgs {
     /// Panics if the command has no such flag, or the flag has a different type.
     #[must_use]
     pub fn string(&self, name: &str) -> &str {
-        match &self.setting(name).value {
+        match &self.flag_state(name).value {
             FlagValue::String(value) => value,
             other => panic!("--{name} is not a string: {other:?}"),
         }
@@ -374,7 +378,7 @@ impl ParsedArgs {
     /// Panics if the command has no such flag, or the flag has a different type.
     #[must_use]
     pub fn strings(&self, name: &str) -> &[String] {
-        match &self.setting(name).value {
+        match &self.flag_state(name).value {
             FlagValue::Strings(values) => values,
             other => panic!("--{name} is not a list: {other:?}"),
         }
@@ -387,10 +391,10 @@ impl ParsedArgs {
     /// Panics if the command has no such flag.
     #[must_use]
     pub fn value(&self, name: &str) -> &FlagValue {
-        &self.setting(name).value
+        &self.flag_state(name).value
     }
 
-    fn setting(&self, name: &str) -> &FlagState {
+    fn flag_state(&self, name: &str) -> &FlagState {
         self.flags.get(name).unwrap_or_else(|| panic!("the command has no flag --{name}"))
     }
 }

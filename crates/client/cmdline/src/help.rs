@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_lists_the_first_line_of_its_commands() {
+    fn a_group_lists_its_commands_with_their_summaries() {
         let path: CommandPath<ParsedArgs> = vec![&ROOT];
         assert_eq!(
             help(&path),

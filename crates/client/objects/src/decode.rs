@@ -9,7 +9,7 @@ use prost::encoding::{WireType, decode_key, decode_varint};
 use serde_json::Value;
 
 use crate::schema::{Cardinality, FieldSchema, FieldType, MESSAGES};
-use crate::yaml::{YamlNode, document, needs_escape};
+use crate::yaml::{YamlNode, needs_escape, render_document};
 
 /// The prefix of every object that Kubernetes stores as protobuf.
 const MAGIC: &[u8] = b"k8s\0";
@@ -25,13 +25,15 @@ const DEPTH_MAX: usize = 32;
 #[must_use]
 pub fn to_yaml(value: &[u8]) -> Option<String> {
     // The envelope is Kubernetes' `runtime.Unknown`.
-    let [type_meta, raw, encoding, content_type] = fixed_fields(value.strip_prefix(MAGIC)?)?;
-    let [version, kind] = fixed_fields(type_meta?.bytes()?)?;
+    let [type_meta, raw, encoding, content_type] = leading_fields(value.strip_prefix(MAGIC)?)?;
+    let [version, kind] = leading_fields(type_meta?.bytes()?)?;
     let (version, kind) = (version?.text()?, kind?.text()?);
     let raw = raw.map_or(Some(&[][..]), RawProtoValue::bytes)?;
-    let name = format!("{version}/{kind}");
-    let name = if MESSAGES.contains_key(name.as_str()) { name.as_str() } else { "Object" };
-    let mut object = decode_message(name, raw, 0)
+    let message_name = format!("{version}/{kind}");
+    // An unknown kind is decoded with the generic `Object` schema.
+    let message_name =
+        if MESSAGES.contains_key(message_name.as_str()) { message_name.as_str() } else { "Object" };
+    let mut object = decode_message(message_name, raw, 0)
         .unwrap_or_else(|| BTreeMap::from([("raw".to_owned(), text_or_binary(raw))]));
     for (key, value) in [("contentEncoding", encoding), ("contentType", content_type)] {
         if let Some(value) = value.filter(|value| !value.is_zero()) {
@@ -40,7 +42,7 @@ pub fn to_yaml(value: &[u8]) -> Option<String> {
     }
     object.insert("apiVersion".to_owned(), YamlNode::Text(version.to_owned()));
     object.insert("kind".to_owned(), YamlNode::Text(kind.to_owned()));
-    Some(document(&object))
+    Some(render_document(&object))
 }
 
 /// A raw protobuf field value, by wire type.
@@ -93,14 +95,15 @@ fn parse_fields(mut bytes: &[u8]) -> Option<BTreeMap<u32, Vec<RawProtoValue<'_>>
     Some(fields)
 }
 
-/// Returns fields 1 to `N` of a message, or `None` if it has any other field or a repeated one.
-fn fixed_fields<const N: usize>(bytes: &[u8]) -> Option<[Option<RawProtoValue<'_>>; N]> {
-    let mut found = [None; N];
+/// Returns fields 1 to `N` of a message. Returns `None` if the message has any other field, or if a
+/// field occurs more than once.
+fn leading_fields<const N: usize>(bytes: &[u8]) -> Option<[Option<RawProtoValue<'_>>; N]> {
+    let mut fields = [None; N];
     for (number, values) in parse_fields(bytes)? {
         let [value] = values[..] else { return None };
-        *found.get_mut(usize::try_from(number).ok()?.checked_sub(1)?)? = Some(value);
+        *fields.get_mut(usize::try_from(number).ok()?.checked_sub(1)?)? = Some(value);
     }
-    Some(found)
+    Some(fields)
 }
 
 /// Decodes the message type `name`, using the field names from `fields.txt`.
@@ -108,10 +111,10 @@ fn decode_message(name: &str, bytes: &[u8], depth: usize) -> Option<BTreeMap<Str
     if depth >= DEPTH_MAX {
         return None;
     }
-    let known = MESSAGES.get(name).map_or(&[][..], Vec::as_slice);
+    let known_fields = MESSAGES.get(name).map_or(&[][..], Vec::as_slice);
     let mut map = BTreeMap::new();
     for (number, values) in parse_fields(bytes)? {
-        let field = known.iter().find(|field| field.number == number);
+        let field = known_fields.iter().find(|field| field.number == number);
         match field.and_then(|field| Some((field, decode_field(field, &values, depth + 1)?))) {
             Some((field, YamlNode::Map(inner))) if field.name.is_empty() => {
                 // This message is inlined into its parent. Prefix the numbers of its unknown
@@ -141,7 +144,7 @@ fn decode_message(name: &str, bytes: &[u8], depth: usize) -> Option<BTreeMap<Str
 /// if they are unset, but omits them in JSON.
 fn is_omitted(field: &FieldSchema, values: &[RawProtoValue<'_>]) -> bool {
     !field.shows_zero
-        && matches!(field.shape, Cardinality::One)
+        && matches!(field.cardinality, Cardinality::One)
         && !matches!(field.field_type, FieldType::Message(_))
         && values.iter().all(|value| value.is_zero())
 }
@@ -152,14 +155,14 @@ fn decode_field(
     values: &[RawProtoValue<'_>],
     depth: usize,
 ) -> Option<YamlNode> {
-    match (field.shape, values) {
+    match (field.cardinality, values) {
         (Cardinality::One, [value]) => decode_value(field.field_type, *value, depth),
         (Cardinality::One, _) => None,
         (Cardinality::List, _) => decode_list(field.field_type, values, depth),
         (Cardinality::Map, _) => {
             let mut map = BTreeMap::new();
             for entry in values {
-                let [key, value] = fixed_fields(entry.bytes()?)?;
+                let [key, value] = leading_fields(entry.bytes()?)?;
                 let value = decode_value(
                     field.field_type,
                     value.unwrap_or(RawProtoValue::Bytes(&[])),
@@ -167,6 +170,7 @@ fn decode_field(
                 )?;
                 map.insert(key?.text()?.to_owned(), value);
             }
+            // Reject duplicate keys.
             (map.len() == values.len()).then_some(YamlNode::Map(map))
         }
     }
@@ -191,7 +195,7 @@ fn decode_value(field_type: FieldType, value: RawProtoValue<'_>, depth: usize) -
         FieldType::Bytes => YamlNode::Text(STANDARD.encode(value.bytes()?)),
         FieldType::Int => literal(value.int()?),
         FieldType::IntOrString => {
-            let [is_string, int, string] = fixed_fields(value.bytes()?)?;
+            let [is_string, int, string] = leading_fields(value.bytes()?)?;
             match is_string.map_or(Some(0), RawProtoValue::int)? {
                 0 => literal(int.map_or(Some(0), RawProtoValue::int)?),
                 1 => YamlNode::Text(string.map_or(Some(""), RawProtoValue::text)?.to_owned()),
@@ -202,13 +206,13 @@ fn decode_value(field_type: FieldType, value: RawProtoValue<'_>, depth: usize) -
             literal("null")
         }
         FieldType::Json => {
-            let [raw] = fixed_fields(value.bytes()?)?;
+            let [raw] = leading_fields(value.bytes()?)?;
             json_to_node(serde_json::from_slice(raw?.bytes()?).ok()?)
         }
         FieldType::Message(name) => YamlNode::Map(decode_message(name, value.bytes()?, depth)?),
         FieldType::MicroTime => YamlNode::Text(format!("{:.6}", decode_time(value)?)),
         FieldType::Quantity => {
-            let [string] = fixed_fields(value.bytes()?)?;
+            let [string] = leading_fields(value.bytes()?)?;
             YamlNode::Text(string?.text()?.to_owned())
         }
         FieldType::String => YamlNode::Text(value.text()?.to_owned()),
@@ -223,7 +227,7 @@ fn decode_value(field_type: FieldType, value: RawProtoValue<'_>, depth: usize) -
 
 /// Decodes a timestamp with microsecond precision.
 fn decode_time(value: RawProtoValue<'_>) -> Option<Timestamp> {
-    let [seconds, nanos] = fixed_fields(value.bytes()?)?;
+    let [seconds, nanos] = leading_fields(value.bytes()?)?;
     let (seconds, nanos) =
         (seconds.map_or(Some(0), RawProtoValue::int)?, nanos.map_or(Some(0), RawProtoValue::int)?);
     Timestamp::from_microsecond(seconds.checked_mul(1_000_000)?.checked_add(nanos / 1000)?).ok()
@@ -243,7 +247,9 @@ fn json_to_node(value: Value) -> YamlNode {
 }
 
 /// Decodes a value of unknown type. Protobuf encodes strings, bytes and messages alike, so this
-/// uses a heuristic: most messages contain a control character, and few strings are valid messages.
+/// function guesses. Text without control characters is shown as a string. Anything else is tried
+/// as a message, because most messages contain a control character, and few strings are valid
+/// messages.
 fn decode_unknown(value: RawProtoValue<'_>, depth: usize) -> YamlNode {
     match value {
         RawProtoValue::Bytes(bytes)

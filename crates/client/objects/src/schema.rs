@@ -26,7 +26,7 @@ pub(crate) struct FieldSchema {
     pub(crate) name: &'static str,
     /// Whether the field is shown even if it is "", 0, false or null.
     pub(crate) shows_zero: bool,
-    pub(crate) shape: Cardinality,
+    pub(crate) cardinality: Cardinality,
     pub(crate) field_type: FieldType,
 }
 
@@ -62,7 +62,7 @@ impl FieldSchema {
     fn parse(word: &'static str) -> Option<Self> {
         let (number, rest) = word.split_once(':')?;
         let (name, field_type) = rest.split_once(':').unwrap_or((rest, ""));
-        let (shape, field_type) = match field_type.split_at_checked(2) {
+        let (cardinality, field_type) = match field_type.split_at_checked(2) {
             Some(("[]", field_type)) => (Cardinality::List, field_type),
             Some(("{}", field_type)) => (Cardinality::Map, field_type),
             _ => (Cardinality::One, field_type),
@@ -81,6 +81,6 @@ impl FieldSchema {
             message => FieldType::Message(message),
         };
         let (shows_zero, name) = (name.ends_with('!'), name.trim_end_matches('!'));
-        Some(Self { number: number.parse().ok()?, name, shows_zero, shape, field_type })
+        Some(Self { number: number.parse().ok()?, name, shows_zero, cardinality, field_type })
     }
 }

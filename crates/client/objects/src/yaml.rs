@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-/// YAML limits an implicit key to 1024 characters. Keys longer than this are marked with `?`.
+/// YAML limits an implicit key to 1024 characters. Keys longer than this constant are written as
+/// explicit keys, with `?`.
 const KEY_BYTES_MAX: usize = 1000;
 
 /// The words that YAML 1.1 or 1.2 does not parse as strings, in lower case.
@@ -14,7 +15,7 @@ const RESERVED: [&str; 12] =
 /// escaped.
 #[must_use]
 pub fn scalar(text: &str) -> String {
-    if is_plain(text) {
+    if can_be_unquoted(text) {
         return text.to_owned();
     }
     let mut quoted = String::from('"');
@@ -42,7 +43,7 @@ pub(crate) enum YamlNode {
 }
 
 /// Renders a non-empty map as a YAML document.
-pub(crate) fn document(map: &BTreeMap<String, YamlNode>) -> String {
+pub(crate) fn render_document(map: &BTreeMap<String, YamlNode>) -> String {
     let mut out = String::new();
     write_map(&mut out, map, 0);
     out
@@ -55,7 +56,7 @@ pub(crate) fn needs_escape(character: char) -> bool {
         || matches!(character, '\u{2066}'..='\u{2069}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
 }
 
-fn is_plain(text: &str) -> bool {
+fn can_be_unquoted(text: &str) -> bool {
     let is_syntax = text.starts_with(|first: char| "?:,[]{}#&*!|>'\"%@`".contains(first))
         || ["- ", "---", "..."].iter().any(|start| text.starts_with(start))
         || text.contains(": ")
@@ -89,12 +90,12 @@ fn may_be_date(text: &str) -> bool {
 }
 
 /// Returns whether `text` has several lines and a literal block (`|`) can represent it exactly.
-fn fits_block(text: &str) -> bool {
-    let is_visible = |line: &str| !line.contains(needs_escape) && !line.ends_with(' ');
+fn fits_literal_block(text: &str) -> bool {
+    let is_representable = |line: &str| !line.contains(needs_escape) && !line.ends_with(' ');
     text.contains('\n')
         && !text.starts_with([' ', '\n'])
         && !text.ends_with("\n\n")
-        && text.split('\n').all(is_visible)
+        && text.split('\n').all(is_representable)
 }
 
 /// Writes the entries of a map. The first line is already indented.
@@ -124,25 +125,25 @@ fn write_map(out: &mut String, map: &BTreeMap<String, YamlNode>, indent: usize) 
                 indent + 2
             }
         };
-        write(out, value, child_indent);
+        write_node(out, value, child_indent);
     }
 }
 
 /// Writes a value and a final newline. The caller has already written the start of the first line.
-fn write(out: &mut String, node: &YamlNode, indent: usize) {
+fn write_node(out: &mut String, node: &YamlNode, indent: usize) {
     match node {
         YamlNode::List(list) if list.is_empty() => out.push_str("[]\n"),
         YamlNode::List(list) => {
             for (index, item) in list.iter().enumerate() {
                 out.push_str(&" ".repeat(if index > 0 { indent } else { 0 }));
                 out.push_str("- ");
-                write(out, item, indent + 2);
+                write_node(out, item, indent + 2);
             }
         }
         YamlNode::Literal(literal) => out.extend([literal.as_str(), "\n"]),
         YamlNode::Map(map) if map.is_empty() => out.push_str("{}\n"),
         YamlNode::Map(map) => write_map(out, map, indent),
-        YamlNode::Text(text) if fits_block(text) => {
+        YamlNode::Text(text) if fits_literal_block(text) => {
             out.push_str(if text.ends_with('\n') { "|\n" } else { "|-\n" });
             for line in text.lines() {
                 out.push_str(&" ".repeat(if line.is_empty() { 0 } else { indent }));

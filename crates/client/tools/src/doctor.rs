@@ -6,9 +6,10 @@
 //! ```
 //!
 //! [`sample_cluster()`] polls the status and metrics of every member, and is cheap enough to call
-//! every few seconds. [`examine()`] first collects all evidence, and then evaluates the rules
-//! without sending more requests. Both use only the members' public API and HTTP endpoints. They
-//! propose nothing to the Raft log, apart from the client's own login.
+//! every few seconds. [`examine()`] first collects the evidence (two such samples, and the other
+//! data shown above), and then evaluates the rules without sending more requests. Both use only the
+//! members' public API and HTTP endpoints. They propose nothing to the Raft log, apart from the
+//! client's own login.
 //!
 //! A check whose evidence is unavailable is reported as [`Unchecked`], not as a [`Finding`].
 

@@ -9,15 +9,16 @@
 //! ```
 //!
 //! Each module is behind a Cargo feature of the same name, and none is enabled by default. The
-//! modules take a [`client::Client`] and options, except for `probe`, which takes a member's
-//! address and queries its HTTP endpoints. They return values and typed errors. Backups are in the
+//! modules take a [`client::Client`] and options, and return values and typed errors. The exception
+//! is `probe`, which takes a member's address and queries its HTTP endpoints. Backups are in the
 //! `backup` crate.
 //!
 //! # Invariants
 //!
 //! - All pages of a paginated read come from the same revision.
 //! - An import validates its whole input before its first write.
-//! - A rollback writes only keys that have not changed since it was planned.
+//! - A rollback, which resets keys to an earlier state, writes only keys that have not changed
+//!   since it was planned.
 //! - A load test writes only under a prefix that had no keys.
 //!
 //! # Out of scope

@@ -1,4 +1,5 @@
-//! Member queries that `doctor` and `migrate` share, and the interpretation of their responses.
+//! Member queries that `etcdctl doctor` and `etcdctl migrate` share, and helpers that interpret the
+//! responses.
 
 use client::{Client, Error, Reason};
 use futures_util::future::join_all;
@@ -6,7 +7,8 @@ use proto::etcdserverpb::{MemberListResponse, StatusResponse};
 
 /// A way to find out whether authentication is enabled.
 pub(crate) enum AuthProbe {
-    /// Send `AuthStatus`. etcd proposes it through its Raft log, where it stops some 3.4 releases.
+    /// Send `AuthStatus`. etcd proposes this request through its Raft log, and some etcd 3.4
+    /// releases stop when they apply it.
     Status,
     /// Log in with an empty user name. This fails before anything is proposed.
     Login,
@@ -26,9 +28,11 @@ impl AuthProbe {
     }
 }
 
-/// Runs `query` concurrently for every distinct client URL of the members and for
-/// `client_endpoints`, and returns each endpoint with its result. The client's endpoints come last,
-/// because a proxy can front several members. An endpoint is skipped if `query` returns `None`.
+/// Runs `query` concurrently for each distinct endpoint, and returns the endpoints with their
+/// results. An endpoint is skipped if `query` returns `None`.
+///
+/// The members' own client URLs come first. `client_endpoints` come last, because each may be a
+/// proxy in front of several members.
 pub(crate) async fn query_all<F: Future>(
     list: &MemberListResponse,
     client_endpoints: &[String],
@@ -48,7 +52,8 @@ pub(crate) async fn query_all<F: Future>(
     endpoints.into_iter().zip(join_all(requests).await).collect()
 }
 
-/// Returns whether `status` came from the given member and cluster. An endpoint can lead elsewhere.
+/// Returns whether `status` came from the given member and cluster. A member's client URL may be
+/// served by a different member, or even by a different cluster.
 pub(crate) fn is_from(status: &StatusResponse, cluster_id: u64, member_id: u64) -> bool {
     status
         .header
@@ -68,8 +73,8 @@ pub(crate) const ONE_WAY_REMEDY: &str = "snapshots, repairs and forwarded keep-a
 /// Returns whether a member's metrics show that it cannot dial a running peer. `metric(name,
 /// label)` returns the value of the series of `name` whose `label` is the peer's ID.
 pub(crate) fn cannot_dial(metric: impl Fn(&str, &str) -> Option<f64>) -> bool {
-    /// Each of etcd's two probers records a round trip of 0 every 5 s until it first reaches the
-    /// peer.
+    /// Until it first reaches a peer, each of etcd's two probers records a round-trip time of 0
+    /// every 5 s. This many such samples show that dialing keeps failing.
     const FAILED_PROBES_MIN: f64 = 4.0;
     let probes =
         |suffix| metric(&format!("etcd_network_peer_round_trip_time_seconds_{suffix}"), "To");

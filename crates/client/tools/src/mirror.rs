@@ -101,7 +101,7 @@ impl Mirror {
     fn split_into_txns<'a>(&self, events: &'a [Event]) -> Vec<&'a [Event]> {
         let operations_max = self.options.operations_max.map_or(usize::MAX, NonZero::get);
         let revision = |event: &Event| event.kv.as_ref().map(|record| record.mod_revision);
-        let revisions = events.chunk_by(|one, next| revision(one) == revision(next));
+        let revisions = events.chunk_by(|previous, next| revision(previous) == revision(next));
         revisions.flat_map(|events| events.chunks(operations_max)).collect()
     }
 
@@ -139,8 +139,9 @@ impl Mirror {
     }
 }
 
-/// Retries a call for as long as it cannot connect. The call backs off between attempts itself. A
-/// write that was already sent is not retried, because it could be applied after a later one.
+/// Retries a call for as long as it cannot connect. There is no delay here, because the client
+/// already backs off between attempts. A write that was already sent is not retried, because it
+/// could be applied after a later one.
 async fn retry_until_sent<T, F>(on_retry: &impl Fn(&str), call: impl Fn() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,

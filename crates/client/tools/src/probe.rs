@@ -11,15 +11,16 @@ use tokio::time::{Instant, timeout_at};
 use crate::QueryError;
 use crate::http_client;
 
-/// A v2 key to request, which need not exist. It is a key because a proxy may forward only key
-/// paths.
+/// The v2 path to probe. The key need not exist. A key path is used because a proxy may forward no
+/// other v2 paths.
 const V2_PATH: &str = "/v2/keys/_etcdctl";
 
 /// How long to wait for the other endpoints once one has responded without the v2 API. A hung
 /// member delays each command by this long.
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
-/// Whether the members serve the v2 API. If endpoints differ, the variant declared last wins.
+/// Whether the members serve the v2 API. If the endpoints give different results, the variant that
+/// is declared last takes precedence.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 #[non_exhaustive]
 pub enum V2Support {
@@ -95,8 +96,8 @@ mod tests {
     /// A stalled member may have the v2 API, so it must not be mistaken for a gRPC-only member.
     #[tokio::test]
     async fn an_unresponsive_member_is_reported_as_timed_out() {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("there are free ports");
-        let endpoint = listener.local_addr().expect("it is bound").to_string();
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a local port must be available");
+        let endpoint = listener.local_addr().expect("the listener must be bound").to_string();
         let support = v2_support(&[endpoint], None, Duration::from_millis(50)).await;
         assert_eq!(support, V2Support::TimedOut);
     }

@@ -1,9 +1,11 @@
-//! Why a fact about a cluster is unknown.
+//! The error for a query by `etcdctl doctor`, `etcdctl migrate` or a similar tool that could not
+//! get some information about a cluster.
 
 use client::Error;
 use hyper::StatusCode;
 
-/// Why a tool could not find out one fact. Reports show this in place of the fact.
+/// Why a tool could not get some information about a cluster. A report prints this message in place
+/// of the missing value, so "it" in a message is the member that the report line names.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum QueryError {
     /// A call to the cluster failed.
@@ -12,19 +14,19 @@ pub enum QueryError {
     /// An HTTP request failed, with this cause.
     #[error("{0}")]
     Http(String),
-    /// An HTTP endpoint responded with an unexpected status.
-    #[error("{0} answers {1}")]
+    /// The HTTP endpoint at this path responded with an unexpected status.
+    #[error("{0} returned HTTP status {1}")]
     HttpStatus(&'static str, StatusCode),
-    /// The client is connected in process, and cannot reach other members.
+    /// The client calls an in-process member, and cannot reach other members.
     #[error("this client has no socket")]
     NoSocket,
     /// The endpoint is a proxy or a load balancer.
     #[error("its endpoint leads to several members")]
     SharedEndpoint,
-    /// The member has not applied this revision.
+    /// The member has not applied this revision yet.
     #[error("it has not reached revision {0}")]
     Behind(i64),
-    /// The member was not reached directly.
+    /// The member cannot be queried directly at its own client URL.
     #[error("it cannot be asked at its own client URL")]
     NotReached,
     /// The member responds at none of its client URLs.
@@ -42,7 +44,7 @@ pub enum QueryError {
     /// Measuring the keyspace took too long.
     #[error("the keys cannot be measured within the timeout")]
     KeysTimeout,
-    /// A database is larger than this threshold.
+    /// A database exceeds this size threshold, so it is not hashed.
     #[error("a database exceeds the threshold hash-size={0}")]
     TooLargeToHash(String),
     /// The member did not respond in time.
@@ -54,13 +56,13 @@ pub enum QueryError {
 }
 
 impl QueryError {
-    /// Keeps the message of another component.
+    /// Creates a [`Self::Other`] from the message of any error.
     pub fn other(error: impl std::fmt::Display) -> Self {
         Self::Other(error.to_string())
     }
 }
 
-/// Describes a failed call. For a timeout, it describes the last attempt.
+/// Returns a short description of a failed call. For a timeout, it describes the last attempt.
 pub fn describe_error(error: &Error) -> String {
     match last_attempt_error(error) {
         Error::Deadline { .. } => "no answer within the timeout".to_owned(),
@@ -74,7 +76,7 @@ pub fn describe_error(error: &Error) -> String {
     }
 }
 
-/// Returns the error of the last attempt if a call has timed out.
+/// Returns the error of the last attempt if the call timed out, and `error` itself otherwise.
 pub(crate) fn last_attempt_error(error: &Error) -> &Error {
     match error {
         Error::Deadline { last: Some(last) } => last,

@@ -30,8 +30,8 @@ pub fn command_line(flags: &[String], arguments: &[&[u8]]) -> String {
 
 /// Implements [`with_flags`]. `is_set` returns whether an environment variable is set.
 ///
-/// `etcdctl` rejects a flag whose environment variable is also set. So the command unsets
-/// `ETCDCTL_ENDPOINTS`, and omits any other flag whose environment variable is set.
+/// `etcdctl` rejects a flag whose environment variable is also set. To avoid that, the generated
+/// command unsets `ETCDCTL_ENDPOINTS`, and omits any other flag whose environment variable is set.
 fn with_flags_in_env(text: &str, flags: &[String], is_set: &dyn Fn(&str) -> bool) -> String {
     let has_env_var = |flag: &str| {
         let name = flag.trim_start_matches('-').split('=').next().unwrap_or_default();
@@ -52,10 +52,10 @@ fn with_flags_in_env(text: &str, flags: &[String], is_set: &dyn Fn(&str) -> bool
     };
     // Stop at the first `$'...'` word, such as a key, so that its contents are never rewritten.
     let (searched, rest) = text.split_at(text.find("$'").unwrap_or(text.len()));
-    let rewrite_and_list =
+    let rewrite_and_chain =
         |text_span: &str| text_span.split(" && ").map(add_flags).collect::<Vec<_>>().join(" && ");
     let rewrite_sequence = |text_span: &str| {
-        text_span.split(" ; ").map(rewrite_and_list).collect::<Vec<_>>().join(" ; ")
+        text_span.split(" ; ").map(rewrite_and_chain).collect::<Vec<_>>().join(" ; ")
     };
     searched.split('`').map(rewrite_sequence).collect::<Vec<_>>().join("`") + rest
 }

@@ -60,7 +60,8 @@ impl Default for Options {
 /// A v2 API client: a cluster's endpoints, and the settings for requests to them.
 pub struct Client {
     endpoints: Vec<V2Endpoint>,
-    /// The index of the endpoint that the next request tries first.
+    /// The index of the endpoint that the next request tries first. It advances when an endpoint
+    /// fails.
     preferred: AtomicUsize,
     connector: Connector,
     options: Options,
@@ -105,10 +106,10 @@ impl Client {
         }
         let parsed = endpoints.iter().map(|text| V2Endpoint::parse(text, &self.options));
         let parsed = parsed.collect::<Result<Vec<_>, _>>()?;
-        let last = self.endpoints.get(self.preferred.load(Ordering::Relaxed));
-        let last_position =
-            last.and_then(|last| endpoints.iter().position(|text| *text == last.text));
-        self.preferred.store(last_position.unwrap_or(0), Ordering::Relaxed);
+        let previous = self.endpoints.get(self.preferred.load(Ordering::Relaxed));
+        let previous_position =
+            previous.and_then(|previous| endpoints.iter().position(|text| *text == previous.text));
+        self.preferred.store(previous_position.unwrap_or(0), Ordering::Relaxed);
         self.endpoints = parsed;
         Ok(())
     }
@@ -178,13 +179,16 @@ impl Client {
         request: &RawRequest,
         user: Option<&(String, String)>,
     ) -> Result<RawResponse, Attempt> {
-        let unsent = |message: String| Attempt { message, was_sent: false, is_unreachable: false };
-        let sent = |message: String| Attempt { message, was_sent: true, is_unreachable: false };
+        let unsent_attempt =
+            |message: String| Attempt { message, was_sent: false, is_unreachable: false };
+        let sent_attempt =
+            |message: String| Attempt { message, was_sent: true, is_unreachable: false };
         let connection_lost =
-            |reason: String| sent(format!("client: endpoint {}: {reason}", endpoint.text));
+            |reason: String| sent_attempt(format!("client: endpoint {}: {reason}", endpoint.text));
 
-        let message =
-            endpoint.build_request(request, user).map_err(|error| unsent(error.to_string()))?;
+        let message = endpoint
+            .build_request(request, user)
+            .map_err(|error| unsent_attempt(error.to_string()))?;
         let mut connector = self.connector.clone();
         if let Some(path) = &endpoint.socket {
             connector = connector.with_unix_socket(path);
@@ -195,13 +199,13 @@ impl Client {
                 tls::ConnectError::of(&error).kind,
                 tls::ConnectErrorKind::Dial(_)
             ),
-            ..unsent(dial_error_message(&error))
+            ..unsent_attempt(dial_error_message(&error))
         })?;
         let connection = Connection::over(stream).await;
-        let mut connection = connection.map_err(|error| unsent(tls::innermost(&error)))?;
+        let mut connection = connection.map_err(|error| unsent_attempt(tls::innermost(&error)))?;
         let limit = self.options.header_timeout.filter(|_| !request.is_long_poll);
         let Some(response) = with_optional_timeout(limit, connection.send(message)).await else {
-            return Err(sent(format!(
+            return Err(sent_attempt(format!(
                 "client: endpoint {} exceeded header timeout",
                 endpoint.text
             )));
@@ -243,7 +247,8 @@ impl V2Endpoint {
             return Err(invalid("the address is not a host with a port"));
         }
         let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
-        let path = rest.find('/').filter(|_| target.socket.is_none()).map_or("", |at| &rest[at..]);
+        let path =
+            rest.find('/').filter(|_| target.socket.is_none()).map_or("", |slash| &rest[slash..]);
         let prefix = path.trim_end_matches('/').to_owned();
         Ok(Self { text: text.to_owned(), uri, socket: target.socket, prefix })
     }
@@ -253,19 +258,19 @@ impl V2Endpoint {
         request: &RawRequest,
         user: Option<&(String, String)>,
     ) -> hyper::http::Result<hyper::Request<String>> {
-        let mut message = hyper::Request::builder()
+        let mut http_request = hyper::Request::builder()
             .method(request.method.clone())
             .uri(format!("{}{}", self.prefix, request.path))
             .header(header::HOST, self.uri.authority().map_or("", |authority| authority.as_str()));
         if let Some((name, password)) = user {
             let encoded = STANDARD.encode(format!("{name}:{password}"));
-            message = message.header(header::AUTHORIZATION, format!("Basic {encoded}"));
+            http_request = http_request.header(header::AUTHORIZATION, format!("Basic {encoded}"));
         }
         match &request.body {
             Some((content_type, content)) => {
-                message.header(header::CONTENT_TYPE, *content_type).body(content.clone())
+                http_request.header(header::CONTENT_TYPE, *content_type).body(content.clone())
             }
-            None => message.body(String::new()),
+            None => http_request.body(String::new()),
         }
     }
 }
@@ -280,7 +285,8 @@ async fn with_optional_timeout<F: Future>(limit: Option<Duration>, future: F) ->
     }
 }
 
-/// Formats a connect error as Go does, which names the system call if the connection is refused.
+/// Formats a connect error as Go does. If the connection is refused, Go's message includes the name
+/// of the system call.
 fn dial_error_message(error: &io::Error) -> String {
     let message = error.to_string();
     match message.rsplit_once(": ") {

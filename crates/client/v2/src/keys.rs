@@ -11,8 +11,8 @@ use crate::error::Error;
 use crate::message::{EncodedForm, RawRequest, RawResponse};
 
 /// The pause after a long poll that returns no event. It prevents a busy loop if a server ends
-/// every poll immediately. It is short, because a watch without an index misses the events in this
-/// interval.
+/// every poll immediately. It is short, because a watch without a start index misses any event that
+/// occurs during the pause.
 const POLL_PAUSE: Duration = Duration::from_millis(10);
 
 /// The response to a key request, or a watch event. It serializes in the same way as in etcd's v2
@@ -223,19 +223,19 @@ pub struct Watcher<'a> {
 }
 
 impl Watcher<'_> {
-    /// Waits for the next event. After the first event, none is lost between calls or if a call is
-    /// canceled.
+    /// Waits for the next event. Once the first event has been received, no later event is lost,
+    /// even between calls or if a call is canceled.
     ///
     /// # Errors
     ///
     /// Returns [`Error::Key`] with code 401 if the next event has already been dropped from the
     /// history.
     pub async fn event(&mut self) -> Result<Response, Error> {
-        let first = self.options.after_index.map_or(0, |index| index.get().saturating_add(1));
+        let wait_index = self.options.after_index.map_or(0, |index| index.get().saturating_add(1));
         let mut query = EncodedForm::default();
         query.add("recursive", self.options.recursive.to_string());
         query.add("wait", "true");
-        query.add("waitIndex", first.to_string());
+        query.add("waitIndex", wait_index.to_string());
         let request = RawRequest {
             is_long_poll: true,
             ..RawRequest::for_key(Method::GET, &self.key, &query)

@@ -1,4 +1,8 @@
 //! The [`Consensus`] trait, and the configuration changes and errors that its methods use.
+//!
+//! A [`Marker`] is Raft's snapshot metadata: a log position and the configuration at that position.
+//! A ticket ([`ReadTicket`], [`WriteTicket`]) is a request ID, which matches a completion to its
+//! request.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -75,16 +79,16 @@ pub trait Consensus: Send {
     /// Reports that the state machine has applied all entries up to `index`.
     fn applied(&mut self, now: Time, index: Index);
 
-    /// Reports that the log was trimmed up to the marker. A peer that needs an earlier entry needs
-    /// a snapshot.
+    /// Reports that the entries up to `marker` were removed from the start of the log. A peer that
+    /// needs one of them must be sent a snapshot.
     fn trimmed(&mut self, marker: &Marker);
 
     /// Reports that the snapshot requested by [`Effect::SnapshotWanted`] was taken at the marker.
     ///
-    /// If the peer still needs it, the next effects contain an [`Effect::Send`] of
-    /// [`Body::Snapshot`](crate::Body::Snapshot), and the snapshot's content is sent with that
-    /// message. Otherwise the caller discards the snapshot. In both cases the caller reports
-    /// `snapshot_ended` last.
+    /// If the peer still needs the snapshot, the next effects include an [`Effect::Send`] of
+    /// [`Body::Snapshot`](crate::Body::Snapshot), and the owner sends the snapshot's data with that
+    /// message. Otherwise the owner discards the snapshot. In both cases, the owner then calls
+    /// [`snapshot_ended`](Self::snapshot_ended).
     fn snapshot_started(&mut self, to: NodeId, marker: &Marker);
 
     /// Reports that the snapshot transfer to the peer has finished. `arrived` is false if the peer
@@ -126,7 +130,7 @@ pub trait Consensus: Send {
     }
 
     /// Returns the heartbeat interval and election timeout if this implementation supports fast
-    /// failover. The node may then retry proposals after a leader change, start elections early,
+    /// failover. The owner may then retry proposals after a leader change, start elections early,
     /// and transfer leadership away from a member whose disk has stalled.
     ///
     /// An implementation that returns `Some` guarantees that the terms of committed entries never
@@ -140,9 +144,9 @@ pub trait Consensus: Send {
     /// is only called if [`has_journal`](Self::has_journal) returns true.
     fn peer_is_down(&mut self, _peer: NodeId) {}
 
-    /// Reports that the leader's process has probably exited. A follower forgets its leader and
-    /// stops ignoring candidates, until the next message from a leader. Returns whether the leader
-    /// was forgotten.
+    /// Reports that the leader's process has probably exited. A follower normally ignores vote
+    /// requests while it has a leader. After this call it forgets its leader, and considers vote
+    /// requests until it hears from a leader again. Returns whether the leader was forgotten.
     ///
     /// The report may be wrong, so the call has no effect unless both pre-vote and `check_quorum`
     /// are enabled, which protect a live leader. It also has no effect if leaders serve lease-based
@@ -151,9 +155,9 @@ pub trait Consensus: Send {
         false
     }
 
-    /// Requests pre-votes before the election timeout expires. The call has no effect on a leader,
-    /// on a member that ignores candidates or may not campaign, or if pre-vote or `check_quorum` is
-    /// disabled.
+    /// Requests pre-votes before the election timeout expires. The call has no effect if pre-vote
+    /// or `check_quorum` is disabled. It also has no effect on a leader, on a member that may not
+    /// campaign, or on a member that still ignores vote requests because it has a leader.
     fn campaign_early(&mut self, _now: Time) {}
 
     /// Returns whether a journal (an external log, such as one in PostgreSQL) orders and stores the
@@ -174,7 +178,7 @@ pub trait Consensus: Send {
     fn handle_journal(&mut self, _now: Time, _event: JournalEvent) {}
 }
 
-/// The timer settings from which a node derives its failover delays.
+/// The timer settings from which the owner derives its failover delays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FailoverTiming {

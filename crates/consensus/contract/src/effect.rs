@@ -1,5 +1,6 @@
 //! The output of a [`Consensus`](crate::Consensus) implementation: the I/O and notifications that
-//! its owner must execute.
+//! its owner must execute. The methods named below, such as `persisted`, belong to that trait. A
+//! ticket is a request ID, which matches a completion to its request.
 
 use alloc::vec::Vec;
 
@@ -41,7 +42,7 @@ pub enum Effect {
     /// `Apply` is returned until then. The owner received the snapshot's data together with the
     /// leader's message.
     InstallSnapshot {
-        /// The position at which the snapshot was taken, and its configuration.
+        /// The snapshot's metadata: the log position at which it was taken, and its configuration.
         marker: Marker,
     },
     /// Read entries that are no longer cached in memory, so that they can be sent or applied. Pass
@@ -83,7 +84,7 @@ pub enum Effect {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WriteTicket(pub u64);
 
-/// The ID of a linearizable read request. The node chooses these IDs, and they are unique across
+/// The ID of a linearizable read request. The owner chooses these IDs, and they are unique across
 /// the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReadTicket(pub u64);

@@ -18,12 +18,12 @@ pub enum JournalEffect {
         request: Request,
     },
     /// Download the checkpoint (a copy of the state that the journal stores), because the journal
-    /// no longer has the next entry. Deliver it like a snapshot that this member has sent to
-    /// itself. Then report [`JournalEvent::Fetched`], even after a failure. At most one download is
-    /// in flight.
+    /// no longer has the next entry. Deliver the checkpoint in the same way as a Raft snapshot,
+    /// with this member as both sender and recipient. Then report [`JournalEvent::Fetched`], even
+    /// after a failure. At most one download is in flight.
     Fetch(Checkpoint),
-    /// Stop the member immediately, because the journal has lost data. The implementation does
-    /// nothing more.
+    /// Stop the member immediately, because the journal has lost data. The consensus implementation
+    /// takes no further action.
     Stop(Loss),
 }
 
@@ -32,7 +32,7 @@ pub enum JournalEffect {
 pub enum JournalEvent {
     /// A [`JournalEffect::Call`] has completed.
     Answered {
-        /// The ticket of the call.
+        /// The ID of the call that has completed.
         ticket: RequestTicket,
         /// The journal's response.
         answer: JournalResponse,

@@ -55,7 +55,8 @@ pub use solo::Solo;
 pub use start::{Config, Limits, ReadPolicy, Start, StartMismatch};
 pub use status::{PeerState, PeerStatus, Role, Status};
 
-// Re-exported because the trait's methods take them.
+// Re-exported because the trait's methods take them. A `Marker` is Raft's snapshot metadata, and a
+// `TermRun` is a run of entries with the same term.
 pub use raftlog::{Marker, TermRun};
 
 // An alias for backward compatibility.

@@ -84,12 +84,12 @@ pub enum Body {
     },
     /// A read request that a follower forwards to its leader (MsgReadIndex).
     ReadIndex {
-        /// The ticket that the follower's node chose.
+        /// The request ID, chosen by the follower.
         ticket: ReadTicket,
     },
     /// The leader's response to a forwarded read request (MsgReadIndexResp).
     ReadIndexAnswer {
-        /// The ticket of the request.
+        /// The ID of the request.
         ticket: ReadTicket,
         /// The index that must be applied before the read.
         index: Index,
@@ -97,7 +97,7 @@ pub enum Body {
     /// Announces a snapshot (§5; MsgSnap). The transport streams the snapshot's data along with
     /// this message.
     Snapshot {
-        /// The position at which the snapshot was taken, and its configuration.
+        /// The snapshot's metadata: the log position at which it was taken, and its configuration.
         marker: Marker,
     },
     /// The leader tells the receiver to campaign at once (§3.10; MsgTimeoutNow).

@@ -3,9 +3,10 @@
 //! Use it for embedding, and as the baseline in benchmarks, because its only cost is the log's
 //! fsync. Committed entries are as durable as the log.
 //!
-//! It supports only one member. At startup, the server rejects a configuration with more members.
-//! Adding a member or a learner is rejected (`not capable`), and so is a leadership transfer to
-//! another member. Another implementation can take over its log.
+//! It supports only one member. At startup, the server rejects a configuration with more members. A
+//! request to add a member or a learner fails with etcd's `not capable` error, and a leadership
+//! transfer to another member is rejected too. The member can be restarted with another
+//! implementation, using the same log.
 
 use alloc::collections::VecDeque;
 use alloc::vec;
@@ -29,7 +30,7 @@ use crate::{
 /// # Invariants
 ///
 /// - `applied <= delivered <= commit <= last`, and `commit` is the last durable entry.
-/// - `recent` caches the newest entries up to `last`, without gaps. Older entries are read from the
+/// - `cache` holds the newest entries up to `last`, without gaps. Older entries are read from the
 ///   log before they are delivered to the state machine.
 pub struct Solo {
     id: NodeId,
@@ -40,30 +41,31 @@ pub struct Solo {
     last: Position,
     /// The last entry that was included in a log write.
     submitted: Index,
-    /// The ticket, last index and command bytes of each write in flight.
-    writes: VecDeque<(WriteTicket, Index, usize)>,
+    /// For each log write in flight: its ticket (sequence number), its last index and the size of
+    /// its commands.
+    writes_in_flight: VecDeque<(WriteTicket, Index, usize)>,
     next_ticket: WriteTicket,
-    recent: VecDeque<Entry>,
-    recent_bytes: usize,
+    cache: VecDeque<Entry>,
+    cached_bytes: usize,
     unwritten_bytes: usize,
     uncommitted_bytes: usize,
     delivered: Index,
     applied: Index,
     /// The last index and size in bytes of each batch that was delivered but is not applied yet.
-    applying: VecDeque<(Index, usize)>,
+    applies_in_flight: VecDeque<(Index, usize)>,
     /// The first index of the pending [`Effect::ReadLog`].
     pending_read: Option<Index>,
     effects: VecDeque<Effect>,
 }
 
 impl Solo {
-    /// Creates an instance from the stored state of the log and engine. It is the leader
-    /// immediately.
+    /// Creates an instance from the stored state of the log and the storage engine. It is the
+    /// leader immediately. `start.marker` is the snapshot position after which the log begins.
     #[must_use]
     pub fn new(config: &Config, start: &Start) -> Self {
         assert!(
             start.marker.position.index <= start.applied && start.applied <= start.last.index,
-            "the engine has applied {} of a log from {} to {}",
+            "the applied index {} must lie within the log, which spans {} to {}",
             start.applied,
             start.marker.position.index,
             start.last.index
@@ -76,15 +78,15 @@ impl Solo {
             written_state: start.hard_state,
             last: start.last,
             submitted: start.last.index,
-            writes: VecDeque::new(),
+            writes_in_flight: VecDeque::new(),
             next_ticket: WriteTicket(1),
-            recent: VecDeque::new(),
-            recent_bytes: 0,
+            cache: VecDeque::new(),
+            cached_bytes: 0,
             unwritten_bytes: 0,
             uncommitted_bytes: 0,
             delivered: start.applied,
             applied: start.applied,
-            applying: VecDeque::new(),
+            applies_in_flight: VecDeque::new(),
             pending_read: None,
             effects: VecDeque::new(),
         };
@@ -103,39 +105,42 @@ impl Solo {
         self.unwritten_bytes += data.len();
         self.uncommitted_bytes += data.len();
         let entry = Entry { kind, term, index: self.last.index, data };
-        self.recent_bytes += weight(&entry);
-        self.recent.push_back(entry);
+        self.cached_bytes += entry_size(&entry);
+        self.cache.push_back(entry);
     }
 
     /// Checks that a proposal of `bytes` fits the limit on uncommitted bytes. An empty proposal
     /// always fits, and so does any proposal when no bytes are uncommitted.
     fn admit(&self, bytes: usize) -> Result<(), Refused> {
-        let waiting = self.uncommitted_bytes;
-        if waiting > 0 && bytes > 0 && waiting + bytes > self.limits.uncommitted_bytes_max {
+        let uncommitted_bytes = self.uncommitted_bytes;
+        if uncommitted_bytes > 0
+            && bytes > 0
+            && uncommitted_bytes + bytes > self.limits.uncommitted_bytes_max
+        {
             return Err(Refused::TooMuchUncommitted);
         }
         Ok(())
     }
 
-    fn recent_first(&self) -> Index {
-        Index(self.last.index.0 + 1 - self.recent.len() as u64)
+    fn first_cached_index(&self) -> Index {
+        Index(self.last.index.0 + 1 - self.cache.len() as u64)
     }
 
     /// Returns the cached entries from `first` to `last` that fit in `bytes_max`, but at least one.
-    fn recent_slice(&self, first: Index, last: Index, bytes_max: usize) -> Vec<Entry> {
+    fn cached_entries(&self, first: Index, last: Index, bytes_max: usize) -> Vec<Entry> {
         assert!(
-            first >= self.recent_first(),
+            first >= self.first_cached_index(),
             "entry {first} is not cached; the cache starts at {}",
-            self.recent_first()
+            self.first_cached_index()
         );
-        let skip = (first.0 - self.recent_first().0) as usize;
+        let skip = (first.0 - self.first_cached_index().0) as usize;
         let mut bytes = 0;
-        self.recent
+        self.cache
             .iter()
             .skip(skip)
             .take_while(|entry| {
-                let fits = bytes == 0 || bytes + weight(entry) <= bytes_max;
-                bytes += weight(entry);
+                let fits = bytes == 0 || bytes + entry_size(entry) <= bytes_max;
+                bytes += entry_size(entry);
                 entry.index <= last && fits
             })
             .cloned()
@@ -144,11 +149,14 @@ impl Solo {
 
     /// Removes the oldest durable entries from memory. They can be read from the log again.
     fn evict_durable(&mut self) {
-        while self.recent_bytes > self.limits.cached_bytes_max
-            && self.recent.front().is_some_and(|entry| entry.index <= self.hard_state.commit)
+        while self.cached_bytes > self.limits.cached_bytes_max
+            && self.cache.front().is_some_and(|entry| entry.index <= self.hard_state.commit)
         {
-            let entry = self.recent.pop_front().expect("the loop has checked the front");
-            self.recent_bytes -= weight(&entry);
+            let entry = self
+                .cache
+                .pop_front()
+                .expect("the loop condition ensures that the queue is not empty");
+            self.cached_bytes -= entry_size(&entry);
         }
     }
 
@@ -158,15 +166,15 @@ impl Solo {
             return;
         }
         let entries = if self.submitted < self.last.index {
-            self.recent_slice(self.submitted.next(), self.last.index, usize::MAX)
+            self.cached_entries(self.submitted.next(), self.last.index, usize::MAX)
         } else {
             Vec::new()
         };
         let state = self.hard_state;
-        let sync = !entries.is_empty() || (state.term, state.vote) != self.written_vote();
+        let sync = !entries.is_empty() || (state.term, state.vote) != self.written_term_and_vote();
         let ticket = self.next_ticket;
         self.next_ticket = WriteTicket(ticket.0 + 1);
-        self.writes.push_back((ticket, self.last.index, self.unwritten_bytes));
+        self.writes_in_flight.push_back((ticket, self.last.index, self.unwritten_bytes));
         self.unwritten_bytes = 0;
         let hard_state = (state != self.written_state).then_some(state);
         self.effects.push_back(Effect::Append { ticket, entries, hard_state, sync });
@@ -174,46 +182,47 @@ impl Solo {
         self.written_state = state;
     }
 
-    fn written_vote(&self) -> (Term, Option<NodeId>) {
+    fn written_term_and_vote(&self) -> (Term, Option<NodeId>) {
         (self.written_state.term, self.written_state.vote)
     }
 
     /// Delivers committed entries to the state machine while fewer than `apply_bytes_max` bytes
     /// wait to be applied.
     fn deliver_committed(&mut self) {
-        let mut waiting: usize = self.applying.iter().map(|(_, bytes)| bytes).sum();
+        let mut unapplied_bytes: usize =
+            self.applies_in_flight.iter().map(|(_, bytes)| bytes).sum();
         while self.delivered < self.hard_state.commit
             && self.pending_read.is_none()
-            && (self.applying.is_empty() || waiting < self.limits.apply_bytes_max)
+            && (self.applies_in_flight.is_empty() || unapplied_bytes < self.limits.apply_bytes_max)
         {
             let bytes_available =
-                self.limits.apply_bytes_max - waiting.min(self.limits.apply_bytes_max);
+                self.limits.apply_bytes_max - unapplied_bytes.min(self.limits.apply_bytes_max);
             let first = self.delivered.next();
-            if first < self.recent_first() {
-                let last = self.recent_first().previous().min(self.hard_state.commit);
+            if first < self.first_cached_index() {
+                let last = self.first_cached_index().previous().min(self.hard_state.commit);
                 self.pending_read = Some(first);
                 self.effects.push_back(Effect::ReadLog { first, last, bytes_max: bytes_available });
                 return;
             }
-            let entries = self.recent_slice(first, self.hard_state.commit, bytes_available);
-            waiting += self.apply(entries);
+            let entries = self.cached_entries(first, self.hard_state.commit, bytes_available);
+            unapplied_bytes += self.apply(entries);
         }
     }
 
     /// Queues an [`Effect::Apply`] for the entries, and returns their size in bytes.
     fn apply(&mut self, entries: Vec<Entry>) -> usize {
-        let last = entries.last().expect("a slice of committed entries has at least one").index;
-        let bytes = entries.iter().map(weight).sum();
+        let last = entries.last().expect("callers pass at least one entry").index;
+        let bytes = entries.iter().map(entry_size).sum();
         assert_eq!(entries[0].index, self.delivered.next(), "entries are delivered without gaps");
         self.delivered = last;
-        self.applying.push_back((last, bytes));
+        self.applies_in_flight.push_back((last, bytes));
         self.effects.push_back(Effect::Apply { entries });
         bytes
     }
 }
 
 /// Returns the entry's size in memory.
-fn weight(entry: &Entry) -> usize {
+fn entry_size(entry: &Entry) -> usize {
     size_of::<Entry>() + entry.data.len()
 }
 
@@ -249,12 +258,15 @@ impl Consensus for Solo {
     }
 
     fn persisted(&mut self, _now: Time, ticket: WriteTicket) {
-        assert!(ticket < self.next_ticket, "{ticket:?} is durable, but it was never used");
-        while self.writes.front().is_some_and(|(written, ..)| *written <= ticket) {
-            let (_, last, bytes) = self.writes.pop_front().expect("the loop has checked the front");
+        assert!(ticket < self.next_ticket, "{ticket:?} was reported as durable, but never issued");
+        while self.writes_in_flight.front().is_some_and(|(written, ..)| *written <= ticket) {
+            let (_, last, bytes) = self
+                .writes_in_flight
+                .pop_front()
+                .expect("the loop condition ensures that the queue is not empty");
             assert!(
                 last >= self.hard_state.commit,
-                "commit index went from {} to {last}",
+                "the commit index must not decrease, but went from {} to {last}",
                 self.hard_state.commit
             );
             self.hard_state.commit = last;
@@ -276,12 +288,12 @@ impl Consensus for Solo {
     fn applied(&mut self, _now: Time, index: Index) {
         assert!(
             index <= self.delivered,
-            "entry {index} is applied, but only {} was handed out",
+            "entry {index} was reported as applied, but entries were delivered only up to {}",
             self.delivered
         );
         self.applied = self.applied.max(index);
-        while self.applying.front().is_some_and(|(last, _)| *last <= index) {
-            self.applying.pop_front();
+        while self.applies_in_flight.front().is_some_and(|(last, _)| *last <= index) {
+            self.applies_in_flight.pop_front();
         }
     }
 

@@ -1,5 +1,8 @@
 //! The configuration and stored state from which a [`Consensus`](crate::Consensus) implementation
 //! is created.
+//!
+//! A [`Marker`] is Raft's snapshot metadata: a log position and a cluster configuration. Each §
+//! refers to the Raft dissertation.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -67,8 +70,8 @@ pub struct Limits {
 /// The state recovered from the Raft log and the storage engine at startup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Start {
-    /// The position before the first readable entry, and the configuration *as of `applied`*. The
-    /// configuration comes from the engine, not from the log.
+    /// The position just before the first readable entry. The marker's configuration is not the one
+    /// at that position: it comes from the storage engine, and is the one at `applied`.
     pub marker: Marker,
     /// The last hard state in the log.
     pub hard_state: HardState,
@@ -93,7 +96,8 @@ pub enum StartMismatch {
 }
 
 impl Start {
-    /// Computes the startup state from the opened log and the engine's applied position.
+    /// Computes the startup state from the opened Raft log, and from the storage engine's applied
+    /// position and configuration.
     ///
     /// # Errors
     ///
@@ -107,10 +111,10 @@ impl Start {
         // The log may retain entries before the marker for other readers. Consensus only sees the
         // entries after it.
         let first = head.index.next();
-        let covering = opened.runs.iter().rposition(|run| run.first <= first).unwrap_or(0);
-        let after = opened.runs[covering..].iter().filter(|_| opened.last.index >= first);
+        let first_run = opened.runs.iter().rposition(|run| run.first <= first).unwrap_or(0);
+        let remaining_runs = opened.runs[first_run..].iter().filter(|_| opened.last.index >= first);
         let runs: Vec<TermRun> =
-            after.map(|run| TermRun { first: run.first.max(first), ..*run }).collect();
+            remaining_runs.map(|run| TermRun { first: run.first.max(first), ..*run }).collect();
         let term = match runs.iter().rev().find(|run| run.first <= applied.index) {
             Some(run) => run.term,
             None => head.term,

@@ -1,5 +1,6 @@
-//! The conformance tests that every [`Consensus`] implementation must pass. Macros instantiate
-//! them:
+//! The conformance tests that every [`Consensus`] implementation must pass. This file lists them
+//! and defines their shared helpers; each test is documented where it is defined. Two macros
+//! instantiate them:
 //!
 //! ```text
 //! fn make(now: Time, config: Config, start: Start) -> Box<dyn Consensus> { … }
@@ -58,7 +59,7 @@ pub use single_member::{
     reads_cover_what_is_applied, too_much_uncommitted_is_refused,
 };
 
-/// A constructor for the implementation under test.
+/// A factory function that creates the implementation under test.
 pub type Make = fn(Time, Config, Start) -> Box<dyn Consensus>;
 
 /// Defines a `#[test]` for each single-member conformance test.
@@ -186,7 +187,9 @@ fn elect(cluster: &mut Cluster) -> NodeId {
     for _ in 0..ELECTION_TIMEOUTS_MAX * 10 {
         cluster.run();
         if let Some(leader) = cluster.leader() {
-            let status = cluster.member(leader).status().expect("a leader runs");
+            let status = cluster.member(leader).status().expect("the leader must be running");
+            // `given` is the log as this member has written it, including writes that are not
+            // durable yet.
             let commit_term = cluster.member(leader).given.term(status.commit);
             if commit_term == Some(status.term) {
                 return leader;
@@ -199,7 +202,9 @@ fn elect(cluster: &mut Cluster) -> NodeId {
 
 fn propose(cluster: &mut Cluster, id: NodeId, commands: &[&'static str]) -> Result<(), Refused> {
     let commands = commands.iter().map(|command| Bytes::from_static(command.as_bytes())).collect();
-    cluster.call(id, |machine, now| machine.propose(now, commands)).expect("the member runs")
+    cluster
+        .call(id, |consensus, now| consensus.propose(now, commands))
+        .expect("the member must be running")
 }
 
 /// Returns the commands that the member's state machine has applied, skipping empty entries.
@@ -209,10 +214,10 @@ fn commands(cluster: &mut Cluster, id: NodeId) -> Vec<Bytes> {
 }
 
 /// Returns the member's effects since the last call, and discards those of the other members.
-fn take_effects(cluster: &mut Cluster, of: NodeId) -> Vec<Effect> {
+fn take_effects(cluster: &mut Cluster, member_id: NodeId) -> Vec<Effect> {
     let seen = core::mem::take(&mut cluster.seen).into_iter();
     seen.filter_map(|seen| match seen {
-        Seen::Effect(id, effect) if id == of => Some(effect),
+        Seen::Effect(id, effect) if id == member_id => Some(effect),
         _ => None,
     })
     .collect()

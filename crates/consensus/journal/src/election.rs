@@ -5,10 +5,12 @@
 //! the leader has written since the head was read, so there are no votes. The rules here only avoid
 //! deposing a live leader.
 //!
-//! Once the transport has reported the leader as down, a follower acquires a term if the head stays
-//! unchanged for four heartbeats. A leader that misses a follower's heartbeat response writes to
-//! the journal at every heartbeat. So the rule needs no third member, one broken link does not
-//! depose the leader, and an idle leader writes only twice per election timeout.
+//! Normally, a follower waits for the head to stay unchanged for one to two election timeouts. Once
+//! the transport has reported the leader as down, the follower waits for only four heartbeat
+//! intervals. A live leader still keeps its term: it notices that the follower's heartbeat
+//! responses have stopped, and then writes to the journal at every heartbeat. So a single broken
+//! link does not depose the leader, even without a third member, and an idle leader normally writes
+//! only twice per election timeout.
 
 use core::time::Duration;
 
@@ -24,8 +26,8 @@ pub(crate) struct JournalElection {
     id: NodeId,
     timing: JournalTiming,
     random: Random,
-    /// The shorter timeout for the first head that is read after startup, if no peer could be the
-    /// leader.
+    /// A shorter timeout that applies only to the first head that is read after startup. It is set
+    /// if the cluster has at most one voter, so that no peer can be the leader.
     initial_timeout: Option<Duration>,
     observed: Option<ObservedHead>,
     /// When the head was last read, or `None` if it has probably changed since.
@@ -35,7 +37,7 @@ pub(crate) struct JournalElection {
     /// The term whose leader asked this member to take over, and when that request expires.
     transfer_request: Option<(Term, Time)>,
     /// The expected head and the new term of the latest attempt to acquire a term.
-    attempt: Option<(Head, Term)>,
+    last_attempt: Option<(Head, Term)>,
 }
 
 #[derive(Debug)]
@@ -46,34 +48,37 @@ struct ObservedHead {
 }
 
 impl JournalElection {
-    /// `voters` is the number of registered members at the start.
-    pub(crate) fn new(id: NodeId, timing: JournalTiming, seed: u64, voters: usize) -> Self {
+    /// Creates the tracker for member `id`. `voter_count` is the number of voters at startup.
+    pub(crate) fn new(id: NodeId, timing: JournalTiming, seed: u64, voter_count: usize) -> Self {
         Self {
             id,
             timing,
             // Mix in the ID, so that members with the same seed still draw different timeouts.
             random: Random::new(seed ^ id.0),
-            initial_timeout: (voters <= 1).then_some(timing.sole_voter_timeout),
+            initial_timeout: (voter_count <= 1).then_some(timing.sole_voter_timeout),
             observed: None,
             read_at: None,
             down_report: None,
             transfer_request: None,
-            attempt: None,
+            last_attempt: None,
         }
     }
 
-    /// Records a head that has passed the history check. Returns whether a leader has written since
-    /// the previously observed head.
+    /// Records a head from a read that showed no data loss. Returns whether a leader has written
+    /// since the previously observed head.
     pub(crate) fn observe(&mut self, now: Time, head: Head) -> bool {
         self.read_at = Some(now);
-        if let Some(seen) = self.observed.as_mut().filter(|seen| is_unchanged(&seen.head, &head)) {
-            seen.head = head;
+        if let Some(observed) =
+            self.observed.as_mut().filter(|observed| is_unchanged(&observed.head, &head))
+        {
+            observed.head = head;
             return false;
         }
         let initial_timeout = self.initial_timeout.take();
+        // There is no leader to wait for if the head names none, or names this member.
         let timeout = if head.leader.is_none_or(|leader| leader == self.id) {
             Duration::ZERO
-        } else if is_active(self.down_report, head.term, now) {
+        } else if is_notice_valid(self.down_report, head.term, now) {
             self.timing.leader_down_timeout
         } else {
             initial_timeout.unwrap_or_else(|| self.random.one_to_two(self.timing.election))
@@ -102,14 +107,14 @@ impl JournalElection {
     }
 
     pub(crate) fn is_transfer_requested(&self, now: Time, term: Term) -> bool {
-        is_active(self.transfer_request, term, now)
+        is_notice_valid(self.transfer_request, term, now)
     }
 
     /// Returns whether the last observed head names another member as the leader.
     pub(crate) fn is_led_by_peer(&self) -> bool {
         self.observed
             .as_ref()
-            .and_then(|seen| seen.head.leader)
+            .and_then(|observed| observed.head.leader)
             .is_some_and(|leader| leader != self.id)
     }
 
@@ -126,32 +131,33 @@ impl JournalElection {
     /// Returns the head's term, and the time at which its leader is considered failed. Returns
     /// `None` if the head must be read first.
     pub(crate) fn expiry(&self) -> Option<(Term, Time)> {
-        let seen = self.observed.as_ref().filter(|_| self.read_at.is_some())?;
-        Some((seen.head.term, seen.expires_at))
+        let observed = self.observed.as_ref().filter(|_| self.read_at.is_some())?;
+        Some((observed.head.term, observed.expires_at))
     }
 
     /// Starts an attempt to acquire a term, and returns the expected head and the new term. An
-    /// earlier attempt may still take effect, so its term is reused only with the same expected
-    /// head.
-    pub(crate) fn attempt(&mut self) -> Option<(Head, Term)> {
+    /// earlier attempt whose outcome is unknown may still take effect. Its term is therefore reused
+    /// only if the expected head is the same.
+    pub(crate) fn start_attempt(&mut self) -> Option<(Head, Term)> {
         let head = self.observed.as_ref()?.head;
-        let term = match self.attempt {
-            Some((earlier, term)) if is_unchanged(&earlier, &head) => term,
+        let term = match self.last_attempt {
+            Some((earlier_head, term)) if is_unchanged(&earlier_head, &head) => term,
             Some((_, term)) => term.max(head.term).next(),
             None => head.term.next(),
         };
         self.read_at = None;
-        self.attempt = Some((head, term));
-        self.attempt
+        self.last_attempt = Some((head, term));
+        self.last_attempt
     }
 }
 
 /// Returns whether a down report or a transfer request applies to `term`, and has not expired.
-fn is_active(notice: Option<(Term, Time)>, term: Term, now: Time) -> bool {
+fn is_notice_valid(notice: Option<(Term, Time)>, term: Term, now: Time) -> bool {
     notice.is_some_and(|(notice_term, until)| notice_term == term && now < until)
 }
 
-/// Returns whether no leader has written between two heads. Checkpoints and trims do not count.
+/// Returns whether no leader has written between two heads. `beat` is the head's write counter.
+/// Storing a checkpoint or trimming the journal does not count as a write.
 fn is_unchanged(a: &Head, b: &Head) -> bool {
     (a.term, a.leader, a.beat, a.last) == (b.term, b.leader, b.beat, b.last)
 }

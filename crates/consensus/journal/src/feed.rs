@@ -1,5 +1,8 @@
 //! Buffers the committed entries that a follower receives from the newest known leader, until they
 //! can be appended to the local log.
+//!
+//! The authoritative log is the *journal*, which is stored in an external database. The leader's
+//! messages only save the follower from reading it, so buffered entries can safely be dropped.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -9,8 +12,8 @@ use units::{Entry, Index, Position, Time};
 
 use crate::history::LeaderClaim;
 
-/// The term and commit index that the newest leader claims, and its entries that are not in the
-/// local log yet.
+/// The messages received from the newest known leader: the term and commit index that it claims,
+/// and its entries that are not in the local log yet.
 ///
 /// # Invariants
 ///
@@ -18,13 +21,14 @@ use crate::history::LeaderClaim;
 #[derive(Debug)]
 pub(crate) struct LeaderFeed {
     pub(crate) claim: LeaderClaim,
-    /// Whether the journal (the log in the external database) has confirmed this term and leader,
-    /// in a history that contains the local log.
+    /// Whether a journal read has confirmed the claimed term and leader, and has also matched the
+    /// local log.
     pub(crate) is_verified: bool,
     /// When the leader's last message arrived. `None` if the leader has since been reported as
     /// down, or if it is this member.
     pub(crate) received_at: Option<Time>,
     entries: VecDeque<Entry>,
+    /// The total size of `entries` in memory, as `weight` computes it.
     bytes: usize,
 }
 
@@ -33,8 +37,8 @@ impl LeaderFeed {
         Self { claim, is_verified: false, received_at: None, entries: VecDeque::new(), bytes: 0 }
     }
 
-    /// Buffers the entries of a message, and retains about `bytes_max` bytes of the entries
-    /// directly before them. Dropped entries can be read from the journal.
+    /// Buffers the entries of a message. Older entries are dropped first: all of them if the new
+    /// entries do not follow them directly, and otherwise until they fit in `bytes_max`.
     pub(crate) fn receive(&mut self, commit: Index, entries: Vec<Entry>, bytes_max: usize) {
         self.claim.commit = self.claim.commit.max(commit);
         let Some(first) = entries.first().map(|entry| entry.index) else { return };
@@ -50,9 +54,9 @@ impl LeaderFeed {
         }
     }
 
-    /// Returns whether the buffer can supply the entry after `last`. The first entry of a term
-    /// never comes from the buffer: it is read from the journal, which also updates the persisted
-    /// term and leader.
+    /// Returns whether the buffer can supply the entry after `last`. The first entry of a term must
+    /// be read from the journal instead, because that read also updates the term and leader that
+    /// this member persists.
     pub(crate) fn has_next_entry(&self, last: Position) -> bool {
         let next = last.index.next();
         self.is_verified

@@ -1,9 +1,12 @@
 //! Detects data loss in the journal (the cluster's log in an external database), by comparing each
 //! read with what this member knows to be committed.
 //!
-//! The journal records each term's leader and first index as a *reign*. A member gets a new ID at
-//! each start, and acquires a given term at only one position. So a journal that contains a reign
-//! also contains the entries that preceded that reign when it started.
+//! A read returns a [`Page`]. It contains the journal's *head* (its current term and last index),
+//! and one *reign* per term, which records the term's leader and first index.
+//!
+//! Comparing reigns is enough to compare histories. A member gets a new ID at each start, and
+//! acquires a given term at only one log position. So a term and a leader ID identify all entries
+//! before that term, much as a term and an index do in Raft's log matching property.
 
 use consensus::Loss;
 use journal::Page;
@@ -18,19 +21,22 @@ pub(crate) struct LeaderClaim {
     pub(crate) commit: Index,
 }
 
-/// What a member knew to be committed when it requested a read. Anything that it learns later may
-/// be newer than the read's result, so it cannot be checked against it.
+/// The entries that a member knew to be committed when it requested a read. The read's result is
+/// checked against this copy, because the result may predate entries that the member receives
+/// later.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KnownHistory {
     /// The last entry of the local log.
     pub(crate) last: Position,
-    /// The persisted term and leader of the newest reign from which this member accepted an entry.
+    /// The term and leader of the newest entry that this member has accepted. They are persisted,
+    /// so they survive a restart.
     pub(crate) leader_record: Option<(Term, NodeId)>,
+    /// The claim of the newest known leader.
     pub(crate) claim: Option<LeaderClaim>,
 }
 
 impl KnownHistory {
-    /// Returns the first term whose reign [`check`](Self::check) needs.
+    /// Returns the oldest term whose reign the read must return for [`check`](Self::check).
     pub(crate) fn first_term(&self) -> Term {
         let terms = [self.leader_record.map(|(term, _)| term), self.claim.map(|claim| claim.term)];
         terms.into_iter().flatten().fold(self.last.term, Ord::min)
@@ -52,12 +58,12 @@ impl KnownHistory {
         }
         let has_recorded_leader =
             self.leader_record.is_none_or(|(term, leader)| has_reign(page, term, leader));
-        if !has_recorded_leader || !has_position(page, self.last) {
+        if !has_recorded_leader || !matches_position(page, self.last) {
             return Err(Loss::History { known: self.last });
         }
         if let Some(LeaderClaim { term, leader, commit }) = self.claim {
             let known = Position { term, index: commit };
-            if !has_reign(page, term, leader) || !has_position(page, known) {
+            if !has_reign(page, term, leader) || !matches_position(page, known) {
                 return Err(Loss::History { known });
             }
         }
@@ -70,10 +76,12 @@ pub(crate) fn has_reign(page: &Page, term: Term, leader: NodeId) -> bool {
     page.reigns.iter().any(|reign| (reign.term, reign.leader) == (term, leader))
 }
 
-/// Returns whether the page's reigns agree that the entry at `position.index` has `position.term`.
-/// That term need not have a reign of its own, because a cluster can be created from a checkpoint.
-fn has_position(page: &Page, position: Position) -> bool {
+/// Returns whether the page's reigns are consistent with an entry at `position`. The entry's term
+/// need not have a reign of its own, because a cluster can be created from a checkpoint (a
+/// snapshot), without the earlier reigns.
+fn matches_position(page: &Page, position: Position) -> bool {
     let Position { term, index } = position;
+    // Reigns up to `term` must start at or before `index`, and later reigns after it.
     term <= page.head.term
         && page.reigns.iter().all(|reign| (reign.term <= term) == (reign.first <= index))
 }

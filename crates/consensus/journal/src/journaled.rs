@@ -2,7 +2,15 @@
 //! state, its role and its peer messages. The `calls` module schedules the journal calls and
 //! handles their results.
 //!
-//! The crate documentation explains the terms *head*, *page*, *reign* and *leader record*.
+//! The terms used here are:
+//!
+//! - *Head*: the journal's metadata record. A member *acquires* a term by updating it.
+//! - *Checkpoint*: a snapshot that is stored in the journal. A [`Marker`] is its position and
+//!   configuration.
+//! - *Leader record*: the term and leader of the newest accepted entry, persisted as the hard
+//!   state.
+//! - *Fenced*: a write was rejected because the journal's term or last index did not match.
+//! - *Ticket*: an ID that matches a response to its request.
 
 mod calls;
 
@@ -46,35 +54,38 @@ pub struct JournalConsensus {
     conf: ConfState,
     /// Whether this member has applied its own removal. It then never leads again.
     is_removed: bool,
-    state: JournalRole,
+    role: JournalRole,
     local: LocalReplica,
     /// The claim and the buffered entries of the newest known leader, which may be this member.
     feed: Option<LeaderFeed>,
-    /// The newest term that the journal has confirmed.
+    /// The newest term that a journal read or write has confirmed.
     verified_term: Term,
     /// The commit index that the last journal read returned.
     journal_commit: Index,
     election: JournalElection,
-    /// The journal call in flight, which `ticket` identifies.
-    call: Option<InFlightJournalCall>,
+    /// The journal call in flight. `ticket` is its ID, and `called_at` is when it was started.
+    call_in_flight: Option<InFlightJournalCall>,
     ticket: RequestTicket,
     called_at: Time,
     /// Extra time for the leader's writes, derived from the latency of the last successful journal
     /// call.
     latency_allowance: Duration,
-    /// The registered peers that have sent a message since they were last reported as down, and
-    /// since this member last stepped down for being isolated.
+    /// The members of the configuration that are believed to be running, because they have sent a
+    /// message. A peer is removed when it is reported as down. The set is cleared when this member
+    /// steps down because it may be partitioned.
     running_peers: BTreeSet<NodeId>,
     /// Unless it is the leader, this member makes no journal call before this time.
     paused_until: Time,
-    /// The last retry delay after a journal fault, or zero if the journal has worked since.
+    /// The delay before the latest retry of a failed journal call, or zero if the journal has
+    /// worked since.
     backoff: Duration,
-    /// The data loss that the last read suggested, and the head that it returned. The next call is
-    /// a probe: a write that checks whether that head is current.
+    /// The data loss that the last read suggested, and the head that the read returned. The read
+    /// may have been stale, so the next call is a *probe*: a write that checks whether that head is
+    /// current.
     suspected_loss: Option<(Loss, Head)>,
-    /// The number of fenced probes since the last read that passed the history check.
+    /// The number of probes that were fenced since the last read that showed no data loss.
     fenced_probes: u32,
-    fetch: Option<CheckpointFetch>,
+    checkpoint_fetch: Option<CheckpointFetch>,
     outbox: JournalOutbox,
     /// The leadership that the last [`Effect::Changed`] reported.
     reported_leadership: Leadership,
@@ -83,7 +94,7 @@ pub struct JournalConsensus {
 #[derive(Debug)]
 enum JournalRole {
     Following,
-    /// This member has acquired a term, and is still reading the entries before it.
+    /// This member has acquired a term, and is still reading the entries of earlier terms.
     Elected,
     Leading(Box<JournalLeader>),
     /// The journal has lost entries. The value becomes `None` once the loss is reported.
@@ -93,17 +104,23 @@ enum JournalRole {
 /// A journal call in flight, with the context that is needed to handle its response.
 #[derive(Clone, Copy, Debug)]
 enum InFlightJournalCall {
+    /// An attempt to acquire `term`, which succeeds only if the head is still `seen`.
     Acquire { seen: Head, term: Term },
+    /// A leader's write, after which the journal ends at `last`.
     Append { last: Index },
+    /// A write that checks whether a suspected data loss is real.
     Probe(Loss),
+    /// A read, whose result is checked against `known`.
     Read { known: KnownHistory, bytes_max: usize },
 }
 
 /// The progress of fetching a checkpoint that this member needs to catch up.
 #[derive(Clone, Copy, Debug)]
 enum CheckpointFetch {
-    /// The checkpoint is requested once the leader record for its term is durable.
+    /// The fetch has not started. It waits until the leader record for the checkpoint's term is
+    /// durable.
     Pending(Checkpoint),
+    /// The caller is fetching the checkpoint at this position.
     Requested(Position),
 }
 
@@ -128,12 +145,12 @@ impl JournalConsensus {
             election: JournalElection::new(id, timing, config.seed, conf.voters.len()),
             conf,
             is_removed: false,
-            state: JournalRole::Following,
+            role: JournalRole::Following,
             local: LocalReplica::new(config.limits, start),
             feed: None,
             verified_term: Term(0),
             journal_commit: Index(0),
-            call: None,
+            call_in_flight: None,
             ticket: RequestTicket(0),
             called_at: now,
             latency_allowance: Duration::ZERO,
@@ -142,7 +159,7 @@ impl JournalConsensus {
             backoff: Duration::ZERO,
             suspected_loss: None,
             fenced_probes: 0,
-            fetch: None,
+            checkpoint_fetch: None,
             outbox: JournalOutbox::new(id),
             reported_leadership: Leadership { term: Term(0), leader: None, role: Role::Follower },
         };
@@ -156,28 +173,32 @@ impl JournalConsensus {
 
     /// Returns the newest term that is known to be durable.
     fn term(&self) -> Term {
-        let recorded = self.local.leader_record().map_or(Term(0), |(term, _)| term);
-        self.verified_term.max(recorded).max(self.local.last().term)
+        let recorded_term = self.local.leader_record().map_or(Term(0), |(term, _)| term);
+        self.verified_term.max(recorded_term).max(self.local.last().term)
     }
 
     fn is_stopped(&self) -> bool {
-        matches!(self.state, JournalRole::Stopped(_))
+        matches!(self.role, JournalRole::Stopped(_))
     }
 
     /// Returns whether a checkpoint is being fetched or installed.
     fn is_restoring(&self) -> bool {
-        self.fetch.is_some() || self.local.is_installing()
+        self.checkpoint_fetch.is_some() || self.local.is_installing()
     }
 
-    /// Returns the peer that this member follows, and when its last message arrived. A member that
-    /// waits for a checkpoint follows no leader, because the checkpoint would hide the outcome of
-    /// its proposals.
+    /// Returns the peer that this member follows, and when that peer's last message arrived.
+    ///
+    /// Returns `None` while this member waits for a checkpoint, so that it forwards no proposals.
+    /// The checkpoint could cover their entries, and this member would then never see their
+    /// results.
     fn current_leader(&self) -> Option<(NodeId, Time)> {
         let feed = self.feed.as_ref()?;
-        let at = feed.received_at.filter(|at| self.now < *at + self.timing.election)?;
+        let received_at = feed
+            .received_at
+            .filter(|received_at| self.now < *received_at + self.timing.election)?;
         let is_current = feed.is_verified && feed.claim.term == self.term();
         (is_current && !self.is_restoring() && !self.is_stopped())
-            .then_some((feed.claim.leader, at))
+            .then_some((feed.claim.leader, received_at))
     }
 
     fn forward(&mut self, term: Option<Term>, body: Body) -> Result<(), Refused> {
@@ -190,7 +211,7 @@ impl JournalConsensus {
         &mut self,
         proposals: impl Iterator<Item = (EntryKind, Bytes)>,
     ) -> Result<(), Refused> {
-        if let JournalRole::Leading(leader) = &mut self.state {
+        if let JournalRole::Leading(leader) = &mut self.role {
             return leader.propose(proposals, self.limits.uncommitted_bytes_max);
         }
         if self.is_removed {
@@ -201,11 +222,11 @@ impl JournalConsensus {
 
     /// Becomes a follower, giving up leadership or a newly acquired term.
     fn step_down(&mut self) {
-        if let JournalRole::Leading(leader) = &self.state {
+        if let JournalRole::Leading(leader) = &self.role {
             leader.step_down(&mut self.outbox);
         }
         if !self.is_stopped() {
-            self.state = JournalRole::Following;
+            self.role = JournalRole::Following;
         }
     }
 
@@ -226,6 +247,7 @@ impl JournalConsensus {
         let is_sender =
             |feed: &&mut LeaderFeed| (feed.claim.term, feed.claim.leader) == (term, leader);
         let Some(feed) = self.feed.as_mut().filter(is_sender) else { return };
+        // An append without entries is a heartbeat. Only heartbeats are acknowledged.
         if entries.is_empty() {
             let matched = self.local.last().index;
             self.outbox.send(leader, Some(term), Body::AppendAccepted { matched });
@@ -251,7 +273,7 @@ impl JournalConsensus {
     /// Handles a message from a member that follows this one, or wants to. A forwarded request that
     /// is rejected is dropped silently, as the `Consensus` trait allows.
     fn handle_follower_message(&mut self, from: NodeId, term: Option<Term>, body: Body) {
-        let JournalRole::Leading(leader) = &mut self.state else { return };
+        let JournalRole::Leading(leader) = &mut self.role else { return };
         if !leader.peers.record_message(self.now, from) {
             return;
         }
@@ -260,7 +282,8 @@ impl JournalConsensus {
             Body::AppendAccepted { matched } if is_current => {
                 leader.peers.record_ack(self.now, from, matched);
             }
-            // A member without a leader has found this one in the journal, and asks for heartbeats.
+            // The sender has no leader. It has read this leader's ID from the journal, and requests
+            // heartbeats with an unsolicited heartbeat response.
             Body::HeartbeatAnswer { .. } => {
                 send_heartbeat(from, self.local.last(), &mut self.outbox);
             }
@@ -275,8 +298,7 @@ impl JournalConsensus {
 
     /// Installs a checkpoint if it is the requested one.
     fn receive_checkpoint(&mut self, marker: Marker) {
-        let is_requested =
-            matches!(self.fetch, Some(CheckpointFetch::Requested(at)) if at == marker.position);
+        let is_requested = matches!(self.checkpoint_fetch, Some(CheckpointFetch::Requested(position)) if position == marker.position);
         let is_needed = marker.position.index > self.local.last().index;
         if is_requested && is_needed && !self.local.is_installing() {
             self.local.install(marker, &mut self.outbox);
@@ -289,8 +311,8 @@ impl JournalConsensus {
         self.is_removed |= self.conf.contains(self.id) && !conf.contains(self.id);
         self.running_peers.retain(|id| conf.contains(*id));
         self.conf = conf;
-        if let JournalRole::Leading(leader) = &mut self.state {
-            leader.peers.register(self.now, &self.conf);
+        if let JournalRole::Leading(leader) = &mut self.role {
+            leader.peers.add_members(self.now, &self.conf);
             if self.is_removed
                 && let Some(to) = leader.peers.successor(self.now, &self.conf)
             {
@@ -310,7 +332,7 @@ impl JournalConsensus {
             self.reported_leadership = leadership;
             self.outbox.push(Effect::Changed(leadership));
         }
-        if let JournalRole::Leading(leader) = &mut self.state {
+        if let JournalRole::Leading(leader) = &mut self.role {
             if leader.peers.deadline().is_some_and(|at| at <= self.now) {
                 leader.peers.send_heartbeats(
                     self.now,
@@ -335,6 +357,7 @@ impl Consensus for JournalConsensus {
         let Message { from, term, body, .. } = message;
         match (body, term) {
             _ if self.is_stopped() => {}
+            // The caller delivers a fetched checkpoint as a snapshot message from this member.
             (Body::Snapshot { marker }, _) if from == self.id => self.receive_checkpoint(marker),
             _ if !is_from_peer => {}
             (Body::Append { entries, commit, .. }, Some(term)) => {
@@ -386,7 +409,7 @@ impl Consensus for JournalConsensus {
 
     fn read_index(&mut self, now: Time, ticket: ReadTicket) -> Result<(), Refused> {
         self.advance_clock(now);
-        match &mut self.state {
+        match &mut self.role {
             JournalRole::Leading(leader) => leader.queue_read(self.id, ticket, &mut self.outbox),
             _ => self.forward(None, Body::ReadIndex { ticket }),
         }
@@ -394,7 +417,7 @@ impl Consensus for JournalConsensus {
 
     fn transfer(&mut self, now: Time, to: NodeId) -> Result<(), Refused> {
         self.advance_clock(now);
-        let JournalRole::Leading(leader) = &mut self.state else {
+        let JournalRole::Leading(leader) = &mut self.role else {
             return self.forward(Some(self.term()), Body::TransferLeader { transferee: to });
         };
         if to != self.id && !self.conf.voters.contains(&to) {
@@ -436,7 +459,7 @@ impl Consensus for JournalConsensus {
     }
 
     fn unreachable(&mut self, peer: NodeId) {
-        if let JournalRole::Leading(leader) = &mut self.state {
+        if let JournalRole::Leading(leader) = &mut self.role {
             leader.peers.mark_unreachable(peer);
         }
     }
@@ -445,25 +468,25 @@ impl Consensus for JournalConsensus {
     fn hasten_election(&mut self, _now: Time, _by: Duration) {}
 
     fn deadline(&self) -> Option<Time> {
-        let timer = match &self.state {
+        let timer = match &self.role {
             JournalRole::Leading(leader) => Some(leader.deadline()),
-            _ => self.current_leader().map(|(_, at)| at + self.timing.election),
+            _ => self.current_leader().map(|(_, received_at)| received_at + self.timing.election),
         };
         timer.into_iter().chain(self.next_call_at()).min()
     }
 
     fn handle_timeout(&mut self, now: Time) {
         self.advance_clock(now);
-        let JournalRole::Leading(leader) = &mut self.state else { return };
+        let JournalRole::Leading(leader) = &mut self.role else { return };
         if !leader.handle_timeout(self.now) {
             self.step_down();
         } else if leader.peers.are_all_silent(self.now)
             && self.conf.voters.iter().filter(|id| self.running_peers.contains(id)).count() > 1
         {
-            // The leader may be partitioned from several peers, which together would serve more
-            // clients. Only the journal can show whether they are still running, so pause and let
-            // one of them take over. If none does, this member leads again, and does not pause for
-            // them a second time.
+            // This leader may be partitioned from several peers, which together could serve more
+            // clients than it can. It cannot tell whether they are still running, so it pauses its
+            // writes to let one of them take over. If none does, this member becomes the leader
+            // again. Clearing `running_peers` prevents a second pause for the same peers.
             self.step_down();
             self.running_peers.clear();
             self.paused_until = self.now + self.timing.isolation_pause;
@@ -483,7 +506,7 @@ impl Consensus for JournalConsensus {
     fn status(&self) -> Status {
         let Leadership { term, leader, role } = self.leadership();
         let commit = self.local.last().index;
-        let leading = match &self.state {
+        let leading = match &self.role {
             JournalRole::Leading(leading) => Some(&**leading),
             _ => None,
         };
@@ -509,7 +532,7 @@ impl Consensus for JournalConsensus {
     }
 
     fn leadership(&self) -> Leadership {
-        let (leader, role) = match self.state {
+        let (leader, role) = match self.role {
             JournalRole::Leading(_) => (Some(self.id), Role::Leader),
             _ => (self.current_leader().map(|(leader, _)| leader), Role::Follower),
         };
@@ -524,16 +547,16 @@ impl Consensus for JournalConsensus {
         self.running_peers.remove(&peer);
     }
 
-    /// Marks the leader as down. The follower then polls the head, and acquires a term if the head
-    /// stays unchanged for a few heartbeats. A live leader writes within that time, because it
-    /// misses the follower's heartbeat responses.
+    /// Marks the leader as down. This follower then polls the head, and acquires a term if the head
+    /// stays unchanged for a few heartbeat intervals. A leader that is still alive notices that the
+    /// follower has stopped responding, and writes to the journal within that time.
     fn forget_leader(&mut self, now: Time) -> bool {
         self.advance_clock(now);
-        let (Some((_, at)), Some(feed)) = (self.current_leader(), &mut self.feed) else {
+        let (Some((_, received_at)), Some(feed)) = (self.current_leader(), &mut self.feed) else {
             return false;
         };
         feed.received_at = None;
-        self.election.record_leader_down(feed.claim.term, at);
+        self.election.record_leader_down(feed.claim.term, received_at);
         true
     }
 
@@ -542,13 +565,13 @@ impl Consensus for JournalConsensus {
     }
 
     fn poll_journal(&mut self) -> Option<JournalEffect> {
-        if let JournalRole::Stopped(loss) = &mut self.state {
+        if let JournalRole::Stopped(loss) = &mut self.role {
             return loss.take().map(JournalEffect::Stop);
         }
-        if let Some(CheckpointFetch::Pending(checkpoint)) = self.fetch
+        if let Some(CheckpointFetch::Pending(checkpoint)) = self.checkpoint_fetch
             && self.local.is_leader_record_durable()
         {
-            self.fetch = Some(CheckpointFetch::Requested(checkpoint.position));
+            self.checkpoint_fetch = Some(CheckpointFetch::Requested(checkpoint.position));
             return Some(JournalEffect::Fetch(checkpoint));
         }
         self.start_call()
@@ -557,7 +580,9 @@ impl Consensus for JournalConsensus {
     fn handle_journal(&mut self, now: Time, event: JournalEvent) {
         self.advance_clock(now);
         match event {
-            JournalEvent::Answered { ticket, answer } => self.handle_response(ticket, answer),
+            JournalEvent::Answered { ticket, answer: response } => {
+                self.handle_response(ticket, response)
+            }
             JournalEvent::Fetched => self.handle_fetch_end(),
         }
     }

@@ -1,6 +1,9 @@
 //! The leader's writes to the journal, the cluster's log in an external database. Each write
 //! appends a batch of proposals, and confirms the linearizable reads that arrived before it.
 //!
+//! A write is *fenced* (rejected) if the leader's term or last index does not match the journal's
+//! *head*, its metadata record. A [`ReadTicket`] is the ID of a read index request.
+//!
 //! ```text
 //!   write ──► success ──► its entries and all earlier ones are committed
 //!     ├─────► unknown ──► retry with the same entries at the same indexes
@@ -39,11 +42,13 @@ const PENDING_READS_MAX: usize = 4096;
 /// - `commit <= written <= last()`.
 #[derive(Debug)]
 pub(crate) struct JournalLeader {
+    /// The fencing token for this leader's writes: the cluster ID, its term and its own ID.
     pub(crate) fence: Fence,
     pub(crate) peers: FollowerTracker,
     timing: JournalTiming,
     commit: Index,
-    /// The index at which the journal probably ends. A wrong value only makes the next write fail.
+    /// The index at which the journal probably ends. If this is wrong, the next write is fenced,
+    /// which is harmless.
     written: Index,
     pending: VecDeque<Entry>,
     pending_bytes: usize,
@@ -51,12 +56,13 @@ pub(crate) struct JournalLeader {
     queued_reads: Vec<(NodeId, ReadTicket)>,
     /// The read index requests that arrived before the write in flight was started.
     in_flight_reads: Vec<(NodeId, ReadTicket)>,
-    due: RequiredCall,
+    required_call: RequiredCall,
     /// The number of calls without progress since the last successful write.
     failures: u32,
+    /// The earliest time at which a failed call may be retried.
     retry_at: Time,
-    requested_at: Time,
-    succeeded_at: Time,
+    write_started_at: Time,
+    write_succeeded_at: Time,
     /// Extra time before the leader steps down, granted while the journal is slow.
     pub(crate) latency_allowance: Duration,
     transfer: Option<PendingLeaderTransfer>,
@@ -79,7 +85,7 @@ struct PendingLeaderTransfer {
 }
 
 impl JournalLeader {
-    /// Creates a leader whose term starts with the committed entry `first`.
+    /// Creates a leader whose term starts with the committed entry at index `first`.
     pub(crate) fn new(
         now: Time,
         timing: JournalTiming,
@@ -97,11 +103,11 @@ impl JournalLeader {
             pending_bytes: 0,
             queued_reads: Vec::new(),
             in_flight_reads: Vec::new(),
-            due: RequiredCall::Write,
+            required_call: RequiredCall::Write,
             failures: 0,
             retry_at: now,
-            requested_at: now,
-            succeeded_at: now,
+            write_started_at: now,
+            write_succeeded_at: now,
             latency_allowance: Duration::ZERO,
             transfer: None,
         }
@@ -112,8 +118,8 @@ impl JournalLeader {
         Position { term: self.fence.term, index: Index(self.commit.0 + self.pending.len() as u64) }
     }
 
-    /// Queues all proposals, or none. They may exceed `bytes_max` only if no other entry is
-    /// pending.
+    /// Queues either all of the proposals or none of them. The pending entries may exceed
+    /// `bytes_max` only if the queue was empty before.
     pub(crate) fn propose(
         &mut self,
         proposals: impl Iterator<Item = (EntryKind, Bytes)>,
@@ -158,7 +164,7 @@ impl JournalLeader {
 
     /// Returns whether the next call must read the journal's head.
     pub(crate) fn must_read(&self) -> bool {
-        self.due == RequiredCall::Read
+        self.required_call == RequiredCall::Read
     }
 
     /// Returns when the next call is due, if it is a write with entries.
@@ -168,15 +174,20 @@ impl JournalLeader {
 
     /// Returns when the next call is due, if it carries no entries.
     pub(crate) fn empty_call_at(&self) -> Time {
-        // During a transfer, every write makes the transferee's attempt to acquire a term fail. So
-        // reads then wait for the next periodic write.
+        // During a transfer, queued reads do not trigger a write, and wait for the next periodic
+        // one. Each write changes the head, which makes the transferee's attempt to acquire a term
+        // fail.
         let has_reads = !self.queued_reads.is_empty() && self.transfer.is_none();
-        if self.due != RequiredCall::Nothing || has_reads {
+        if self.required_call != RequiredCall::Nothing || has_reads {
             return self.retry_at;
         }
-        let soon = self.requested_at + self.timing.heartbeat;
-        let regular = self.requested_at + self.timing.idle_write;
-        if self.peers.needs_fast_writes(soon) { soon.min(regular) } else { regular }
+        let fast_write_at = self.write_started_at + self.timing.heartbeat;
+        let idle_write_at = self.write_started_at + self.timing.idle_write;
+        if self.peers.needs_fast_writes(fast_write_at) {
+            fast_write_at.min(idle_write_at)
+        } else {
+            idle_write_at
+        }
     }
 
     /// Starts a write, and returns a batch with as many unwritten entries as fit.
@@ -189,7 +200,7 @@ impl JournalLeader {
 
     /// Starts a write, and returns a batch without entries.
     pub(crate) fn next_empty_batch(&mut self, now: Time) -> Batch {
-        self.requested_at = now;
+        self.write_started_at = now;
         self.in_flight_reads.append(&mut self.queued_reads);
         Batch { after: self.written, commit: self.commit, entries: Vec::new() }
     }
@@ -211,21 +222,22 @@ impl JournalLeader {
         let entries: Vec<_> = self.pending.drain(..(last.0 - self.commit.0) as usize).collect();
         self.pending_bytes -= entries.iter().map(weight).sum::<usize>();
         (self.commit, self.written) = (last, last);
-        (self.due, self.failures, self.succeeded_at) = (RequiredCall::Nothing, 0, now);
+        (self.required_call, self.failures, self.write_succeeded_at) =
+            (RequiredCall::Nothing, 0, now);
         entries
     }
 
-    /// Handles a fenced write by scheduling a read, because an earlier attempt at the same batch
-    /// may have taken effect.
+    /// Handles a fenced write by scheduling a read of the head. The term may not be over: an
+    /// earlier attempt at the same batch may have taken effect, and moved the journal's end.
     pub(crate) fn handle_fenced(&mut self) {
-        self.due = RequiredCall::Read;
+        self.required_call = RequiredCall::Read;
     }
 
     /// Handles a failed call. The first retry is immediate, because the usual cause is a connection
     /// that broke while it was idle.
-    pub(crate) fn handle_fault(&mut self, now: Time) {
-        if self.due == RequiredCall::Nothing {
-            self.due = RequiredCall::Write;
+    pub(crate) fn handle_call_failure(&mut self, now: Time) {
+        if self.required_call == RequiredCall::Nothing {
+            self.required_call = RequiredCall::Write;
         }
         if self.failures > 0 {
             self.retry_at = now + self.timing.heartbeat;
@@ -241,14 +253,15 @@ impl JournalLeader {
             return false;
         }
         if injected_bug!(FencedBatchRepeated) {
-            let stored = |entry: &&Entry| self.written < entry.index && entry.index <= head.last;
-            let again: Vec<_> = self.pending.iter().filter(stored).cloned().collect();
-            again.into_iter().for_each(|entry| self.push(entry.kind, entry.data));
+            let is_stored = |entry: &&Entry| self.written < entry.index && entry.index <= head.last;
+            let duplicates: Vec<_> = self.pending.iter().filter(is_stored).cloned().collect();
+            duplicates.into_iter().for_each(|entry| self.push(entry.kind, entry.data));
         }
+        // The journal's end has not moved, so the fenced write counts as a call without progress.
         if head.last == self.written {
-            self.handle_fault(now);
+            self.handle_call_failure(now);
         }
-        (self.written, self.due) = (head.last, RequiredCall::Write);
+        (self.written, self.required_call) = (head.last, RequiredCall::Write);
         true
     }
 
@@ -266,8 +279,8 @@ impl JournalLeader {
         self.transfer.map(|transfer| transfer.to)
     }
 
-    /// Asks the transferee to acquire a term, once all proposals are committed and so cannot be
-    /// lost.
+    /// Asks the transferee to acquire a term. This waits until all pending proposals are committed,
+    /// so that the transfer loses none of them.
     pub(crate) fn send_timeout_now(&mut self, now: Time, out: &mut JournalOutbox) {
         if let Some(transfer) = &mut self.transfer
             && self.pending.is_empty()
@@ -291,8 +304,8 @@ impl JournalLeader {
         timers.into_iter().flatten().fold(self.step_down_at(), Ord::min)
     }
 
-    /// Reports this member's own unconfirmed reads as lost. Pending entries are not failed: each is
-    /// committed if the next term starts after it.
+    /// Reports this member's own unconfirmed reads as lost. Pending entries are not reported as
+    /// failed, because they are still committed if the next leader's term starts after them.
     pub(crate) fn step_down(&self, out: &mut JournalOutbox) {
         for &(from, ticket) in self.in_flight_reads.iter().chain(&self.queued_reads) {
             if from == self.fence.leader {
@@ -302,7 +315,7 @@ impl JournalLeader {
     }
 
     fn step_down_at(&self) -> Time {
-        self.succeeded_at + self.timing.leader_timeout + self.latency_allowance
+        self.write_succeeded_at + self.timing.leader_timeout + self.latency_allowance
     }
 
     fn push(&mut self, kind: EntryKind, data: Bytes) {

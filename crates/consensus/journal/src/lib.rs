@@ -11,37 +11,45 @@
 //! Like `raft`, this crate is a sans-IO state machine. It requests one journal call at a time,
 //! through [`poll_journal`](consensus::Consensus::poll_journal).
 //!
-//! The journal's *head* is the cluster's metadata record: term, leader, last index and a write
-//! counter. A member becomes leader by *acquiring* a term, with a compare-and-swap on the head. The
-//! journal records each term's leader and first index as a *reign*. A *page* is the result of one
-//! read.
+//! # Terms
 //!
-//! The leader writes the proposals that accumulated during its previous call. A successful write
-//! commits its entries and all earlier ones, and confirms the linearizable reads that arrived
-//! before it. An idle leader writes empty batches to show that it is alive. As long as a follower
-//! receives the leader's messages without gaps, it calls the journal only once per term. If the
-//! messages stop, it polls the head, and acquires a new term if the head stays unchanged. A leader
-//! that hears from none of several running peers pauses its writes once, so that one of them can
-//! take over.
+//! - The *head* is the journal's metadata record: term, leader, last index and a write counter.
+//! - A member becomes leader by *acquiring* a term, with a compare-and-swap on the head.
+//! - A *reign* is the journal's record of one term: its leader and its first index.
+//! - A *page* is the result of one read: the head, reigns and entries.
+//! - A *checkpoint* is a snapshot of the state machine that is stored in the journal.
 //!
-//! Reading the journal proves neither that an entry is committed nor that it is lost. A primary can
-//! return a row that its standby lacks, and after a failover the old primary can still return stale
-//! data.
+//! # Leaders and followers
+//!
+//! Each write of the leader contains the proposals that accumulated during its previous journal
+//! call. A successful write commits its entries and all earlier ones, and confirms the linearizable
+//! reads that arrived before it. An idle leader writes empty batches to show that it is alive.
+//!
+//! As long as a follower receives the leader's messages without gaps, it calls the journal only
+//! once per term. If the messages stop, it polls the head, and acquires a new term if the head
+//! stays unchanged.
+//!
+//! A leader may reach the journal while it is partitioned from its peers. If it has several running
+//! peers and all of them fall silent, it pauses its writes once, so that one of them can take over.
+//!
+//! Reading the journal proves neither that an entry is committed nor that it is lost. The
+//! database's primary can return a row that its standby lacks, and after a failover the old primary
+//! can still return stale data.
 //!
 //! # The path of a write
 //!
-//! 1. The leader assigns the entry an index. One journal call is in flight on a thread of `host`,
-//!    and the next batch accumulates meanwhile (`leader.rs`).
+//! 1. The leader assigns the entry an index. While one journal call is in flight on a thread of the
+//!    `host` crate, the next batch accumulates (`leader.rs`).
 //! 2. The journal appends the batch if the leader's term and last index still match. The entry is
 //!    committed when that call succeeds. After an unknown outcome, the leader retries with the same
 //!    entries at the same indexes.
 //! 3. The leader sends committed entries to its followers, without waiting for acknowledgements. A
 //!    follower reads missing entries from the journal, or installs the journal's checkpoint if they
 //!    are trimmed.
-//! 4. Each page is compared with the entries known to be committed (`history.rs`). If one is lost,
-//!    the member stops. Locally, a member syncs only its storage engine, and the term and leader of
-//!    its newest entry.
-//! 5. A linearizable read waits for the leader's next write. If the head stays unchanged, another
+//! 4. Each page is compared with the entries known to be committed (`history.rs`). If the journal
+//!    has lost one of them, the member stops. Locally, a member syncs only its storage engine, and
+//!    the term and leader of its newest entry.
+//! 5. A linearizable read waits for the leader's next write. If the leader stops writing, another
 //!    member acquires the next term (`election.rs`).
 //!
 //! # Invariants
@@ -49,12 +57,12 @@
 //! - Only committed entries enter the local log, so that log is never truncated. An entry is not
 //!   committed merely because a read returns it.
 //! - A leader gives each proposal one index, and never writes another entry at that index.
-//! - The hard state holds the *leader record*: the term and the leader of the newest reign from
-//!   which this member has accepted an entry. The record is durable before that entry is applied.
-//! - Each page must contain the recorded reign, and all entries that this member knew to be
-//!   committed when it requested the read. Otherwise the page is ignored, and the member stops once
-//!   a write has confirmed the page's head.
-//! - The reported term is always durable in the journal.
+//! - The hard state holds the *leader record*: the term and the leader of the newest entry that
+//!   this member has accepted. The record is durable before that entry is applied.
+//! - A page must contain the reign in the leader record. It must also contain every entry that was
+//!   known to be committed when the read was requested. A page that fails this check is ignored.
+//!   The member then makes a test write, and stops if that write shows that the page was current.
+//! - The term that a member reports is always durable in the journal.
 //!
 //! # Known limits
 //!

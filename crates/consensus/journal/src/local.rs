@@ -1,5 +1,8 @@
-//! The member's local copy of the journal (the cluster's log in an external database): committed
-//! entries on their way to the local log and the state machine.
+//! The member's local copy of the journal (the cluster's log in an external database). Committed
+//! entries pass through here on their way to the local log and the state machine.
+//!
+//! A *checkpoint* is a snapshot that is stored in the journal, and a [`Marker`] is its position and
+//! configuration. A [`WriteTicket`] is the sequence number of a write to the local log.
 
 use consensus::kit::{ApplyProgress, Log, Writes};
 use consensus::{Effect, Limits, Marker, Start, WriteTicket};
@@ -20,17 +23,20 @@ use crate::outbox::JournalOutbox;
 pub(crate) struct LocalReplica {
     limits: Limits,
     log: Log,
-    /// The leader record as term and vote, and the last index of the log as the commit index.
+    /// The hard state. `term` and `vote` store the leader record, and `commit` is the log's last
+    /// index.
     hard_state: HardState,
+    /// Tracks which writes to the local log are durable.
     writes: Writes,
     /// The log write that persists the leader record.
     leader_record_write: WriteTicket,
     apply_progress: ApplyProgress,
+    /// Whether a checkpoint is being installed.
     is_installing: bool,
 }
 
 impl LocalReplica {
-    /// All entries in the log of `start` must be committed.
+    /// Creates the replica from the startup state. All entries in its log must be committed.
     pub(crate) fn new(limits: Limits, start: Start) -> Self {
         Self {
             limits,
@@ -57,11 +63,13 @@ impl LocalReplica {
 
     /// Returns whether entries are waiting because the state machine is busy with earlier ones.
     pub(crate) fn has_backlog(&self) -> bool {
+        // `handed` is the index of the last entry that was passed to the state machine.
         self.apply_progress.handed() < self.last().index
     }
 
-    /// Returns whether the cache can accept more entries. Only half of it is used here; the other
-    /// half is for entries from the leader that wait behind a gap.
+    /// Returns whether the cache can accept more entries. This log uses only half of the cache
+    /// limit. The other half is for entries from the leader that cannot be appended yet, because
+    /// earlier ones are missing.
     pub(crate) fn has_capacity(&self) -> bool {
         self.log.cached_bytes() <= self.limits.cached_bytes_max / 2
     }
@@ -81,10 +89,12 @@ impl LocalReplica {
     /// Records a term and its leader, unless the record is already at that term or a later one. The
     /// term must be durable in the journal.
     pub(crate) fn update_leader_record(&mut self, term: Term, leader: NodeId) {
+        // This also updates a hard state that has the same term, but no leader yet.
         if (term, true) > (self.hard_state.term, self.hard_state.vote.is_some()) {
             self.hard_state = HardState { term, vote: Some(leader), ..self.hard_state };
             let ticket = self.writes.barrier(&self.hard_state, self.last().index);
-            self.leader_record_write = ticket.expect("a new witness needs a write");
+            self.leader_record_write =
+                ticket.expect("a changed leader record always needs a log write");
         }
     }
 
@@ -112,9 +122,10 @@ impl LocalReplica {
         self.writes.done(ticket);
     }
 
-    /// Passes entries that were read back from the local log to the state machine. They were
-    /// already in the log at startup.
+    /// Passes entries that were read back from the local log to the state machine. Only entries
+    /// that were already in the log at startup are read back.
     pub(crate) fn entries_read(&mut self, first: Index, entries: &[Entry]) -> Option<Effect> {
+        // `genuine` drops the entries that were trimmed or replaced during the read.
         self.apply_progress.read(first, self.log.genuine(first, entries))
     }
 
@@ -129,7 +140,7 @@ impl LocalReplica {
     /// Starts to replace the log and the state with a checkpoint.
     pub(crate) fn install(&mut self, marker: Marker, outbox: &mut JournalOutbox) {
         self.write_log(outbox);
-        debug_assert!(!self.is_installing, "{marker:?} is installed during another installation");
+        debug_assert!(!self.is_installing, "cannot install {marker:?} during another installation");
         self.apply_progress.stop();
         self.is_installing = true;
         outbox.push(Effect::InstallSnapshot { marker });

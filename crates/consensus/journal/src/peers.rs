@@ -3,6 +3,9 @@
 //!
 //! The leader never waits for a follower and never retransmits, because a follower reads any
 //! missing entries from the journal.
+//!
+//! A peer is *registered* once it is in the cluster's configuration. A new member already follows
+//! the leader before that, so the leader also tracks unregistered peers.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -14,8 +17,8 @@ use units::{ConfState, Entry, Index, NodeId, Position, Time};
 use crate::outbox::JournalOutbox;
 use crate::timing::JournalTiming;
 
-/// A leader accepts no further unregistered members once it has this many peers. Each peer costs it
-/// a copy of every batch, so real clusters have far fewer.
+/// A leader accepts no further unregistered members once it has this many peers. The leader sends
+/// each peer a copy of every batch, so real clusters have far fewer.
 const PEERS_MAX: usize = 1024;
 
 /// The members in the configuration, and unregistered members that have recently sent a message.
@@ -52,13 +55,13 @@ enum HeartbeatAckState {
 impl FollowerTracker {
     /// Creates the tracker for a new leader. The first heartbeat is due immediately.
     pub(crate) fn new(now: Time, id: NodeId, timing: JournalTiming, conf: &ConfState) -> Self {
-        let mut peers = Self { id, timing, peers: BTreeMap::new(), heartbeat_at: now };
-        peers.register(now, conf);
-        peers
+        let mut tracker = Self { id, timing, peers: BTreeMap::new(), heartbeat_at: now };
+        tracker.add_members(now, conf);
+        tracker
     }
 
     /// Adds the members of the configuration.
-    pub(crate) fn register(&mut self, now: Time, conf: &ConfState) {
+    pub(crate) fn add_members(&mut self, now: Time, conf: &ConfState) {
         for &id in conf.voters.iter().chain(&conf.learners) {
             if id != self.id {
                 self.peers.entry(id).or_insert_with(|| FollowerProgress::new(now));
@@ -91,8 +94,9 @@ impl FollowerTracker {
         }
     }
 
-    /// Returns whether a peer that has missed a heartbeat may be about to take over at time `at`,
-    /// unless the leader writes to the journal soon.
+    /// Returns whether the leader must write to the journal at every heartbeat, as of time `at`.
+    /// This is the case if a peer has recently stopped acknowledging heartbeats. That peer may
+    /// consider the leader down, and takes over unless it sees the journal change.
     pub(crate) fn needs_fast_writes(&self, at: Time) -> bool {
         let mut missed =
             self.peers.values().filter(|peer| peer.ack_state == HeartbeatAckState::Missed);
@@ -138,12 +142,12 @@ impl FollowerTracker {
         out: &mut JournalOutbox,
     ) {
         for (id, _) in self.peers.iter().filter(|(_, peer)| self.is_in_contact(now, peer)) {
-            let mut rest = entries;
-            while let Some(first) = rest.first() {
+            let mut unsent = entries;
+            while let Some(first) = unsent.first() {
                 let previous = Position { term: first.term, index: first.index.previous() };
-                let (entries, _) = fitting(rest.iter(), bytes_max);
-                let commit = rest[entries.len() - 1].index;
-                rest = &rest[entries.len()..];
+                let (entries, _) = fitting(unsent.iter(), bytes_max);
+                let commit = unsent[entries.len() - 1].index;
+                unsent = &unsent[entries.len()..];
                 out.send(*id, Some(previous.term), Body::Append { previous, entries, commit });
             }
         }
@@ -192,8 +196,9 @@ impl FollowerProgress {
     }
 }
 
-/// Sends a heartbeat, as an append without entries. It uses the same ordered transport channel as
-/// other appends, so it cannot overtake them and suggest a gap that does not exist.
+/// Sends a heartbeat, as an append without entries. It thus uses the same ordered transport channel
+/// as other appends. A heartbeat that overtook them would make the follower think that it had
+/// missed entries.
 pub(crate) fn send_heartbeat(to: NodeId, last: Position, out: &mut JournalOutbox) {
     let body = Body::Append { previous: last, entries: Vec::new(), commit: last.index };
     out.send(to, Some(last.term), body);

@@ -13,8 +13,8 @@ use consensus::Config;
 pub(crate) struct JournalTiming {
     /// The interval between heartbeats to the followers.
     pub(crate) heartbeat: Duration,
-    /// The minimum time for which the head must be unchanged before a takeover, unless one of the
-    /// shorter timeouts below applies.
+    /// The election timeout: the minimum time for which the head must be unchanged before a
+    /// takeover, unless one of the shorter timeouts below applies.
     pub(crate) election: Duration,
     /// The interval between the empty journal writes of an idle leader.
     pub(crate) idle_write: Duration,
@@ -25,27 +25,30 @@ pub(crate) struct JournalTiming {
     pub(crate) silence_timeout: Duration,
     /// The interval between polls of the head.
     pub(crate) poll_interval: Duration,
-    /// How long the head must be unchanged before a takeover by a newly started member that has no
-    /// peer that could be the leader. It is longer than `idle_write`.
+    /// Replaces `election` for a member that has just started as the only voter, so that no peer
+    /// can be the leader. It is longer than `idle_write`.
     pub(crate) sole_voter_timeout: Duration,
-    /// How long the head must be unchanged before a takeover, if the leader was reported as down. A
-    /// live leader notices the follower's missing response after two heartbeats, and then writes at
-    /// every heartbeat.
+    /// Replaces `election` if the transport has reported the leader as down. It leaves a live
+    /// leader enough time: that leader notices the follower's missing response after two
+    /// heartbeats, and then writes at every heartbeat.
     pub(crate) leader_down_timeout: Duration,
-    /// How long after a follower's last response the leader keeps writing at every heartbeat. A
-    /// down report is valid for one election timeout, and `leader_down_timeout` is at most another
-    /// one.
+    /// How long the leader keeps writing at every heartbeat, counted from a silent follower's last
+    /// response. This covers the period in which that follower may take over early. The follower
+    /// trusts a report that the leader is down for one election timeout, and then waits for
+    /// `leader_down_timeout`, which is at most another one.
     pub(crate) fast_write_window: Duration,
-    /// A leader that hears from none of several peers for this long is probably partitioned from
-    /// them. A leader that can send but not receive has already transferred leadership by then.
+    /// If the leader has several peers and all of them are silent for this long, it assumes that it
+    /// is partitioned from them. The timeout is long enough for a leader that can still send
+    /// messages to transfer its leadership first.
     pub(crate) isolation_timeout: Duration,
-    /// How long a partitioned leader then stops writing, to let a peer take over. A follower needs
-    /// up to two election timeouts and two polls for that.
+    /// How long a leader stops writing after `isolation_timeout`, to let a peer take over. A
+    /// takeover needs up to two election timeouts and two polls.
     pub(crate) isolation_pause: Duration,
 }
 
 impl JournalTiming {
-    /// Returns how much longer members wait for a write if their last journal call took `latency`.
+    /// Returns the extra time that a member allows for the leader's next write, if its own last
+    /// journal call took `latency`. It is zero unless the latency exceeds half an election timeout.
     pub(crate) fn latency_allowance(&self, latency: Duration) -> Duration {
         latency.saturating_mul(2).saturating_sub(self.election)
     }

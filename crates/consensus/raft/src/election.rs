@@ -1,4 +1,8 @@
-//! Elections (§3.4), with pre-votes before a campaign (§9.6).
+//! Leader election (§3.4), with pre-votes before a campaign (§9.6). Each § refers to Ongaro's Raft
+//! dissertation.
+//!
+//! A [`Position`] is an entry's term and index, ordered as elections compare logs. A
+//! [`WriteTicket`] is the sequence number of a log write.
 
 use alloc::collections::BTreeMap;
 
@@ -36,8 +40,9 @@ impl Raft {
         }
     }
 
-    /// Forgets the leader and stops ignoring candidates, if the configuration allows that. Returns
-    /// whether it did. The term, the vote and the election timer stay as they are.
+    /// Forgets the leader and stops ignoring candidates. Returns `false` if this member follows no
+    /// leader, or if its settings forbid forgetting one. The term, the vote and the election timer
+    /// stay as they are.
     pub(crate) fn stop_following(&mut self) -> bool {
         let has_leader = matches!(self.role, RoleState::Follower) && self.leader.is_some();
         if !has_leader || !may_forget_leader(&self.config) {
@@ -51,8 +56,8 @@ impl Raft {
     /// Requests pre-votes without restarting the election timer, so that an attempt that gets no
     /// responses does not delay the normal election. A candidate abandons its current campaign.
     pub(crate) fn campaign_before_timeout(&mut self) {
-        // This also excludes a leader, because with `check_quorum` a leader always ignores
-        // candidates.
+        // A leader never passes this check. Early campaigns require `check_quorum`, and with that
+        // setting a leader always ignores candidates.
         if may_campaign_early(&self.config) && !self.ignores_candidates() && self.may_campaign() {
             self.request_pre_votes();
         }
@@ -71,10 +76,10 @@ impl Raft {
     /// voters. It does not know them while it installs a snapshot, or while a committed
     /// configuration change is unapplied.
     fn may_campaign(&self) -> bool {
-        let applied = self.applying.applied();
+        let applied = self.apply_progress.applied();
         quorum::is_voter(&self.conf, self.config.id)
-            && self.installing.is_none()
-            && !self.unapplied.any(applied, self.state.commit)
+            && self.installing_snapshot.is_none()
+            && !self.unapplied_changes.any(applied, self.state.commit)
     }
 
     /// Asks the other voters whether they would vote for this member (§9.6). This changes neither
@@ -82,7 +87,7 @@ impl Raft {
     fn request_pre_votes(&mut self) {
         let me = self.config.id;
         self.leader = None;
-        // A pre-vote is not a promise, so this member's own counts without a write.
+        // A pre-vote need not be durable, so this member's pre-vote for itself counts immediately.
         self.role = RoleState::PreCandidate(VoteTally {
             votes: BTreeMap::from([(me, true)]),
             own_vote_write: None,
@@ -100,25 +105,25 @@ impl Raft {
     /// Starts a new term and requests votes. The requests are sent only once the term, the vote and
     /// the log are durable. Otherwise a member could crash, and then campaign again in the same
     /// term with a different log.
-    fn campaign(&mut self, transfer: bool) {
+    fn campaign(&mut self, is_transfer: bool) {
         let me = self.config.id;
         let state = self.state;
-        assert_eq!(self.installing, None, "a campaign started during a snapshot installation");
+        assert_eq!(self.installing_snapshot, None, "cannot campaign while installing a snapshot");
         self.state = HardState { term: state.term.next(), vote: Some(me), commit: state.commit };
         self.leader = None;
         self.randomize_election_timeout();
-        let own_vote_write = self.barrier();
-        assert!(own_vote_write.is_some(), "the start of a new term needs a write");
+        let own_vote_write = self.pending_write();
+        assert!(own_vote_write.is_some(), "a new term always needs a log write");
         self.role = RoleState::Candidate(VoteTally { votes: BTreeMap::new(), own_vote_write });
         let (term, last, committed) = (self.state.term, self.log.last(), self.committed_position());
         self.outbox.drop_vote_requests();
         for voter in quorum::voters(&self.conf).filter(|voter| *voter != me) {
-            let body = Body::Vote { last, transfer, committed };
+            let body = Body::Vote { last, transfer: is_transfer, committed };
             self.outbox.send_after(own_vote_write, voter, term, body);
         }
     }
 
-    /// Becomes a follower in `term`, of `leader` if it is known.
+    /// Becomes a follower in `term`. `leader` is that term's leader, if it is known.
     pub(crate) fn become_follower(&mut self, term: Term, leader: Option<NodeId>) {
         assert!(term >= self.state.term, "the term decreased from {} to {term}", self.state.term);
         if term > self.state.term {
@@ -133,7 +138,7 @@ impl Raft {
     }
 
     /// Handles a message from the leader of the current term, and resets the election timer.
-    /// Returns false if `leader` cannot be that leader.
+    /// Returns `false` if this member already knows a different leader for the term.
     pub(crate) fn accept_leader(&mut self, leader: NodeId) -> bool {
         match (&self.role, self.leader) {
             (RoleState::Follower, Some(known)) if known == leader => {}
@@ -154,11 +159,12 @@ impl Raft {
         self.config.check_quorum && has_leader
     }
 
+    /// Handles a pre-vote request for `term`, from a candidate whose log ends at `last`.
     pub(crate) fn receive_pre_vote(&mut self, from: NodeId, term: Term, last: Position) {
         // A vote is binding only in its own term, so it does not rule out a pre-vote for a later
         // term.
-        let is_free = term > self.state.term || self.may_vote_for(from);
-        let granted = is_free && (last >= self.log.last() || injected_bug!(ShortLogElected));
+        let may_vote = term > self.state.term || self.may_vote_for(from);
+        let granted = may_vote && (last >= self.log.last() || injected_bug!(ShortLogElected));
         // A granted pre-vote carries the term of the future campaign. A rejection carries this
         // member's term, so that the candidate can catch up.
         let (response_term, committed) = if granted {
@@ -174,8 +180,8 @@ impl Raft {
     /// because they may have been promoted without knowing it.
     pub(crate) fn receive_vote(&mut self, from: NodeId, last: Position) {
         let term = self.state.term;
-        let is_behind = last < self.log.last() && !injected_bug!(ShortLogElected);
-        if !self.may_vote_for(from) || is_behind {
+        let is_candidate_behind = last < self.log.last() && !injected_bug!(ShortLogElected);
+        if !self.may_vote_for(from) || is_candidate_behind {
             let body = Body::VoteAnswer { granted: false, committed: self.committed_position() };
             return self.outbox.send(from, Some(term), body);
         }
@@ -183,14 +189,14 @@ impl Raft {
         // Give the candidate time to win before this member campaigns (§3.4).
         self.reset_election_timer();
         let body = Body::VoteAnswer { granted: true, committed: Position::default() };
-        self.outbox.send_after(self.barrier(), from, term, body);
+        self.outbox.send_after(self.pending_write(), from, term, body);
     }
 
     fn may_vote_for(&self, candidate: NodeId) -> bool {
         // A member may know the leader of a term in which it has not voted. That term is already
         // decided, so no other candidate gets a vote.
-        let is_free = self.state.vote.map_or(self.leader.is_none(), |voted| voted == candidate);
-        is_free || injected_bug!(DoubleVote)
+        let may_vote = self.state.vote.map_or(self.leader.is_none(), |voted| voted == candidate);
+        may_vote || injected_bug!(DoubleVote)
     }
 
     /// Returns the position of the last entry that this member knows to be committed, or position 0
@@ -204,20 +210,21 @@ impl Raft {
     ///
     /// Without this, a cluster of two voters could be unable to elect a leader after a crash:
     ///
-    /// - One of two voters was removed, and only the removed one knows it. Its log is longer, so it
-    ///   rejects the other's vote requests. The other does not know that its own vote is enough.
-    /// - The sole voter added a second one, and then lost the end of its log in a crash. The second
-    ///   voter's log is longer, so it rejects the first one's vote requests. It does not campaign
-    ///   itself, because it does not know that it is a voter.
+    /// - One of two voters is removed, and only the removed voter knows that the removal is
+    ///   committed. It has the longer log, so it rejects the remaining voter's vote requests. The
+    ///   remaining voter does not know that its own vote is now a quorum.
+    /// - A sole voter adds a second voter, and then loses the end of its log in a crash. The new
+    ///   voter has the longer log, so it rejects the old voter's vote requests. It does not
+    ///   campaign either, because it does not know that its addition is committed.
     ///
     /// A candidate that learns of a committed configuration change ends its campaign, because its
     /// voters are about to change.
     pub(crate) fn learn_committed(&mut self, committed: Position) {
-        let is_news = !self.role.is_leader()
-            && self.installing.is_none()
+        let advances_commit = !self.role.is_leader()
+            && self.installing_snapshot.is_none()
             && committed.index > self.state.commit
             && self.log.matches(committed);
-        if !is_news {
+        if !advances_commit {
             return;
         }
         self.commit_to(committed.index);
@@ -227,9 +234,11 @@ impl Raft {
     }
 
     pub(crate) fn receive_pre_vote_response(&mut self, from: NodeId, term: Term, granted: bool) {
-        let expected = if granted { self.state.term.next() } else { self.state.term };
+        // A granted pre-vote carries the term of the future campaign, and a rejection the current
+        // term.
+        let expected_term = if granted { self.state.term.next() } else { self.state.term };
         if let RoleState::PreCandidate(tally) = &mut self.role
-            && term == expected
+            && term == expected_term
             && quorum::is_voter(&self.conf, from)
         {
             tally.votes.entry(from).or_insert(granted);

@@ -1,5 +1,5 @@
 //! The leader's role: accepting proposals, committing entries, sending heartbeats, and stepping
-//! down when it loses its quorum.
+//! down when it loses its quorum. Each § refers to Ongaro's Raft dissertation.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -12,7 +12,7 @@ use units::{ConfState, Entry, EntryKind, Index, NodeId, Time, injected_bug};
 
 use crate::election::VoteTally;
 use crate::membership;
-use crate::progress::Progress;
+use crate::progress::PeerProgress;
 use crate::quorum;
 use crate::raft::Raft;
 use crate::reads::ReadIndexQueue;
@@ -46,7 +46,7 @@ impl RoleState {
 #[derive(Clone, Debug)]
 pub(crate) struct LeaderState {
     /// The progress of every other member, learners included.
-    pub(crate) peers: BTreeMap<NodeId, Progress>,
+    pub(crate) peers: BTreeMap<NodeId, PeerProgress>,
     pub(crate) reads: ReadIndexQueue,
     pub(crate) transfer: Option<LeaderTransfer>,
     /// The index of the empty entry that starts the term. Once it is committed, all earlier entries
@@ -54,7 +54,7 @@ pub(crate) struct LeaderState {
     pub(crate) term_start: Index,
     /// A configuration change is accepted only after the entry at this index is applied, so that at
     /// most one change is unapplied.
-    pending_change: Index,
+    pending_conf_index: Index,
     uncommitted_bytes: usize,
     heartbeat_at: Time,
     quorum_check_at: Time,
@@ -66,9 +66,9 @@ impl LeaderState {
         if self.peers.is_empty() {
             return None;
         }
-        let check = check_quorum.then_some(self.quorum_check_at);
+        let quorum_check_at = check_quorum.then_some(self.quorum_check_at);
         let transfer_deadline = self.transfer.as_ref().map(|transfer| transfer.deadline);
-        [Some(self.heartbeat_at), check, transfer_deadline].into_iter().flatten().min()
+        [Some(self.heartbeat_at), quorum_check_at, transfer_deadline].into_iter().flatten().min()
     }
 
     /// Subtracts the newly committed entries of this term from `uncommitted_bytes`.
@@ -82,7 +82,7 @@ impl LeaderState {
 }
 
 impl Raft {
-    pub(crate) fn peer_mut(&mut self, id: NodeId) -> Option<&mut Progress> {
+    pub(crate) fn peer_mut(&mut self, id: NodeId) -> Option<&mut PeerProgress> {
         match &mut self.role {
             RoleState::Leader(leading) => leading.peers.get_mut(&id),
             _ => None,
@@ -95,7 +95,7 @@ impl Raft {
         let last = self.log.last().index;
         let me = self.config.id;
         let others = membership::members(&self.conf).into_iter().filter(|id| *id != me);
-        let peers = others.map(|id| (id, Progress::new(last.next(), false))).collect();
+        let peers = others.map(|id| (id, PeerProgress::new(last.next(), false))).collect();
         self.randomize_election_timeout();
         self.leader = Some(me);
         self.role = RoleState::Leader(Box::new(LeaderState {
@@ -103,9 +103,9 @@ impl Raft {
             reads: ReadIndexQueue::new(self.config.reads == ReadPolicy::Lease),
             transfer: None,
             term_start: last.next(),
-            // Any entry from an earlier term may be an unapplied change. As in etcd, the leader
-            // waits until all of them are applied, instead of searching its log.
-            pending_change: last,
+            // Any entry from an earlier term may be an unapplied configuration change. As in etcd,
+            // the leader waits until all of them are applied, instead of searching its log.
+            pending_conf_index: last,
             uncommitted_bytes: 0,
             heartbeat_at: self.now + self.config.heartbeat,
             quorum_check_at: self.now + self.config.election_timeout,
@@ -123,7 +123,7 @@ impl Raft {
             self.outbox.send(leader, None, Body::Propose { entries });
             return Ok(());
         };
-        let limit = self.config.limits.uncommitted_bytes_max;
+        let uncommitted_max = self.config.limits.uncommitted_bytes_max;
         let bytes: usize = entries.iter().map(|(_, data)| size_of::<Entry>() + data.len()).sum();
         if !self.conf.contains(self.config.id) {
             return Err(Refused::Removed);
@@ -131,17 +131,17 @@ impl Raft {
         if leading.transfer.is_some() {
             return Err(Refused::Transferring);
         }
-        if leading.uncommitted_bytes > 0 && leading.uncommitted_bytes + bytes > limit {
+        if leading.uncommitted_bytes > 0 && leading.uncommitted_bytes + bytes > uncommitted_max {
             return Err(Refused::TooMuchUncommitted);
         }
         // Followers can commit entries without the leader's disk, but entries stay in memory until
         // they are durable here. So a slow local disk needs its own backpressure.
-        let memory_max = limit.saturating_add(self.config.limits.cached_bytes_max);
+        let memory_max = uncommitted_max.saturating_add(self.config.limits.cached_bytes_max);
         if self.writes.persisted() < self.state.commit && self.log.cached_bytes() > memory_max {
             return Err(Refused::TooMuchUncommitted);
         }
         for (kind, data) in entries {
-            // As in etcd, an empty entry replaces a change that cannot be accepted.
+            // As in etcd, an empty entry replaces a configuration change that cannot be accepted.
             if kind != EntryKind::Normal && !self.may_change(kind, &data) {
                 self.append(EntryKind::Normal, Bytes::new());
             } else {
@@ -162,27 +162,30 @@ impl Raft {
     /// Returns whether the leader may append this configuration change. The previous change must
     /// have been applied.
     ///
-    /// In a joint configuration, only a change without steps (which leaves it) is valid, and
-    /// otherwise only a change with steps. The encoded change is opaque here, so this check is
-    /// coarse: it recognizes a change without steps only as a `ConfChangeV2` with no data. If an
-    /// invalid change gets through, all members ignore it, see [`membership::apply_change`].
+    /// A joint configuration accepts only a change without steps, which leaves the joint
+    /// configuration. A simple configuration accepts only a change with steps.
+    ///
+    /// This crate cannot decode the change, so the check is approximate: it assumes that only a
+    /// `ConfChangeV2` with no data has no steps. If an invalid change passes, all members ignore it
+    /// when they apply it; see [`membership::apply_change`].
     fn may_change(&self, kind: EntryKind, data: &Bytes) -> bool {
         let RoleState::Leader(leading) = &self.role else { return false };
-        let is_leave = kind == EntryKind::ConfChangeV2 && data.is_empty();
-        let fits = if self.conf.is_joint() { kind != EntryKind::ConfChange } else { !is_leave };
-        let is_applied = leading.pending_change <= self.applying.applied();
-        fits && (is_applied || injected_bug!(TwoChangesAtOnce))
+        let leaves_joint = kind == EntryKind::ConfChangeV2 && data.is_empty();
+        let is_valid_kind =
+            if self.conf.is_joint() { kind != EntryKind::ConfChange } else { !leaves_joint };
+        let is_applied = leading.pending_conf_index <= self.apply_progress.applied();
+        is_valid_kind && (is_applied || injected_bug!(TwoChangesAtOnce))
     }
 
     /// Appends an entry in this leader's term.
     fn append(&mut self, kind: EntryKind, data: Bytes) {
         let RoleState::Leader(leading) = &mut self.role else {
-            unreachable!("only a leader appends by itself")
+            unreachable!("only a leader creates new entries")
         };
         let index = self.log.last().index.next();
         let entry = Entry { kind, term: self.state.term, index, data };
         if kind != EntryKind::Normal {
-            leading.pending_change = index;
+            leading.pending_conf_index = index;
         }
         leading.uncommitted_bytes += weight(&entry);
         self.push_entry(entry);
@@ -194,7 +197,7 @@ impl Raft {
         let RoleState::Leader(leading) = &self.role else { return };
         // The log is written while the entries are sent (§10.2.1), so the leader counts its own
         // entries only once they are durable.
-        let own = if injected_bug!(OwnBeforeSync) {
+        let own_matched = if injected_bug!(OwnBeforeSync) {
             self.log.last().index
         } else {
             self.writes.persisted()
@@ -206,10 +209,10 @@ impl Raft {
         };
         let quorum_index = quorum::quorum_value(conf, |voter| {
             let matched = leading.peers.get(&voter).map_or(Index(0), |peer| peer.matched);
-            if voter == self.config.id { own.0 } else { matched.0 }
+            if voter == self.config.id { own_matched.0 } else { matched.0 }
         });
-        let of_this_term = self.log.term(Index(quorum_index)) == Some(self.state.term);
-        if (of_this_term || injected_bug!(CommitOfOldTerm))
+        let is_current_term = self.log.term(Index(quorum_index)) == Some(self.state.term);
+        if (is_current_term || injected_bug!(CommitOfOldTerm))
             && Index(quorum_index) > self.state.commit
         {
             self.commit_to(Index(quorum_index));
@@ -232,8 +235,8 @@ impl Raft {
         if leading.heartbeat_at <= now {
             leading.heartbeat_at = now + self.config.heartbeat;
             for peer in leading.peers.values_mut() {
-                peer.probed_by_read = false;
-                peer.forced_by_read = false;
+                peer.read_round_retried_probe = false;
+                peer.read_round_forced_send = false;
             }
             self.send_heartbeats();
         }
@@ -254,8 +257,9 @@ impl Raft {
         is_active
     }
 
-    /// Sends a heartbeat to every peer. It carries the latest read round (see `reads.rs`), and the
-    /// commit index, capped at the peer's match index.
+    /// Sends a heartbeat to every peer. It carries the commit index, capped at the peer's match
+    /// index. It also carries the number of the latest *read round*, which peers echo to confirm
+    /// linearizable reads (see `reads.rs`).
     pub(crate) fn send_heartbeats(&mut self) {
         let safe_commit = self.safe_commit();
         let RoleState::Leader(leading) = &mut self.role else { return };
@@ -298,22 +302,23 @@ impl Raft {
             let last = self.log.last().index;
             // A new peer counts as active until the next quorum check, because it has had no time
             // to respond.
-            leading.peers.entry(id).or_insert_with(|| Progress::new(last, true));
+            leading.peers.entry(id).or_insert_with(|| PeerProgress::new(last, true));
         }
         let conf = &self.conf;
         leading.transfer.take_if(|transfer| conf.voters.binary_search(&transfer.to).is_err());
         leading.reads.expire_lease();
-        // A smaller quorum may already have more entries or have confirmed more reads, and no
-        // further message would trigger these checks.
+        // The new quorum may be smaller, and may already have stored more entries or confirmed more
+        // reads. Check that now, because no further message may arrive to trigger the checks.
         self.advance_commit();
         self.complete_reads();
     }
 
-    /// Leaves a joint configuration with `auto_leave` once it is applied (§4.3).
-    pub(crate) fn leave_joint(&mut self) {
+    /// Appends the entry that leaves a joint configuration (§4.3), if that configuration has
+    /// `auto_leave` set and has been applied.
+    pub(crate) fn maybe_leave_joint(&mut self) {
         let RoleState::Leader(leading) = &self.role else { return };
-        let is_applied = leading.pending_change <= self.applying.applied();
-        // `append` sets `pending_change`, so this entry is appended only once.
+        let is_applied = leading.pending_conf_index <= self.apply_progress.applied();
+        // `append` sets `pending_conf_index`, so this entry is appended only once.
         if self.conf.is_joint() && self.conf.auto_leave && is_applied {
             self.append(EntryKind::ConfChangeV2, Bytes::new());
         }

@@ -20,10 +20,13 @@
 //! leader's own entries toward a quorum. Each of these is deferred until that write is reported as
 //! durable.
 //!
-//! Two details differ from etcd. In etcd, a change between one and two voters, followed by a crash
-//! at the wrong moment, can leave a cluster that never elects a leader. To prevent that, a leader
-//! announces that a configuration change is committed only after its own commit index is durable.
-//! In addition, vote requests and rejections carry the sender's last committed position.
+//! In etcd, a cluster that grows from one voter to two, or shrinks from two to one, may never elect
+//! a leader again if a member crashes at the wrong moment. This crate differs from etcd in two
+//! details to prevent that:
+//!
+//! - A leader announces that a configuration change is committed only after its own commit index is
+//!   durable.
+//! - Vote requests and rejections carry the sender's last committed position.
 //!
 //! # Intended use
 //!
@@ -32,10 +35,11 @@
 //!
 //! # Invariants
 //!
-//! The invariants of the contract hold, see also [`Raft`]. In addition:
+//! The invariants of the [`consensus`] contract hold, as do those listed at [`Raft`]. In addition:
 //!
 //! - Election safety, leader append-only, log matching and leader completeness hold (figure 3.2).
-//! - No message causes a panic, even if it is old or invalid. A call that breaks the contract does.
+//! - No message causes a panic, even if it is old or invalid. Only a call that violates the
+//!   contract panics.
 //!
 //! # Known limits
 //!

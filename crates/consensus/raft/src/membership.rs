@@ -1,14 +1,20 @@
-//! Computes the cluster configuration that results from a membership change (§4).
+//! Computes the cluster configuration that results from a membership change (§4 of the Raft
+//! dissertation). A change is a list of *steps*, each of which adds, removes or updates one member.
 
 use alloc::vec::Vec;
 
 use consensus::{Change, ChangeStep, Transition};
 use units::{ConfChangeKind, ConfState, NodeId};
 
-/// Returns the configuration after the change. An invalid change has no effect: one with steps in a
-/// joint configuration, one that would remove the last voter, or one without steps in a simple
-/// configuration. All members apply the same changes in the same order, so they agree on the
-/// result.
+/// Returns the configuration after the change. An invalid change has no effect. A change is invalid
+/// if it:
+///
+/// - has steps, while the configuration is joint;
+/// - has no steps (which means "leave the joint configuration"), while the configuration is not
+///   joint; or
+/// - would remove the last voter.
+///
+/// All members apply the same changes in the same order, so they agree on the result.
 pub(crate) fn apply_change(conf: &ConfState, change: &Change) -> ConfState {
     let next = match (change.steps.is_empty(), conf.is_joint()) {
         (true, true) => Some(leave_joint(conf)),
@@ -54,11 +60,11 @@ fn leave_joint(conf: &ConfState) -> ConfState {
 /// Returns the configuration with its learners as voters. Only the deliberate test bug
 /// `LearnerCounted` uses this.
 pub(crate) fn with_learners_as_voters(conf: &ConfState) -> ConfState {
-    let mut all = conf.clone();
-    for learner in core::mem::take(&mut all.learners) {
-        insert(&mut all.voters, learner);
+    let mut promoted = conf.clone();
+    for learner in core::mem::take(&mut promoted.learners) {
+        insert(&mut promoted.voters, learner);
     }
-    all
+    promoted
 }
 
 fn apply_step(conf: &mut ConfState, step: ChangeStep) {
@@ -73,8 +79,8 @@ fn apply_step(conf: &mut ConfState, step: ChangeStep) {
             remove(&mut conf.voters, node);
             // A voter of the outgoing half keeps its vote until the joint configuration is left
             // (§4.3).
-            let outgoing = conf.voters_outgoing.binary_search(&node).is_ok();
-            insert(if outgoing { &mut conf.learners_next } else { &mut conf.learners }, node);
+            let is_outgoing = conf.voters_outgoing.binary_search(&node).is_ok();
+            insert(if is_outgoing { &mut conf.learners_next } else { &mut conf.learners }, node);
         }
         ConfChangeKind::RemoveNode => {
             remove(&mut conf.voters, node);
@@ -87,10 +93,10 @@ fn apply_step(conf: &mut ConfState, step: ChangeStep) {
 
 /// Returns the number of voters that are in only one of the two configurations.
 fn voter_difference(a: &ConfState, b: &ConfState) -> usize {
-    let missing = |from: &ConfState, voters: &[NodeId]| {
+    let count_missing = |from: &ConfState, voters: &[NodeId]| {
         voters.iter().filter(|voter| from.voters.binary_search(voter).is_err()).count()
     };
-    missing(a, &b.voters) + missing(b, &a.voters)
+    count_missing(a, &b.voters) + count_missing(b, &a.voters)
 }
 
 fn insert(nodes: &mut Vec<NodeId>, node: NodeId) {

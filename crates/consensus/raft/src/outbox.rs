@@ -1,4 +1,5 @@
-//! The queue of outgoing effects, and of messages that must wait for a log write.
+//! The queue of outgoing effects, and of messages that must wait for a log write. A [`WriteTicket`]
+//! is the sequence number of such a write.
 
 use alloc::collections::VecDeque;
 
@@ -17,7 +18,7 @@ pub(crate) struct EffectOutbox {
 }
 
 impl EffectOutbox {
-    /// Creates an empty outbox.
+    /// Creates an empty outbox for the member with ID `from`.
     pub(crate) fn new(from: NodeId) -> Self {
         Self { from, ready: VecDeque::new(), deferred: VecDeque::new() }
     }
@@ -37,7 +38,7 @@ impl EffectOutbox {
         self.ready.is_empty()
     }
 
-    /// Sends a message that promises nothing, so it waits for no write.
+    /// Sends a message that does not depend on a log write.
     pub(crate) fn send(&mut self, to: NodeId, term: Option<Term>, body: Body) {
         self.push(Effect::Send(Message { from: self.from, to, term, body }));
     }
@@ -60,14 +61,14 @@ impl EffectOutbox {
             && *ticket == write
             && (earlier.to, earlier.term) == (message.to, message.term)
             && let Body::AppendAccepted { matched } = &mut earlier.body
-            && let Body::AppendAccepted { matched: newer } = message.body
+            && let Body::AppendAccepted { matched: new_matched } = message.body
         {
-            *matched = newer.max(*matched);
+            *matched = new_matched.max(*matched);
             return;
         }
         assert!(
             self.deferred.back().is_none_or(|(newest, _)| *newest <= write),
-            "a message waits for {write:?}, behind one that waits for a later write"
+            "deferred messages must be in write order, but {write:?} follows a later write"
         );
         self.deferred.push_back((write, message));
     }
@@ -75,7 +76,7 @@ impl EffectOutbox {
     /// Sends the messages that waited for writes up to `durable`.
     pub(crate) fn release(&mut self, durable: WriteTicket) {
         while self.deferred.front().is_some_and(|(write, _)| *write <= durable) {
-            let (_, message) = self.deferred.pop_front().expect("the loop has checked the front");
+            let (_, message) = self.deferred.pop_front().expect("the queue is not empty");
             self.push(Effect::Send(message));
         }
     }

@@ -1,4 +1,6 @@
-//! Decisions by a majority, or by a majority of each half of a joint configuration (§4.3).
+//! Quorum calculations. A quorum is a majority of the voters. A joint configuration has two
+//! *halves*, the incoming and the outgoing voters, and needs a majority of each (§4.3 of the Raft
+//! dissertation).
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -62,8 +64,8 @@ fn majority_value(voters: &[NodeId], value_of: impl Fn(NodeId) -> u64) -> u64 {
         _ => {
             let mut values: Vec<u64> = voters.iter().map(|voter| value_of(*voter)).collect();
             values.sort_unstable();
-            // More than half of the voters have reached this number or a higher one: 3 of 4, or 3
-            // of 5.
+            // More than half of the voters have reached this value or a higher one: 3 of 4, or 3 of
+            // 5.
             values[(voters.len() - 1) / 2]
         }
     }

@@ -1,5 +1,8 @@
 //! The [`Raft`] state machine: dispatches messages by term and type, and collects the resulting
-//! effects.
+//! effects. Each § refers to Ongaro's Raft dissertation.
+//!
+//! A [`Marker`] is Raft's snapshot metadata: a log position, and the configuration at that
+//! position. A [`WriteTicket`] identifies a log write, and a [`ReadTicket`] a read index request.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -42,20 +45,24 @@ pub struct Raft {
     pub(crate) leader: Option<NodeId>,
     pub(crate) role: RoleState,
     pub(crate) conf: ConfState,
-    pub(crate) unapplied: Unapplied,
+    /// The indexes of the configuration changes that are not applied yet.
+    pub(crate) unapplied_changes: Unapplied,
     pub(crate) log: Log,
+    /// Tracks the log writes in flight, and the entries and commit index that are durable.
     pub(crate) writes: Writes,
     pub(crate) outbox: EffectOutbox,
-    pub(crate) applying: ApplyProgress,
+    /// Tracks which entries were delivered to the state machine (`handed`), and which it has
+    /// applied.
+    pub(crate) apply_progress: ApplyProgress,
     /// The snapshot that is being installed.
-    pub(crate) installing: Option<Marker>,
+    pub(crate) installing_snapshot: Option<Marker>,
     pub(crate) pending_io: PendingReplicationIo,
     pub(crate) timer: ElectionTimer,
-    /// The highest acknowledgement to a leader, as its term and the index. It may still be waiting
-    /// for its write.
+    /// The highest acknowledgement that this member has issued: the leader's term, and the
+    /// acknowledged index. The message may still be waiting for its log write.
     pub(crate) last_ack: Position,
     /// The leadership that the last [`Effect::Changed`] reported.
-    reported: Leadership,
+    reported_leadership: Leadership,
 }
 
 /// When to campaign, and until when to ignore other candidates.
@@ -80,24 +87,25 @@ impl Raft {
     pub fn new(now: Time, config: Config, start: Start) -> Self {
         let state = first_state(&config, &start);
         let (head, last) = (start.marker.position, start.last);
-        let by_lease = config.reads == ReadPolicy::Lease;
+        let uses_lease_reads = config.reads == ReadPolicy::Lease;
         // Mix in the ID, so that members with the same seed still choose different timeouts.
         let random = Random::new(config.seed ^ config.id.0);
         // The member may have confirmed a leader's lease just before it restarted, so it must not
         // vote until that lease has expired.
-        let ignore_candidates_until = if by_lease { now + config.election_timeout } else { now };
+        let ignore_candidates_until =
+            if uses_lease_reads { now + config.election_timeout } else { now };
         let mut raft = Self {
             now,
             state,
             leader: None,
             role: RoleState::Follower,
             conf: start.marker.conf_state,
-            unapplied: Unapplied::new(last.index),
+            unapplied_changes: Unapplied::new(last.index),
             log: Log::new(head, start.runs, last),
             writes: Writes::new(start.hard_state, last.index),
             outbox: EffectOutbox::new(config.id),
-            applying: ApplyProgress::new(start.applied),
-            installing: None,
+            apply_progress: ApplyProgress::new(start.applied),
+            installing_snapshot: None,
             pending_io: PendingReplicationIo::default(),
             last_ack: Position::default(),
             timer: ElectionTimer {
@@ -106,7 +114,11 @@ impl Raft {
                 deadline: now,
                 ignore_candidates_until,
             },
-            reported: Leadership { term: state.term, leader: None, role: Role::Follower },
+            reported_leadership: Leadership {
+                term: state.term,
+                leader: None,
+                role: Role::Follower,
+            },
             config,
         };
         raft.randomize_election_timeout();
@@ -129,8 +141,8 @@ impl Raft {
 
     /// Appends an entry to the in-memory log. The next poll writes it to disk.
     pub(crate) fn push_entry(&mut self, entry: Entry) {
-        assert_eq!(self.installing, None, "the log grew during a snapshot installation");
-        self.unapplied.pushed(&entry);
+        assert_eq!(self.installing_snapshot, None, "cannot append while installing a snapshot");
+        self.unapplied_changes.pushed(&entry);
         self.log.push(entry);
     }
 
@@ -138,24 +150,24 @@ impl Raft {
     /// deferred acknowledgements of them.
     pub(crate) fn truncate(&mut self, last: Index) {
         let commit = self.state.commit;
-        assert!(last >= commit, "truncating to {last}, but {commit} is committed");
+        assert!(last >= commit, "cannot truncate to {last}: {commit} is committed");
         assert!(!self.role.is_leader(), "a leader must not truncate its log (to {last})");
         self.log.truncate(last);
         self.writes.truncated(last);
-        self.unapplied.truncated(last);
+        self.unapplied_changes.truncated(last);
         self.outbox.drop_acks_after(last);
     }
 
-    /// Returns the write that will make this member's current state durable, or `None` if it
-    /// already is.
-    pub(crate) fn barrier(&self) -> Option<WriteTicket> {
+    /// Returns the log write that will make this member's term, vote and entries durable, or `None`
+    /// if they are durable already.
+    pub(crate) fn pending_write(&self) -> Option<WriteTicket> {
         self.writes.barrier(&self.state, self.log.last().index)
     }
 
     /// Advances the commit index to `index`.
     pub(crate) fn commit_to(&mut self, index: Index) {
         let last = self.log.last().index;
-        assert!(index <= last, "commit of {index}, but the log ends at {last}");
+        assert!(index <= last, "cannot commit {index}: the log ends at {last}");
         if index <= self.state.commit {
             return;
         }
@@ -168,9 +180,9 @@ impl Raft {
     /// Emits a write for all unwritten changes. A committed configuration change forces an fsync,
     /// because a member acts on the change only after its commit index is durable.
     pub(crate) fn write_log(&mut self) {
-        let change = self.unapplied.first_after(self.writes.commit());
-        let urgent = change.is_some_and(|change| change <= self.state.commit);
-        if let Some(effect) = self.writes.write(&self.state, &self.log, urgent) {
+        let change = self.unapplied_changes.first_after(self.writes.commit());
+        let needs_sync = change.is_some_and(|change| change <= self.state.commit);
+        if let Some(effect) = self.writes.write(&self.state, &self.log, needs_sync) {
             self.outbox.push(effect);
         }
     }
@@ -179,24 +191,24 @@ impl Raft {
     /// effects were taken, so all calls since then share one write and one message per peer.
     fn collect_effects(&mut self) {
         let leadership = self.leadership();
-        if leadership != self.reported {
-            self.reported = leadership;
+        if leadership != self.reported_leadership {
+            self.reported_leadership = leadership;
             self.outbox.push(Effect::Changed(leadership));
         }
         // Send before writing, so that the network and the disk work in parallel (§10.2.1).
         self.replicate();
         self.write_log();
-        if self.installing.is_none() {
+        if self.installing_snapshot.is_none() {
             let limit = self.apply_limit();
             let bytes_max = self.config.limits.apply_bytes_max;
-            while let Some(effect) = self.applying.next(limit, &self.log, bytes_max) {
+            while let Some(effect) = self.apply_progress.next(limit, &self.log, bytes_max) {
                 self.outbox.push(effect);
             }
         }
         assert!(
-            self.applying.handed() <= self.state.commit,
+            self.apply_progress.handed() <= self.state.commit,
             "entry {} was delivered, but only {} is committed",
-            self.applying.handed(),
+            self.apply_progress.handed(),
             self.state.commit
         );
         let bytes_max = self.config.limits.cached_bytes_max;
@@ -204,14 +216,16 @@ impl Raft {
             // Entries may be evicted only when they are both committed and durable.
             let evictable = self.state.commit.min(self.writes.persisted());
             self.log.evict(evictable, bytes_max);
-            // Evict to an eighth below the threshold, so that most calls have nothing to do.
-            self.log.evict(evictable.min(self.delivered()), SPARE_CACHED_BYTES / 8 * 7);
+            // Also evict entries that are no longer needed. Go an eighth below the threshold, so
+            // that most calls have nothing to evict.
+            self.log.evict(evictable.min(self.last_unneeded_index()), SPARE_CACHED_BYTES / 8 * 7);
         }
     }
 
-    /// Returns the last index that has reached the state machine and, on a leader, every peer.
-    fn delivered(&self) -> Index {
-        let handed = self.applying.handed();
+    /// Returns the index up to which cached entries are no longer needed. They have reached the
+    /// state machine and, on a leader, every peer.
+    fn last_unneeded_index(&self) -> Index {
+        let handed = self.apply_progress.handed();
         let RoleState::Leader(leading) = &self.role else { return handed };
         leading.peers.values().fold(handed, |lowest, peer| lowest.min(peer.matched))
     }
@@ -222,15 +236,15 @@ impl Raft {
         self.safe_commit().min(self.writes.persisted())
     }
 
-    /// Returns the commit index that this member may act on and announce to peers. It stops before
-    /// the first committed configuration change, until a commit index that covers that change is
-    /// durable here.
+    /// Returns the commit index that this member may act on and announce to peers. This is usually
+    /// the real commit index. But if a configuration change is committed and the durable commit
+    /// index does not cover it yet, the result stops just before that change.
     ///
     /// Without this limit, a member could act on the change, crash, and forget that the change is
     /// committed. It would then need votes from members that the change has removed.
     pub(crate) fn safe_commit(&self) -> Index {
         let commit = self.state.commit;
-        match self.unapplied.first_after(self.writes.commit()) {
+        match self.unapplied_changes.first_after(self.writes.commit()) {
             Some(change) => commit.min(change.previous()),
             None => commit,
         }
@@ -260,8 +274,9 @@ impl Raft {
     /// Responds to a message from an older term, so that its sender learns the current one (figure
     /// 3.1).
     ///
-    /// etcd omits some of these responses. A member can then stay in an old term forever, if the
-    /// candidates do not know it or if it campaigns as often as they do.
+    /// etcd omits some of these responses. In etcd, a member can therefore stay in an old term
+    /// forever: either the current candidates do not know about that member, or it campaigns as
+    /// often as they do.
     fn handle_older_term(&mut self, from: NodeId, body: &Body) {
         let response = match body {
             Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. } => {
@@ -391,9 +406,10 @@ impl Consensus for Raft {
 
     fn entries_read(&mut self, now: Time, first: Index, entries: Vec<Entry>) {
         self.advance_clock(now);
-        // The log may have changed while the entries were read.
-        let current = self.log.genuine(first, &entries);
-        if let Some(effect) = self.applying.read(first, current) {
+        // The log may have changed during the read. `genuine` drops the entries that were trimmed
+        // or replaced.
+        let still_valid = self.log.genuine(first, &entries);
+        if let Some(effect) = self.apply_progress.read(first, still_valid) {
             self.outbox.push(effect);
         }
         self.send_read_entries(first, &entries);
@@ -401,17 +417,17 @@ impl Consensus for Raft {
 
     fn applied(&mut self, now: Time, index: Index) {
         self.advance_clock(now);
-        self.applying.done(index);
-        self.unapplied.applied(self.applying.applied());
-        self.leave_joint();
+        self.apply_progress.done(index);
+        self.unapplied_changes.applied(self.apply_progress.applied());
+        self.maybe_leave_joint();
         // A sole voter may have been waiting for a committed configuration change to be applied.
         self.campaign_if_alone();
     }
 
     fn trimmed(&mut self, marker: &Marker) {
         let index = marker.position.index;
-        let handed = self.applying.handed();
-        assert!(index <= handed, "trimmed up to {index}, but only {handed} was handed out");
+        let handed = self.apply_progress.handed();
+        assert!(index <= handed, "trimmed up to {index}, but delivered only up to {handed}");
         self.log.trim(index);
     }
 
@@ -444,9 +460,9 @@ impl Consensus for Raft {
             // The randomized timeout is one to two times the configured one, so scale the reduction
             // by the same factor.
             let timeout = self.config.election_timeout.as_nanos();
-            let sooner = by.as_nanos() * self.timer.timeout.as_nanos() / timeout;
-            let sooner = u64::try_from(sooner).map_or(Duration::MAX, Duration::from_nanos);
-            self.timer.deadline = self.now.max(self.timer.deadline - sooner);
+            let reduction = by.as_nanos() * self.timer.timeout.as_nanos() / timeout;
+            let reduction = u64::try_from(reduction).map_or(Duration::MAX, Duration::from_nanos);
+            self.timer.deadline = self.now.max(self.timer.deadline - reduction);
         }
     }
 
@@ -482,7 +498,7 @@ impl Consensus for Raft {
                 id: *id,
                 matched: peer.matched,
                 next: peer.next,
-                state: peer.state(),
+                state: peer.reported_state(),
                 active: peer.active,
                 learner: !quorum::is_voter(&self.conf, *id),
             }));
@@ -494,7 +510,7 @@ impl Consensus for Raft {
             leader: self.leader,
             role: self.role.kind(),
             commit: self.state.commit,
-            applied: self.applying.applied(),
+            applied: self.apply_progress.applied(),
             last: self.log.last(),
             persisted: self.writes.persisted(),
             conf_state: self.conf.clone(),

@@ -1,4 +1,5 @@
-//! Linearizable reads that bypass the log: the read index protocol (§6.4).
+//! Linearizable reads that bypass the log: the read index protocol (§6.4 of the Raft dissertation).
+//! A [`ReadTicket`] is the ID of a read index request.
 //!
 //! The leader records its commit index, confirms that it is still the leader, and then responds
 //! with that index. To confirm, it sends a *read round*: heartbeats that carry a round number. Once
@@ -6,14 +7,15 @@
 //! round. All requests since the last round share the next one.
 //!
 //! A forwarded request needs no round if the leader and the follower together form a quorum, as
-//! they do with three voters. The leader is still in its term when it responds, and the follower
-//! ignores the response unless it is in that term or an earlier one. So neither had voted in a
-//! later term when the read began, and no later leader existed then. Every implementation that the
-//! follower may run checks the response's term.
+//! they do with three voters. The leader responds only while it is still in its term. The follower
+//! ignores the response if it has moved to a later term; every Raft implementation that it may run
+//! does this. So if the response is used, neither member had voted in a later term when the read
+//! began, and no newer leader can have existed.
 //!
-//! A leader lease (§6.4.1) is a weaker alternative. A quorum that has confirmed a round elects no
-//! other leader for one election timeout after the round was sent, so the leader needs no further
-//! round until then. This is correct only if no member's clock runs much slower than the others'.
+//! A leader lease (§6.4.1) is a weaker alternative. After a member has confirmed a round, it
+//! ignores candidates for one election timeout. So once a quorum has confirmed a round, the leader
+//! can serve reads for that long without another round. This is correct only if no member's clock
+//! runs much slower than the others'.
 //!
 //! The lease starts when the round is sent. A leader gives it up for the rest of its term when it
 //! tells another member to campaign. A member that restarts ignores candidates for one election
@@ -34,7 +36,7 @@ use crate::raft::Raft;
 
 /// The maximum number of pending requests on a leader. Nodes send few requests, because many reads
 /// share one. The limit is reached only if no quorum responds, or if a peer sends too many.
-const WAITING_MAX: usize = 65_536;
+const PENDING_READS_MAX: usize = 65_536;
 
 /// A read index request. `peer` is the member that forwarded it, or `None` if it came from the
 /// local node.
@@ -48,15 +50,17 @@ pub(crate) struct ReadIndexRequest {
 ///
 /// # Invariants
 ///
-/// - The rounds and indexes in `waiting` never decrease. No round there is above `round + 1`.
-/// - `early` is empty once an entry of the current term is committed.
+/// - The rounds and indexes in `awaiting_round` never decrease. No round there is above `round +
+///   1`.
+/// - `awaiting_commit` is empty once an entry of the current term is committed.
 #[derive(Clone, Debug)]
 pub(crate) struct ReadIndexQueue {
     /// Requests received before an entry of the term was committed. Until then the leader does not
     /// know the commit index (§6.4, step 1).
-    early: Vec<ReadIndexRequest>,
-    /// Each request, with the round that must confirm it and the commit index at its arrival.
-    waiting: VecDeque<(u64, Index, ReadIndexRequest)>,
+    awaiting_commit: Vec<ReadIndexRequest>,
+    /// The requests that wait for confirmation, each with the round that must confirm it and the
+    /// commit index at its arrival.
+    awaiting_round: VecDeque<(u64, Index, ReadIndexRequest)>,
     /// The newest round that was sent.
     round: u64,
     lease: Option<LeaderLease>,
@@ -66,20 +70,20 @@ pub(crate) struct ReadIndexQueue {
 struct LeaderLease {
     /// When each unconfirmed round was sent.
     rounds_sent: VecDeque<(u64, Time)>,
-    until: Time,
+    expires_at: Time,
     is_revoked: bool,
 }
 
 impl ReadIndexQueue {
-    /// Creates an empty queue. `by_lease` enables lease-based reads.
-    pub(crate) fn new(by_lease: bool) -> Self {
-        let lease = by_lease.then(LeaderLease::default);
-        Self { early: Vec::new(), waiting: VecDeque::new(), round: 0, lease }
+    /// Creates an empty queue. `uses_lease` enables lease-based reads.
+    pub(crate) fn new(uses_lease: bool) -> Self {
+        let lease = uses_lease.then(LeaderLease::default);
+        Self { awaiting_commit: Vec::new(), awaiting_round: VecDeque::new(), round: 0, lease }
     }
 
     /// Returns whether a request is waiting for a round that has not been sent yet.
     pub(crate) fn needs_round(&self) -> bool {
-        self.waiting.back().is_some_and(|(round, ..)| *round > self.round)
+        self.awaiting_round.back().is_some_and(|(round, ..)| *round > self.round)
     }
 
     /// Returns the context for the next heartbeats, which is the latest round number. Starts a new
@@ -91,12 +95,15 @@ impl ReadIndexQueue {
         if let Some(lease) = &mut self.lease {
             lease.rounds_sent.push_back((self.round, now));
             // Forget rounds that are so old that their lease would already have expired.
-            while lease.rounds_sent.front().is_some_and(|(_, at)| now.since(*at) >= lease_duration)
+            while lease
+                .rounds_sent
+                .front()
+                .is_some_and(|(_, sent_at)| now.since(*sent_at) >= lease_duration)
             {
                 lease.rounds_sent.pop_front();
             }
         }
-        if self.waiting.is_empty() && self.lease.is_none() {
+        if self.awaiting_round.is_empty() && self.lease.is_none() {
             return Bytes::new();
         }
         Bytes::copy_from_slice(&self.round.to_le_bytes())
@@ -116,25 +123,27 @@ impl ReadIndexQueue {
         }
     }
 
-    /// Expires the lease until it is confirmed again. After the voters have changed, those that
-    /// confirmed it may not be a quorum.
+    /// Expires the lease until a quorum confirms another round. This is needed when the voters
+    /// change, because the members that confirmed the lease may not be a quorum of the new voters.
     pub(crate) fn expire_lease(&mut self) {
         if let Some(lease) = &mut self.lease {
-            lease.until = Time::ZERO;
+            lease.expires_at = Time::ZERO;
         }
     }
 
     /// Reports the local node's requests as lost, when the leader steps down. Requests from peers
     /// are dropped, and their nodes retry them.
     pub(crate) fn report_lost(self, outbox: &mut EffectOutbox) {
-        let waiting = self.waiting.into_iter().map(|(_, _, request)| request);
-        for request in self.early.into_iter().chain(waiting) {
+        let waiting = self.awaiting_round.into_iter().map(|(_, _, request)| request);
+        for request in self.awaiting_commit.into_iter().chain(waiting) {
             if request.peer.is_none() {
                 outbox.push(Effect::ReadLost { ticket: request.ticket });
             }
         }
     }
 
+    /// Removes and returns the requests that `round` confirms, each with its read index. Also
+    /// extends the lease, if there is one.
     fn take_confirmed(
         &mut self,
         round: u64,
@@ -142,19 +151,23 @@ impl ReadIndexQueue {
     ) -> Vec<(Index, ReadIndexRequest)> {
         if let Some(lease) = &mut self.lease {
             while lease.rounds_sent.front().is_some_and(|(sent_round, _)| *sent_round <= round) {
-                let (_, at) =
-                    lease.rounds_sent.pop_front().expect("the loop has checked the front");
-                // The lease counts from when the round was sent. Followers ignore candidates from
-                // when it arrived, so they keep doing that until after the lease has expired.
-                lease.until = at + lease_duration;
+                let (_, sent_at) = lease.rounds_sent.pop_front().expect("the queue is not empty");
+                // The lease starts when the round was sent. A follower starts ignoring candidates
+                // when the round arrives, which is later. So it keeps ignoring them until after the
+                // lease has expired.
+                lease.expires_at = sent_at + lease_duration;
             }
         }
-        let count = self.waiting.iter().take_while(|(needed, ..)| *needed <= round).count();
-        self.waiting.drain(..count).map(|(_, index, request)| (index, request)).collect()
+        let count = self
+            .awaiting_round
+            .iter()
+            .take_while(|(required_round, ..)| *required_round <= round)
+            .count();
+        self.awaiting_round.drain(..count).map(|(_, index, request)| (index, request)).collect()
     }
 
     fn is_lease_valid(&self, now: Time) -> bool {
-        self.lease.as_ref().is_some_and(|lease| now < lease.until && !lease.is_revoked)
+        self.lease.as_ref().is_some_and(|lease| now < lease.expires_at && !lease.is_revoked)
     }
 }
 
@@ -163,20 +176,20 @@ impl Raft {
     pub(crate) fn handle_read_index(&mut self, request: ReadIndexRequest) {
         let RoleState::Leader(leading) = &mut self.role else { return };
         let reads = &mut leading.reads;
-        if reads.early.len() + reads.waiting.len() >= WAITING_MAX {
+        if reads.awaiting_commit.len() + reads.awaiting_round.len() >= PENDING_READS_MAX {
             if request.peer.is_none() {
                 self.outbox.push(Effect::ReadLost { ticket: request.ticket });
             }
             return;
         }
         debug_assert!(
-            reads.waiting.back().is_none_or(|newest| newest.0 <= reads.round + 1),
-            "a read waits for a round beyond the one after {}",
+            reads.awaiting_round.back().is_none_or(|newest| newest.0 <= reads.round + 1),
+            "a read may wait at most for the round after {}",
             reads.round
         );
         let (me, commit) = (self.config.id, self.state.commit);
         if commit < leading.term_start && !injected_bug!(ReadBeforeOpened) {
-            reads.early.push(request);
+            reads.awaiting_commit.push(request);
         } else if injected_bug!(StaleRead)
             || reads.is_lease_valid(self.now)
             || quorum::is_quorum(&self.conf, |voter| voter == me || Some(voter) == request.peer)
@@ -185,7 +198,7 @@ impl Raft {
         } else {
             // Wait for the next round. Peers may have confirmed the current one before this request
             // arrived, so it does not prove that this member is still the leader.
-            reads.waiting.push_back((reads.round + 1, commit, request));
+            reads.awaiting_round.push_back((reads.round + 1, commit, request));
         }
     }
 
@@ -198,16 +211,16 @@ impl Raft {
         if self.state.commit < leading.term_start {
             return;
         }
-        let early = core::mem::take(&mut leading.reads.early);
+        let awaiting_commit = core::mem::take(&mut leading.reads.awaiting_commit);
         let peers = &leading.peers;
-        let confirmed = quorum::quorum_value(&self.conf, |voter| {
+        let confirmed_round = quorum::quorum_value(&self.conf, |voter| {
             if voter == me { u64::MAX } else { peers.get(&voter).map_or(0, |peer| peer.read_round) }
         });
-        let ready = leading.reads.take_confirmed(confirmed, lease_duration);
+        let ready = leading.reads.take_confirmed(confirmed_round, lease_duration);
         for (index, request) in ready {
             self.complete_read(request, index);
         }
-        for request in early {
+        for request in awaiting_commit {
             self.handle_read_index(request);
         }
     }

@@ -1,4 +1,7 @@
-//! How a leader replicates its log to its peers (§3.5).
+//! The leader's side of log replication (§3.5 of the Raft dissertation). Recent entries come from
+//! an in-memory cache, and older ones are read from disk asynchronously.
+//!
+//! A *read round* is a round of heartbeats that confirms leadership for linearizable reads.
 
 use alloc::collections::{BTreeSet, btree_map};
 
@@ -8,10 +11,10 @@ use units::{Entry, Index, NodeId, Position, Term};
 
 use crate::leading::RoleState;
 use crate::outbox::EffectOutbox;
-use crate::progress::{Progress, ReplicationState};
+use crate::progress::{PeerProgress, ReplicationState};
 use crate::raft::Raft;
 
-type PeerProgressIter<'a> = btree_map::IterMut<'a, NodeId, Progress>;
+type PeerProgressIter<'a> = btree_map::IterMut<'a, NodeId, PeerProgress>;
 
 /// The fields of [`Raft`] that are needed to send appends, borrowed separately from the peers.
 struct AppendSender<'a> {
@@ -29,6 +32,7 @@ struct AppendSender<'a> {
 pub(crate) struct PendingReplicationIo {
     /// The first index of each pending log read.
     log_reads: BTreeSet<Index>,
+    /// The peers for which a snapshot has been requested.
     pub(crate) snapshots: BTreeSet<NodeId>,
 }
 
@@ -52,21 +56,22 @@ impl Raft {
     pub(crate) fn send_read_entries(&mut self, first: Index, entries: &[Entry]) {
         self.pending_io.log_reads.remove(&first);
         self.with_peers(|peers, sender| {
-            let current = sender.log.genuine(first, entries);
+            // `genuine` drops the entries that were trimmed or replaced during the read.
+            let still_valid = sender.log.genuine(first, entries);
             for (id, peer) in peers.filter(|(_, peer)| peer.log_read == Some(first)) {
                 peer.log_read = None;
                 // If the log was trimmed during the read, the term of the entry before `first` is
                 // unknown, and the peer could not check that the entries follow its log.
-                if entries.is_empty() || sender.previous(peer).is_none() {
+                if entries.is_empty() || sender.previous_position(peer).is_none() {
                     sender.request_snapshot(*id, peer);
-                } else if peer.next == first && sender.may_send(peer) && !current.is_empty() {
-                    sender.send(*id, peer, current.iter());
+                } else if peer.next == first && sender.may_send(peer) && !still_valid.is_empty() {
+                    sender.send(*id, peer, still_valid.iter());
                 }
             }
         });
     }
 
-    fn with_peers(&mut self, act: impl FnOnce(PeerProgressIter<'_>, &mut AppendSender<'_>)) {
+    fn with_peers(&mut self, action: impl FnOnce(PeerProgressIter<'_>, &mut AppendSender<'_>)) {
         let commit = self.safe_commit();
         let RoleState::Leader(leading) = &mut self.role else { return };
         let mut sender = AppendSender {
@@ -77,7 +82,7 @@ impl Raft {
             outbox: &mut self.outbox,
             pending_io: &mut self.pending_io,
         };
-        act(leading.peers.iter_mut(), &mut sender);
+        action(leading.peers.iter_mut(), &mut sender);
     }
 
     /// Handles a peer's acknowledgement that its log durably matches up to `matched`.
@@ -98,10 +103,11 @@ impl Raft {
 
     /// Handles a rejected append: the peer does not have the entry that precedes the sent ones.
     pub(crate) fn receive_append_rejected(&mut self, from: NodeId, refused: Index, hint: Position) {
-        let common = self.log.not_above(hint);
+        // Find the last position at which the logs may match, like etcd's `findConflictByTerm`.
+        let possible_match = self.log.not_above(hint);
         let Some(peer) = self.peer_mut(from) else { return };
         peer.active = true;
-        peer.handle_rejected(refused, common.index.min(hint.index));
+        peer.handle_rejected(refused, possible_match.index.min(hint.index));
     }
 
     /// Handles a heartbeat response, which may confirm a read round.
@@ -122,8 +128,8 @@ impl Raft {
 }
 
 impl AppendSender<'_> {
-    fn may_send(&self, peer: &Progress) -> bool {
-        match peer.mode {
+    fn may_send(&self, peer: &PeerProgress) -> bool {
+        match peer.state {
             ReplicationState::Probe { waiting } => !waiting,
             ReplicationState::Replicate => !peer.inflight.is_full(self.limits),
             ReplicationState::Snapshot(_) | ReplicationState::Installing { .. } => false,
@@ -132,7 +138,7 @@ impl AppendSender<'_> {
 
     /// Sends the peer as many entries as flow control allows, from the cache or from the log on
     /// disk. Requests a snapshot if the entries were trimmed.
-    fn send_entries(&mut self, id: NodeId, peer: &mut Progress) {
+    fn send_entries(&mut self, id: NodeId, peer: &mut PeerProgress) {
         while self.may_send(peer) && peer.log_read.is_none() && peer.next <= self.log.last().index {
             if peer.next <= self.log.head().index {
                 return self.request_snapshot(id, peer);
@@ -148,9 +154,9 @@ impl AppendSender<'_> {
     /// Sends an empty append if it serves a purpose: to announce the commit index, to probe for the
     /// end of the peer's log, to check whether the peer has installed its snapshot, or to detect
     /// that all appends in flight were lost.
-    fn maybe_send_empty(&mut self, id: NodeId, peer: &mut Progress) {
+    fn maybe_send_empty(&mut self, id: NodeId, peer: &mut PeerProgress) {
         let all_sent = peer.next > self.log.last().index;
-        let should_send = match peer.mode {
+        let should_send = match peer.state {
             ReplicationState::Probe { waiting } => !waiting && all_sent,
             ReplicationState::Replicate => {
                 peer.force_send || (all_sent && peer.needs_commit_update(self.commit))
@@ -158,7 +164,7 @@ impl AppendSender<'_> {
             ReplicationState::Snapshot(_) => false,
             ReplicationState::Installing { waiting, .. } => !waiting,
         };
-        if should_send && self.previous(peer).is_none() {
+        if should_send && self.previous_position(peer).is_none() {
             self.request_snapshot(id, peer);
         } else if should_send {
             self.send(id, peer, [].iter());
@@ -166,22 +172,24 @@ impl AppendSender<'_> {
     }
 
     /// Returns the position that precedes the next append's entries, if its term is known.
-    fn previous(&self, peer: &Progress) -> Option<Position> {
+    fn previous_position(&self, peer: &PeerProgress) -> Option<Position> {
         let index = peer.next.previous();
-        match peer.mode {
+        match peer.state {
             ReplicationState::Installing { at, .. } => Some(at),
             _ => self.log.term(index).map(|term| Position { term, index }),
         }
     }
 
+    /// Sends one append, with as many of `entries` as fit in a message.
     fn send<'e>(
         &mut self,
         id: NodeId,
-        peer: &mut Progress,
+        peer: &mut PeerProgress,
         entries: impl Iterator<Item = &'e Entry>,
     ) {
-        let previous =
-            self.previous(peer).expect("callers have checked that the previous entry is known");
+        let previous = self
+            .previous_position(peer)
+            .expect("the caller has checked that the previous term is known");
         let (entries, bytes) = fitting(entries, self.limits.message_bytes_max);
         assert_eq!(previous.index.next(), peer.next, "an append to {id} must start at `next`");
         let commit = self.commit;
@@ -191,7 +199,7 @@ impl AppendSender<'_> {
 
     /// Reads entries from the log for the peer. Peers that need the same first entry share one
     /// read.
-    fn read_log(&mut self, peer: &mut Progress) {
+    fn read_log(&mut self, peer: &mut PeerProgress) {
         let first = peer.next;
         peer.log_read = Some(first);
         if self.pending_io.log_reads.insert(first) {
@@ -201,9 +209,9 @@ impl AppendSender<'_> {
         }
     }
 
-    /// Requests a snapshot for a peer that needs trimmed entries. An inactive peer gets none,
-    /// because it could not receive it.
-    fn request_snapshot(&mut self, id: NodeId, peer: &mut Progress) {
+    /// Requests a snapshot for a peer that needs trimmed entries. Does nothing if the peer is
+    /// inactive, because it could not receive the snapshot.
+    fn request_snapshot(&mut self, id: NodeId, peer: &mut PeerProgress) {
         if !peer.active {
             return;
         }

@@ -1,4 +1,8 @@
-//! Sends and installs snapshots, for peers that need entries that were trimmed from the log (§5).
+//! Sends and installs snapshots, for peers that need entries that were trimmed from the log (§5 of
+//! the Raft dissertation).
+//!
+//! This module handles only a snapshot's metadata, the [`Marker`]: its log position and
+//! configuration. The transport carries the snapshot's data.
 
 use consensus::kit::{ApplyProgress, Unapplied};
 use consensus::{Body, Effect, Marker};
@@ -8,12 +12,12 @@ use crate::progress::ReplicationState;
 use crate::raft::Raft;
 
 impl Raft {
-    /// Sends a snapshot that is ready, if the peer still needs it.
+    /// Sends a snapshot that the caller has taken, if the peer still needs it.
     pub(crate) fn send_snapshot(&mut self, to: NodeId, marker: &Marker) {
         let term = self.state.term;
         let Some(peer) = self.peer_mut(to) else { return };
-        if peer.mode == ReplicationState::Snapshot(None) {
-            peer.mode = ReplicationState::Snapshot(Some(marker.position));
+        if peer.state == ReplicationState::Snapshot(None) {
+            peer.state = ReplicationState::Snapshot(Some(marker.position));
             self.outbox.send(to, Some(term), Body::Snapshot { marker: marker.clone() });
         }
     }
@@ -24,7 +28,7 @@ impl Raft {
     /// If the log already contains the snapshot's last entry, that entry is committed and nothing
     /// needs to be installed.
     pub(crate) fn receive_snapshot(&mut self, from: NodeId, marker: Marker) {
-        if !self.accept_leader(from) || self.installing.is_some() {
+        if !self.accept_leader(from) || self.installing_snapshot.is_some() {
             return;
         }
         let position = marker.position;
@@ -36,8 +40,8 @@ impl Raft {
             self.write_log();
             // A pending log read must not deliver entries to the state machine during the
             // installation.
-            self.applying.stop();
-            self.installing = Some(marker.clone());
+            self.apply_progress.stop();
+            self.installing_snapshot = Some(marker.clone());
             return self.outbox.push(Effect::InstallSnapshot { marker });
         }
         self.acknowledge(from, self.state.commit);
@@ -45,19 +49,19 @@ impl Raft {
 
     /// Resets the log and the commit state after a snapshot was installed.
     pub(crate) fn finish_snapshot_install(&mut self, marker: &Marker) {
-        if self.installing.take_if(|installing| installing == marker).is_none() {
+        if self.installing_snapshot.take_if(|installing| installing == marker).is_none() {
             return;
         }
         let index = marker.position.index;
         let (me, commit) = (self.config.id, self.state.commit);
-        assert!(index > commit, "a snapshot at {index} was installed over the commit of {commit}");
+        assert!(index > commit, "the snapshot at {index} must be newer than commit index {commit}");
         self.state.commit = index;
         self.log.reset(marker.position);
         self.writes.reset(index);
         // The deferred acknowledgements refer to the replaced log.
         self.outbox.drop_acks_after(Index(0));
-        self.applying = ApplyProgress::new(index);
-        self.unapplied = Unapplied::new(index);
+        self.apply_progress = ApplyProgress::new(index);
+        self.unapplied_changes = Unapplied::new(index);
         self.reconfigure(marker.conf_state.clone());
         if let Some(leader) = self.leader.filter(|leader| *leader != me) {
             self.acknowledge(leader, index);

@@ -1,4 +1,4 @@
-//! Leadership transfer (§3.10).
+//! Leadership transfer (§3.10 of the Raft dissertation).
 
 use consensus::{Body, Refused};
 use units::{NodeId, Time};
@@ -53,16 +53,17 @@ impl Raft {
         }
     }
 
-    /// Tells the transferee to campaign once it has all entries. Voters ignore the leader's lease
-    /// in that campaign, so the lease is revoked.
-    pub(crate) fn maybe_send_timeout_now(&mut self, from: NodeId) {
+    /// Tells the peer to campaign, if it is the transferee and has all entries. Voters ignore the
+    /// leader's lease in that campaign, so the leader stops using the lease for reads.
+    pub(crate) fn maybe_send_timeout_now(&mut self, peer_id: NodeId) {
         let last = self.log.last().index;
         let RoleState::Leader(leading) = &mut self.role else { return };
-        let is_transferee = leading.transfer.as_ref().is_some_and(|transfer| transfer.to == from);
-        let caught_up = leading.peers.get(&from).is_some_and(|peer| peer.matched == last);
-        if is_transferee && caught_up {
+        let is_transferee =
+            leading.transfer.as_ref().is_some_and(|transfer| transfer.to == peer_id);
+        let is_caught_up = leading.peers.get(&peer_id).is_some_and(|peer| peer.matched == last);
+        if is_transferee && is_caught_up {
             leading.reads.revoke_lease();
-            self.outbox.send(from, Some(self.state.term), Body::TimeoutNow);
+            self.outbox.send(peer_id, Some(self.state.term), Body::TimeoutNow);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Applies membership changes to raft-rs's configuration.
+//! Applies membership changes to raft-rs's configuration. raft-rs (the "library" in function names)
+//! keeps the configuration in its `ProgressTracker`, which `prs()` returns.
 
 use consensus::{Change, ChangeStep, Transition};
 use raftrs::eraftpb::{ConfChangeSingle, ConfChangeType};
@@ -24,7 +25,7 @@ impl Raftrs {
         let raft = &mut self.raw.raft;
         let last = raft.raft_log.last_index();
         match &mut self.pre_snapshot_tracker {
-            Some(former) => _ = apply_to_tracker(change, former, last),
+            Some(tracker) => _ = apply_to_tracker(change, tracker, last),
             None => {
                 if apply_to_tracker(change, raft.mut_prs(), last) {
                     raft.post_conf_change();
@@ -55,7 +56,7 @@ impl Raftrs {
     }
 
     /// Returns whether this member is the leader but is not in the configuration. Such a leader
-    /// appends no entries, see [`Self::step_down_if_ineligible`].
+    /// appends no entries; see [`Self::step_down_if_ineligible`].
     pub(crate) fn is_removed_leader(&self) -> bool {
         self.is_leader() && self.raw.raft.prs().get(self.config.id.0).is_none()
     }
@@ -71,18 +72,19 @@ fn apply_to_tracker(change: &Change, tracker: &mut ProgressTracker, last: u64) -
     let is_joint = conf_state_of(tracker).is_joint();
     let steps: Vec<_> = change.steps.iter().filter_map(step_to_library).collect();
     let mut changer = Changer::new(tracker);
-    let changed = match (change.steps.is_empty(), is_joint, change.transition) {
+    let result = match (change.steps.is_empty(), is_joint, change.transition) {
         (true, true, _) => changer.leave_joint(),
         (true, false, _) | (false, true, _) => return false,
-        // raft-rs chooses joint consensus by the number of steps, whereas `Transition::Auto` and
-        // raftpb choose it by the number of voters that change.
+        // `Transition::Auto` needs a joint configuration only if several voters change, as in
+        // raftpb. raft-rs would decide by the number of steps instead, so try a simple change
+        // first.
         (false, false, Transition::Auto) => {
             changer.simple(&steps).or_else(|_| changer.enter_joint(true, &steps))
         }
         (false, false, Transition::JointImplicit) => changer.enter_joint(true, &steps),
         (false, false, Transition::JointExplicit) => changer.enter_joint(false, &steps),
     };
-    let Ok((conf, changes)) = changed else { return false };
+    let Ok((conf, changes)) = result else { return false };
     tracker.apply_conf(conf, changes, last);
     true
 }

@@ -1,4 +1,4 @@
-//! Validates messages from peers before they reach raft-rs.
+//! Validates messages from peers before they reach raft-rs (the "library" in function names).
 //!
 //! raft-rs panics if a message breaks one of its assumptions: a term has one leader, committed
 //! entries are identical on all members, and a leader knows the end of each follower's log. A
@@ -45,14 +45,14 @@ impl Raftrs {
                     Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. }
                 );
                 self.check_snapshot_response(from, &body);
-                let body = self.without_unknown_commit(term, body);
+                let body = self.without_unsafe_commit(term, body);
                 // raft-rs adopts a snapshot's configuration during this step, so save the current
                 // configuration first.
                 let tracker_before_step =
                     matches!(body, Body::Snapshot { .. }).then(|| self.raw.raft.prs().clone());
                 to_library(Message { from, to, term, body })
                     .into_iter()
-                    .for_each(|it| self.step_library(it));
+                    .for_each(|converted| self.step_library(converted));
                 if self.raw.snap().is_some() {
                     self.pre_snapshot_tracker =
                         tracker_before_step.or(self.pre_snapshot_tracker.take());
@@ -67,9 +67,10 @@ impl Raftrs {
 
     /// Responds to a message from an older term, so that its sender learns of the newer term.
     ///
-    /// raft-rs does not respond to stale snapshots and vote requests. A member can then stay in an
-    /// old term forever, if the candidates do not know about it or if it campaigns as often as they
-    /// do. raft-rs also omits the committed position from its response to a stale pre-vote.
+    /// raft-rs does not respond to stale snapshots and vote requests. Their sender can then stay in
+    /// an old term forever: either the current candidates do not know about that member, or it
+    /// campaigns as often as they do. raft-rs does respond to a stale pre-vote request, but omits
+    /// the committed position.
     fn handle_stale_term(&mut self, (from, to, term): (NodeId, NodeId, Option<Term>), body: Body) {
         let response = match body {
             Body::Snapshot { .. } => Body::AppendAccepted { matched: Index(0) },
@@ -99,30 +100,32 @@ impl Raftrs {
     /// member's term.
     fn is_safe_to_step(&self, from: NodeId, term: Term, body: &Body) -> bool {
         let raft = &self.raw.raft;
-        let is_newer = term > self.term();
+        let is_newer_term = term > self.term();
         match body {
             Body::Append { previous, entries, .. } => {
                 // raft-rs uses term 0 to represent a missing entry.
                 let previous_is_valid = previous.term > Term(0) || previous.index == Index(0);
-                let agrees = entries
+                let entries_are_valid = entries
                     .iter()
                     .all(|entry| entry.term > Term(0) && self.agrees_with_committed(entry));
-                self.accepts_as_leader(from, is_newer)
+                self.accepts_as_leader(from, is_newer_term)
                     && !self.is_installing()
                     && previous_is_valid
-                    && agrees
+                    && entries_are_valid
             }
-            Body::AppendAccepted { matched } => is_newer || matched.0 <= raft.raft_log.last_index(),
+            Body::AppendAccepted { matched } => {
+                is_newer_term || matched.0 <= raft.raft_log.last_index()
+            }
             // If the peer rejects an entry that it has already acknowledged, then either the
-            // response is stale or the peer has lost entries. raft-rs would resend them as if
-            // nothing had happened.
+            // response is stale or the peer has lost entries. Drop the rejection, because raft-rs
+            // would simply resend the entries.
             Body::AppendRejected { refused, .. } => {
-                is_newer || raft.prs().get(from.0).is_none_or(|peer| refused.0 > peer.matched)
+                is_newer_term || raft.prs().get(from.0).is_none_or(|peer| refused.0 > peer.matched)
             }
             Body::HeartbeatAnswer { .. } => true,
-            Body::Heartbeat { .. } => self.accepts_as_leader(from, is_newer),
+            Body::Heartbeat { .. } => self.accepts_as_leader(from, is_newer_term),
             Body::PreVote { transfer, .. } | Body::Vote { transfer, .. } => {
-                *transfer || !is_newer || !self.ignores_candidates()
+                *transfer || !is_newer_term || !self.ignores_candidates()
             }
             // A granted pre-vote counts only for the term that this member requested.
             Body::PreVoteAnswer { granted: true, .. } => {
@@ -133,15 +136,16 @@ impl Raftrs {
             Body::VoteAnswer { .. } => {
                 // This response may decide the election, and raft-rs then assumes that no write is
                 // in flight.
-                is_newer || raft.state == StateRole::Candidate && self.may_campaign()
+                is_newer_term || raft.state == StateRole::Candidate && self.may_campaign()
             }
             Body::Snapshot { marker } => {
-                self.accepts_as_leader(from, is_newer)
+                self.accepts_as_leader(from, is_newer_term)
                     && !self.is_installing()
                     && self.can_install(marker)
             }
             Body::TimeoutNow => {
-                let is_from_leader = is_newer || self.leader().is_none_or(|leader| leader == from);
+                let is_from_leader =
+                    is_newer_term || self.leader().is_none_or(|leader| leader == from);
                 is_from_leader && self.may_campaign()
             }
             Body::ReadIndexAnswer { .. } => true,
@@ -151,12 +155,12 @@ impl Raftrs {
 
     /// Returns whether `from` can be the leader of the message's term. A term has one leader, so a
     /// second member that claims to lead it is ignored.
-    fn accepts_as_leader(&self, from: NodeId, is_newer: bool) -> bool {
-        is_newer || self.leader().is_none_or(|leader| leader == from)
+    fn accepts_as_leader(&self, from: NodeId, is_newer_term: bool) -> bool {
+        is_newer_term || self.leader().is_none_or(|leader| leader == from)
     }
 
-    /// Returns whether this member ignores vote requests (§4.2.3), because it is the leader or has
-    /// recently heard from the leader.
+    /// Returns whether this member ignores vote requests, because it is the leader or has recently
+    /// heard from the leader (§4.2.3 of the Raft dissertation).
     pub(crate) fn ignores_candidates(&self) -> bool {
         self.config.check_quorum
             && (self.is_leader() || self.now < self.timer.ignore_candidates_until)
@@ -177,7 +181,7 @@ impl Raftrs {
     /// - A snapshot is being installed, so there is nothing to commit.
     /// - The log does not end in the leader's term. It may be an old copy with entries that the
     ///   leader has replaced, and the next append will compare them.
-    fn without_unknown_commit(&self, term: Option<Term>, body: Body) -> Body {
+    fn without_unsafe_commit(&self, term: Option<Term>, body: Body) -> Body {
         let log = &self.raw.raft.raft_log;
         match body {
             Body::Heartbeat { commit, context }
@@ -191,16 +195,22 @@ impl Raftrs {
         }
     }
 
-    /// Returns whether the snapshot can replace this member's log. Its configuration must be valid
-    /// and contain this member, and it must not conflict with the committed entries. A snapshot
-    /// below the commit index passes with any configuration.
+    /// Returns whether a snapshot can safely be passed to raft-rs. `marker` is the snapshot's
+    /// metadata: its position and configuration.
+    ///
+    /// The snapshot must not conflict with the committed entries, and its configuration must be
+    /// valid and contain this member. The configuration is not checked if the snapshot is older
+    /// than the commit index, because raft-rs does not install such a snapshot.
     fn can_install(&self, marker: &Marker) -> bool {
         let Marker { position: Position { term, index }, conf_state } = marker;
         let log = &self.raw.raft.raft_log;
-        let contradicts = index.0 == log.committed && !log.match_term(index.0, term.0);
+        let conflicts_with_commit = index.0 == log.committed && !log.match_term(index.0, term.0);
         let is_stale = index.0 < log.committed;
         let conf_is_valid = conf_state.contains(self.config.id) && is_consistent(conf_state);
-        *index > Index(0) && *term > Term(0) && !contradicts && (is_stale || conf_is_valid)
+        *index > Index(0)
+            && *term > Term(0)
+            && !conflicts_with_commit
+            && (is_stale || conf_is_valid)
     }
 }
 
@@ -208,8 +218,8 @@ impl Raftrs {
 fn is_consistent(conf: &ConfState) -> bool {
     let ConfState { voters, learners, voters_outgoing: outgoing, learners_next, auto_leave } = conf;
     let lacks = |nodes: &[NodeId], node: &NodeId| nodes.binary_search(node).is_err();
-    let all = [voters, learners, outgoing, learners_next];
-    all.iter().all(|nodes| lacks(nodes, &NodeId(INVALID_ID)))
+    let id_lists = [voters, learners, outgoing, learners_next];
+    id_lists.iter().all(|nodes| lacks(nodes, &NodeId(INVALID_ID)))
         && learners.iter().all(|node| lacks(voters, node) && lacks(outgoing, node))
         && learners_next.iter().all(|node| lacks(voters, node) && !lacks(outgoing, node))
         && (conf.is_joint() || !auto_leave)

@@ -35,15 +35,15 @@
 //!
 //! # Differences from plain raft-rs
 //!
-//! In each of these cases, raft-rs does not meet the trait's contract and this crate corrects it,
-//! whereas `etcdd-raft` meets the contract directly. The list comes from reading raft-rs, from the
-//! conformance tests, and from seeded tests of both implementations.
+//! In each of these cases, raft-rs does not meet the trait's contract, and this crate corrects it.
+//! `etcdd-raft` needs no such corrections. The list comes from reading raft-rs, from the
+//! conformance tests, and from randomized tests of both implementations.
 //!
-//! - raft-rs lets the only voter lead, send and write before its own vote is durable. After a
-//!   crash, it leads the same term again with different entries. This crate sends and writes
-//!   nothing in a term that a crash could undo.
-//! - raft-rs adopts a snapshot's configuration immediately, and applies earlier changes on top of
-//!   it. This crate applies them to the configuration from before the snapshot.
+//! - raft-rs lets a sole voter lead, send and write before its own vote is durable. After a crash,
+//!   that voter can lead the same term again with different entries. This crate sends and appends
+//!   nothing until the term and the vote are durable.
+//! - raft-rs adopts a snapshot's configuration immediately, and applies earlier configuration
+//!   changes on top of it. This crate applies them to the configuration from before the snapshot.
 //! - raft-rs delivers and announces a configuration change as soon as it is committed, although a
 //!   crash can make the member forget the commit. This crate first makes the commit index durable.
 //! - raft-rs panics when a leader that has removed itself counts acknowledgements. In this crate,
@@ -52,15 +52,16 @@
 //!   this crate the candidate steps down.
 //! - In raft-rs the leader lease lasts up to two election timeouts, but followers respect it for
 //!   only one. This crate confirms reads with a quorum, even if leases are configured.
-//! - raft-rs drops read requests at a leader that has not committed an entry in its term, and
-//!   forgets pending ones when the leader steps down. In this crate they wait, or are reported as
+//! - raft-rs drops read requests at a leader that has not committed an entry in its term. In this
+//!   crate they wait.
+//! - raft-rs forgets pending read requests when the leader steps down. This crate reports them as
 //!   lost.
 //! - raft-rs counts a response to an older pre-vote request towards the newest one. This crate
 //!   checks the term of the response.
 //! - raft-rs ignores a vote request or a snapshot from an older term. This crate responds, so that
 //!   the sender learns of the newer term.
-//! - raft-rs sends another snapshot to a peer that is still installing one. This crate first probes
-//!   whether the peer's log continues after the first snapshot.
+//! - raft-rs sends another snapshot to a peer that is still installing one. This crate first
+//!   checks, with an empty append, whether the peer has installed the first snapshot.
 //! - raft-rs waits for the next heartbeat to announce that it leaves a joint configuration. This
 //!   crate announces it immediately.
 //!
@@ -68,13 +69,13 @@
 //!
 //! | topic | limitation |
 //! |---|---|
-//! | leases | Every read needs a round of heartbeats. This member respects other leaders' leases. |
+//! | leader leases | Reads always use heartbeats. A follower still respects its leader's lease. |
 //! | bytes in flight to a peer | The limit is converted to a number of full messages. |
 //! | repeated transfer to the same member | It starts again only after the first one has failed. |
 //! | transfer to a member that may not campaign yet | It can time out, as in etcd. |
-//! | a missing quorum | The leader notices it up to one heartbeat later. |
-//! | priorities, group commit | They are not used. |
-//! | build | It runs `protoc`, either the one in the path or one that a dependency contains. |
+//! | loss of quorum | The leader notices it up to one heartbeat later than in `etcdd-raft`. |
+//! | raft-rs's priorities and group commit | They are not used. |
+//! | build | It runs `protoc`, from `PATH` or bundled with a dependency. |
 //!
 //! # Out of scope
 //!

@@ -1,5 +1,5 @@
-//! Queues outgoing effects, and holds back messages until the log write that they depend on is
-//! durable.
+//! Queues outgoing effects, and defers each message until the log write that it depends on is
+//! durable. A [`WriteTicket`] is the sequence number of a log write.
 
 use std::collections::VecDeque;
 
@@ -10,13 +10,13 @@ use units::{NodeId, Term};
 pub(crate) struct RaftrsOutbox {
     from: NodeId,
     ready: VecDeque<Effect>,
-    /// Each waiting message, with the ticket of the write that it depends on.
-    held: Vec<(WriteTicket, Message)>,
+    /// The deferred messages, each with the write that it depends on.
+    deferred: Vec<(WriteTicket, Message)>,
 }
 
 impl RaftrsOutbox {
     pub(crate) fn new(from: NodeId) -> Self {
-        Self { from, ready: VecDeque::new(), held: Vec::new() }
+        Self { from, ready: VecDeque::new(), deferred: Vec::new() }
     }
 
     pub(crate) fn push(&mut self, effect: Effect) {
@@ -39,7 +39,7 @@ impl RaftrsOutbox {
     /// Sends a message once the write is durable, or at once if `write` is `None`.
     pub(crate) fn send_after(&mut self, write: Option<WriteTicket>, message: Message) {
         match write {
-            Some(write) => self.held.push((write, message)),
+            Some(write) => self.deferred.push((write, message)),
             None => self.push(Effect::Send(message)),
         }
     }
@@ -47,12 +47,12 @@ impl RaftrsOutbox {
     /// Sends the messages that waited for writes up to `durable`. Drops acknowledgements from
     /// before `term`, because a later leader may have replaced the acknowledged entries.
     pub(crate) fn release(&mut self, durable: WriteTicket, term: Term) {
-        self.held.retain(|(_, message)| {
+        self.deferred.retain(|(_, message)| {
             !matches!(message.body, Body::AppendAccepted { .. }) || message.term >= Some(term)
         });
-        // The tickets are not sorted, because an acknowledgement can wait for a later write than
-        // the messages after it.
-        let released = self.held.extract_if(.., |(write, _)| *write <= durable);
+        // `deferred` is not sorted by write: an acknowledgement can wait for a later write than the
+        // messages that were queued after it.
+        let released = self.deferred.extract_if(.., |(write, _)| *write <= durable);
         self.ready.extend(released.map(|(_, message)| Effect::Send(message)));
     }
 }

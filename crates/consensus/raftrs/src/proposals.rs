@@ -89,7 +89,7 @@ impl Raftrs {
             let mut entry = eraftpb::Entry::default();
             if kind == EntryKind::Normal {
                 entry.data = data;
-            // As in etcd, an empty entry replaces a change that cannot be accepted.
+            // As in etcd, an empty entry replaces a configuration change that cannot be accepted.
             } else if self.may_change(kind, &data) {
                 (entry.entry_type, entry.data) = (kind_to_library(kind), data);
                 self.raw.raft.pending_conf_index = index;
@@ -99,7 +99,7 @@ impl Raftrs {
         let appended = self.raw.raft.append_entry(&mut batch);
         assert!(
             appended,
-            "the library rejected entries, although its limit of uncommitted bytes is off"
+            "raft-rs must accept the entries, because its limit on uncommitted bytes is disabled"
         );
         self.needs_broadcast = true;
     }
@@ -107,9 +107,10 @@ impl Raftrs {
     /// Returns whether the leader may append this configuration change. The previous change must
     /// have been applied.
     ///
-    /// In a joint configuration, only a change without steps is valid, and otherwise only one with
-    /// steps. The encoded change is opaque here, so this check is coarse: it recognizes a change
-    /// without steps only if it has the kind `ConfChangeV2` and no data.
+    /// A joint configuration accepts only a change without steps, which leaves the joint
+    /// configuration. A simple configuration accepts only a change with steps. This crate cannot
+    /// decode the change, so the check is approximate: it assumes that only a `ConfChangeV2` with
+    /// no data has no steps.
     fn may_change(&self, kind: EntryKind, data: &Bytes) -> bool {
         let leaves_joint = kind == EntryKind::ConfChangeV2 && data.is_empty();
         let is_joint = self.conf_state().is_joint();

@@ -1,4 +1,9 @@
 //! [`Raftrs`], which wraps raft-rs's `RawNode` and implements the [`Consensus`] trait on top of it.
+//! Function names call raft-rs the "library", and each § refers to Ongaro's Raft dissertation.
+//!
+//! A [`Marker`] is Raft's snapshot metadata: a log position, and the configuration at that
+//! position. A *ticket* is an ID: a [`WriteTicket`] identifies a log write, and a [`ReadTicket`] a
+//! read index request.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -42,21 +47,24 @@ pub struct Raftrs {
     /// The latest time that was passed to a call.
     pub(crate) now: Time,
     pub(crate) raw: RawNode<RaftrsStorage>,
+    /// Tracks the log writes in flight, and the entries and commit index that are durable.
     pub(crate) writes: Writes,
     /// The ticket and raft-rs `Ready` number of each in-flight write that contains entries.
     ready_numbers: VecDeque<(WriteTicket, u64)>,
     /// The ticket of the newest write that changed the term or vote, and the values that it wrote.
     vote_write: (WriteTicket, (Term, Option<NodeId>)),
     pub(crate) outbox: RaftrsOutbox,
-    pub(crate) applying: ApplyProgress,
+    /// Tracks which entries were delivered to the state machine (`handed`), and which it has
+    /// applied.
+    pub(crate) apply_progress: ApplyProgress,
     /// The commit index of the on-disk log. It lags behind raft-rs's while a snapshot is being
     /// installed.
     pub(crate) commit: Index,
-    pub(crate) installing: Option<PendingSnapshotInstall>,
+    pub(crate) pending_install: Option<PendingSnapshotInstall>,
     /// While a snapshot is being installed, the configuration from before it.
     pub(crate) pre_snapshot_tracker: Option<ProgressTracker>,
     /// The peers that need a snapshot or are receiving one.
-    pub(crate) snapshots: BTreeMap<NodeId, SnapshotSendState>,
+    pub(crate) outgoing_snapshots: BTreeMap<NodeId, SnapshotSendState>,
     pub(crate) reads: PendingReadIndexes,
     pub(crate) uncommitted: UncommittedProposals,
     pub(crate) timer: RaftrsTimers,
@@ -77,17 +85,17 @@ impl Raftrs {
     pub fn new(now: Time, config: Config, start: Start) -> Self {
         let state = first_state(&config, &start);
         let (head, last) = (start.marker.position, start.last);
-        let by_lease = config.reads == ReadPolicy::Lease;
+        let uses_lease_reads = config.reads == ReadPolicy::Lease;
         let initial_state =
             RaftState::new(hard_state_to_library(state), conf_to_library(&start.marker.conf_state));
         let store = RaftrsStorage::new(Log::new(head, start.runs, last), initial_state);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let raw = RawNode::new(&library_config(&config, start.applied), store, &logger)
-            .expect("the configuration is valid, and the store answers from memory");
+            .expect("the configuration is valid, and the in-memory store cannot fail");
         let mut timer = RaftrsTimers::new(now, config.election_timeout, config.seed ^ config.id.0);
         // Before the restart, the member may have confirmed a leader's lease, so it must not vote
         // until that lease has expired.
-        if by_lease {
+        if uses_lease_reads {
             timer.record_leader_contact(now);
         }
         let mut raftrs = Self {
@@ -97,11 +105,11 @@ impl Raftrs {
             ready_numbers: VecDeque::new(),
             vote_write: (WriteTicket(0), (start.hard_state.term, start.hard_state.vote)),
             outbox: RaftrsOutbox::new(config.id),
-            applying: ApplyProgress::new(start.applied),
+            apply_progress: ApplyProgress::new(start.applied),
             commit: state.commit,
-            installing: None,
+            pending_install: None,
             pre_snapshot_tracker: None,
-            snapshots: BTreeMap::new(),
+            outgoing_snapshots: BTreeMap::new(),
             reads: PendingReadIndexes::default(),
             uncommitted: UncommittedProposals::default(),
             timer,
@@ -136,8 +144,8 @@ impl Raftrs {
 
     /// Returns the on-disk log, as it will be once all in-flight appends have finished.
     fn log(&self) -> &Log {
-        match &self.installing {
-            Some(installing) => &installing.log,
+        match &self.pending_install {
+            Some(installing) => &installing.old_log,
             None => &self.raw.store().log,
         }
     }
@@ -170,13 +178,13 @@ impl Raftrs {
         let log = &self.raw.raft.raft_log;
         let (last, commit) = (log.last_index(), Index(log.committed));
         let is_durable = log.persisted == last && self.writes.persisted().0 == last;
-        let knows_voters = !self.raw.store().unapplied.any(self.applying.applied(), commit);
+        let knows_voters = !self.raw.store().unapplied.any(self.apply_progress.applied(), commit);
         self.raw.raft.promotable() && !self.is_installing() && is_durable && knows_voters
     }
 
     fn campaign(&mut self) {
         if self.may_campaign() {
-            self.raw.campaign().expect("the library always accepts a call to campaign");
+            self.raw.campaign().expect("raft-rs always accepts a campaign request");
         }
     }
 
@@ -201,23 +209,26 @@ impl Raftrs {
         while self.raw.has_ready() && !self.leads_without_durable_vote() {
             self.take_ready();
         }
-        // The loop above takes no `Ready` while this member leads on a vote that is not durable, so
-        // that vote is written here.
-        if let Some(effect) = self.write() {
+        // A sole voter becomes the leader before its vote is durable, and the loop above then takes
+        // no `Ready`. So its vote must be written here.
+        if let Some(effect) = self.next_log_write() {
             self.outbox.push(effect);
         }
         self.request_snapshots();
         for LogReadRange { first, last, bytes_max } in self.raw.mut_store().take_new_reads() {
             self.outbox.push(Effect::ReadLog { first, last, bytes_max });
         }
-        if self.installing.is_none() {
+        if self.pending_install.is_none() {
             self.deliver_committed();
         }
     }
 
-    /// Draws a new election timeout if raft-rs has reset its own election timer. raft-rs counts
-    /// ticks, so zero elapsed ticks indicate a reset. Setting the count to the full timeout also
-    /// disables raft-rs's own leader lease: [`RaftrsTimers`] decides when to ignore candidates.
+    /// Restarts this crate's election timer if raft-rs has reset its own. raft-rs counts ticks, so
+    /// zero elapsed ticks indicate a reset.
+    ///
+    /// The tick count is then set to a full timeout. That makes the next reset visible, and also
+    /// stops raft-rs from ignoring candidates by its own rules: [`RaftrsTimers`] decides when to
+    /// ignore them.
     fn sync_election_timer(&mut self) {
         let raft = &mut self.raw.raft;
         if raft.state != StateRole::Leader && raft.election_elapsed == 0 {
@@ -233,9 +244,9 @@ impl Raftrs {
             if leadership.role == Role::Leader {
                 self.timer.heartbeat_at = self.now + self.config.heartbeat;
             } else {
-                // Keep the unfinished transfers, because the owner will still call `snapshot_ended`
-                // for them.
-                self.snapshots
+                // Keep the unfinished snapshot transfers, because the caller will still report
+                // their end with `snapshot_ended`.
+                self.outgoing_snapshots
                     .retain(|_, sending| !matches!(sending, SnapshotSendState::Arrived(_)));
             }
             self.reported_leadership = leadership;
@@ -255,19 +266,19 @@ impl Raftrs {
         // merged.
         let mut messages = ready.take_messages();
         messages.append(&mut ready.take_persisted_messages());
-        let states = ready.take_read_states();
-        let number = ready.number();
+        let read_states = ready.take_read_states();
+        let ready_number = ready.number();
         self.raw.advance_append_async(ready);
-        let effect = self.write();
+        let effect = self.next_log_write();
         if let Some(Effect::Append { ticket, .. }) = &effect
             && has_entries
         {
-            self.ready_numbers.push_back((*ticket, number));
+            self.ready_numbers.push_back((*ticket, ready_number));
         }
         // Queue the messages before the write, so that network and disk I/O overlap (§10.2.1).
         messages.into_iter().for_each(|message| self.send(message));
         effect.into_iter().for_each(|effect| self.outbox.push(effect));
-        for state in states {
+        for state in read_states {
             if let Some(ticket) = ticket_from_library(&state.request_ctx) {
                 self.complete_read(ticket, Index(state.index));
             }
@@ -281,7 +292,7 @@ impl Raftrs {
         let store = self.raw.mut_store();
         if first <= store.log.last().index {
             let last = first.previous();
-            assert!(last >= self.commit, "truncating to {last}, but {} is committed", self.commit);
+            assert!(last >= self.commit, "cannot truncate to {last}: {} is committed", self.commit);
             store.log.truncate(last);
             store.unapplied.truncated(last);
             self.writes.truncated(last);
@@ -293,20 +304,20 @@ impl Raftrs {
     }
 
     /// Returns the next log write, if there is anything to write.
-    fn write(&mut self) -> Option<Effect> {
+    fn next_log_write(&mut self) -> Option<Effect> {
         if !self.is_installing() {
             self.commit = Index(self.raw.raft.raft_log.committed);
         }
         let raft = &self.raw.raft;
         let state =
             HardState { term: Term(raft.term), vote: to_node_id(raft.vote), commit: self.commit };
-        let log = match &self.installing {
-            Some(installing) => &installing.log,
+        let log = match &self.pending_install {
+            Some(installing) => &installing.old_log,
             None => &self.raw.store().log,
         };
         let change = self.raw.store().unapplied.first_after(self.writes.commit());
-        let urgent = change.is_some_and(|change| change <= self.commit);
-        let effect = self.writes.write(&state, log, urgent);
+        let needs_sync = change.is_some_and(|change| change <= self.commit);
+        let effect = self.writes.write(&state, log, needs_sync);
         if let Some(Effect::Append { ticket, .. }) = &effect
             && self.vote_write.1 != (state.term, state.vote)
         {
@@ -334,13 +345,13 @@ impl Raftrs {
     /// Sends a message from raft-rs once the state that it promises is durable.
     fn send(&mut self, message: eraftpb::Message) {
         let mut message =
-            from_library(message).expect("the contract has every message that the library sends");
+            from_library(message).expect("every message that raft-rs sends has a `Body`");
         self.limit_commit(&mut message.body);
         // An acknowledgement of index 0 covers no entries. It is the response to a message from an
         // older term.
         let is_ack = matches!(message.body, Body::AppendAccepted { matched } if matched > Index(0));
-        if is_ack && let Some(installing) = &mut self.installing {
-            return installing.held.push(message);
+        if is_ack && let Some(installing) = &mut self.pending_install {
+            return installing.deferred_acks.push(message);
         }
         let write = if is_ack {
             let raft = &self.raw.raft;
@@ -356,8 +367,7 @@ impl Raftrs {
         self.outbox.send_after(write, message);
     }
 
-    /// Caps the commit index in a message to the one that peers may act on, see
-    /// [`Self::safe_commit`].
+    /// Caps the commit index in a message at [`Self::safe_commit`].
     fn limit_commit(&self, body: &mut Body) {
         match body {
             Body::Append { commit, .. } | Body::Heartbeat { commit, .. } => {
@@ -375,10 +385,11 @@ impl Raftrs {
 
     /// Delivers committed entries to the state machine, and trims the entry cache to its limit.
     fn deliver_committed(&mut self) {
-        let ready = self.applicable_index();
+        let apply_limit = self.applicable_index();
         let limits = self.config.limits;
         let log = &mut self.raw.mut_store().log;
-        while let Some(effect) = self.applying.next(ready, log, limits.apply_bytes_max) {
+        while let Some(effect) = self.apply_progress.next(apply_limit, log, limits.apply_bytes_max)
+        {
             self.outbox.push(effect);
         }
         log.evict(self.commit.min(self.writes.persisted()), limits.cached_bytes_max);
@@ -391,9 +402,9 @@ impl Raftrs {
         self.safe_commit().min(persisted)
     }
 
-    /// Returns the commit index that this member may act on and announce to its peers. It stops
-    /// before the first committed configuration change whose commit index is not yet durable on
-    /// this member.
+    /// Returns the commit index that this member may act on and announce to its peers. This is
+    /// usually the real commit index. But if a configuration change is committed and the durable
+    /// commit index does not cover it yet, the result stops just before that change.
     ///
     /// Without this limit, a member could act on the change and then forget in a crash that it is
     /// committed. It would then need votes from members that have left because of this change.
@@ -414,11 +425,12 @@ impl Raftrs {
     /// Handles the leader's heartbeat timer. raft-rs counts ticks, so if the timer fired late, this
     /// also adds the missed ticks.
     fn handle_heartbeat_timeout(&mut self) {
-        let late = self.now.since(self.timer.heartbeat_at).as_nanos();
-        let missed = late / self.config.heartbeat.as_nanos();
+        let delay_ns = self.now.since(self.timer.heartbeat_at).as_nanos();
+        let missed_ticks = delay_ns / self.config.heartbeat.as_nanos();
         let raft = &mut self.raw.raft;
-        let missed = usize::try_from(missed).map_or(raft.election_timeout(), |missed| missed);
-        raft.election_elapsed += missed.min(raft.election_timeout());
+        let missed_ticks = usize::try_from(missed_ticks)
+            .map_or(raft.election_timeout(), |missed_ticks| missed_ticks);
+        raft.election_elapsed += missed_ticks.min(raft.election_timeout());
         self.timer.heartbeat_at = self.now + self.config.heartbeat;
         self.raw.tick();
     }
@@ -427,7 +439,7 @@ impl Raftrs {
         let id = NodeId(id);
         let is_voter = |voters: &[NodeId]| voters.binary_search(&id).is_ok();
         let state = match peer.state {
-            _ if self.snapshots.contains_key(&id) => PeerState::Snapshot,
+            _ if self.outgoing_snapshots.contains_key(&id) => PeerState::Snapshot,
             ProgressState::Probe => PeerState::Probe,
             ProgressState::Replicate => PeerState::Replicate,
             ProgressState::Snapshot => PeerState::Snapshot,
@@ -482,12 +494,12 @@ impl Consensus for Raftrs {
         self.writes.done(ticket);
         // If the write has raised the commit index that peers may learn, broadcast it.
         self.needs_broadcast |= self.safe_commit() > old_safe_commit;
-        let mut newest = None;
+        let mut newest_ready = None;
         while let Some((_, number)) = self.ready_numbers.pop_front_if(|(write, _)| *write <= ticket)
         {
-            newest = Some(number);
+            newest_ready = Some(number);
         }
-        if let Some(number) = newest {
+        if let Some(number) = newest_ready {
             // To commit these entries, raft-rs would look up the removed leader's own progress, and
             // panic.
             if self.is_removed_leader() {
@@ -501,19 +513,20 @@ impl Consensus for Raftrs {
 
     fn entries_read(&mut self, now: Time, first: Index, entries: Vec<Entry>) {
         self.advance_time(now);
+        // `genuine` drops the entries that were trimmed or replaced during the read.
         let still_valid = self.log().genuine(first, &entries);
-        if let Some(effect) = self.applying.read(first, still_valid) {
+        if let Some(effect) = self.apply_progress.read(first, still_valid) {
             self.outbox.push(effect);
         }
-        if let Some(context) = self.raw.mut_store().fetched(first, entries) {
+        if let Some(context) = self.raw.mut_store().complete_fetch(first, entries) {
             self.raw.on_entries_fetched(context);
         }
     }
 
     fn applied(&mut self, now: Time, index: Index) {
         self.advance_time(now);
-        self.applying.done(index);
-        let applied = self.applying.applied();
+        self.apply_progress.done(index);
+        let applied = self.apply_progress.applied();
         self.raw.mut_store().unapplied.applied(applied);
         let last = self.raw.raft.raft_log.last_index();
         if applied.0 > self.raw.raft.raft_log.applied {
@@ -527,8 +540,8 @@ impl Consensus for Raftrs {
 
     fn trimmed(&mut self, marker: &Marker) {
         let index = marker.position.index;
-        let handed = self.applying.handed();
-        assert!(index <= handed, "trimmed up to {index}, but only {handed} was handed out");
+        let handed = self.apply_progress.handed();
+        assert!(index <= handed, "trimmed up to {index}, but delivered only up to {handed}");
         self.raw.mut_store().log.trim(index);
     }
 
@@ -561,8 +574,8 @@ impl Consensus for Raftrs {
     fn deadline(&self) -> Option<Time> {
         let raft = &self.raw.raft;
         if self.is_leader() {
-            let alone = raft.prs().iter().all(|(id, _)| *id == raft.id);
-            (!alone).then_some(self.timer.heartbeat_at)
+            let has_no_peers = raft.prs().iter().all(|(id, _)| *id == raft.id);
+            (!has_no_peers).then_some(self.timer.heartbeat_at)
         } else {
             raft.promotable().then_some(self.timer.election_at)
         }
@@ -570,9 +583,9 @@ impl Consensus for Raftrs {
 
     fn handle_timeout(&mut self, now: Time) {
         self.advance_time(now);
-        // Messages since the last poll may have reset raft-rs's timers, so check the deadline
-        // again. A new leader has not missed a heartbeat, and a member that has just heard from its
-        // leader need not campaign.
+        // Messages since the last poll may have changed the role or reset raft-rs's timers, so
+        // update the deadline before checking it. A member that has just become the leader has not
+        // missed a heartbeat, and one that has just heard from its leader need not campaign.
         self.sync_election_timer();
         self.report_leadership();
         if self.deadline().is_none_or(|at| at > self.now) {
@@ -612,7 +625,7 @@ impl Consensus for Raftrs {
             leader: self.leader(),
             role: to_role(raft.state),
             commit: if self.is_installing() { self.commit } else { committed },
-            applied: self.applying.applied(),
+            applied: self.apply_progress.applied(),
             last: self.log().last(),
             persisted: self.writes.persisted(),
             conf_state,
@@ -631,8 +644,8 @@ impl Consensus for Raftrs {
 
     fn forget_leader(&mut self, now: Time) -> bool {
         self.advance_time(now);
-        let follows = self.raw.raft.state == StateRole::Follower && self.leader().is_some();
-        if !follows || !may_forget_leader(&self.config) {
+        let has_leader = self.raw.raft.state == StateRole::Follower && self.leader().is_some();
+        if !has_leader || !may_forget_leader(&self.config) {
             return false;
         }
         // Avoid raft-rs's `become_follower`, which would also restart the election timer.
@@ -643,7 +656,8 @@ impl Consensus for Raftrs {
 
     fn campaign_early(&mut self, now: Time) {
         self.advance_time(now);
-        // This excludes a leader, because it ignores candidates if `check_quorum` is set.
+        // A leader never passes this check. Early campaigns require `check_quorum`, and with that
+        // setting a leader always ignores candidates.
         if may_campaign_early(&self.config) && !self.ignores_candidates() {
             self.campaign();
         }
@@ -654,7 +668,7 @@ impl Consensus for Raftrs {
 /// implements differently from the `Consensus` trait.
 fn library_config(config: &Config, applied: Index) -> raftrs::Config {
     let limits = config.limits;
-    let by_bytes = limits.inflight_bytes_max / limits.message_bytes_max.max(1);
+    let messages_in_byte_limit = limits.inflight_bytes_max / limits.message_bytes_max.max(1);
     let election_ticks = config.election_timeout.as_nanos().div_ceil(config.heartbeat.as_nanos());
     raftrs::Config {
         id: config.id.0,
@@ -663,7 +677,7 @@ fn library_config(config: &Config, applied: Index) -> raftrs::Config {
         heartbeat_tick: 1,
         applied: applied.0,
         max_size_per_msg: limits.message_bytes_max as u64,
-        max_inflight_msgs: limits.inflight_messages_max.min(by_bytes).max(1),
+        max_inflight_msgs: limits.inflight_messages_max.min(messages_in_byte_limit).max(1),
         check_quorum: config.check_quorum,
         pre_vote: config.pre_vote,
         max_uncommitted_size: NO_LIMIT,

@@ -1,4 +1,5 @@
-//! Passes read index requests to raft-rs, and tracks them on the leader until they complete.
+//! Passes read index requests to raft-rs (the "library" in function names), and tracks them on the
+//! leader until they complete. A [`ReadTicket`] is the ID of such a request.
 
 use std::collections::BTreeSet;
 
@@ -13,9 +14,12 @@ use crate::translate::{ticket_to_library, to_library};
 /// reads share one. This limit is reached only if no quorum responds or if a peer sends too many.
 const PENDING_READS_MAX: usize = 65_536;
 
-/// The pending read index requests on a leader. raft-rs drops requests if the leader has not
-/// committed an entry in its term, and forgets pending ones when the leader steps down. This type
-/// queues the requests in the first case, and lets them be reported as lost in the second.
+/// The pending read index requests on a leader. They are tracked here for two reasons:
+///
+/// - raft-rs drops a request if the leader has not committed an entry in its term yet. This type
+///   queues such requests.
+/// - raft-rs forgets pending requests when the leader steps down. This type records them, so that
+///   they can be reported as lost.
 #[derive(Default)]
 pub(crate) struct PendingReadIndexes {
     /// The term in which the requests were received.
@@ -48,8 +52,8 @@ impl Raftrs {
 
     /// Handles a read request that a peer has forwarded. It is dropped if too many are pending.
     pub(crate) fn receive_read_request(&mut self, from: NodeId, ticket: ReadTicket) {
-        let waiting = self.raw.raft.pending_read_count() + self.reads.queued.len();
-        if self.is_leader() && waiting < PENDING_READS_MAX {
+        let pending_count = self.raw.raft.pending_read_count() + self.reads.queued.len();
+        if self.is_leader() && pending_count < PENDING_READS_MAX {
             self.abandon_stale_reads();
             self.reads.queued.push((Some(from), ticket));
         }
@@ -99,9 +103,9 @@ impl Raftrs {
         lost.for_each(|ticket| self.outbox.push(Effect::ReadLost { ticket }));
     }
 
-    /// Passes a validated message to raft-rs. raft-rs returns errors only for proposals, and it is
-    /// never given any.
+    /// Passes a validated message to raft-rs. This cannot fail: raft-rs returns errors only for
+    /// proposals, and this crate never passes proposals as messages.
     pub(crate) fn step_library(&mut self, message: eraftpb::Message) {
-        self.raw.raft.step(message).expect("the library rejects only proposals");
+        self.raw.raft.step(message).expect("raft-rs returns errors only for proposals");
     }
 }

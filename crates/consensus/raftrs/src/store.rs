@@ -19,12 +19,16 @@ const PLACEHOLDER_ENTRIES_MAX: u64 = 4_096;
 
 /// The `Storage` that raft-rs reads. It serves every call from memory and never blocks.
 ///
-/// Older entries are read from disk by the owner of the `Raftrs`. When raft-rs needs them for a
-/// peer, it accepts a temporary error and retries later. In all other cases it only needs to know
-/// that committed entries exist and which of them are configuration changes, because `Raftrs`
-/// delivers entries to the state machine itself. It then gets placeholder entries without data.
+/// Older entries are not in memory. raft-rs requests them in two situations:
+///
+/// - To send them to a peer. The storage then returns a temporary error and queues a *fetch*: a
+///   disk read that the caller of `Raftrs` performs. raft-rs retries when the fetch completes.
+/// - To apply them, or to look for configuration changes. The storage then returns *placeholders*,
+///   which have no data. That is enough, because `Raftrs` delivers the real entries to the state
+///   machine itself.
 pub(crate) struct RaftrsStorage {
     pub(crate) log: Log,
+    /// The indexes of the configuration changes that are not applied yet.
     pub(crate) unapplied: Unapplied,
     /// The hard state and configuration with which raft-rs starts.
     initial_state: RaftState,
@@ -33,6 +37,7 @@ pub(crate) struct RaftrsStorage {
     /// The entries returned by the most recent log read for a peer.
     fetched: Vec<Entry>,
     pending_fetches: RefCell<Vec<PendingLogFetch>>,
+    /// The peers for which raft-rs has requested a snapshot.
     snapshot_requests: RefCell<Vec<NodeId>>,
 }
 
@@ -74,7 +79,7 @@ impl RaftrsStorage {
 
     /// Completes a pending read for a peer: stores its entries, and returns raft-rs's context for
     /// it. Returns `None` if no such read starts at `first`, or if `entries` is empty.
-    pub(crate) fn fetched(
+    pub(crate) fn complete_fetch(
         &mut self,
         first: Index,
         entries: Vec<Entry>,
@@ -83,8 +88,8 @@ impl RaftrsStorage {
         let position =
             fetches.iter().position(|fetches| fetches.is_issued && fetches.read.first == first)?;
         let context = fetches.swap_remove(position).context;
-        // The entries were trimmed in the meantime. raft-rs detects that after the peer's next
-        // heartbeat response.
+        // An empty result means that the entries were trimmed in the meantime. raft-rs detects that
+        // after the peer's next heartbeat response.
         if entries.is_empty() {
             return None;
         }
@@ -104,7 +109,7 @@ impl RaftrsStorage {
     }
 
     /// Drains the list of peers for which raft-rs has requested a snapshot.
-    pub(crate) fn snapshot_requests(&mut self) -> Vec<NodeId> {
+    pub(crate) fn take_snapshot_requests(&mut self) -> Vec<NodeId> {
         std::mem::take(self.snapshot_requests.get_mut())
     }
 
@@ -119,8 +124,9 @@ impl RaftrsStorage {
         let (entries, _) = if first >= self.log.cache_first() {
             fitting(self.log.cached(first, last), bytes_max)
         } else {
-            let skipped = self.fetched.iter().position(|entry| entry.index == first)?;
-            let still_valid = self.log.genuine(first, &self.fetched[skipped..]);
+            let offset = self.fetched.iter().position(|entry| entry.index == first)?;
+            // `genuine` drops the entries that were trimmed or replaced since the read.
+            let still_valid = self.log.genuine(first, &self.fetched[offset..]);
             fitting(still_valid.iter().take_while(|entry| entry.index <= last), bytes_max)
         };
         let entries: Vec<_> = entries.into_iter().map(entry_to_library).collect();
@@ -168,6 +174,7 @@ impl Storage for RaftrsStorage {
         if first <= self.log.head().index {
             return Err(Error::Store(StorageError::Compacted));
         }
+        // raft-rs allows an asynchronous read only when it needs the entries for a peer.
         if !context.can_async() {
             return Ok(self.placeholders(first, last));
         }

@@ -19,8 +19,8 @@ pub(crate) struct RaftrsTimers {
     pub(crate) election_at: Time,
     /// When a leader sends the next heartbeats.
     pub(crate) heartbeat_at: Time,
-    /// Vote requests are ignored until this time (§4.2.3), which is one election timeout after the
-    /// leader's last message.
+    /// Vote requests are ignored until this time, which is one election timeout after the leader's
+    /// last message (§4.2.3 of the Raft dissertation).
     pub(crate) ignore_candidates_until: Time,
 }
 

@@ -1,5 +1,6 @@
 //! Converts messages, entries and configurations between the `consensus` crate's types and
-//! raft-rs's protobuf types (the "library" in the function names).
+//! raft-rs's protobuf types (the "library" in the function names). A [`Marker`] is a snapshot's
+//! metadata, and a [`ReadTicket`] is the ID of a read index request.
 //!
 //! Every `consensus` message is converted, except two that raft-rs never receives:
 //! [`Raftrs`](crate::Raftrs) handles proposals and leadership transfer requests itself. The
@@ -16,7 +17,7 @@ const TRANSFER_CONTEXT: &[u8] = b"CampaignTransfer";
 /// Converts a message for raft-rs. Returns `None` for the messages that raft-rs is never given.
 pub(crate) fn to_library(message: Message) -> Option<eraftpb::Message> {
     let Message { from, to, term, body } = message;
-    let mut out = eraftpb::Message {
+    let mut converted = eraftpb::Message {
         from: from.0,
         to: to.0,
         term: term.map_or(0, |term| term.0),
@@ -24,62 +25,62 @@ pub(crate) fn to_library(message: Message) -> Option<eraftpb::Message> {
     };
     let kind = match body {
         Body::Append { previous, entries, commit } => {
-            set_log_position(&mut out, previous);
-            out.entries = entries.into_iter().map(entry_to_library).collect();
-            out.commit = commit.0;
+            set_log_position(&mut converted, previous);
+            converted.entries = entries.into_iter().map(entry_to_library).collect();
+            converted.commit = commit.0;
             MessageType::MsgAppend
         }
         Body::AppendAccepted { matched } => {
-            out.index = matched.0;
+            converted.index = matched.0;
             MessageType::MsgAppendResponse
         }
         Body::AppendRejected { refused, hint } => {
-            (out.index, out.reject) = (refused.0, true);
-            (out.reject_hint, out.log_term) = (hint.index.0, hint.term.0);
+            (converted.index, converted.reject) = (refused.0, true);
+            (converted.reject_hint, converted.log_term) = (hint.index.0, hint.term.0);
             MessageType::MsgAppendResponse
         }
         Body::Heartbeat { commit, context } => {
-            (out.commit, out.context) = (commit.0, context);
+            (converted.commit, converted.context) = (commit.0, context);
             MessageType::MsgHeartbeat
         }
         Body::HeartbeatAnswer { context } => {
-            out.context = context;
+            converted.context = context;
             MessageType::MsgHeartbeatResponse
         }
         Body::PreVote { last, transfer, committed } => {
-            set_vote_request(&mut out, (last, committed), transfer);
+            set_vote_request(&mut converted, (last, committed), transfer);
             MessageType::MsgRequestPreVote
         }
         Body::PreVoteAnswer { granted, committed } => {
-            set_vote_response(&mut out, granted, committed);
+            set_vote_response(&mut converted, granted, committed);
             MessageType::MsgRequestPreVoteResponse
         }
         Body::ReadIndex { ticket } => {
-            out.entries = vec![read_request_entry(ticket)].into();
+            converted.entries = vec![read_request_entry(ticket)].into();
             MessageType::MsgReadIndex
         }
         Body::ReadIndexAnswer { ticket, index } => {
-            out.index = index.0;
-            out.entries = vec![read_request_entry(ticket)].into();
+            converted.index = index.0;
+            converted.entries = vec![read_request_entry(ticket)].into();
             MessageType::MsgReadIndexResp
         }
         Body::Snapshot { marker } => {
-            out.set_snapshot(snapshot_to_library(&marker));
+            converted.set_snapshot(snapshot_to_library(&marker));
             MessageType::MsgSnapshot
         }
         Body::TimeoutNow => MessageType::MsgTimeoutNow,
         Body::Vote { last, transfer, committed } => {
-            set_vote_request(&mut out, (last, committed), transfer);
+            set_vote_request(&mut converted, (last, committed), transfer);
             MessageType::MsgRequestVote
         }
         Body::VoteAnswer { granted, committed } => {
-            set_vote_response(&mut out, granted, committed);
+            set_vote_response(&mut converted, granted, committed);
             MessageType::MsgRequestVoteResponse
         }
         Body::Propose { .. } | Body::TransferLeader { .. } => return None,
     };
-    out.msg_type = kind;
-    Some(out)
+    converted.msg_type = kind;
+    Some(converted)
 }
 
 /// Converts a message from raft-rs. Returns `None` if it has no equivalent in [`Body`].
@@ -237,8 +238,8 @@ pub(crate) fn conf_to_library(conf: &ConfState) -> eraftpb::ConfState {
     }
 }
 
-/// Converts a configuration from raft-rs, whose ID lists are unordered. Those of [`ConfState`] must
-/// be sorted.
+/// Converts a configuration from raft-rs. This sorts the ID lists, which are unordered in raft-rs
+/// but must be sorted in a [`ConfState`].
 pub(crate) fn conf_from_library(conf: &eraftpb::ConfState) -> ConfState {
     let nodes = |ids: &[u64]| {
         let mut nodes: Vec<_> = ids.iter().map(|id| NodeId(*id)).collect();

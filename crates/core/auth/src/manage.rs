@@ -1,5 +1,6 @@
-//! The commands that manage users, roles and permissions. They validate in the same order as etcd,
-//! because the order decides which error a caller gets.
+//! The commands that manage users, roles and permissions. Each returns the records to store, or an
+//! [`AuthRefusal`], an error that is the same on every member. They validate in the same order as
+//! etcd, because the order decides which error a caller gets.
 
 use alloc::string::ToString;
 use alloc::sync::Arc;
@@ -15,7 +16,7 @@ use crate::refusal::AuthRefusal;
 use crate::store::{Auth, CachedUser, Change, PermissionDiff, ROOT};
 
 /// etcd's sort of a role's permissions is stable only up to this many permissions.
-const STABLY_SORTED_MAX: usize = 12;
+const STABLE_SORT_LEN_MAX: usize = 12;
 
 /// The records to store after a command, which are empty if nothing changed.
 type ChangeResult = Result<Vec<Change>, AuthRefusal>;
@@ -101,8 +102,8 @@ impl Auth {
         let no_password = user.options.unwrap_or_default().no_password;
         user.password =
             if no_password { Bytes::new() } else { hash.ok_or(AuthRefusal::NoPassword)? };
-        let stored = self.put_user(name, user, PermissionDiff::default());
-        Ok(self.commit(alloc::vec![stored]))
+        let change = self.put_user(name, user, PermissionDiff::default());
+        Ok(self.commit(alloc::vec![change]))
     }
 
     /// Grants a role to a user. If the user has the role, nothing changes.
@@ -116,14 +117,15 @@ impl Auth {
             return Err(AuthRefusal::RoleNotFound);
         }
         // The role list is stored sorted, because etcd binary-searches it.
-        let Err(at) = user.roles.binary_search_by(|granted| granted.as_str().cmp(role)) else {
+        let Err(position) = user.roles.binary_search_by(|granted| granted.as_str().cmp(role))
+        else {
             return Ok(Vec::new());
         };
-        user.roles.insert(at, role.to_string());
+        user.roles.insert(position, role.to_string());
         let role = self.roles.get(role).cloned().unwrap_or_default();
-        let gained = PermissionDiff { added: &role.key_permission, ..PermissionDiff::default() };
-        let stored = self.put_user(name, user, gained);
-        Ok(self.commit(alloc::vec![stored]))
+        let diff = PermissionDiff { added: &role.key_permission, ..PermissionDiff::default() };
+        let change = self.put_user(name, user, diff);
+        Ok(self.commit(alloc::vec![change]))
     }
 
     /// Revokes a role from a user.
@@ -143,9 +145,9 @@ impl Auth {
             return Err(AuthRefusal::RoleNotGranted);
         }
         let role = self.roles.get(role).cloned().unwrap_or_default();
-        let lost = PermissionDiff { removed: &role.key_permission, ..PermissionDiff::default() };
-        let stored = self.put_user(name, user, lost);
-        Ok(self.commit(alloc::vec![stored]))
+        let diff = PermissionDiff { removed: &role.key_permission, ..PermissionDiff::default() };
+        let change = self.put_user(name, user, diff);
+        Ok(self.commit(alloc::vec![change]))
     }
 
     /// Adds a role without permissions.
@@ -162,8 +164,8 @@ impl Auth {
         }
         let name_bytes = Bytes::copy_from_slice(name.as_bytes());
         let role = authpb::Role { name: name_bytes, key_permission: Vec::new() };
-        let stored = self.put_role(name, role);
-        Ok(self.commit(alloc::vec![stored]))
+        let change = self.put_role(name, role);
+        Ok(self.commit(alloc::vec![change]))
     }
 
     /// Deletes a role, and revokes it from all users.
@@ -176,14 +178,14 @@ impl Auth {
             return Err(AuthRefusal::InvalidManagement);
         }
         let role = self.roles.remove(name).ok_or(AuthRefusal::RoleNotFound)?;
-        let lost = PermissionDiff { removed: &role.key_permission, ..PermissionDiff::default() };
-        let mut stored = alloc::vec![Change::Role(name.to_string(), None)];
+        let diff = PermissionDiff { removed: &role.key_permission, ..PermissionDiff::default() };
+        let mut changes = alloc::vec![Change::Role(name.to_string(), None)];
         for user_name in self.users_with_role(name) {
             let mut user = self.clone_user(&user_name)?;
             user.roles.retain(|role| role != name);
-            stored.push(self.put_user(&user_name, user, lost));
+            changes.push(self.put_user(&user_name, user, diff));
         }
-        Ok(self.commit(stored))
+        Ok(self.commit(changes))
     }
 
     /// Grants a permission to a role, replacing the role's permission for the same range.
@@ -194,16 +196,16 @@ impl Auth {
     /// exist.
     pub fn grant_permission(&mut self, name: &str, permission: Option<Permission>) -> ChangeResult {
         let permission = permission.ok_or(AuthRefusal::PermissionMissing)?;
-        if !is_valid(&permission) {
+        if !has_valid_range(&permission) {
             return Err(AuthRefusal::InvalidManagement);
         }
         let mut role = self.clone_role(name)?;
         let permissions = &mut role.key_permission;
         let first = permissions.partition_point(|existing| existing.key < permission.key);
-        let gained = [permission.clone()];
+        let added = [permission.clone()];
         // As in etcd, only the first permission with this key is compared. A role may therefore
         // have the same range twice.
-        let lost = match permissions.get_mut(first) {
+        let replaced = match permissions.get_mut(first) {
             Some(existing)
                 if existing.key == permission.key && existing.range_end == permission.range_end =>
             {
@@ -218,27 +220,30 @@ impl Auth {
         Ok(self.change_role(
             name,
             role,
-            PermissionDiff { removed: lost.as_slice(), added: &gained },
+            PermissionDiff { removed: replaced.as_slice(), added: &added },
         ))
     }
 
     /// Returns whether this grant could leave the role with different access in etcd than in etcdd.
     ///
-    /// A grant replaces an existing permission only if that is the first one with its key, and is
-    /// added otherwise. In a large role, etcd's order of equal keys depends on the Go release that
-    /// built it. The order affects the resulting access only if the grant drops an access type that
-    /// the role has for the same range.
+    /// In etcd, a grant looks only at the role's first permission with the same key. It replaces
+    /// that permission if the range matches, and adds a new one otherwise. In a large role, which
+    /// permission comes first depends on the Go release that etcd was built with.
+    ///
+    /// The order affects the resulting access only if the grant would narrow an existing permission
+    /// for the same range, for example from read-write to read.
     #[must_use]
     pub fn grant_depends_on_order(&self, name: &str, permission: &Permission) -> bool {
         let permissions = self.roles.get(name).map_or(&[][..], |role| &role.key_permission[..]);
-        let with_key = || permissions.iter().filter(|existing| existing.key == permission.key);
+        let same_key_permissions =
+            || permissions.iter().filter(|existing| existing.key == permission.key);
         let is_narrowed = |existing: &Permission| {
             existing.range_end == permission.range_end && existing.perm_type != permission.perm_type
         };
-        permissions.len() > STABLY_SORTED_MAX
+        permissions.len() > STABLE_SORT_LEN_MAX
             && permission.perm_type != i32::from(Type::Readwrite)
-            && with_key().count() > 1
-            && with_key().any(is_narrowed)
+            && same_key_permissions().count() > 1
+            && same_key_permissions().any(is_narrowed)
     }
 
     /// Revokes a role's permission for exactly this range.
@@ -250,14 +255,14 @@ impl Auth {
         let mut role = self.clone_role(name)?;
         let is_revoked =
             |existing: &mut Permission| existing.key == key && existing.range_end == range_end;
-        let lost: Vec<_> = role.key_permission.extract_if(.., is_revoked).collect();
-        if lost.is_empty() {
+        let removed: Vec<_> = role.key_permission.extract_if(.., is_revoked).collect();
+        if removed.is_empty() {
             return Err(AuthRefusal::PermissionNotGranted);
         }
         Ok(self.change_role(
             name,
             role,
-            PermissionDiff { removed: &lost, ..PermissionDiff::default() },
+            PermissionDiff { removed: &removed, ..PermissionDiff::default() },
         ))
     }
 
@@ -297,13 +302,13 @@ impl Auth {
         role: authpb::Role,
         diff: PermissionDiff<'_>,
     ) -> Vec<Change> {
-        let stored = self.put_role(name, role);
+        let change = self.put_role(name, role);
         for user in self.users.values_mut().filter(|user| user.has_role(name)) {
             if !injected_bug!(RevokedPermissionStays) {
                 *user = Arc::new(user.with_changes(Arc::clone(&user.stored), diff));
             }
         }
-        self.commit(alloc::vec![stored])
+        self.commit(alloc::vec![change])
     }
 
     /// Increments the auth revision, and appends it to the records to store.
@@ -315,7 +320,7 @@ impl Auth {
 }
 
 /// Returns whether the permission covers at least one key.
-fn is_valid(Permission { key, range_end, .. }: &Permission) -> bool {
+fn has_valid_range(Permission { key, range_end, .. }: &Permission) -> bool {
     let has_keys = matches!(&range_end[..], [] | [0]) || key < range_end;
     !key.is_empty() && has_keys
 }

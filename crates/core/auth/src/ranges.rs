@@ -28,27 +28,28 @@ pub(crate) struct RangeSet {
     unbounded_count: i64,
 }
 
-/// The number of boundaries in a block; the last block can have fewer. Copying a block of this size
-/// takes a few microseconds. An update also visits every block, so smaller blocks would be too
-/// many.
+/// The allowed number of boundaries in a block; the last block can have fewer. An update copies the
+/// blocks that it changes, which takes a few microseconds at this size. It also visits every block,
+/// so smaller blocks would make it slower.
 const BLOCK_LEN: ops::RangeInclusive<usize> = 512..=2_048;
 
 /// A run of consecutive boundaries, and the unit of copy-on-write.
 ///
 /// With a million intervals, almost every step of a plain binary search would be a cache miss. So a
-/// search starts in sparse indexes, which fit in the CPU caches.
+/// search narrows the range in `block_starts` and `sparse_index` first, which fit in the CPU
+/// caches.
 #[derive(Debug, Default)]
 struct BoundaryBlock {
     /// The boundaries, with depths relative to the depth just before the block.
     boundaries: Boundaries,
     /// Every [`INDEX_STRIDE`]th boundary.
-    index: Boundaries,
+    sparse_index: Boundaries,
     /// The minimum relative depth in `boundaries`.
     depth_min: i64,
 }
 
-/// The number of boundaries per index entry. They take one or two kilobytes, which the CPU loads
-/// quickly. A smaller stride makes the indexes larger.
+/// The number of boundaries per entry of a block's sparse index. That many boundaries take one or
+/// two kilobytes, which the CPU loads quickly. A smaller stride makes the indexes larger.
 const INDEX_STRIDE: usize = 32;
 
 /// A boundary, and the change in depth at it.
@@ -60,12 +61,12 @@ type BoundaryDelta<'a> = (Cow<'a, [u8]>, i64);
 fn deltas(permission: &Permission, change: i64) -> impl Iterator<Item = BoundaryDelta<'_>> {
     let Permission { key, range_end, .. } = permission;
     let end = match &range_end[..] {
-        // The key's immediate successor.
+        // A single key: the interval ends at the key's immediate successor.
         [] => Some(Cow::Owned([key, &[0][..]].concat())),
         [0] => None,
         end => Some(Cow::Borrowed(end)),
     };
-    // Data from other releases may contain empty intervals.
+    // Permissions that other releases have stored may have empty intervals.
     let has_keys = end.as_ref().is_none_or(|end| key[..] < **end);
     let begin = Some((Cow::Borrowed(&key[..]), change));
     let end = end.map(|end| (end, -change));
@@ -83,36 +84,39 @@ impl RangeSet {
         let removed = removed.flat_map(|permission| deltas(permission, -1));
         let added = added.flat_map(|permission| deltas(permission, 1));
         let mut deltas: Vec<BoundaryDelta<'_>> = removed.chain(added).collect();
-        // Use the stable sort, which is fast on sorted runs. Each role's permissions usually form
-        // one.
-        deltas.sort_by(|(one, _), (other, _)| one.cmp(other));
-        deltas.dedup_by(|(later, change), (key, sum)| {
-            let is_same = later == key;
+        // Use the stable sort, which is fast on presorted runs. Each role's permissions usually
+        // form such a run.
+        deltas.sort_by(|(left, _), (right, _)| left.cmp(right));
+        // Merge the deltas for the same key by adding them up.
+        deltas.dedup_by(|(remaining, change), (key, sum)| {
+            let is_same = remaining == key;
             *sum += if is_same { *change } else { 0 };
             is_same
         });
-        let (mut changed, mut deltas) = (Self::default(), &deltas[..]);
-        // Boundaries that are carried over to the next block, because they are too few to form
-        // their own.
+        let (mut result, mut deltas) = (Self::default(), &deltas[..]);
+        // Boundaries that are carried over to the next block, because they are too few to form a
+        // block of their own.
         let mut pending = BoundaryBlock::default();
-        for (at, block) in self.blocks.iter().enumerate() {
-            let next = self.block_starts.get(at + 1);
-            let count = deltas.partition_point(|(key, _)| next.is_none_or(|next| **key < *next));
-            let (here, later) = deltas.split_at(count);
-            deltas = later;
-            if here.is_empty() && pending.boundaries.len() == 0 {
-                changed.push(Arc::clone(block));
+        for (block_index, block) in self.blocks.iter().enumerate() {
+            let next_block_start = self.block_starts.get(block_index + 1);
+            let count = deltas.partition_point(|(key, _)| {
+                next_block_start.is_none_or(|next_block_start| **key < *next_block_start)
+            });
+            let (block_deltas, remaining) = deltas.split_at(count);
+            deltas = remaining;
+            if block_deltas.is_empty() && pending.boundaries.len() == 0 {
+                result.push(Arc::clone(block));
                 continue;
             }
-            pending.extend(block, here);
+            pending.extend(block, block_deltas);
             if pending.boundaries.len() >= *BLOCK_LEN.start() {
-                changed.push_split(&mem::take(&mut pending));
+                result.push_split(&mem::take(&mut pending));
             }
         }
         // Deltas remain here only if the previous set had no blocks.
         pending.extend(&BoundaryBlock::default(), deltas);
-        changed.push_split(&pending);
-        changed
+        result.push_split(&pending);
+        result
     }
 
     /// Returns whether the set contains every key from `key` up to `range_end`, which is
@@ -131,35 +135,37 @@ impl RangeSet {
     /// Returns the block and position of the last boundary that satisfies `predicate`. The
     /// predicate must be true for a prefix of the boundaries, and false for the rest.
     fn last_boundary(&self, predicate: impl Fn(&[u8]) -> bool) -> Option<(usize, usize)> {
-        let at = self
+        let block_index = self
             .block_starts
             .partition_point(0..self.block_starts.len(), &predicate)
             .checked_sub(1)?;
-        let BoundaryBlock { boundaries, index, .. } = &*self.blocks[at];
+        let BoundaryBlock { boundaries, sparse_index: index, .. } = &*self.blocks[block_index];
         let from = index.partition_point(0..index.len(), &predicate).checked_sub(1)? * INDEX_STRIDE;
         let to = boundaries.len().min(from + INDEX_STRIDE);
-        Some((at, boundaries.partition_point(from..to, &predicate).checked_sub(1)?))
+        Some((block_index, boundaries.partition_point(from..to, &predicate).checked_sub(1)?))
     }
 
     /// Returns whether every boundary between two positions, inclusive, has a positive depth.
     fn is_covered_between(
         &self,
-        (first, from): (usize, usize),
-        (last, to): (usize, usize),
+        (first_block, from): (usize, usize),
+        (last_block, to): (usize, usize),
     ) -> bool {
-        let is_covered = |at: usize, positions: ops::Range<usize>| {
-            let before = self.block_starts.slots[at].depth;
-            let slots = &self.blocks[at].boundaries.slots[positions];
-            slots.iter().all(|slot| before + slot.depth > 0)
+        let is_covered = |block_index: usize, positions: ops::Range<usize>| {
+            let base_depth = self.block_starts.slots[block_index].depth;
+            let slots = &self.blocks[block_index].boundaries.slots[positions];
+            slots.iter().all(|slot| base_depth + slot.depth > 0)
         };
-        if first == last {
-            return is_covered(first, from..to + 1);
+        if first_block == last_block {
+            return is_covered(first_block, from..to + 1);
         }
-        is_covered(first, from..self.blocks[first].boundaries.len())
-            && self.depth_min[first + 1..last].iter().all(|depth| *depth > 0)
-            && is_covered(last, 0..to + 1)
+        is_covered(first_block, from..self.blocks[first_block].boundaries.len())
+            && self.depth_min[first_block + 1..last_block].iter().all(|depth| *depth > 0)
+            && is_covered(last_block, 0..to + 1)
     }
 
+    /// Appends a block, unless it is empty. While a set is being built, `unbounded_count` is the
+    /// depth after the blocks that have been appended so far.
     fn push(&mut self, block: Arc<BoundaryBlock>) {
         if let Some(first) = block.boundaries.get(0) {
             self.block_starts.push(first, self.unbounded_count);
@@ -169,12 +175,13 @@ impl RangeSet {
         }
     }
 
-    /// Appends `boundaries`, split into blocks of roughly equal length.
-    fn push_split(&mut self, boundaries: &BoundaryBlock) {
-        let len = boundaries.boundaries.len();
+    /// Appends the boundaries of `oversized`, split into as many blocks of roughly equal length as
+    /// are needed.
+    fn push_split(&mut self, oversized: &BoundaryBlock) {
+        let len = oversized.boundaries.len();
         let len_max = len.div_ceil(len.div_ceil(*BLOCK_LEN.end()).max(1));
         let mut block = BoundaryBlock::default();
-        for (key, change) in boundaries.deltas() {
+        for (key, change) in oversized.deltas() {
             if block.boundaries.len() == len_max {
                 self.push(Arc::new(mem::take(&mut block).shrink_to_fit()));
             }
@@ -193,8 +200,8 @@ impl BoundaryBlock {
             while let Some((key, change)) = deltas.next_if(|(delta_key, _)| **delta_key < *key) {
                 self.push(key, *change);
             }
-            let here = deltas.next_if(|(delta_key, _)| **delta_key == *key);
-            self.push(key, change + here.map_or(0, |(_, change)| *change));
+            let same_key_delta = deltas.next_if(|(delta_key, _)| **delta_key == *key);
+            self.push(key, change + same_key_delta.map_or(0, |(_, change)| *change));
         }
         deltas.for_each(|(key, change)| self.push(key, *change));
     }
@@ -206,22 +213,22 @@ impl BoundaryBlock {
         }
         let (len, depth) = (self.boundaries.len(), self.boundaries.last_depth() + change);
         if len.is_multiple_of(INDEX_STRIDE) {
-            self.index.push(key, depth);
+            self.sparse_index.push(key, depth);
         }
         self.depth_min = if len == 0 { depth } else { self.depth_min.min(depth) };
         self.boundaries.push(key, depth);
     }
 
     fn deltas(&self) -> impl Iterator<Item = (&[u8], i64)> {
-        let mut before = 0;
-        self.boundaries.slots.iter().enumerate().map(move |(at, slot)| {
-            let change = slot.depth - mem::replace(&mut before, slot.depth);
-            (self.boundaries.get(at).expect("each mark belongs to a key"), change)
+        let mut previous_depth = 0;
+        self.boundaries.slots.iter().enumerate().map(move |(position, slot)| {
+            let change = slot.depth - mem::replace(&mut previous_depth, slot.depth);
+            (self.boundaries.get(position).expect("each slot has a key"), change)
         })
     }
 
     fn shrink_to_fit(mut self) -> Self {
-        for Boundaries { bytes, slots } in [&mut self.boundaries, &mut self.index] {
+        for Boundaries { bytes, slots } in [&mut self.boundaries, &mut self.sparse_index] {
             bytes.shrink_to_fit();
             slots.shrink_to_fit();
         }
@@ -302,15 +309,15 @@ mod tests {
     use super::RangeSet;
 
     /// The exclusive upper bound of the numbers that serve as keys.
-    const NUMBERS: usize = 20_000;
+    const KEY_COUNT: usize = 20_000;
 
     fn key(number: usize) -> Vec<u8> {
         format!("key/{number:05}").into_bytes()
     }
 
     fn permission(from: usize, to: usize) -> Permission {
-        // The last number stands for the end of the keyspace.
-        let range_end = if to == NUMBERS { [0].into() } else { key(to) };
+        // An end of `KEY_COUNT` stands for the end of the keyspace.
+        let range_end = if to == KEY_COUNT { [0].into() } else { key(to) };
         let (key, range_end) = (key(from).into(), range_end.into());
         Permission { key, range_end, ..Permission::default() }
     }
@@ -320,23 +327,23 @@ mod tests {
     fn a_set_covers_exactly_the_union_of_its_intervals() {
         let mut random = fastrand::Rng::with_seed(1);
         let (mut ranges, mut intervals) = (RangeSet::default(), Vec::<(usize, usize)>::new());
-        let mut counts = [0; NUMBERS];
+        let mut counts = [0; KEY_COUNT];
         let mut blocks_max = 0;
         for round in 0..200 {
             // The set grows, and then becomes empty again.
-            let (lose, gain) = if round < 100 { (50, 500) } else { (500, 50) };
+            let (removals_max, additions_max) = if round < 100 { (50, 500) } else { (500, 50) };
             let mut removed = Vec::new();
-            for _ in 0..random.usize(..lose).min(intervals.len()) {
+            for _ in 0..random.usize(..removals_max).min(intervals.len()) {
                 let (from, to) = intervals.swap_remove(random.usize(..intervals.len()));
                 counts[from..to.max(from)].iter_mut().for_each(|count| *count -= 1);
                 removed.push(permission(from, to));
             }
             let mut added = Vec::new();
-            for _ in 0..random.usize(..gain) {
+            for _ in 0..random.usize(..additions_max) {
                 // Most intervals are short. An end before the start is possible, too.
-                let from = random.usize(1..NUMBERS);
-                let len = if random.u16(..) < 30 { NUMBERS } else { random.usize(..4) };
-                let to = (from + len).saturating_sub(1).min(NUMBERS);
+                let from = random.usize(1..KEY_COUNT);
+                let len = if random.u16(..) < 30 { KEY_COUNT } else { random.usize(..4) };
+                let to = (from + len).saturating_sub(1).min(KEY_COUNT);
                 counts[from..to.max(from)].iter_mut().for_each(|count| *count += 1);
                 intervals.push((from, to));
                 added.push(permission(from, to));
@@ -344,9 +351,9 @@ mod tests {
             ranges = ranges.with_changes(removed.iter(), added.iter());
             blocks_max = blocks_max.max(ranges.blocks.len());
             for _ in 0..200 {
-                let from = random.usize(..NUMBERS - 1);
-                let len = if random.bool() { 3 } else { NUMBERS };
-                let to = (from + random.usize(1..=len)).min(NUMBERS);
+                let from = random.usize(..KEY_COUNT - 1);
+                let len = if random.bool() { 3 } else { KEY_COUNT };
+                let to = (from + random.usize(1..=len)).min(KEY_COUNT);
                 let expected = counts[from..to].iter().all(|count| *count > 0);
                 let Permission { key, range_end, .. } = permission(from, to);
                 assert_eq!(
@@ -358,8 +365,8 @@ mod tests {
             assert!(!ranges.covers(b"key", b""));
         }
         assert!(blocks_max > 5, "{blocks_max} blocks");
-        let rest: Vec<_> = intervals.iter().map(|(from, to)| permission(*from, *to)).collect();
-        let empty = ranges.with_changes(rest.iter(), iter::empty());
+        let remaining: Vec<_> = intervals.iter().map(|(from, to)| permission(*from, *to)).collect();
+        let empty = ranges.with_changes(remaining.iter(), iter::empty());
         assert!(empty.blocks.is_empty() && empty.unbounded_count == 0, "{empty:?}");
     }
 }

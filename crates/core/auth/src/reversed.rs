@@ -1,9 +1,12 @@
 //! Reproduces etcd's permission check for a reversed range, whose end is before its key.
 //!
-//! Such a range selects no keys, but denying it also denies the rest of a transaction. etcd
-//! searches a red-black interval tree for a permission that contains the key. The search stops at
-//! any node whose interval lies between the range's end and its key. The result therefore depends
-//! on the tree's shape, so this module builds a tree of the same shape.
+//! Such a range selects no keys. The result still matters, because a denied range fails the whole
+//! transaction that contains it.
+//!
+//! etcd searches a red-black interval tree for a permission that contains the key. With a reversed
+//! range, the search does not descend below a node whose interval lies between the range's end and
+//! its key. The result therefore depends on the tree's shape, so this module builds a tree of the
+//! same shape.
 
 use alloc::vec::Vec;
 
@@ -71,9 +74,9 @@ impl EtcdIntervalTree {
     pub(crate) fn permits(&self, key: &[u8], end: &[u8]) -> bool {
         let [key, end] = [key, end].map(|bytes| IntervalBound::new(Bytes::copy_from_slice(bytes)));
         let mut stack: Vec<usize> = self.root.into_iter().collect();
-        while let Some(at) = stack.pop() {
+        while let Some(node_id) = stack.pop() {
             let IntervalTreeNode { begin, end: node_end, children: [left, right], .. } =
-                &self.nodes[at];
+                &self.nodes[node_id];
             if key < *begin {
                 stack.extend(left);
             } else if key < *node_end {
@@ -87,49 +90,51 @@ impl EtcdIntervalTree {
 
     fn insert(&mut self, begin: IntervalBound, end: IntervalBound, order: TreeOrder) {
         let (mut parent, mut side, mut next) = (None, 0, self.root);
-        while let Some(at) = next {
-            let node = &self.nodes[at];
+        while let Some(node_id) = next {
+            let node = &self.nodes[node_id];
             let is_before = begin < node.begin
                 || order == TreeOrder::ByKeyAndEnd && begin == node.begin && end < node.end;
-            (parent, side) = (Some(at), usize::from(!is_before));
+            (parent, side) = (Some(node_id), usize::from(!is_before));
             next = node.children[side];
         }
-        let new = self.nodes.len();
+        let new_node = self.nodes.len();
         self.nodes.push(IntervalTreeNode { begin, end, is_red: true, parent, children: [None; 2] });
-        self.attach(parent, side, Some(new));
-        self.rebalance(new);
+        self.attach(parent, side, Some(new_node));
+        self.rebalance(new_node);
     }
 
     /// Restores the red-black invariants after a red node is inserted.
-    fn rebalance(&mut self, mut at: usize) {
-        while let Some(mut parent) = self.nodes[at].parent.filter(|one| self.nodes[*one].is_red) {
-            let grandparent = self.nodes[parent].parent.expect("the root is black");
+    fn rebalance(&mut self, mut node_id: usize) {
+        while let Some(mut parent) =
+            self.nodes[node_id].parent.filter(|parent_id| self.nodes[*parent_id].is_red)
+        {
+            let grandparent = self.nodes[parent].parent.expect("a red node is not the root");
             let side = self.side_of(parent);
             let uncle = self.nodes[grandparent].children[1 - side];
             self.nodes[grandparent].is_red = true;
             if let Some(uncle) = uncle.filter(|uncle| self.nodes[*uncle].is_red) {
                 (self.nodes[parent].is_red, self.nodes[uncle].is_red) = (false, false);
-                at = grandparent;
+                node_id = grandparent;
                 continue;
             }
-            if self.side_of(at) != side {
-                self.rotate_up(at);
-                parent = at;
+            if self.side_of(node_id) != side {
+                self.rotate_up(node_id);
+                parent = node_id;
             }
             self.nodes[parent].is_red = false;
             self.rotate_up(parent);
             break;
         }
-        self.nodes[self.root.expect("a node was inserted")].is_red = false;
+        self.nodes[self.root.expect("the tree is not empty")].is_red = false;
     }
 
     /// Rotates a node above its parent.
-    fn rotate_up(&mut self, at: usize) {
-        let parent = self.nodes[at].parent.expect("the root is not lifted");
-        let side = self.side_of(at);
-        self.attach(self.nodes[parent].parent, self.side_of(parent), Some(at));
-        self.attach(Some(parent), side, self.nodes[at].children[1 - side]);
-        self.attach(Some(at), 1 - side, Some(parent));
+    fn rotate_up(&mut self, node_id: usize) {
+        let parent = self.nodes[node_id].parent.expect("a rotated node is not the root");
+        let side = self.side_of(node_id);
+        self.attach(self.nodes[parent].parent, self.side_of(parent), Some(node_id));
+        self.attach(Some(parent), side, self.nodes[node_id].children[1 - side]);
+        self.attach(Some(node_id), 1 - side, Some(parent));
     }
 
     /// Makes `child` the child of `parent` on `side`, or the root if `parent` is `None`.
@@ -140,9 +145,9 @@ impl EtcdIntervalTree {
         }
     }
 
-    fn side_of(&self, at: usize) -> usize {
-        let parent = self.nodes[at].parent.map(|parent| &self.nodes[parent]);
-        usize::from(parent.is_some_and(|parent| parent.children[1] == Some(at)))
+    fn side_of(&self, node_id: usize) -> usize {
+        let parent = self.nodes[node_id].parent.map(|parent| &self.nodes[parent]);
+        usize::from(parent.is_some_and(|parent| parent.children[1] == Some(node_id)))
     }
 }
 
@@ -152,7 +157,7 @@ mod tests {
 
     use super::*;
 
-    fn prefixes(names: &str) -> EtcdIntervalTree {
+    fn tree_of_prefixes(names: &str) -> EtcdIntervalTree {
         let permission = |name: char| Permission {
             key: format!("/{name}/").into(),
             range_end: format!("/{name}0").into(),
@@ -164,11 +169,11 @@ mod tests {
 
     #[test]
     fn a_permission_is_missed_only_if_an_ancestor_node_stops_the_search() {
-        assert!(!prefixes("abc").permits(b"/c/old", b"/a/old"));
-        assert!(prefixes("abc").permits(b"/c/old", b"/b/old"));
-        assert!(prefixes("abc").permits(b"/b/old", b"/"));
-        assert!(prefixes("cb").permits(b"/c/old", b"/a/old"));
-        assert!(!prefixes("bc").permits(b"/c/old", b"/a/old"));
-        assert!(!prefixes("ab").permits(b"/c/old", b"/b/old"));
+        assert!(!tree_of_prefixes("abc").permits(b"/c/old", b"/a/old"));
+        assert!(tree_of_prefixes("abc").permits(b"/c/old", b"/b/old"));
+        assert!(tree_of_prefixes("abc").permits(b"/b/old", b"/"));
+        assert!(tree_of_prefixes("cb").permits(b"/c/old", b"/a/old"));
+        assert!(!tree_of_prefixes("bc").permits(b"/c/old", b"/a/old"));
+        assert!(!tree_of_prefixes("ab").permits(b"/c/old", b"/b/old"));
     }
 }

@@ -41,11 +41,11 @@ pub(crate) struct CachedUser {
     /// Computed on the first check, because most users may never make a request. After that it is
     /// updated incrementally, because recomputing it is slow for a user with many roles.
     permitted: OnceBox<PermittedKeys>,
-    /// Like `permitted`, but treats a permission's empty key as the lowest key. See
-    /// [`Auth::check_from_empty_key`].
-    from_empty_key: OnceBox<PermittedKeys>,
+    /// Like `permitted`, but treats a permission's empty key as the lowest key, as older etcdd
+    /// releases do. See [`Auth::check_from_empty_key`].
+    legacy_permitted: OnceBox<PermittedKeys>,
     /// etcd's interval trees, indexed by [`TreeOrder`] and [`Access`]. Each is built on the first
-    /// check of a reversed range.
+    /// check of a *reversed* range, whose end is before its key.
     trees: [[OnceBox<EtcdIntervalTree>; 2]; 2],
 }
 
@@ -81,7 +81,7 @@ pub enum Access {
     Write,
 }
 
-/// A record to store.
+/// A change to the persisted auth state, which the caller must store.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
     /// Whether authentication is enabled.
@@ -96,7 +96,7 @@ pub enum Change {
 
 /// Returns whether a permission has a non-empty key. etcd 3.4 can store permissions with an empty
 /// key. They permit nothing, because etcd sorts a permission's empty key after all others.
-fn has_key(permission: &&Permission) -> bool {
+fn has_non_empty_key(permission: &&Permission) -> bool {
     !permission.key.is_empty()
 }
 
@@ -117,12 +117,12 @@ impl PermittedKeys {
         removed: impl Iterator<Item = &'a Permission> + Clone,
         added: impl Iterator<Item = &'a Permission> + Clone,
     ) -> Self {
-        let changed = |ranges: &RangeSet, access: Type| {
+        let update = |ranges: &RangeSet, access: Type| {
             let accesses = [i32::from(access), i32::from(Type::Readwrite)];
             let permits = |permission: &&Permission| accesses.contains(&permission.perm_type);
             ranges.with_changes(removed.clone().filter(permits), added.clone().filter(permits))
         };
-        Self { read: changed(&self.read, Type::Read), write: changed(&self.write, Type::Write) }
+        Self { read: update(&self.read, Type::Read), write: update(&self.write, Type::Write) }
     }
 }
 
@@ -135,8 +135,10 @@ impl CachedUser {
     /// permissions.
     pub(crate) fn with_changes(&self, stored: Arc<authpb::User>, diff: PermissionDiff<'_>) -> Self {
         let cached = self.permitted.get();
-        let (removed, added) =
-            (diff.removed.iter().filter(has_key), diff.added.iter().filter(has_key));
+        let (removed, added) = (
+            diff.removed.iter().filter(has_non_empty_key),
+            diff.added.iter().filter(has_non_empty_key),
+        );
         let permitted = cached.map(|cached| cached.with_changes(removed, added));
         let permitted = permitted.map(Box::new).map_or_else(OnceBox::new, OnceBox::with_value);
         Self::with_cache(stored, permitted)
@@ -148,7 +150,7 @@ impl CachedUser {
             stored,
             is_root,
             permitted,
-            from_empty_key: OnceBox::new(),
+            legacy_permitted: OnceBox::new(),
             trees: Default::default(),
         }
     }
@@ -179,10 +181,11 @@ impl Auth {
         users: Vec<authpb::User>,
         roles: Vec<authpb::Role>,
     ) -> Option<Self> {
-        let name = |name: &Bytes| str::from_utf8(name).ok().map(Arc::from);
-        let user = |user| Arc::new(CachedUser::new(user));
-        let users = users.into_iter().map(|stored| Some((name(&stored.name)?, user(stored))));
-        let roles = roles.into_iter().map(|role| Some((name(&role.name)?, Arc::new(role))));
+        let parse_name = |parse_name: &Bytes| str::from_utf8(parse_name).ok().map(Arc::from);
+        let cache_user = |cache_user| Arc::new(CachedUser::new(cache_user));
+        let users =
+            users.into_iter().map(|stored| Some((parse_name(&stored.name)?, cache_user(stored))));
+        let roles = roles.into_iter().map(|role| Some((parse_name(&role.name)?, Arc::new(role))));
         let revision = revision.max(FIRST_REVISION);
         Some(Self {
             enabled,
@@ -192,7 +195,7 @@ impl Auth {
         })
     }
 
-    /// Whether authentication is enabled. If not, every request is permitted.
+    /// Returns whether authentication is enabled. If not, every request is permitted.
     #[must_use]
     pub fn is_enabled(&self) -> bool {
         self.enabled
@@ -228,7 +231,7 @@ impl Auth {
             return Err(AuthRefusal::OldRevision);
         }
         let user = self.users.get(caller.user).ok_or(AuthRefusal::Denied)?;
-        let compute = || PermittedKeys::compute(self.permissions(user).filter(has_key));
+        let compute = || PermittedKeys::compute(self.permissions(user).filter(has_non_empty_key));
         if user.is_root || user.permitted.get_or_init(compute).covers(access, key, range_end) {
             Ok(())
         } else {
@@ -236,8 +239,9 @@ impl Auth {
         }
     }
 
-    /// Like [`check`](Self::check), but matches etcd if `range_end` is before `key`. etcd denies
-    /// some of these reversed ranges even though the key is permitted.
+    /// Like [`check`](Self::check), but also reproduces etcd's result for a reversed range, whose
+    /// `range_end` is before `key`. etcd denies some of these ranges even though the key is
+    /// permitted. `order` selects the etcd version to match.
     ///
     /// # Errors
     ///
@@ -266,9 +270,9 @@ impl Auth {
         if tree.permits(key, range_end) { Ok(()) } else { Err(AuthRefusal::Denied) }
     }
 
-    /// Like [`check`](Self::check), but a permission with an empty key starts at the lowest key.
-    /// Older etcdd releases behave this way, so a cluster that includes such members must do the
-    /// same when it applies commands.
+    /// Like [`check`](Self::check), but treats a permission with an empty key as starting at the
+    /// lowest key. Older etcdd releases do this. While a cluster contains such a member, all
+    /// members must use this check when they apply commands.
     ///
     /// # Errors
     ///
@@ -280,14 +284,14 @@ impl Auth {
         key: &[u8],
         range_end: &[u8],
     ) -> Result<(), AuthRefusal> {
-        let checked = self.check(caller, access, key, range_end);
-        if checked != Err(AuthRefusal::Denied) || !self.has_empty_key(caller.user) {
-            return checked;
+        let result = self.check(caller, access, key, range_end);
+        if result != Err(AuthRefusal::Denied) || !self.has_empty_key(caller.user) {
+            return result;
         }
         let user = self.users.get(caller.user).ok_or(AuthRefusal::Denied)?;
         let permitted =
-            user.from_empty_key.get_or_init(|| PermittedKeys::compute(self.permissions(user)));
-        if permitted.covers(access, key, range_end) { Ok(()) } else { checked }
+            user.legacy_permitted.get_or_init(|| PermittedKeys::compute(self.permissions(user)));
+        if permitted.covers(access, key, range_end) { Ok(()) } else { result }
     }
 
     /// Returns whether any of the user's roles has a permission with an empty key.
@@ -297,7 +301,7 @@ impl Auth {
         // A role's permissions are sorted by key, so an empty key comes first.
         let mut first_permissions =
             roles.filter_map(|role| self.roles.get(&**role)?.key_permission.first());
-        first_permissions.any(|first| !has_key(&first))
+        first_permissions.any(|first| !has_non_empty_key(&first))
     }
 
     /// Checks that a user has the role `root`. As in etcd, the auth revision at which the caller
@@ -332,12 +336,12 @@ impl Auth {
         if options.no_password { Err(AuthRefusal::NoPassword) } else { Ok(&user.stored.password) }
     }
 
-    /// The names of all users, sorted.
+    /// Returns the names of all users, sorted.
     pub fn users(&self) -> impl Iterator<Item = &str> {
         self.users.keys().map(|name| &**name)
     }
 
-    /// The names of all roles, sorted.
+    /// Returns the names of all roles, sorted.
     pub fn roles(&self) -> impl Iterator<Item = &str> {
         self.roles.keys().map(|name| &**name)
     }

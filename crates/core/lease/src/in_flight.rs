@@ -1,11 +1,13 @@
 //! Tracks the lease checkpoints and checkpoint removals that the leader has proposed but not yet
-//! applied. A checkpoint records a lease's remaining time in the Raft log.
+//! applied. A checkpoint records a lease's remaining time in the Raft log. A *removal* is a
+//! checkpoint of zero seconds, which restores the full TTL.
 //!
-//! A renewal is safe only if no checkpoint of the lease can be committed after it, because the next
-//! leader would use that checkpoint and expire the lease early. The commands enter the log in the
-//! order in which they are emitted, but any of them may be lost. No checkpoint is emitted while a
-//! removal may be in flight. So once a removal is applied, every checkpoint of that lease has been
-//! either applied or lost.
+//! A renewal is safe only if no checkpoint of the lease can be committed after it. The next leader
+//! would use that checkpoint, and expire the lease early. So the renewal first waits for a removal.
+//!
+//! Commands enter the log in the order in which they are proposed, but any of them may be lost. No
+//! checkpoint is proposed while a removal may be in flight. So once a removal is applied, every
+//! checkpoint of that lease has been either applied or lost.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -19,21 +21,23 @@ use crate::schedule::LeaseSchedule;
 /// log entry.
 pub(crate) const CHECKPOINTS_MAX: usize = 1_000;
 
-/// The minimum interval after a removal command that was not full. Many keep-alives then share one
-/// log entry, and none waits much longer than a commit takes.
-const REMOVE_EVERY: Duration = Duration::from_millis(10);
+/// The minimum time between two removal commands, unless the first one was full. This batches the
+/// removals for many keep-alives into one log entry, and delays each by about as long as a commit
+/// takes.
+const REMOVAL_BATCH_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The maximum number of revoked leases that are still tracked, which take a few MiB. An entry is
-/// dropped when its commands are applied, so only lost commands accumulate.
+/// The maximum number of revoked leases that are still tracked. That many take a few MiB. A lease
+/// is normally forgotten when its commands are applied, so only leases with lost commands
+/// accumulate.
 const REVOKED_MAX: usize = 65_536;
 
-/// The in-flight commands of each lease. An entry outlives the lease's revocation, because the same
-/// ID can be granted again before the commands are applied.
+/// The in-flight commands of each lease. A lease stays tracked after it is revoked, because the
+/// same ID can be granted again before its commands are applied.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct InFlightCheckpoints {
     leases: BTreeMap<LeaseId, InFlightCounts>,
-    /// When to emit or retry each removal.
-    removals: LeaseSchedule,
+    /// When to propose or retry each removal.
+    removal_schedule: LeaseSchedule,
     /// The earliest time of the next removal command.
     next_removal_batch: Time,
 }
@@ -54,9 +58,9 @@ impl InFlightCheckpoints {
         self.leases.get(&id).is_some_and(|counts| counts.checkpoints > 0)
     }
 
-    /// Returns whether a checkpoint may be emitted, and if so counts it as in flight. None may be
-    /// emitted while a removal is scheduled or in flight.
-    pub(crate) fn admit_checkpoint(&mut self, id: LeaseId) -> bool {
+    /// Counts a new checkpoint as in flight, and returns `true`. Returns `false` instead if a
+    /// removal is scheduled or in flight, in which case the checkpoint must not be proposed.
+    pub(crate) fn try_start_checkpoint(&mut self, id: LeaseId) -> bool {
         let counts = self.leases.entry(id).or_default();
         let is_admitted = counts.removals == 0 && counts.remove_at.is_none();
         counts.checkpoints = counts.checkpoints.saturating_add(u32::from(is_admitted));
@@ -68,7 +72,7 @@ impl InFlightCheckpoints {
         let counts = self.leases.entry(id).or_default();
         if counts.remove_at.is_none() {
             counts.remove_at = Some(now);
-            self.removals.insert(now, id);
+            self.removal_schedule.insert(now, id);
         }
     }
 
@@ -80,35 +84,35 @@ impl InFlightCheckpoints {
             counts.checkpoints = counts.checkpoints.saturating_sub(1);
         } else if counts.removals > 0 {
             counts.removals -= 1;
-            // All checkpoints were emitted before this removal, so any that are still counted were
+            // All checkpoints were proposed before this removal, so any that are still counted were
             // lost.
             counts.checkpoints = 0;
             if let Some(at) = counts.remove_at.take() {
-                self.removals.remove(at, id);
+                self.removal_schedule.remove(at, id);
             }
         }
         self.forget_if_done(id);
     }
 
-    /// Records that a lease was revoked, leaving `existing` leases. Its entry is dropped only if
-    /// too many revoked leases are tracked.
-    pub(crate) fn record_revoked(&mut self, id: LeaseId, existing: usize) {
-        if self.leases.len() > existing + REVOKED_MAX
+    /// Records that a lease was revoked, and that `lease_count` leases remain. The lease stays
+    /// tracked, unless more than [`REVOKED_MAX`] revoked leases are.
+    pub(crate) fn record_revoked(&mut self, id: LeaseId, lease_count: usize) {
+        if self.leases.len() > lease_count + REVOKED_MAX
             && let Some(InFlightCounts { remove_at: Some(at), .. }) = self.leases.remove(&id)
         {
-            self.removals.remove(at, id);
+            self.removal_schedule.remove(at, id);
         }
     }
 
     /// Returns when the next removal is due.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.removals.next_due().map(|first| first.max(self.next_removal_batch))
+        self.removal_schedule.next_due().map(|first| first.max(self.next_removal_batch))
     }
 
-    /// Returns the next batch of removals, and schedules their retry at `retry_at` in case they are
-    /// not applied by then. `stored_s` returns a lease's stored checkpoint, or `None` if the lease
-    /// does not exist.
-    pub(crate) fn due_removals(
+    /// Returns the next batch of removals, as checkpoints of zero seconds. Each is retried at
+    /// `retry_at` unless it has been applied by then. `stored_s` returns a lease's stored
+    /// checkpoint in seconds, or `None` if the lease does not exist.
+    pub(crate) fn take_due_removals(
         &mut self,
         now: Time,
         retry_at: Time,
@@ -116,8 +120,8 @@ impl InFlightCheckpoints {
     ) -> Vec<(LeaseId, i64)> {
         let mut due = Vec::new();
         while now >= self.next_removal_batch && due.len() < CHECKPOINTS_MAX {
-            let Some(id) = self.removals.pop_due(now) else { break };
-            let counts = self.leases.get_mut(&id).expect("a scheduled removal is remembered");
+            let Some(id) = self.removal_schedule.pop_due(now) else { break };
+            let counts = self.leases.get_mut(&id).expect("a scheduled lease must be tracked");
             debug_assert!(
                 counts.remove_at.is_some_and(|at| at <= now),
                 "the removal for {id:?} is not due at {now:?}: {:?}",
@@ -126,7 +130,7 @@ impl InFlightCheckpoints {
             if stored_s(id).is_some_and(|stored_s| stored_s > 0 || counts.checkpoints > 0) {
                 counts.removals = counts.removals.saturating_add(1);
                 counts.remove_at = Some(retry_at);
-                self.removals.insert(retry_at, id);
+                self.removal_schedule.insert(retry_at, id);
                 due.push((id, 0));
             } else {
                 counts.remove_at = None;
@@ -134,7 +138,7 @@ impl InFlightCheckpoints {
             }
         }
         if (1..CHECKPOINTS_MAX).contains(&due.len()) {
-            self.next_removal_batch = now + REMOVE_EVERY;
+            self.next_removal_batch = now + REMOVAL_BATCH_INTERVAL;
         }
         due
     }

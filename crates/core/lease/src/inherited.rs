@@ -1,11 +1,13 @@
-//! Checkpoints the leases that a new leader has inherited and received no keep-alive for. A
-//! checkpoint records a lease's remaining time in the Raft log.
+//! Checkpoints the leases that a new leader has *inherited* from the previous leader, until a
+//! keep-alive arrives for them. A checkpoint records a lease's remaining time in the Raft log.
 //!
 //! Every leader change restarts a lease's TTL. If leaders change faster than the lease expires, a
-//! dead client's lease would never expire. So the leader checkpoints such leases in rounds. The
-//! interval between rounds doubles, so that a long term writes few checkpoints. Each round is split
-//! into batches, one command each, which are spread out so that they do not crowd out client
-//! commands.
+//! dead client's lease would never expire. So the leader checkpoints inherited leases in rounds, at
+//! 1, 2, 4, 8 … seconds after its *promotion* (the moment it became the leader). The doubling keeps
+//! the number of checkpoints in a long term small.
+//!
+//! Each round is split into batches of one command each. The batches are spread over time, so that
+//! they do not crowd out client commands.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -16,9 +18,9 @@ use units::{LeaseId, Time};
 
 use crate::in_flight::CHECKPOINTS_MAX;
 
-/// The time from a promotion to the first round. Checkpoints store whole seconds, so an earlier one
-/// would not shorten a lease.
-const FIRST_ROUND: Duration = Duration::from_secs(1);
+/// The time from a promotion to the first round. Checkpoints store whole seconds, so an earlier
+/// round would not shorten any lease.
+const FIRST_ROUND_DELAY: Duration = Duration::from_secs(1);
 
 /// The longest interval between two batches of a round. The interval is shorter if the round would
 /// otherwise run into the next one.
@@ -29,9 +31,9 @@ const BATCH_INTERVAL_MAX: Duration = Duration::from_millis(100);
 const LONG_LEASE_S: i64 = 300;
 
 /// Long leases are checkpointed only in every third round: after 1, 8, 64 … seconds. They are often
-/// numerous and idle, like those of Kubernetes events. Even so, at least an eighth of a term's
-/// length is deducted from them.
-const LONG_LEASE_EVERY_ROUNDS: u32 = 3;
+/// numerous and idle, like those of Kubernetes events. Their last checkpoint still accounts for at
+/// least an eighth of the time since the promotion.
+const LONG_LEASE_ROUND_STRIDE: u32 = 3;
 
 /// The inherited leases that need checkpoints.
 #[derive(Debug, Default)]
@@ -41,20 +43,20 @@ pub(crate) struct InheritedLeases {
     /// The time from the promotion to the current or next round. Always a power of two seconds.
     round_offset: Duration,
     /// The current round's next batch; `None` between rounds.
-    next: Option<NextCheckpointBatch>,
+    next_batch: Option<NextCheckpointBatch>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct NextCheckpointBatch {
-    at: Time,
-    first: LeaseId,
+    due_at: Time,
+    first_id: LeaseId,
     /// The interval between this round's batches.
     interval: Duration,
 }
 
 impl InheritedLeases {
     pub(crate) fn new(promoted_at: Time, ids: BTreeSet<LeaseId>) -> Self {
-        Self { ids, promoted_at, round_offset: FIRST_ROUND, next: None }
+        Self { ids, promoted_at, round_offset: FIRST_ROUND_DELAY, next_batch: None }
     }
 
     pub(crate) fn remove(&mut self, id: LeaseId) {
@@ -63,40 +65,44 @@ impl InheritedLeases {
 
     /// Returns when the next batch is due.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        (!self.ids.is_empty())
-            .then(|| self.next.map_or(self.promoted_at + self.round_offset, |next| next.at))
+        (!self.ids.is_empty()).then(|| {
+            self.next_batch.map_or(self.promoted_at + self.round_offset, |next| next.due_at)
+        })
     }
 
-    /// Returns the next batch of checkpoints, if one is due. `left_s` returns a lease's remaining
-    /// seconds.
-    pub(crate) fn due_checkpoints(
+    /// Returns the next batch of checkpoints, if one is due. Each is a lease ID and its remaining
+    /// seconds, which `remaining_s_of` supplies.
+    pub(crate) fn take_due_checkpoints(
         &mut self,
         now: Time,
-        left_s: impl Fn(LeaseId) -> i64,
+        remaining_s_of: impl Fn(LeaseId) -> i64,
     ) -> Vec<(LeaseId, i64)> {
         if self.deadline().is_none_or(|deadline| now < deadline) {
             return Vec::new();
         }
-        let (at, from, interval) = match self.next {
-            Some(NextCheckpointBatch { at, first, interval }) => {
-                (at, Bound::Included(first), interval)
+        let (due_at, start, interval) = match self.next_batch {
+            Some(NextCheckpointBatch { due_at, first_id, interval }) => {
+                (due_at, Bound::Included(first_id), interval)
             }
             None => (now, Bound::Unbounded, self.batch_interval()),
         };
         let includes_long_leases =
-            self.round_offset.as_secs().ilog2().is_multiple_of(LONG_LEASE_EVERY_ROUNDS);
-        let mut rest = self.ids.range((from, Bound::Unbounded)).copied();
-        let due: Vec<(LeaseId, i64)> = rest
+            self.round_offset.as_secs().ilog2().is_multiple_of(LONG_LEASE_ROUND_STRIDE);
+        let mut unvisited = self.ids.range((start, Bound::Unbounded)).copied();
+        let due: Vec<(LeaseId, i64)> = unvisited
             .by_ref()
             .take(CHECKPOINTS_MAX)
-            .map(|id| (id, left_s(id)))
+            .map(|id| (id, remaining_s_of(id)))
             .filter(|(_, remaining_s)| {
                 *remaining_s > 0 && (includes_long_leases || *remaining_s <= LONG_LEASE_S)
             })
             .collect();
-        self.next =
-            rest.next().map(|first| NextCheckpointBatch { at: at + interval, first, interval });
-        if self.next.is_none() {
+        self.next_batch = unvisited.next().map(|first_id| NextCheckpointBatch {
+            due_at: due_at + interval,
+            first_id,
+            interval,
+        });
+        if self.next_batch.is_none() {
             // The round is complete. Skip any rounds whose time has already passed.
             let next_s = (now.since(self.promoted_at).as_secs() + 1).next_power_of_two();
             self.round_offset = Duration::from_secs(next_s);

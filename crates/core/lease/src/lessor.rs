@@ -1,7 +1,10 @@
 //! The lessor, which holds all leases and, on the leader, tracks their deadlines.
 //!
+//! As in etcd's lessor, the *primary* is the leader, and a *promotion* is the moment at which this
+//! member becomes the leader.
+//!
 //! A *checkpoint* records a lease's remaining time in the Raft log, so that a new leader does not
-//! restart the full TTL. A renewal must first remove it.
+//! restart the full TTL. Before a renewal is acknowledged, the lease's checkpoint must be removed.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -15,17 +18,18 @@ use crate::schedule::LeaseSchedule;
 use crate::{LeaseRecord, LeaseRefusal, TTL_MAX_S};
 
 /// The maximum number of leases that expire in one round, as in etcd.
-const EXPIRED_MAX: usize = 500;
+const EXPIRIES_PER_ROUND_MAX: usize = 500;
 
 /// The interval between expiry rounds. As in etcd, at most 1,000 leases expire per second, so that
 /// a mass expiry does not crowd out other commands.
-const EXPIRE_EVERY: Duration = Duration::from_millis(500);
+const EXPIRY_ROUND_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The maximum number of deadlines that a promotion places within one second. As in etcd, this is
 /// three quarters of the expiry rate limit, which leaves the rest for leases that expire normally.
 const DEADLINES_PER_SECOND_MAX: usize = 750;
 
-/// A promotion spreads the deadlines if at least this many leases have no checkpoint.
+/// If at least this many leases have no checkpoint, a promotion spreads their deadlines over time,
+/// so that they do not all expire at once.
 const SPREAD_LEASES_MIN: usize = 1_000;
 
 /// The settings of a [`Lessor`].
@@ -34,8 +38,8 @@ pub struct Config {
     /// The minimum TTL in seconds; smaller TTLs are raised to it. It is longer than an election, so
     /// that a lease does not expire only because the leader was lost.
     pub ttl_min_s: i64,
-    /// A promotion adds twice this to the TTL of a lease without a checkpoint, because a
-    /// partitioned former leader can keep renewing the lease for that long.
+    /// The election timeout. A promotion adds twice this to the TTL of a lease without a
+    /// checkpoint, because a partitioned former leader can keep renewing the lease for that long.
     pub election_timeout: Duration,
     /// How long to wait before proposing a revoke again if the lease still exists.
     pub retry: Duration,
@@ -50,17 +54,19 @@ pub struct Config {
 pub struct Lessor {
     config: Config,
     leases: BTreeMap<LeaseId, LeaseState>,
-    /// When each lease must be checked next; empty except on the leader. Each lease has one entry,
-    /// at or before the time when a check is needed. A renewal does not move the entry, because
-    /// most leases are renewed many times before they expire.
+    /// When each lease must next be checked for expiry or a periodic checkpoint; empty except on
+    /// the leader. Each lease has one entry, which may be earlier than necessary. A renewal does
+    /// not move the entry, because most leases are renewed many times before they expire.
     schedule: LeaseSchedule,
+    /// The leases from earlier terms that are checkpointed until a keep-alive arrives.
     inherited: InheritedLeases,
     in_flight: InFlightCheckpoints,
-    terms: TermLengths,
-    /// Until this time, a former leader may still be renewing leases.
+    term_lengths: TermLengths,
+    /// The end of the grace period after a promotion, in which a former leader may still be
+    /// renewing leases.
     grace_until: Time,
     /// Whether this member is the leader, which alone tracks expiry.
-    primary: bool,
+    is_leader: bool,
     /// The earliest time of the next expiry round.
     next_expiry_round: Time,
     /// The last period in which this member could not renew leases.
@@ -111,8 +117,9 @@ pub struct RemainingTtl {
 #[derive(Clone, Copy, Debug)]
 struct LeaseState {
     ttl_s: i64,
+    /// The remaining seconds at the last checkpoint, or 0 if the lease has no checkpoint.
     remaining_s: i64,
-    /// Valid only on the leader.
+    /// When the lease expires. Valid only on the leader.
     deadline: Time,
     /// Valid only on the leader.
     origin: LeaseOrigin,
@@ -152,9 +159,9 @@ impl Lessor {
             schedule: LeaseSchedule::default(),
             inherited: InheritedLeases::default(),
             in_flight: InFlightCheckpoints::default(),
-            terms: TermLengths::default(),
+            term_lengths: TermLengths::default(),
             grace_until: Time::ZERO,
-            primary: false,
+            is_leader: false,
             next_expiry_round: Time::ZERO,
             pause: None,
             effects: VecDeque::new(),
@@ -164,7 +171,7 @@ impl Lessor {
     /// Adds a stored lease when the member starts. The configured minimum may have changed since
     /// the lease was stored, so a smaller TTL is raised to it.
     pub fn restore(&mut self, record: LeaseRecord) {
-        assert!(!self.primary, "leases must be restored before this member is promoted");
+        assert!(!self.is_leader, "leases must be restored before this member is promoted");
         let lease = LeaseState {
             ttl_s: record.ttl_s.max(self.config.ttl_min_s),
             remaining_s: record.remaining_s,
@@ -232,7 +239,7 @@ impl Lessor {
 
     /// Records that this member is applying the first entry of a new term.
     pub fn begin_term(&mut self, now: Time) {
-        self.terms.begin_term(now);
+        self.term_lengths.begin_term(now);
     }
 
     /// Starts tracking expiry, because this member has become the leader. Each lease gets its
@@ -240,30 +247,30 @@ impl Lessor {
     /// timeouts.
     pub fn promote(&mut self, now: Time) {
         self.demote();
-        self.primary = true;
+        self.is_leader = true;
         self.grace_until = now + self.config.grace_period();
         let (mut checkpointed, mut restarted) = (Vec::new(), Vec::new());
         for (id, lease) in &self.leases {
-            let left = seconds(
+            let time_left = seconds(
                 lease.ttl_after_failover_s() / if injected_bug!(LeaseShortened) { 2 } else { 1 },
             );
             // A checkpointed lease needs no grace period, because no leader can renew it while the
             // checkpoint exists.
             if lease.remaining_s > 0 {
-                checkpointed.push((now + left, *id));
+                checkpointed.push((now + time_left, *id));
             } else {
-                restarted.push((self.grace_until + left, *id));
+                restarted.push((self.grace_until + time_left, *id));
             }
         }
-        // Checkpointed deadlines are not spread. Otherwise every new leader would move a dead
-        // client's lease behind those of live clients again, and give back the time that it has
-        // already used.
+        // Only the deadlines of leases without a checkpoint are spread. Spreading postpones
+        // deadlines. If it applied to checkpointed leases, every new leader would postpone a dead
+        // client's lease again, and so undo the checkpoint.
         if restarted.len() >= SPREAD_LEASES_MIN {
             restarted.sort_unstable();
             spread_deadlines(&mut restarted);
         }
         for (deadline, id) in checkpointed.into_iter().chain(restarted) {
-            let lease = self.leases.get_mut(&id).expect("the ids were taken from the leases");
+            let lease = self.leases.get_mut(&id).expect("the IDs come from `self.leases`");
             lease.deadline = deadline;
             lease.origin = LeaseOrigin::Inherited;
             lease.checkpoint_at = self.config.next_checkpoint(now, lease.ttl_after_failover_s());
@@ -271,17 +278,17 @@ impl Lessor {
         }
     }
 
-    /// Starts checkpointing the leases that the previous leader may have had no time to expire.
-    /// They are checkpointed after 1, 2, 4, 8 … seconds, until a keep-alive arrives for them. Long
-    /// leases are checkpointed less often.
+    /// Starts checkpointing the leases that the previous leader may not have led long enough to
+    /// expire. They are checkpointed after 1, 2, 4, 8 … seconds, until a keep-alive arrives for
+    /// them. Long leases are checkpointed less often.
     ///
     /// Call this directly after a promotion, and only if every member removes a lease's checkpoint
     /// before renewing it.
     pub fn checkpoint_inherited(&mut self, now: Time) {
-        assert!(self.primary, "only the leader checkpoints leases");
+        assert!(self.is_leader, "only the leader checkpoints leases");
         // The previous term's length includes the election, which can take two timeouts.
-        let election = self.config.election_timeout.saturating_mul(2);
-        let previous_tenure = self.terms.previous().saturating_sub(election);
+        let election_duration_max = self.config.election_timeout.saturating_mul(2);
+        let previous_tenure = self.term_lengths.previous().saturating_sub(election_duration_max);
         let ids = self
             .leases
             .iter()
@@ -305,7 +312,7 @@ impl Lessor {
 
     /// Stops tracking expiry, because this member has lost the leadership.
     pub fn demote(&mut self) {
-        self.primary = false;
+        self.is_leader = false;
         self.schedule.clear();
         self.effects.clear();
         self.stop_inherited_checkpoints();
@@ -319,9 +326,9 @@ impl Lessor {
     /// whose deadline passed in that period can be renewed until one election timeout after `to`,
     /// so that the queued keep-alives are not too late.
     pub fn record_pause(&mut self, from: Time, to: Time) {
-        // A pause that starts within the previous pause's grace period extends that pause.
-        // Otherwise the leases whose deadlines passed in the previous pause would lose the rest of
-        // their grace period.
+        // If this pause starts before the previous pause's `until`, merge the two. Otherwise,
+        // leases whose deadlines passed in the previous pause would lose their remaining time to be
+        // renewed.
         let ongoing = self.pause.filter(|pause| from < pause.until);
         let from = ongoing.map_or(from, |pause| pause.from);
         let until = to + self.config.election_timeout;
@@ -333,12 +340,12 @@ impl Lessor {
     /// Returns whether this member is the leader, which alone tracks expiry.
     #[must_use]
     pub fn is_primary(&self) -> bool {
-        self.primary
+        self.is_leader
     }
 
     /// Handles a keep-alive.
     pub fn renew(&mut self, now: Time, id: LeaseId) -> RenewalOutcome {
-        if !self.primary {
+        if !self.is_leader {
             return RenewalOutcome::NotPrimary;
         }
         let pause = self.pause.filter(|pause| now < pause.until);
@@ -346,8 +353,8 @@ impl Lessor {
             return RenewalOutcome::Unknown;
         };
         if lease.deadline <= now && pause.is_none_or(|pause| lease.deadline <= pause.from) {
-            // The keep-alive blocks its stream until the lease is revoked, so move the lease ahead
-            // of any expiry backlog.
+            // The keep-alive's stream is blocked until the lease is revoked, so move the lease to
+            // the front of the expiry queue.
             if lease.check_at.is_some_and(|check_at| check_at <= now) {
                 self.schedule_at(id, Time::ZERO);
             }
@@ -357,16 +364,16 @@ impl Lessor {
             lease.origin = LeaseOrigin::InheritedAndRenewed;
             self.inherited.remove(id);
         }
-        // A former leader may still acknowledge a later keep-alive for an inherited lease, so start
-        // its TTL no earlier than the end of the grace period.
-        let from =
+        // During the grace period, a former leader may still acknowledge keep-alives for an
+        // inherited lease. So the new TTL starts no earlier than the end of that period.
+        let ttl_start =
             if lease.origin == LeaseOrigin::Granted { now } else { now.max(self.grace_until) };
         // Extend the deadline even if the response has to wait, because the keep-alive arrived in
         // time.
-        lease.deadline = from + seconds(lease.ttl_s);
+        lease.deadline = ttl_start + seconds(lease.ttl_s);
         let LeaseState { ttl_s, remaining_s, deadline, check_at, .. } = *lease;
-        // Reschedule only if the check would come too late. An earlier check finds the new deadline
-        // and reschedules itself.
+        // Reschedule the lease's check only if it would come after the new deadline. A check that
+        // comes too early simply schedules another one.
         if check_at.is_some_and(|check_at| check_at > deadline) {
             self.schedule_check(id);
         }
@@ -386,7 +393,7 @@ impl Lessor {
     pub fn remaining(&self, now: Time, id: LeaseId) -> Option<RemainingTtl> {
         let lease = self.leases.get(&id)?;
         let remaining_s = match lease.origin {
-            _ if !self.primary => lease.ttl_s,
+            _ if !self.is_leader => lease.ttl_s,
             LeaseOrigin::Granted | LeaseOrigin::Inherited => seconds_until(lease.deadline, now),
             // Hide the grace period: as in etcd, a renewed lease reports no more than its TTL.
             LeaseOrigin::InheritedAndRenewed => seconds_until(lease.deadline, now).min(lease.ttl_s),
@@ -401,7 +408,7 @@ impl Lessor {
         Some(LeaseRecord { id, ttl_s: lease.ttl_s, remaining_s: lease.remaining_s })
     }
 
-    /// The number of leases.
+    /// Returns the number of leases.
     #[must_use]
     pub fn count(&self) -> usize {
         self.leases.len()
@@ -411,7 +418,7 @@ impl Lessor {
     #[must_use]
     pub fn ids(&self) -> Vec<LeaseId> {
         let mut ids: Vec<LeaseId> = self.leases.keys().copied().collect();
-        if self.primary {
+        if self.is_leader {
             ids.sort_by_key(|id| self.leases[id].deadline);
         }
         ids
@@ -429,20 +436,21 @@ impl Lessor {
 
     /// Emits the revocations, checkpoints and checkpoint removals that are due.
     pub fn handle_timeout(&mut self, now: Time) {
-        if !self.primary {
+        if !self.is_leader {
             return;
         }
-        // Keep-alives are blocked on a removal, so it is retried sooner than a revocation.
+        // Keep-alives wait for checkpoint removals, so removals are retried sooner than
+        // revocations.
         let retry_at = now + self.config.retry.min(self.config.election_timeout);
         let stored_s = |id: LeaseId| self.leases.get(&id).map(|lease| lease.remaining_s);
-        let removals = self.in_flight.due_removals(now, retry_at, stored_s);
+        let removals = self.in_flight.take_due_removals(now, retry_at, stored_s);
         self.emit_checkpoints(removals);
         if now >= self.next_expiry_round {
             self.check_scheduled(now);
         }
         let mut checkpoints =
-            self.inherited.due_checkpoints(now, |id| self.leases[&id].remaining_ceil_s(now));
-        checkpoints.retain(|(id, _)| self.in_flight.admit_checkpoint(*id));
+            self.inherited.take_due_checkpoints(now, |id| self.leases[&id].remaining_ceil_s(now));
+        checkpoints.retain(|(id, _)| self.in_flight.try_start_checkpoint(*id));
         self.emit_checkpoints(checkpoints);
     }
 
@@ -455,11 +463,11 @@ impl Lessor {
     fn check_scheduled(&mut self, now: Time) {
         let mut expired = Vec::new();
         let mut checkpoints = Vec::new();
-        while expired.len() < EXPIRED_MAX && checkpoints.len() < CHECKPOINTS_MAX {
+        while expired.len() < EXPIRIES_PER_ROUND_MAX && checkpoints.len() < CHECKPOINTS_MAX {
             let Some(id) = self.schedule.pop_due(now) else {
                 break;
             };
-            let lease = self.leases.get_mut(&id).expect("a revoked lease leaves the schedule");
+            let lease = self.leases.get_mut(&id).expect("a scheduled lease must exist");
             lease.check_at = None;
             if lease.deadline <= now {
                 expired.push(id);
@@ -468,13 +476,13 @@ impl Lessor {
                 self.schedule_at(id, now + self.config.retry);
                 continue;
             }
-            if let Some(remaining_s) = self.checkpoint_due(now, id) {
+            if let Some(remaining_s) = self.take_due_checkpoint(now, id) {
                 checkpoints.push((id, remaining_s));
             }
             self.schedule_check(id);
         }
         if !expired.is_empty() {
-            self.next_expiry_round = now + EXPIRE_EVERY;
+            self.next_expiry_round = now + EXPIRY_ROUND_INTERVAL;
             self.effects.push_back(Effect::Expire(expired));
         }
         self.emit_checkpoints(checkpoints);
@@ -484,7 +492,7 @@ impl Lessor {
         let lease = self.leases.get_mut(&id)?;
         lease.remaining_s = remaining_s;
         lease.checkpoint_at = self.config.next_checkpoint(now, lease.ttl_after_failover_s());
-        if self.primary && self.config.checkpoint_every.is_some() {
+        if self.is_leader && self.config.checkpoint_every.is_some() {
             self.schedule_check(id);
         }
         self.record(id)
@@ -494,7 +502,7 @@ impl Lessor {
         if !checkpoints.is_empty() {
             debug_assert!(
                 checkpoints.len() <= CHECKPOINTS_MAX,
-                "a command has {} checkpoints",
+                "too many checkpoints in one command: {}",
                 checkpoints.len()
             );
             self.effects.push_back(Effect::Checkpoint(checkpoints));
@@ -503,18 +511,12 @@ impl Lessor {
 
     fn insert(&mut self, now: Time, id: LeaseId, ttl_s: i64) {
         let deadline = now + seconds(ttl_s);
-        let checkpoint = self.config.next_checkpoint(now, ttl_s);
+        let checkpoint_at = self.config.next_checkpoint(now, ttl_s);
         let origin = LeaseOrigin::Granted;
-        let lease = LeaseState {
-            ttl_s,
-            remaining_s: 0,
-            deadline,
-            origin,
-            checkpoint_at: checkpoint,
-            check_at: None,
-        };
+        let lease =
+            LeaseState { ttl_s, remaining_s: 0, deadline, origin, checkpoint_at, check_at: None };
         self.leases.insert(id, lease);
-        if self.primary {
+        if self.is_leader {
             self.schedule_check(id);
         }
         // An in-flight checkpoint of a revoked lease with the same ID would shorten the new lease.
@@ -525,15 +527,16 @@ impl Lessor {
 
     /// Returns the lease's remaining time, rounded up, if a periodic checkpoint is due. Returns
     /// `None` if the full TTL is left, because a checkpoint would then change nothing.
-    fn checkpoint_due(&mut self, now: Time, id: LeaseId) -> Option<i64> {
-        let every = self.config.checkpoint_every?;
+    fn take_due_checkpoint(&mut self, now: Time, id: LeaseId) -> Option<i64> {
+        let interval = self.config.checkpoint_every?;
         let lease = self.leases.get_mut(&id)?;
         if lease.checkpoint_at? > now {
             return None;
         }
-        lease.checkpoint_at = Some(now + every);
+        lease.checkpoint_at = Some(now + interval);
         let remaining_s = lease.remaining_ceil_s(now);
-        (remaining_s < lease.ttl_s && self.in_flight.admit_checkpoint(id)).then_some(remaining_s)
+        (remaining_s < lease.ttl_s && self.in_flight.try_start_checkpoint(id))
+            .then_some(remaining_s)
     }
 
     /// Schedules the next check of the lease, for its checkpoint or its deadline.
@@ -544,9 +547,9 @@ impl Lessor {
     }
 
     fn schedule_at(&mut self, id: LeaseId, at: Time) {
-        let lease = self.leases.get_mut(&id).expect("only leases that exist are scheduled");
+        let lease = self.leases.get_mut(&id).expect("a scheduled lease must exist");
         debug_assert!(
-            self.primary,
+            self.is_leader,
             "only the leader schedules leases, but {id:?} is due at {at:?}"
         );
         if let Some(previous) = lease.check_at.replace(at) {
@@ -563,12 +566,13 @@ impl Config {
         self.election_timeout.saturating_mul(2)
     }
 
-    /// Returns when to checkpoint a lease with `left_s` seconds left. A lease with at most one
-    /// interval left is never checkpointed, however long it is renewed: a new leader extends it
-    /// only slightly, and each renewal after a checkpoint would cost a log entry.
+    /// Returns when to checkpoint a lease with `left_s` seconds left. Returns `None` if at most one
+    /// checkpoint interval is left. Such a checkpoint would gain little, because a leader change
+    /// extends the lease only slightly. It would also cost a log entry at the next renewal, which
+    /// must remove it.
     fn next_checkpoint(&self, now: Time, left_s: i64) -> Option<Time> {
-        let every = self.checkpoint_every?;
-        (seconds(left_s) > every).then_some(now + every)
+        let interval = self.checkpoint_every?;
+        (seconds(left_s) > interval).then_some(now + interval)
     }
 }
 
@@ -576,8 +580,8 @@ impl LeaseState {
     /// Returns the seconds until the deadline, for a checkpoint. Rounds up, because the next leader
     /// must not expire the lease early.
     fn remaining_ceil_s(&self, now: Time) -> i64 {
-        let left = self.deadline.since(now);
-        floor_secs(left).saturating_add(i64::from(left.subsec_nanos() > 0))
+        let time_left = self.deadline.since(now);
+        floor_secs(time_left).saturating_add(i64::from(time_left.subsec_nanos() > 0))
     }
 
     /// Returns the time that a new leader would give the lease, excluding the grace period.
@@ -590,9 +594,9 @@ impl LeaseState {
 /// `deadlines` must be sorted.
 fn spread_deadlines(deadlines: &mut [(Time, LeaseId)]) {
     debug_assert!(deadlines.is_sorted(), "the deadlines must be sorted");
-    for later in DEADLINES_PER_SECOND_MAX..deadlines.len() {
-        let earliest = deadlines[later - DEADLINES_PER_SECOND_MAX].0 + Duration::from_secs(1);
-        deadlines[later].0 = deadlines[later].0.max(earliest);
+    for position in DEADLINES_PER_SECOND_MAX..deadlines.len() {
+        let earliest = deadlines[position - DEADLINES_PER_SECOND_MAX].0 + Duration::from_secs(1);
+        deadlines[position].0 = deadlines[position].0.max(earliest);
     }
 }
 
@@ -612,6 +616,6 @@ fn seconds_until(deadline: Time, now: Time) -> i64 {
     if deadline >= now {
         return floor_secs(deadline.since(now));
     }
-    let late = now.since(deadline);
-    -floor_secs(late) - i64::from(late.subsec_nanos() > 0)
+    let overdue_by = now.since(deadline);
+    -floor_secs(overdue_by) - i64::from(overdue_by.subsec_nanos() > 0)
 }

@@ -16,12 +16,13 @@
 //!
 //! # The path of a keep-alive
 //!
-//! 1. `api` takes up to 128 requests from a stream at once. On a follower, `host` forwards them to
-//!    the leader.
-//! 2. In `pipeline`, the request overtakes key writes that are waiting for the state machine.
-//! 3. The leader extends the deadline in memory, and writes nothing. If the lease has a checkpoint,
-//!    or one is in flight, the response waits until the checkpoint's removal is applied
-//!    (`in_flight.rs`).
+//! 1. The `api` crate takes up to 128 requests from a stream at once. On a follower, the `host`
+//!    crate forwards them to the leader.
+//! 2. In the `pipeline` crate, the request overtakes key writes that are waiting for the state
+//!    machine.
+//! 3. The leader extends the deadline in memory, and normally writes nothing. But if the lease has
+//!    a checkpoint, or one is in flight, the leader proposes to remove it. The response then waits
+//!    until that removal is applied (`in_flight.rs`).
 //! 4. When a lease expires, the leader revokes it and its keys through the log.
 //! 5. A new leader restarts all deadlines. If the previous term was short, it checkpoints the
 //!    leases that get no keep-alives (`inherited.rs`).
@@ -29,7 +30,7 @@
 //! # Invariants
 //!
 //! - A lease never expires early, by the leader's own clock. After a grant or a renewal, it lasts
-//!   the full TTL. After a promotion, it lasts the checkpointed remaining time or, without a
+//!   the full TTL. After a leader change, it lasts the checkpointed remaining time or, without a
 //!   checkpoint, the full TTL plus two election timeouts.
 //! - A leader never renews a lease after its deadline, unless the deadline passed while the member
 //!   was unable to process renewals ([`Lessor::record_pause`]).
@@ -41,8 +42,8 @@
 //!
 //! # Out of scope
 //!
-//! This crate has no clock, and does not track which keys are attached to a lease. The engine
-//! stores those, because there may be many.
+//! This crate has no clock, and does not track which keys are attached to a lease. The storage
+//! engine stores those, because there may be many.
 //!
 //! # Where to start
 //!

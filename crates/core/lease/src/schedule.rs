@@ -4,7 +4,7 @@ use alloc::collections::BTreeSet;
 
 use units::{LeaseId, Time};
 
-/// Leases ordered by the time of their next check.
+/// Leases ordered by the time at which each next needs attention, such as an expiry check.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LeaseSchedule {
     entries: BTreeSet<(Time, LeaseId)>,
@@ -27,7 +27,7 @@ impl LeaseSchedule {
         self.entries.first().map(|(at, _)| *at)
     }
 
-    /// Removes and returns the next lease whose check is due.
+    /// Removes and returns the earliest lease, if its time has come.
     pub(crate) fn pop_due(&mut self, now: Time) -> Option<LeaseId> {
         let (at, _) = self.entries.first()?;
         if *at > now {

@@ -33,12 +33,12 @@ impl Requirements {
 /// Why a member cannot serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnavailableReason {
-    /// The member is in a mixed cluster, and its data differs from that of the members that run
-    /// etcd.
+    /// The member is in a mixed cluster (one with both etcd and etcdd members), and its data
+    /// differs from that of the members that run etcd.
     OutOfService,
     /// The member is a learner.
     Learner,
-    /// The journal rejects writes because of this fault.
+    /// The journal rejects writes because of this kind of database error.
     Journal(FaultKind),
     /// The member knows no leader.
     NoLeader,
@@ -50,9 +50,10 @@ pub enum UnavailableReason {
 pub struct ServingStatus {
     /// Whether the member's data must not be served. See [`state::Published::out_of_service`].
     pub is_out_of_service: bool,
-    /// Whether the member is a learner without `--learner-serves`.
+    /// Whether the member is a learner that serves only the RPCs that an etcd learner serves,
+    /// because `--learner-serves` is not set.
     pub is_limited_learner: bool,
-    /// The fault that makes the journal reject requests, if any.
+    /// The database error that makes the journal reject requests, if any.
     pub journal_fault: Option<FaultKind>,
     /// Whether the member knows no leader.
     pub lacks_leader: bool,

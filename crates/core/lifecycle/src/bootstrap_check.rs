@@ -1,21 +1,22 @@
 //! A background check that detects when a running member should not have started the way it did.
 //!
-//! Startup decides from the peer responses that it gets. Peers that were down at the time can
-//! reveal more later:
+//! A member decides how to start from the peers that respond at the time. Peers that were down can
+//! later reveal one of these situations:
 //!
-//! - The member has only the bootstrap entries, but a peer knows that it has run before. Its data
-//!   directory was wiped, so it stops.
-//! - Of the member and a peer, one was restored from a snapshot and the other started empty. Their
-//!   logs match, so Raft would never copy the data. An empty member stops, and a restored one
-//!   ignores that peer.
-//! - A new cluster has no cluster version yet, and a bootstrap member runs etcd. The member
-//!   switches to a mixed cluster, in which etcd and etcdd can both be members.
-//! - A mixed cluster has no leader, and a majority has converted to an etcdd-only cluster. The
-//!   member stops, and is repaired with a copy of their data.
+//! - The member's log has only the bootstrap entries, which add the initial members, but a peer
+//!   knows that the member has run before. Its data directory was wiped, so it stops.
+//! - The member started empty while a peer was restored from a snapshot, or the reverse. Their logs
+//!   match, so Raft would never copy the restored data. An empty member stops, and a restored
+//!   member ignores the empty peer.
+//! - A new cluster has no cluster version yet, and one of its bootstrap members runs etcd. The
+//!   member switches to a *mixed cluster*, in which etcd and etcdd can both be members.
+//! - A mixed cluster has no leader, because a majority has converted to an etcdd-only cluster. The
+//!   member stops, and is repaired with a copy of the majority's data.
 //!
 //! A wiped member looks like a bootstrap member that starts late, and its vote could elect a leader
-//! that lacks acknowledged writes. So a bootstrap member ignores each peer that has had a leader,
-//! until it has checked that peer's member list.
+//! that lacks acknowledged writes. So a bootstrap member at first ignores messages from peers that
+//! have had a leader. It *trusts* such a peer once that peer's member list shows that this member
+//! has not run before.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -32,7 +33,7 @@ use crate::stop::StopReason;
 
 /// The delay between rounds while the member ignores peers. It equals the default heartbeat
 /// interval, so it hardly delays a new cluster.
-const UNTRUSTED_INTERVAL: Duration = Duration::from_millis(100);
+const FAST_ROUND_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The delay between all other rounds. It equals the default election timeout.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,8 +41,8 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// The revision of a keyspace without any write.
 const EMPTY_REVISION: i64 = 1;
 
-/// The oldest etcd that can apply the first entries of an etcdd-only cluster, and so can join after
-/// that cluster has had a leader.
+/// The oldest etcd version that can still join a new cluster after its first election. Older
+/// versions cannot apply the first entries of an etcdd-only cluster.
 const LATE_JOIN_VERSION_MIN: Version = Version { major: 3, minor: 5, patch: 0 };
 
 /// The action that the caller must perform next. It then reports [`Event::Done`], unless the
@@ -60,8 +61,8 @@ pub enum Effect {
     Trust(Option<NodeId>),
     /// Find out whether these members run etcd or etcdd, and report that with [`Event::Probed`].
     Probe(Vec<Member>),
-    /// Switch to a mixed cluster with this etcd version, if the cluster [is still
-    /// undecided](MemberView).
+    /// Switch to a mixed cluster with this etcd version, if the cluster is still new enough for
+    /// that (see [`MemberView::is_undecided`]).
     EnableMixedMode(Version),
     /// Stop the member. No event follows.
     Stop(StopReason),
@@ -87,104 +88,115 @@ pub struct BootstrapCheck {
     flags: StartFlags,
     /// The peers to query, collected from all member lists so far. `None` once the node trusts all
     /// peers.
-    known_peers: Option<BTreeMap<u64, Member>>,
+    peers_to_query: Option<BTreeMap<u64, Member>>,
     /// The member's state at the start of this round.
     view: Option<Box<MemberView>>,
-    has_warned: bool,
+    has_logged_incompatible_peer: bool,
     /// The peers that have already been logged as having started empty.
     empty_peers: BTreeSet<NodeId>,
-    steps: VecDeque<Effect>,
+    queued_effects: VecDeque<Effect>,
 }
 
 impl BootstrapCheck {
-    /// Creates the check for a member that [`Run`](crate::Effect::Run) has started. Returns `None`
-    /// with `--consensus=journal`, because such a member stores no votes or acknowledged entries on
-    /// its own disk.
+    /// Creates the check for a member that [`Run`](crate::Effect::Run) has started. `ignores_peers`
+    /// is whether the member starts without trusting its peers.
+    ///
+    /// Returns `None` with `--consensus=journal`. Such a member keeps its log in an external
+    /// database, so it has no votes or acknowledged entries to lose with its own disk.
     #[must_use]
     pub fn new(flags: StartFlags, ignores_peers: bool) -> Option<Self> {
-        let (known_peers, steps) = (ignores_peers.then(BTreeMap::new), VecDeque::new());
+        let (peers_to_query, queued_effects) = (ignores_peers.then(BTreeMap::new), VecDeque::new());
         (!flags.has_journal).then_some(Self {
             flags,
-            known_peers,
+            peers_to_query,
             view: None,
-            has_warned: false,
+            has_logged_incompatible_peer: false,
             empty_peers: BTreeSet::new(),
-            steps,
+            queued_effects,
         })
     }
 
     /// Takes the result of the last effect, and returns the next effect.
     pub fn next(&mut self, event: Event) -> Effect {
-        let steps = match event {
+        let effects = match event {
             Event::Done => Vec::new(),
             Event::Observed(view) => self.begin_round(view),
-            Event::MembersListed(responses, view) => self.on_members_listed(responses, &view),
-            Event::Probed(peers) => self.on_probed(&peers).into_iter().collect(),
+            Event::MembersListed(responses, view) => self.handle_member_lists(responses, &view),
+            Event::Probed(peers) => self.handle_probe_results(&peers).into_iter().collect(),
         };
-        steps.into_iter().rev().for_each(|step| self.steps.push_front(step));
-        self.steps.pop_front().unwrap_or(Effect::Observe)
+        effects.into_iter().rev().for_each(|effect| self.queued_effects.push_front(effect));
+        self.queued_effects.pop_front().unwrap_or(Effect::Observe)
     }
 
     fn begin_round(&mut self, view: Box<MemberView>) -> Vec<Effect> {
-        let (mut steps, peers) = (Vec::new(), view.peers());
-        let own = view.members.current.get(&view.identity.node);
-        let has_run = view.has_leader_entry() || own.is_some_and(|own| !own.client_urls.is_empty());
-        if self.known_peers.take_if(|_| has_run).is_some() {
-            steps.push(Effect::Trust(None));
+        let (mut effects, peers) = (Vec::new(), view.peers());
+        let local_member = view.members.current.get(&view.identity.node);
+        // A member that has applied a leader's entry, or has published its client URLs, is past its
+        // bootstrap and can trust all peers.
+        let has_run = view.has_leader_entry()
+            || local_member.is_some_and(|local_member| !local_member.client_urls.is_empty());
+        if self.peers_to_query.take_if(|_| has_run).is_some() {
+            effects.push(Effect::Trust(None));
         }
-        if let Some(known_peers) = &mut self.known_peers {
-            known_peers.extend(peers.iter().map(|member| (member.id, member.clone())));
-            steps.push(Effect::FetchMembers(known_peers.values().cloned().collect()));
+        if let Some(peers_to_query) = &mut self.peers_to_query {
+            peers_to_query.extend(peers.iter().map(|member| (member.id, member.clone())));
+            effects.push(Effect::FetchMembers(peers_to_query.values().cloned().collect()));
         }
         let must_probe = if view.is_mixed { !view.has_leader } else { view.is_undecided };
         let must_probe = must_probe && self.flags.speaks_etcd && !peers.is_empty();
         if must_probe {
-            steps.push(Effect::Probe(peers));
+            effects.push(Effect::Probe(peers));
         }
-        if self.known_peers.is_none() && !must_probe {
-            steps.push(Effect::AwaitLeaderLoss);
+        if self.peers_to_query.is_none() && !must_probe {
+            effects.push(Effect::AwaitLeaderLoss);
         }
-        steps.push(Effect::Pause(if self.known_peers.is_some() {
-            UNTRUSTED_INTERVAL
+        effects.push(Effect::Pause(if self.peers_to_query.is_some() {
+            FAST_ROUND_INTERVAL
         } else {
             ROUND_INTERVAL
         }));
         self.view = Some(view);
-        steps
+        effects
     }
 
-    fn on_members_listed(
+    fn handle_member_lists(
         &mut self,
         responses: Vec<(NodeId, Membership)>,
         view: &MemberView,
     ) -> Vec<Effect> {
-        let (own, mut steps) = (view.identity.node, Vec::new());
-        for (peer, list) in responses {
-            if list.cluster != view.identity.cluster {
+        let (local_id, mut effects) = (view.identity.node, Vec::new());
+        for (peer, membership) in responses {
+            if membership.cluster != view.identity.cluster {
                 continue;
             }
-            if !list.has_run(own) {
-                let first_revision = list.first_revision.filter(|_| !view.has_leader_entry());
-                let peer_started_empty = first_revision.map(|it| it == EMPTY_REVISION);
+            if !membership.has_run(local_id) {
+                // Compare the initial data of both members. That is possible only until this member
+                // applies an entry from a leader.
+                let first_revision = membership.first_revision.filter(|_| !view.has_leader_entry());
+                let peer_started_empty = first_revision.map(|revision| revision == EMPTY_REVISION);
                 match (view.revision == EMPTY_REVISION, peer_started_empty) {
                     (true, Some(false)) => {
                         return alloc::vec![Effect::Stop(StopReason::NotRestored(peer))];
                     }
                     (false, Some(true)) => self.log_empty_peer(peer),
-                    _ => steps.push(Effect::Trust(Some(peer))),
+                    _ => effects.push(Effect::Trust(Some(peer))),
                 }
             } else if !view.has_leader_entry() && !view.has_leader {
-                // If there is a leader, this member may have published its client URLs while the
-                // request was in flight, so that case proves nothing.
-                return alloc::vec![Effect::Stop(StopReason::Emptied { own, witness: peer })];
+                // The peer lists client URLs for this member, so the member has run before and was
+                // wiped. With a leader, that would prove nothing: this member may have published
+                // the URLs while the request was in flight.
+                return alloc::vec![Effect::Stop(StopReason::Emptied {
+                    own: local_id,
+                    witness: peer
+                })];
             }
             // Query the members in this list too, because the leader may have been added later.
-            let peers = list.members.into_iter().filter(|member| member.id != own.0);
-            self.known_peers
+            let peers = membership.members.into_iter().filter(|member| member.id != local_id.0);
+            self.peers_to_query
                 .get_or_insert_default()
                 .extend(peers.map(|member| (member.id, member)));
         }
-        steps
+        effects
     }
 
     fn log_empty_peer(&mut self, peer: NodeId) {
@@ -197,27 +209,30 @@ impl BootstrapCheck {
         }
     }
 
-    fn on_probed(&mut self, peers: &[ProbedPeer]) -> Option<Effect> {
+    fn handle_probe_results(&mut self, peers: &[ProbedPeer]) -> Option<Effect> {
         let view = self.view.as_ref()?;
         if view.is_mixed {
-            let is_closed = |id: NodeId| {
-                peers.iter().any(|other| other.member.id == id.0 && other.is_etcdd_only())
+            // Stop if a majority has left the mixed ("open") cluster for an etcdd-only one.
+            let is_etcdd_only = |id: NodeId| {
+                peers.iter().any(|peer| peer.member.id == id.0 && peer.is_etcdd_only())
             };
             return view
                 .members
-                .is_majority(is_closed)
+                .is_majority(is_etcdd_only)
                 .then_some(Effect::Stop(StopReason::LeftOpen));
         }
-        let why = match peer_versions::decide_bootstrap(peers).transpose()? {
+        // In these log messages, a "founder" is a bootstrap member, and "opening" the cluster makes
+        // it a mixed cluster.
+        let error = match peer_versions::decide_bootstrap(peers).transpose()? {
             Ok(version) if version >= LATE_JOIN_VERSION_MIN || !view.has_leader_entry() => {
                 info!("version" = %version, "a founder runs etcd; opening the cluster for it");
                 return Some(Effect::EnableMixedMode(version));
             }
             Ok(_) => IncompatiblePeer::LateEtcd34,
-            Err(why) => why,
+            Err(error) => error,
         };
-        if !core::mem::replace(&mut self.has_warned, true) {
-            warn!("error" = %why, "a founder cannot join this cluster");
+        if !core::mem::replace(&mut self.has_logged_incompatible_peer, true) {
+            warn!("error" = %error, "a founder cannot join this cluster");
         }
         None
     }

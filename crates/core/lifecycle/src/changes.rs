@@ -16,13 +16,14 @@ pub struct ReconfigRules {
     /// The largest cluster size that the consensus implementation supports.
     pub members_max: Option<usize>,
     /// Whether members add themselves at startup and there are no learners, as with
-    /// `--consensus=journal`.
+    /// `--consensus=journal` (which keeps the log in an external database).
     pub members_self_register: bool,
 }
 
 impl ReconfigRules {
     /// Checks a membership change. `connected_for` returns how long the local member has been
-    /// connected to the given member, and [`Duration::MAX`] for the local member itself.
+    /// connected to the given member: `None` if it is not connected, and [`Duration::MAX`] for the
+    /// local member itself.
     ///
     /// # Errors
     ///
@@ -39,29 +40,35 @@ impl ReconfigRules {
             return Ok(());
         }
         let is_healthy = |voter: &&Member| connected_for(NodeId(voter.id)) >= Some(HEALTHY_AFTER);
-        let (count, healthy) = (members.voters(), voters(members).filter(is_healthy).count());
+        let (voter_count, healthy_count) =
+            (members.voters(), voters(members).filter(is_healthy).count());
         // A member counts as started once it has published its name.
-        let started = |except: Option<NodeId>| {
+        let count_started = |except: Option<NodeId>| {
             voters(members)
-                .filter(|other| Some(NodeId(other.id)) != except && !other.name.is_empty())
+                .filter(|listed| Some(NodeId(listed.id)) != except && !listed.name.is_empty())
                 .count()
         };
         let (enough_started, is_healthy) = match change {
-            // A new voter raises the quorum immediately, but counts only after it has started. A
-            // single voter may add a second one, although the cluster has no quorum until that one
-            // starts.
+            // A new voter raises the quorum immediately, but cannot vote until it has started. As
+            // an exception, a single voter may add a second one, although the cluster has no quorum
+            // until the new voter starts.
             MemberChange::Add(member) => (
-                member.is_learner || started(None) >= quorum(count + 1).min(count),
-                count <= 1 || healthy >= quorum(count + 1) || injected_bug!(AdditionUnchecked),
+                member.is_learner
+                    || count_started(None) >= quorum(voter_count + 1).min(voter_count),
+                voter_count <= 1
+                    || healthy_count >= quorum(voter_count + 1)
+                    || injected_bug!(AdditionUnchecked),
             ),
             // The learner counts as started, because it has nearly all of the leader's log.
-            MemberChange::Promote { .. } => (started(None) + 1 >= quorum(count + 1), true),
+            MemberChange::Promote { .. } => {
+                (count_started(None) + 1 >= quorum(voter_count + 1), true)
+            }
             // The last voter cannot be removed, because `quorum(0)` is 1. Removing a disconnected
             // member is safe, because the cluster already works without it. A connected member is
-            // counted in `healthy`, so one more is needed.
+            // included in `healthy_count`, so that count must exceed the new quorum.
             MemberChange::Remove { id } if voters(members).any(|voter| voter.id == id.0) => (
-                started(Some(*id)) >= quorum(count - 1),
-                connected_for(*id).is_none() || healthy > quorum(count - 1),
+                count_started(Some(*id)) >= quorum(voter_count - 1),
+                connected_for(*id).is_none() || healthy_count > quorum(voter_count - 1),
             ),
             MemberChange::Remove { .. } | MemberChange::Update { .. } => (true, true),
         };
@@ -81,6 +88,7 @@ impl ReconfigRules {
                 );
             }
             MemberChange::Add(_) if is_full => {
+                // In this message, the "part" is the consensus implementation.
                 let max = self.members_max;
                 warn!(max, "cannot add a member: the part chosen by --consensus allows no more");
             }

@@ -8,9 +8,11 @@
 //!   trim ──► store the chunks ──► compare with peers ──► commit ──► wait for readers ──► trim
 //! ```
 //!
-//! The previous checkpoint and the entries after it are the only other way to rebuild the state. So
-//! they are retained until the members have compared their data, and until no member still needs
-//! them.
+//! If the new checkpoint is wrong, the state can be rebuilt only from the previous checkpoint and
+//! the entries after it. So those are retained until the members have compared their data. They are
+//! also retained for *readers*: members that are still catching up from them.
+//!
+//! [`Published`] is the member's applied state, and the journal's [`Head`] is its metadata record.
 
 use core::time::Duration;
 
@@ -22,17 +24,18 @@ use units::{Index, Term, Time, injected_bug};
 
 /// The delay after a failed attempt, in election timeouts. Each attempt can read the whole state,
 /// and the only cost of waiting is that the journal grows.
-const RETRY_AFTER_TIMEOUTS: u32 = 10;
+const RETRY_DELAY_ELECTION_TIMEOUTS: u32 = 10;
 
-/// The previous checkpoint is retained for this multiple of the time that it took to store the new
-/// one. A new member that has just started reading it can then finish, and become visible to the
-/// leader.
+/// After a commit, the previous checkpoint is retained for this multiple of the time that it took
+/// to store the new one. A new member may have just started to read the previous checkpoint, and
+/// the leader does not know about that member yet. The delay lets it finish.
 const READER_GRACE_FACTOR: u32 = 4;
 
-/// A lagging member delays the trim until the journal has grown to this multiple of its threshold
-/// size, and for at least [`LAG_GRACE_PERIOD`]. A member that has not caught up by then cannot keep
-/// up with the writes.
+/// The trim waits for a lagging member until the journal has grown to this multiple of the size
+/// that triggers a checkpoint. A member that has not caught up by then cannot keep up with the
+/// writes.
 const GROWTH_FACTOR_MAX: u64 = 8;
+/// The trim waits at least this long for a lagging member, however large the journal is.
 const LAG_GRACE_PERIOD: Duration = Duration::from_secs(60);
 
 /// The properties of the leader's state that decide whether a checkpoint is due.
@@ -73,8 +76,8 @@ impl StateSummary {
 /// variant names another event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Wait until this member makes an append after which a checkpoint [is
-    /// due](StateSummary::is_due), and report [`Event::Appended`].
+    /// Wait until this member has appended to the journal and a checkpoint [is
+    /// due](StateSummary::is_due). Then report [`Event::Appended`].
     AwaitAppend,
     /// Report the member's current state with [`Event::Observed`].
     Observe,
@@ -82,15 +85,15 @@ pub enum Effect {
     Pause(Duration),
     /// Trim the journal, and report [`Event::Written`].
     Trim(Fence),
-    /// Write the published state to the journal in chunks, and report [`Event::Stored`].
+    /// Write the applied state to the journal in chunks, and report [`Event::Stored`].
     Store(Fence),
     /// Compare the data of all members. Report [`Event::Verified`] if a majority agrees and no
     /// member differs.
     Verify,
     /// Make this the journal's current checkpoint, and report [`Event::Written`].
     Commit(Fence, Checkpoint),
-    /// Report that this checkpoint, which was started at this time, has replaced the entries before
-    /// it.
+    /// Announce that this checkpoint has replaced the entries before it. The time is when storing
+    /// it started.
     Report(Checkpoint, Time),
 }
 
@@ -117,7 +120,7 @@ pub struct CheckpointObservation {
     /// The current time.
     pub now: Time,
     /// The current term, if this member is the leader.
-    pub led_term: Option<Term>,
+    pub leader_term: Option<Term>,
     /// The member's applied state.
     pub state: StateSummary,
     /// The total size of the journal's entries.
@@ -135,10 +138,10 @@ impl CheckpointObservation {
         state: &Published,
         journal_bytes: u64,
     ) -> Self {
-        let led_term = (status.leader == Some(status.id)).then_some(status.term);
+        let leader_term = (status.leader == Some(status.id)).then_some(status.term);
         let slowest_match =
             status.peers.iter().filter(|peer| peer.active).map(|peer| peer.matched).min();
-        Self { now, led_term, state: StateSummary::of(state), journal_bytes, slowest_match }
+        Self { now, leader_term, state: StateSummary::of(state), journal_bytes, slowest_match }
     }
 }
 
@@ -162,6 +165,7 @@ enum CheckpointPhase {
     /// The first trim removes the chunks of failed attempts. The head that it returns also shows
     /// whether a newer checkpoint has made this attempt unnecessary.
     Cleaning,
+    /// The member's state is being compared with this head, to confirm that a checkpoint is due.
     Deciding(Head),
     Storing,
     Stored(Checkpoint),
@@ -169,6 +173,7 @@ enum CheckpointPhase {
     Verifying(Checkpoint, Duration),
     /// The comparison was inconclusive, and is retried for the same chunks.
     Unverified(Checkpoint, Duration),
+    /// The checkpoint is being made the journal's current one.
     Committing(Checkpoint, Duration),
     /// The checkpoint is committed, and the trim waits for lagging members since the given time.
     AwaitingReaders(Checkpoint, Option<Time>),
@@ -196,13 +201,13 @@ impl CheckpointScheduler {
                 Some(CheckpointAttempt { fence, started_at: Time::ZERO, phase: Cleaning });
             return Effect::Trim(fence);
         };
-        let retry_pause = Effect::Pause(self.election_timeout * RETRY_AFTER_TIMEOUTS);
+        let retry_pause = Effect::Pause(self.election_timeout * RETRY_DELAY_ELECTION_TIMEOUTS);
         let (phase, effect) = match (phase, event) {
             // Leadership was lost. The next leader stores its own checkpoint.
             (_, Event::Written(Err(Error::Fenced)) | Event::Stored(Err(Error::Fenced))) => {
                 return Effect::AwaitAppend;
             }
-            (_, Event::Observed(obs)) if obs.led_term != Some(fence.term) => {
+            (_, Event::Observed(obs)) if obs.leader_term != Some(fence.term) => {
                 return Effect::AwaitAppend;
             }
             (_, Event::Written(Err(Unknown(fault))) | Event::Stored(Err(Unknown(fault)))) => {
@@ -259,18 +264,21 @@ impl CheckpointScheduler {
         effect
     }
 
-    /// Returns whether the trim should wait for a lagging member. That member would otherwise have
-    /// to start over from the new checkpoint, which could repeat forever under sustained writes.
+    /// Returns whether the trim should wait for a lagging member. If its entries were trimmed, that
+    /// member would have to start over from the new checkpoint. Under sustained writes, that could
+    /// repeat forever.
     fn must_wait_for_reader(
         &self,
         obs: &CheckpointObservation,
-        stored: Checkpoint,
-        since: Time,
+        checkpoint: Checkpoint,
+        waiting_since: Time,
     ) -> bool {
         let bytes_max = obs.state.threshold_bytes(self.bytes_min).saturating_mul(GROWTH_FACTOR_MAX);
-        let can_wait = obs.journal_bytes <= bytes_max || obs.now.since(since) < LAG_GRACE_PERIOD;
-        let lags =
-            obs.slowest_match.is_some_and(|slowest_match| slowest_match < stored.position.index);
-        lags && can_wait && !injected_bug!(TrimPassesReader)
+        let can_wait =
+            obs.journal_bytes <= bytes_max || obs.now.since(waiting_since) < LAG_GRACE_PERIOD;
+        let is_lagging = obs
+            .slowest_match
+            .is_some_and(|slowest_match| slowest_match < checkpoint.position.index);
+        is_lagging && can_wait && !injected_bug!(TrimPassesReader)
     }
 }

@@ -3,10 +3,10 @@
 
 use alloc::string::{String, ToString};
 
-use crate::stop::{LOST, OUTDATED, StopReason};
+use crate::stop::{JOURNAL_LOSS_PREFIX, OUTDATED_LOG_SUFFIX, StopReason};
 
-/// Why a member has stopped, in the form that earlier releases exposed. Prefer [`StopReason`],
-/// which has a variant for each reason.
+/// Why a member has stopped. This is the legacy form of [`StopReason`], which earlier releases
+/// exposed, so its names cannot change. Prefer [`StopReason`], which has a variant for each reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", StopReason::from(self.clone()))]
 pub enum Ending {
@@ -31,23 +31,24 @@ impl Ending {
     /// [`StopReason::LostAcknowledgedEntries`] or [`StopReason::Emptied`].
     #[must_use]
     pub fn is_outdated(&self) -> bool {
-        matches!(self, Self::Unfit(why) if why.ends_with(OUTDATED))
+        matches!(self, Self::Unfit(message) if message.ends_with(OUTDATED_LOG_SUFFIX))
     }
 
-    /// Returns whether the reason is [`StopReason::JournalLoss`].
+    /// Returns whether the external database of `--consensus=journal` has lost entries: the reason
+    /// is [`StopReason::JournalLoss`].
     #[must_use]
     pub fn is_journal_loss(&self) -> bool {
-        matches!(self, Self::Unfit(why) if why.starts_with(LOST))
+        matches!(self, Self::Unfit(message) if message.starts_with(JOURNAL_LOSS_PREFIX))
     }
 }
 
 impl From<StopReason> for Ending {
     fn from(reason: StopReason) -> Self {
         match reason {
-            StopReason::Bug(what) => Self::Bug(what),
+            StopReason::Bug(detail) => Self::Bug(detail),
             StopReason::Engine(fault) => Self::Engine(fault),
             StopReason::Log(fault) => Self::Log(fault),
-            StopReason::LogAndEngineMismatch(what) => Self::Apart(what),
+            StopReason::LogAndEngineMismatch(detail) => Self::Apart(detail),
             StopReason::Removed => Self::Removed,
             StopReason::Requested => Self::Asked,
             other => Self::Unfit(other.to_string()),
@@ -58,18 +59,19 @@ impl From<StopReason> for Ending {
 impl From<Ending> for StopReason {
     fn from(ending: Ending) -> Self {
         match ending {
-            Ending::Apart(what) => Self::LogAndEngineMismatch(what),
+            Ending::Apart(detail) => Self::LogAndEngineMismatch(detail),
             Ending::Asked => Self::Requested,
-            Ending::Bug(what) => Self::Bug(what),
+            Ending::Bug(detail) => Self::Bug(detail),
             Ending::Engine(fault) => Self::Engine(fault),
             Ending::Log(fault) => Self::Log(fault),
             Ending::Removed => Self::Removed,
-            Ending::Unfit(why) => Self::Unfit(why),
+            Ending::Unfit(message) => Self::Unfit(message),
         }
     }
 }
 
-/// Implements `From` for the faults that stop a member, so that `?` converts them.
+/// Implements `From` for the storage and state machine errors that stop a member, so that `?`
+/// converts them.
 macro_rules! from_faults {
     ($($fault:ty),*) => {$(
         impl From<$fault> for Ending {

@@ -1,25 +1,28 @@
 //! Decides how a member with `--autopilot` starts if it cannot simply resume from its data.
 //!
 //! The autopilot is the mode in which a cluster manages its own membership. The *bootstrap members*
-//! are those in `--autopilot-founders`. A *timeline* identifies one history of a cluster, from a
-//! bootstrap, restore or forced start.
+//! are those in `--autopilot-founders`; user-facing messages call them "founders", which "found"
+//! the cluster. A *timeline* identifies one history of a cluster, from a bootstrap, restore or
+//! forced start.
 //!
 //! The member asks all known machines what data they have, and decides from the responses:
 //!
 //! | local data | responses | decision |
 //! |---|---|---|
 //! | none | a cluster with a quorum lists this member's URL | take that member's place |
-//! | | that cluster does not list it | join as a learner |
-//! | | all bootstrap members respond, and a cluster lists it as a new voter | take that place |
-//! | | all bootstrap members and other machines are empty | the first bootstrap member bootstraps |
-//! | a member | the cluster is on another timeline | wait |
-//! | | the cluster lists that member | continue, with a repair |
-//! | | the autopilot has replaced it | move the data aside |
-//! | | an operator has removed it | exit |
+//! | none | a cluster with a quorum does not list the URL | join as a learner |
+//! | none | all bootstrap members respond; a cluster lists it as a new voter | take that place |
+//! | none | all machines are empty | the first bootstrap member bootstraps |
+//! | a member's | the cluster is on another timeline | wait |
+//! | a member's | the cluster lists that member | continue, with a repair |
+//! | a member's | the autopilot has replaced that member | move the data aside |
+//! | a member's | an operator has removed that member | exit |
 //!
-//! In all other cases the member waits. Only one bootstrap member generates the IDs, so two
-//! clusters cannot arise. It lists all bootstrap members as voters, so no write is acknowledged by
-//! a single disk.
+//! To *take a member's place* is to join with the ID that the cluster already lists for this URL.
+//!
+//! In all other cases the member waits. Only the first bootstrap member generates the member and
+//! cluster IDs, so two clusters cannot arise. The new cluster has all bootstrap members as voters
+//! from the start, so no write is acknowledged by a single disk.
 
 use alloc::format;
 use alloc::string::String;
@@ -70,7 +73,7 @@ pub struct ClusterReport {
     pub cluster: u64,
     /// Whether a quorum has just confirmed the other fields.
     pub has_quorum: bool,
-    /// Whether the member runs the autopilot, and so accepts join requests from other machines.
+    /// Whether the member admits new machines, which it does if it runs the autopilot.
     pub admits: bool,
     /// The current members.
     pub members: Vec<Member>,
@@ -90,7 +93,7 @@ pub struct UnusableResponse(pub String);
 #[derive(Clone, Debug)]
 pub struct DiscoveryRound {
     /// The peer URLs of this member.
-    pub urls: Vec<String>,
+    pub local_urls: Vec<String>,
     /// The timeline of this member's data.
     pub timeline: Timeline,
     /// The sorted peer URLs of the bootstrap members.
@@ -106,22 +109,22 @@ pub(crate) enum JoinDecision {
     /// Start with the existing data.
     Continue,
     /// Ask the member at this address to add this one as a learner.
-    Enlist(String),
+    JoinAsLearner(String),
     /// Bootstrap a cluster with these members.
     Bootstrap(Vec<Member>),
     /// Exit, because an operator has removed this member.
-    Retire,
+    ExitAsRemoved,
     /// Move the existing data aside, and start over as an empty machine.
     SetAside,
     /// Join with this ID, which the cluster already lists for this member's peer URL.
-    TakePlace(Membership, NodeId),
+    JoinWithListedId(Membership, NodeId),
     /// Try again later. The text says what the member is waiting for.
     Wait(String),
 }
 
-/// Why a machine cannot be a bootstrap member. The message follows its URL.
+/// Why a machine prevents a bootstrap. Each message is printed after that machine's URL.
 #[derive(Debug, thiserror::Error)]
-enum UnfitForBootstrap {
+enum BootstrapBlocker {
     #[error("has other --autopilot-founders")]
     OtherBootstrapMembers,
     #[error("advertises {urls} instead")]
@@ -140,26 +143,31 @@ enum UnfitForBootstrap {
 impl DiscoveryRound {
     /// Returns whether a quorum of this member's cluster reports that it is no longer a member.
     #[must_use]
-    pub fn excludes(&self, own: Identity) -> bool {
-        matches!(self.decide(DataDirState::Log(own)), JoinDecision::Retire | JoinDecision::SetAside)
+    pub fn is_member_removed(&self, local: Identity) -> bool {
+        matches!(
+            self.decide(DataDirState::Log(local)),
+            JoinDecision::ExitAsRemoved | JoinDecision::SetAside
+        )
     }
 
-    /// Returns whether the cluster was forced or restored, while this member has never had a
-    /// timeline.
+    /// Returns whether a running cluster was forced or restored, while this member's data has no
+    /// timeline to compare with that cluster's.
     pub(crate) fn has_missed_recovery(&self) -> bool {
         self.timeline.is_unknown()
-            && self.running_reports().any(|(_, it)| !it.timeline.ancestors.is_empty())
+            && self.running_reports().any(|(_, report)| !report.timeline.ancestors.is_empty())
     }
 
+    /// Decides how the member starts, according to the table in the module documentation.
     pub(crate) fn decide(&self, dir_state: DataDirState) -> JoinDecision {
         let is_own_timeline = |report: &ClusterReport| {
             dir_state == DataDirState::Nothing || accepts_removal(&self.timeline, &report.timeline)
         };
-        let current = || {
+        let reports_with_quorum = || {
             self.running_reports()
                 .filter(|(_, report)| report.has_quorum && is_own_timeline(report))
         };
-        let Some((address, report)) = current().max_by_key(|(_, report)| report.admits) else {
+        let Some((address, report)) = reports_with_quorum().max_by_key(|(_, report)| report.admits)
+        else {
             let decision = (dir_state == DataDirState::Nothing)
                 .then(|| self.decide_without_quorum())
                 .flatten();
@@ -169,29 +177,32 @@ impl DiscoveryRound {
         let differs = |other: &ClusterReport| {
             other.cluster != cluster.0 || other.timeline.compare(&report.timeline).differs()
         };
-        if let Some((other, _)) = current().find(|(_, other)| differs(other)) {
+        if let Some((other, _)) = reports_with_quorum().find(|(_, other)| differs(other)) {
+            // Each `Wait` message starts with what the member is waiting for.
             return JoinDecision::Wait(format!(
                 "one cluster: {address} and {other} run different ones"
             ));
         }
         match dir_state {
-            DataDirState::Nothing => match self.own_entry(report) {
-                Some(own) => take_place(report, own),
-                None => JoinDecision::Enlist(address.clone()),
+            DataDirState::Nothing => match self.listed_local_member(report) {
+                Some(local) => join_with_listed_id(report, local),
+                None => JoinDecision::JoinAsLearner(address.clone()),
             },
             DataDirState::Engine => JoinDecision::SetAside,
-            DataDirState::Log(own) if own.cluster != cluster => JoinDecision::Wait(format!(
+            DataDirState::Log(local) if local.cluster != cluster => JoinDecision::Wait(format!(
                 "cluster {}: {address} runs cluster {cluster}; to join that one, move this \
                  member's data directory away",
-                own.cluster
+                local.cluster
             )),
-            DataDirState::Log(own) if report.members.iter().any(|it| it.id == own.node.0) => {
+            DataDirState::Log(local)
+                if report.members.iter().any(|member| member.id == local.node.0) =>
+            {
                 JoinDecision::Continue
             }
-            DataDirState::Log(own) if report.replaced.contains(&own.node.0) => {
+            DataDirState::Log(local) if report.replaced.contains(&local.node.0) => {
                 JoinDecision::SetAside
             }
-            DataDirState::Log(_) => JoinDecision::Retire,
+            DataDirState::Log(_) => JoinDecision::ExitAsRemoved,
         }
     }
 
@@ -200,27 +211,33 @@ impl DiscoveryRound {
         let presences: Option<Vec<_>> =
             self.bootstrap_urls.iter().map(|url| self.presence_at(url)).collect();
         let presences = presences?;
-        // A bootstrap member that has just taken its place has no member list yet.
-        let lists = || self.running_reports().map(|(_, it)| it).filter(|it| !it.members.is_empty());
-        if let Some(report) = lists().next() {
-            // The first election needs this member's vote. But a member that has run before may
-            // already have voted, so take only the place of one that never has.
-            let own = self
-                .own_entry(report)
-                .filter(|own| own.client_urls.is_empty() && !own.is_learner)?;
-            let is_agreed = lists().all(|other| self.own_entry(other) == Some(own))
-                && !presences.iter().any(|it| matches!(it, MachinePresence::Occupied(_)));
-            return is_agreed.then(|| take_place(report, own));
+        // Skip empty member lists. A bootstrap member that has only just joined has none yet.
+        let member_lists = || {
+            self.running_reports()
+                .map(|(_, machine)| machine)
+                .filter(|machine| !machine.members.is_empty())
+        };
+        if let Some(report) = member_lists().next() {
+            // The new cluster needs this member's vote for its first election. Adopt the listed ID
+            // only if no member has run with it, as the missing client URLs show. A member that has
+            // run may already have voted.
+            let local = self
+                .listed_local_member(report)
+                .filter(|local| local.client_urls.is_empty() && !local.is_learner)?;
+            let is_agreed = member_lists()
+                .all(|other| self.listed_local_member(other) == Some(local))
+                && !presences.iter().any(|machine| matches!(machine, MachinePresence::Occupied(_)));
+            return is_agreed.then(|| join_with_listed_id(report, local));
         }
-        let is_first = self.urls.contains(self.bootstrap_urls.first()?);
+        let is_first = self.local_urls.contains(self.bootstrap_urls.first()?);
         let members = self
             .bootstrap_urls
             .iter()
             .zip(presences)
-            .map(|(url, it)| self.bootstrap_member(url, it));
+            .map(|(url, machine)| self.bootstrap_member(url, machine));
         let members = members.collect::<Result<_, _>>().ok()?;
-        // All known machines must respond, because others may have replaced the bootstrap members
-        // as voters.
+        // All known machines must respond, because a cluster may already exist in which other
+        // machines have replaced the bootstrap members.
         let all_responded = self.responses.iter().all(|(_, response)| response.is_ok());
         (is_first && all_responded && !self.has_seen_data())
             .then_some(JoinDecision::Bootstrap(members))
@@ -232,21 +249,23 @@ impl DiscoveryRound {
         &self,
         url: &String,
         presence: &MachinePresence,
-    ) -> Result<Member, UnfitForBootstrap> {
+    ) -> Result<Member, BootstrapBlocker> {
         match presence {
             MachinePresence::Empty { founders, .. } if *founders != self.bootstrap_urls => {
-                Err(UnfitForBootstrap::OtherBootstrapMembers)
+                Err(BootstrapBlocker::OtherBootstrapMembers)
             }
             MachinePresence::Empty { member, .. } if !member.peer_urls.contains(url) => {
-                Err(UnfitForBootstrap::OtherUrls { urls: member.peer_urls.join(",") })
+                Err(BootstrapBlocker::OtherUrls { urls: member.peer_urls.join(",") })
             }
             MachinePresence::Empty { member, .. } => Ok(member.clone()),
-            MachinePresence::Occupied(what) => Err(UnfitForBootstrap::Occupied(what.clone())),
+            MachinePresence::Occupied(description) => {
+                Err(BootstrapBlocker::Occupied(description.clone()))
+            }
             MachinePresence::Running(report) if report.has_quorum => {
-                Err(UnfitForBootstrap::OtherTimeline { cluster: ClusterId(report.cluster) })
+                Err(BootstrapBlocker::OtherTimeline { cluster: ClusterId(report.cluster) })
             }
             MachinePresence::Running(report) => {
-                Err(UnfitForBootstrap::NoQuorum { cluster: ClusterId(report.cluster) })
+                Err(BootstrapBlocker::NoQuorum { cluster: ClusterId(report.cluster) })
             }
         }
     }
@@ -260,12 +279,12 @@ impl DiscoveryRound {
                 }
                 Ok(presence) => match self.bootstrap_member(url, presence) {
                     Ok(_) => format!("{url} is empty"),
-                    Err(what) => format!("{url} {what}"),
+                    Err(reason) => format!("{url} {reason}"),
                 },
-                Err(why) => format!("{url} does not answer ({why})"),
+                Err(error) => format!("{url} does not answer ({error})"),
             }
         };
-        let what = match self.bootstrap_urls.first() {
+        let reason = match self.bootstrap_urls.first() {
             Some(first) if dir_state == DataDirState::Nothing && !self.has_seen_data() => {
                 format!("{first} to found the cluster, when all machines are empty")
             }
@@ -276,7 +295,7 @@ impl DiscoveryRound {
             }
             _ => "a cluster with a quorum; if that is lost for good, restore a backup".into(),
         };
-        format!("{what}: {}", self.responses.iter().map(describe).collect::<Vec<_>>().join("; "))
+        format!("{reason}: {}", self.responses.iter().map(describe).collect::<Vec<_>>().join("; "))
     }
 
     fn has_seen_data(&self) -> bool {
@@ -295,14 +314,20 @@ impl DiscoveryRound {
         })
     }
 
-    fn own_entry<'a>(&self, report: &'a ClusterReport) -> Option<&'a Member> {
-        report.members.iter().find(|it| it.peer_urls.iter().any(|url| self.urls.contains(url)))
+    fn listed_local_member<'a>(&self, report: &'a ClusterReport) -> Option<&'a Member> {
+        report
+            .members
+            .iter()
+            .find(|member| member.peer_urls.iter().any(|url| self.local_urls.contains(url)))
     }
 }
 
-fn take_place(report: &ClusterReport, own: &Member) -> JoinDecision {
+fn join_with_listed_id(report: &ClusterReport, local: &Member) -> JoinDecision {
     let (cluster, members) = (ClusterId(report.cluster), report.members.clone());
-    JoinDecision::TakePlace(Membership { cluster, members, first_revision: None }, NodeId(own.id))
+    JoinDecision::JoinWithListedId(
+        Membership { cluster, members, first_revision: None },
+        NodeId(local.id),
+    )
 }
 
 #[cfg(test)]
@@ -313,9 +338,15 @@ mod tests {
     use super::*;
 
     /// Builds a round as seen by machine `own`. Each letter describes one machine, starting with
-    /// machine 1: `e`mpty, `s`ilent, `o`ccupied, with different `f`lags for the bootstrap members,
-    /// or running a `n`ew cluster, one with a `q`uorum, or one that has `l`ost it. The first three
-    /// machines are the bootstrap members and the current members.
+    /// machine 1. The first three machines are both the bootstrap members and the current members.
+    ///
+    /// - `e`: empty
+    /// - `f`: empty, but its flags list different bootstrap members
+    /// - `s`: silent
+    /// - `o`: occupied
+    /// - `n`: runs a new cluster
+    /// - `q`: runs a cluster with a quorum
+    /// - `l`: runs a cluster that has lost its quorum
     fn round(own: u64, letters: &str) -> DiscoveryRound {
         let bootstrap_urls: Vec<String> = (1..=3).map(|id| id.to_string()).collect();
         let response = |(id, letter): (u64, char)| {
@@ -348,7 +379,7 @@ mod tests {
         };
         let responses = (1..).zip(letters.chars()).map(response).collect();
         DiscoveryRound {
-            urls: vec![own.to_string()],
+            local_urls: vec![own.to_string()],
             timeline: Timeline::default(),
             bootstrap_urls,
             responses,
@@ -359,7 +390,8 @@ mod tests {
     fn only_the_first_bootstrap_member_bootstraps_and_only_if_all_are_empty() {
         let (letters, mut bootstrappers) = (['e', 's', 'o', 'f', 'n', 'q', 'l'], Vec::new());
         for number in 0..7_usize.pow(4) {
-            let word: String = [1, 7, 49, 343].iter().map(|it| letters[number / it % 7]).collect();
+            let word: String =
+                [1, 7, 49, 343].iter().map(|divisor| letters[number / divisor % 7]).collect();
             let bootstraps = |own: &u64| {
                 matches!(
                     round(*own, &word).decide(DataDirState::Nothing),
@@ -386,17 +418,17 @@ mod tests {
             DataDirState::Log(Identity { node: NodeId(node), cluster: ClusterId(cluster) })
         };
         for (own, letters, dir_state, expected) in [
-            (2, "nee", DataDirState::Nothing, "TakePlace"),
+            (2, "nee", DataDirState::Nothing, "JoinWithListedId"),
             (2, "nes", DataDirState::Nothing, "Wait"),
             (2, "nel", DataDirState::Nothing, "Wait"),
             (2, "lee", DataDirState::Nothing, "Wait"),
-            (2, "qes", DataDirState::Nothing, "TakePlace"),
-            (4, "sqse", DataDirState::Nothing, "Enlist"),
+            (2, "qes", DataDirState::Nothing, "JoinWithListedId"),
+            (4, "sqse", DataDirState::Nothing, "JoinAsLearner"),
             (2, "qoq", log(2, 7), "Continue"),
             (2, "qoq", log(8, 7), "SetAside"),
             (2, "lol", log(8, 7), "Wait"),
             (2, "qoq", log(8, 6), "Wait"),
-            (2, "qoq", log(9, 7), "Retire"),
+            (2, "qoq", log(9, 7), "ExitAsRemoved"),
         ] {
             let decision = format!("{:?}", round(own, letters).decide(dir_state));
             assert!(

@@ -1,8 +1,18 @@
 //! The effects (outputs) and events (inputs) of the startup state machine,
 //! [`Lifecycle`](crate::Lifecycle).
 //!
-//! The [crate documentation](crate) explains the terms timeline, successor, journal, autopilot and
-//! mixed cluster.
+//! The terms used here are:
+//!
+//! - *Engine*: the storage engine, which holds the applied state.
+//! - *Timeline*: one history of a cluster. Each bootstrap, restore and *forced start*
+//!   (`--force-new-cluster`) starts a new one.
+//! - *Repair*: replacing the engine with a copy from the peers. A *repair note* is a file that
+//!   tells the next start that this is needed, and why.
+//! - *Conversion*: turning an etcd data directory into an etcdd one.
+//! - *Mixed cluster*: a cluster that can contain both etcd and etcdd members.
+//! - *Autopilot*: the mode in which a cluster manages its own membership.
+//! - *Journal*: the external database that replaces the Raft log with `--consensus=journal`. A
+//!   [`Fault`] is one of its errors.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -30,9 +40,9 @@ pub enum Effect {
     Inspect,
     /// Sleep for this duration.
     Pause(Duration),
-    /// Find out whether these members run etcd or etcdd, and report [`Event::Probed`]. A member of
-    /// another cluster counts as absent. Without a cluster ID, that means a cluster that contains
-    /// none of these members.
+    /// Find out whether these members run etcd or etcdd, and report [`Event::Probed`]. A peer that
+    /// belongs to a different cluster than the given one counts as absent. If no cluster ID is
+    /// given, a peer counts as absent if its cluster contains none of these members.
     Probe(Vec<Member>, Option<ClusterId>),
     /// Like [`Probe`](Self::Probe), but wait longer if no member responds.
     ProbeToJoin(Vec<Member>, ClusterId),
@@ -41,19 +51,19 @@ pub enum Effect {
     FindTimelines(Vec<String>),
     /// Ask all known machines whether they have a quorum, and report [`Event::QuorumChecked`].
     CheckQuorumLost,
-    /// Read the extent of the stored data and the term at this index, and report
-    /// [`Event::Measured`].
+    /// Read how far the stored data reaches (its revision and the end of its log), and the term of
+    /// the entry at this index. Report [`Event::DataMeasured`].
     MeasureData(Index),
     /// Store the timeline record. A failure is only logged, because a full disk must not stop the
     /// member.
     SaveTimeline(Box<TimelineRecord>),
     /// Durably store the record of `--force-new-cluster`, unless it is unchanged.
     SaveForce(ForceRecord),
-    /// Complete a forced start: durably store the timeline record, and remove the repair notes that
-    /// say that the log is outdated or forked.
+    /// Complete a forced start: durably store the timeline record, and remove any
+    /// [`Outdated`](RepairNote::Outdated) or [`Forked`](RepairNote::Forked) repair note.
     FinishForce(Box<TimelineRecord>),
-    /// Log etcd's line for a forced start, with the previous commit index. A script may stop the
-    /// member as soon as that line appears.
+    /// Log the message that etcd logs for a forced start, with the previous commit index.
+    /// Operators' scripts may stop the member as soon as that message appears.
     LogForce(Index),
     /// Start a [`TimelineMonitor`](crate::timeline_monitor::TimelineMonitor) in the background.
     StartMonitor(ForceTiming),
@@ -73,12 +83,12 @@ pub enum Effect {
     /// Open an engine that has no Raft log, and report [`Event::EngineOpened`].
     OpenEngine,
 
-    /// Check the flags, find the initial members that they describe, and report
-    /// [`Event::Discovered`].
-    Discover,
+    /// Check the flags, determine the initial members that they describe, and report
+    /// [`Event::InitialClusterResolved`].
+    ResolveInitialCluster,
     /// Fetch the member list from the initial members, and report [`Event::MembersListed`].
     FetchMembers,
-    /// Compare this member list with the flags, and report [`Event::Matched`].
+    /// Compare this member list with the flags, and report [`Event::MembersMatched`].
     MatchMembers(Membership),
     /// Create the data directory and its missing subdirectories.
     MakeDirectory,
@@ -90,15 +100,15 @@ pub enum Effect {
     CreateLog(Identity),
     /// Durably write the missing bootstrap entries, which add these members, to the log.
     Bootstrap(Vec<Member>),
-    /// Write a durable repair note that this member has run before, but has lost its log.
-    NoteWiped(NodeId),
+    /// Durably write a repair note that says that this member has run before, but has lost its log.
+    WriteWipedNote(NodeId),
 
     /// Read the member and cluster IDs from the log, close it again, and report
     /// [`Event::IdentityRead`].
     ReadIdentity,
     /// Run a round of autopilot discovery: publish what data this machine has, query the other
-    /// machines, and report [`Event::RoundFinished`].
-    FindCluster(DataDirState),
+    /// machines, and report [`Event::DiscoveryFinished`].
+    RunDiscoveryRound(DataDirState),
     /// Ask the member at this address to add this one as a learner. Report [`Event::Declined`] if
     /// that fails.
     RequestJoin(String),
@@ -116,10 +126,10 @@ pub enum Effect {
     /// Close the member's files, and move them aside.
     SetAside(SetAsideReason),
 
-    /// With a journal: open the engine that holds the local copy of the state, lock the directory
-    /// that replaces the Raft log, and report [`Event::LocalCopyOpened`].
+    /// With a journal: open the engine that holds the local copy of the state, and lock the
+    /// directory that stands in for the Raft log. Report [`Event::LocalCopyOpened`].
     OpenLocalCopy,
-    /// Read the journal's head, and report [`Event::JournalResponded`].
+    /// Read the journal's head (its metadata record), and report [`Event::JournalResponded`].
     ReadHead,
     /// Create the cluster in the journal, unless another member was faster, and report
     /// [`Event::JournalResponded`].
@@ -195,25 +205,26 @@ pub enum Event {
     },
     /// `Ok` if the quorum is lost. The error says where the cluster is still working.
     QuorumChecked(Result<(), ForceHazard>),
-    /// The extent of the stored data; `None` if it cannot be read.
-    Measured(Option<DataExtent>),
+    /// How far the stored data reaches; `None` if it cannot be read.
+    DataMeasured(Option<DataExtent>),
     /// The other members that the etcd data directory lists.
     PeersListed(Vec<Member>),
     /// A summary of the opened Raft log.
     Opened(LogSummary),
-    /// The last index that the member is known to have stored: the engine's applied index or the
-    /// high-water mark, whichever is higher.
+    /// The engine is open. The field is the last index that the member is known to have stored: the
+    /// engine's applied index or the high-water mark, whichever is higher. The high-water mark is a
+    /// separately stored log index that the member has synced.
     EngineOpened(Index),
     /// The cluster that the flags would bootstrap.
-    Discovered(InitialCluster),
+    InitialClusterResolved(InitialCluster),
     /// A peer's member list; `None` if no peer has returned one.
     MembersListed(Option<Membership>),
     /// The result of comparing a member list with the flags.
-    Matched {
+    MembersMatched {
         /// The member list.
-        known: Membership,
+        membership: Membership,
         /// The ID of the listed member that has this member's peer URLs.
-        own: Option<NodeId>,
+        local_id: Option<NodeId>,
         /// The difference between the flags and the list, as etcd's error message. Always set if
         /// `own` is `None`.
         mismatch: Option<String>,
@@ -221,7 +232,7 @@ pub enum Event {
     /// The member and cluster IDs in the log.
     IdentityRead(Identity),
     /// The responses to a round of autopilot discovery.
-    RoundFinished(DiscoveryRound),
+    DiscoveryFinished(DiscoveryRound),
     /// The effect did not succeed, and can be retried. The text says what is missing.
     Declined(String),
     /// Whether a backup exists. It is false if no backup target is configured.
@@ -250,7 +261,8 @@ pub enum Event {
 pub enum SetAsideReason {
     /// The member was replaced, so the cluster has no use for its data.
     Replaced,
-    /// The files are from a first start that stored neither a vote nor a committed entry.
+    /// The files are left over from an interrupted first start, and contain neither a vote nor a
+    /// committed entry.
     Unused,
 }
 
@@ -288,7 +300,7 @@ pub enum ExitAction {
     /// error.
     SyncAndFail,
     /// Exit successfully, because an operator has removed the member.
-    Retire,
+    Succeed,
     /// Restart, and repair the member during that start.
     Repair,
     /// Restart as a member with a new ID.
@@ -300,13 +312,17 @@ pub enum ExitAction {
 /// Why a member refuses to start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StartRefusal {
-    /// The member is fenced, because its cluster was restored or forced elsewhere.
+    /// The member is *fenced*: it must stay down, because its cluster was restored or forced
+    /// elsewhere.
     Fenced(Box<FenceReason>),
-    /// `--force-new-cluster` is missing after an interrupted forced start, or must not take effect.
+    /// `--force-new-cluster` is missing after an interrupted forced start, or the flag is set but
+    /// is not safe to obey.
     Force(ForceRefusal),
-    /// The [`Forked`](RepairNote::Forked) repair note exists, and has this text.
+    /// An earlier run has left a [`Forked`](RepairNote::Forked) repair note with this text: the
+    /// member has acted as a leader separately from its cluster.
     Forked(String),
-    /// An earlier start has recorded that the log is outdated, with this text.
+    /// An earlier run has left an [`Outdated`](RepairNote::Outdated) repair note with this text:
+    /// the log has lost acknowledged entries or votes.
     Outdated(String),
     /// There is a Raft log, but no engine.
     EngineMissing,
@@ -335,6 +351,6 @@ pub enum StartRefusal {
     /// The cluster does not exist in the journal, and the member must not create it.
     NotInJournal {
         /// The cluster that the member's local data belongs to, if it has any.
-        known: Option<ClusterId>,
+        local_cluster: Option<ClusterId>,
     },
 }

@@ -1,8 +1,13 @@
 //! The inputs of the life cycle's decisions: a member's flags, its data directory and its view of
 //! the cluster.
 //!
-//! The [crate documentation](crate) explains the terms timeline, journal, autopilot and mixed
-//! cluster.
+//! The terms used here are:
+//!
+//! - *Timeline*: one history of a cluster, from a bootstrap, restore or forced start.
+//! - *Repair*: replacing the storage engine with a copy from the peers.
+//! - *Mixed cluster*: a cluster that can contain both etcd and etcdd members.
+//! - *Autopilot*: the mode in which a cluster manages its own membership.
+//! - *Journal*: the external database that replaces the Raft log with `--consensus=journal`.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -18,11 +23,12 @@ use units::{ClusterId, HardState, Index, NodeId, Position, Term};
 /// term.
 pub(crate) const BOOTSTRAP_TERM: Term = Term(1);
 
-/// The flags and component properties that decide how a member starts.
+/// The flags, and the properties of the selected log, engine and transport, that decide how a
+/// member starts.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StartFlags {
     /// Whether `--initial-cluster-state=existing` is set.
-    pub joins: bool,
+    pub joins_existing: bool,
     /// Whether `--consensus=journal` is set.
     pub has_journal: bool,
     /// Whether `--auto-repair` is set.
@@ -30,7 +36,7 @@ pub struct StartFlags {
     /// Whether `--autopilot` is set.
     pub autopilot: bool,
     /// Whether `--autopilot-restore` is set.
-    pub restores: bool,
+    pub autopilot_restore: bool,
     /// Whether `--force-new-cluster` takes effect in this start, as decided by
     /// [`force`](crate::force).
     pub force_new: bool,
@@ -75,8 +81,8 @@ pub enum DataDirKind {
 pub struct DataDirContents {
     /// Whether there is a storage engine, empty or not.
     pub has_engine: bool,
-    /// Whether there is a Raft log. With a journal, whether the directory that replaces the log
-    /// exists.
+    /// Whether there is a Raft log. With a journal, whether the directory that stands in for the
+    /// log exists.
     pub has_log: bool,
     /// The repair note that an earlier run has left, and its text.
     pub note: Option<(RepairNote, String)>,
@@ -89,14 +95,15 @@ pub enum RepairNote {
     /// The member has acted as a leader separately from its cluster. A repair could discard
     /// acknowledged writes.
     Forked,
-    /// The log ends before the high-water mark, an index that the member is known to have synced.
-    /// Only one start honors this note, because the operator may put the newest log back.
-    Stale,
+    /// The log ends before the high-water mark, a separately stored index that the member is known
+    /// to have synced. The note applies only to the next start, because the operator may put the
+    /// current log back after that.
+    BelowHighWaterMark,
     /// The log lacks entries that the member has acknowledged, or votes that it has cast.
     Outdated,
-    /// This member has converted from etcd for a mixed cluster, but the others for an etcdd-only
-    /// cluster.
-    LeftOpen,
+    /// This member has converted its etcd data for a mixed cluster, but the other members have
+    /// converted theirs for an etcdd-only cluster.
+    PeersAreEtcddOnly,
     /// The engine is corrupt.
     Damaged,
     /// The member was removed. With the autopilot, its machine may rejoin as a new member.
@@ -129,8 +136,9 @@ impl LogSummary {
         self.last.term == BOOTSTRAP_TERM
     }
 
-    /// Returns whether the log is fresh from a snapshot restore: it is empty, and starts after the
-    /// bootstrap entries. The old cluster has the same IDs if it used the same cluster token.
+    /// Returns whether the log comes straight from a snapshot restore: it is empty, and starts
+    /// after the bootstrap entries. Such a log has the same IDs as the old cluster's, if the
+    /// restore used the same cluster token.
     pub(crate) fn is_restored(self) -> bool {
         self.is_bootstrap_only() && self.last == self.start
     }
@@ -161,9 +169,11 @@ impl Membership {
         self.members.iter().any(|member| member.id == id.0 && !member.client_urls.is_empty())
     }
 
-    /// Returns whether the cluster has removed this bootstrap member. The cluster ID is a hash of
-    /// all bootstrap members, and all of them are added before any member publishes its client
-    /// URLs.
+    /// Returns whether the cluster has removed this bootstrap member.
+    ///
+    /// The cluster ID is a hash of all bootstrap members, so a matching ID shows that the member
+    /// was one of them. All of them are added before any member publishes its client URLs. So once
+    /// a member has client URLs, a missing bootstrap member must have been removed.
     pub(crate) fn has_removed(&self, bootstrap_member: Identity) -> bool {
         self.cluster == bootstrap_member.cluster
             && self.members.iter().any(|member| !member.client_urls.is_empty())
@@ -206,19 +216,20 @@ pub struct MemberView {
     /// Whether the cluster is so new that it can still become a mixed cluster. See
     /// [`Published::is_undecided`].
     pub is_undecided: bool,
-    /// Whether authentication is enabled, and the member is in service.
+    /// Whether authentication is enabled. It is `false` while the member is out of service because
+    /// its data differs from that of its etcd peers.
     pub is_auth_enabled: bool,
     /// Whether the member knows a leader.
     pub has_leader: bool,
-    /// Whether the cluster lists the member's client URLs, and the member has applied all entries
-    /// that were committed by then.
+    /// Whether the member has finished joining: the cluster lists its client URLs, and it has
+    /// applied all entries that were committed by then.
     pub has_joined: bool,
     /// The members to which this member has no connection.
     pub unconnected: Vec<NodeId>,
-    /// The ID and version of a member that was last seen running an etcd that does not check all
-    /// permissions.
+    /// The ID and version of a member that was last seen running an outdated etcd, which does not
+    /// check all permissions in transactions.
     pub outdated_etcd: Option<(NodeId, [u16; 3])>,
-    /// The journal's current fault, if any.
+    /// The journal's current database error, if any.
     pub journal_fault: Option<FaultKind>,
     /// Whether the disk has no space for more entries.
     pub is_disk_full: bool,

@@ -7,30 +7,32 @@
 //!
 //! | the successor was created by | the member |
 //! |---|---|
-//! | forcing a voter | is fenced immediately, even with a quorum |
+//! | a forced start of a voter | is fenced immediately, even with a quorum |
 //! | a restore | is fenced if it is starting, or has lost its quorum |
-//! | a restore that has coexisted with the old quorum | reports the conflict, and is never fenced |
+//! | a *coexisting* restore (see below) | reports the conflict, and is never fenced |
 //!
-//! As in etcd, a forced voter stops exactly the members whose IDs it has removed. That includes
-//! wiped members that have bootstrapped again with those IDs. Every other successor is treated as a
-//! restore:
+//! A forced start removes all other members. As in etcd, it stops exactly the members whose IDs it
+//! has removed. That includes wiped members that have bootstrapped again with those IDs. Every
+//! other successor is treated as a restore:
 //!
 //! - a forced copy of the data from before the member joined;
 //! - a restored snapshot that was then forced;
 //! - a restored snapshot of a forced copy;
-//! - a forced learner, whose timeline has the same form as that of a restore.
+//! - a forced learner, whose timeline is recorded like that of a restore.
 //!
 //! A snapshot that is restored at a learner's URL counts as a recovery drill, and fences no member.
 //!
-//! A report counts only if this member dialed the URL, and the successor claims that URL as its
-//! own. The URL of an added member counts only once that member has run. So a copy of the data
-//! cannot fence a member by connecting to it, by listening on the port of a stopped voter, or
-//! because an operator has added its address.
+//! A member finds successors by fetching a [`TimelineReport`] from each of its peer URLs. A report
+//! counts only if this member dialed the URL, and the successor claims that URL as its own. The URL
+//! of an added member counts only once that member has run. So a copy of the data cannot fence a
+//! member by connecting to it, by listening on the port of a stopped voter, or because an operator
+//! has added its address.
 //!
-//! A member that confirms its quorum after it has seen a restore records that restore as
-//! *coexisting*, and notifies the restored cluster. Both clusters include that fact in their
-//! [reports](TimelineReport). So a member that was down at the time learns it from the same peer
-//! that would otherwise fence it.
+//! A restore is *coexisting* if the original cluster still has a quorum after it has seen that
+//! restore. The member that confirms the quorum records this, and notifies the restored cluster.
+//! Both clusters then list the restore as coexisting in their reports. So a member that was down at
+//! the time is not fenced: the report that shows it the restore also says that the restore
+//! coexists.
 
 mod fence;
 #[cfg(test)]
@@ -69,25 +71,26 @@ pub struct TimelineReport {
     pub has_leader: bool,
     /// The peer URLs that the member advertises, or is registered with.
     pub peer_urls: Vec<String>,
-    /// The member IDs that the cluster has removed, if it descends from another timeline. Release
+    /// The member IDs that the cluster has removed, if it descends from another timeline. etcdd
     /// 0.1.4 does not report them.
     pub removed: Option<Vec<u64>>,
-    /// The member's fork history. Release 0.1.4 does not report it.
+    /// The member's fork history. etcdd 0.1.4 does not report it.
     #[serde(flatten)]
     pub forks: ForkHistory,
 }
 
-/// Information about forks that does not fit into the text form of a timeline.
+/// Details about *forks*, the restores and forced starts that branch a new timeline off an existing
+/// one. They are stored here because a timeline's text form has no field for them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct ForkHistory {
     /// The restored timelines that have run while the original cluster had a quorum, newest first.
     coexisting: Vec<TimelineId>,
-    /// For each timeline that this member has left with a forced start: the term and index of its
-    /// last log entry at that point.
+    /// One record per forced start of this member: the timeline that it left, and the term and
+    /// index of its last log entry at that point.
     forced_after: Vec<(TimelineId, u64, u64)>,
-    /// The revision at which this member bootstrapped its cluster: that of a restored snapshot, or
-    /// 1. It is `None` for a member that was added later.
+    /// The revision at which this member bootstrapped its cluster. That is the snapshot's revision
+    /// after a restore, and 1 for an empty cluster. It is `None` for a member that was added later.
     pub first_revision: Option<i64>,
 }
 
@@ -99,8 +102,8 @@ pub struct TimelineRecord {
     member: Option<u64>,
     /// The member's timeline.
     pub timeline: Timeline,
-    /// The peer URLs of the other voters. In a cluster from `etcdd init`, it also has those of the
-    /// read replicas.
+    /// The peer URLs of the other voters. In a cluster that was set up with `etcdd init`, this also
+    /// includes the URLs of the learners.
     pub voters: Vec<String>,
     /// The peer URLs of the remaining members.
     #[serde(default)]
@@ -119,14 +122,15 @@ pub struct TimelineRecord {
     pub forks: ForkHistory,
 }
 
-/// The members at whose URLs a restore counts as replacing the cluster.
+/// The members whose peer URLs a restore must use to count as a replacement for the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RestoreScope {
-    /// Only voters, as in a static cluster. A restore at a learner's URL counts as a recovery
-    /// drill.
+    /// Only voters. This applies to a cluster whose members the operator manages, as with etcd. A
+    /// restore at a learner's URL counts as a recovery drill.
     #[default]
     Voters,
-    /// All members, as in a cluster from `etcdd init`, where a recovery can start on any machine.
+    /// All members. This applies to a cluster that was set up with `etcdd init`, where a recovery
+    /// can start on any machine.
     AllMembers,
 }
 
@@ -137,8 +141,8 @@ impl TimelineRecord {
         self.unstarted.clear();
         self.member = Some(view.identity.node.0);
         for member in view.peers() {
-            // An added member gets its name when it first starts, while a bootstrap member has one
-            // from the flags.
+            // An added member has no name until it first starts. A bootstrap member is not
+            // affected, because it gets its name from the flags.
             if member.client_urls.is_empty() && member.name.is_empty() {
                 self.unstarted.extend_from_slice(&member.peer_urls);
             }
@@ -147,8 +151,8 @@ impl TimelineRecord {
         }
         let old_voters = mem::replace(&mut self.voters, voters);
         let relation = self.timeline.compare(&view.timeline);
-        // Other data was copied over this directory, so the recorded forced starts do not apply to
-        // it.
+        // The new timeline does not descend from the recorded one, so other data was copied over
+        // this directory. The recorded forced starts do not apply to that data.
         if relation.differs() && relation != TimelineRelation::Ancestor {
             self.forks.forced_after.clear();
         }
@@ -181,25 +185,29 @@ impl TimelineRecord {
     #[must_use]
     pub fn conflicts_with(&self, url: &String, report: &TimelineReport) -> bool {
         let relation = self.timeline.compare(&report.timeline);
-        let is_reused = self.former_peers.contains(url) && report.cluster != self.cluster;
+        let is_url_reused = self.former_peers.contains(url) && report.cluster != self.cluster;
+        // The peer has a leader and has accepted writes, but is not known to share this timeline.
         let serves_separately = report.has_leader
             && report.revision > 1
             && !accepts_removal(&self.timeline, &report.timeline);
-        relation.is_fork() || (relation.differs() || serves_separately) && !is_reused
+        relation.is_fork() || (relation.differs() || serves_separately) && !is_url_reused
     }
 
-    /// Returns the timeline IDs under which `other` could fence this member as a restore, except
-    /// those that are known to coexist. In a cluster from `etcdd init`, any restore can fence the
-    /// member.
-    pub(crate) fn restore_ids(
+    /// Returns the IDs of the restored timelines in `report` that could fence this member, because
+    /// they are not known to coexist. There are up to two: the timeline that the restore created,
+    /// and the reporting cluster's current one.
+    ///
+    /// With [`RestoreScope::AllMembers`], another cluster counts as a restore even if it does not
+    /// descend from this member's timeline.
+    pub(crate) fn unresolved_restore_ids(
         &self,
-        other: &TimelineReport,
+        report: &TimelineReport,
         scope: RestoreScope,
     ) -> Vec<TimelineId> {
-        let relation = self.timeline.compare(&other.timeline);
-        let is_foreign = other.cluster != self.cluster || relation.differs();
-        let branch = match self.fork_path(other) {
-            Some(ForkPath { restore: Some(branch), .. }) => Some(branch),
+        let relation = self.timeline.compare(&report.timeline);
+        let is_foreign = report.cluster != self.cluster || relation.differs();
+        let restored_id = match self.fork_path(report) {
+            Some(ForkPath { restore: Some(restored_id), .. }) => Some(restored_id),
             None if scope == RestoreScope::AllMembers
                 && is_foreign
                 && relation != TimelineRelation::Descendant =>
@@ -208,62 +216,66 @@ impl TimelineRecord {
             }
             _ => return Vec::new(),
         };
-        let ids = branch.into_iter().chain(other.timeline.id);
+        let ids = restored_id.into_iter().chain(report.timeline.id);
         ids.filter(|id| !self.forks.coexisting.contains(id)).collect()
     }
 
     /// Records that these timelines have run while the original cluster had a quorum.
     pub(crate) fn record_coexisting(&mut self, ids: impl IntoIterator<Item = TimelineId>) {
-        let known = &mut self.forks.coexisting;
+        let coexisting = &mut self.forks.coexisting;
         for id in ids {
-            if !known.contains(&id) && !injected_bug!(CoexistenceForgotten) {
-                known.insert(0, id);
+            if !coexisting.contains(&id) && !injected_bug!(CoexistenceForgotten) {
+                coexisting.insert(0, id);
             }
         }
-        known.truncate(COEXISTING_MAX);
+        coexisting.truncate(COEXISTING_MAX);
     }
 
     /// Records those of `ids` that the peer's report lists as coexisting. Copying the peer's whole
     /// list could evict the entries that matter to this member.
-    pub(crate) fn adopt_coexisting(&mut self, mut ids: Vec<TimelineId>, from: &TimelineReport) {
-        ids.retain(|id| from.forks.coexisting.contains(id));
+    pub(crate) fn adopt_coexisting(&mut self, mut ids: Vec<TimelineId>, report: &TimelineReport) {
+        ids.retain(|id| report.forks.coexisting.contains(id));
         self.record_coexisting(ids);
     }
 
     /// Returns whether the reporting cluster was restored from this timeline, and is known to
     /// coexist with it.
     pub(crate) fn coexists_with(&self, report: &TimelineReport) -> bool {
-        let restore = self.fork_path(report).and_then(|it| it.restore);
-        restore.is_some_and(|branch| self.forks.coexisting.contains(&branch))
+        let restore = self.fork_path(report).and_then(|path| path.restore);
+        restore.is_some_and(|restored_id| self.forks.coexisting.contains(&restored_id))
     }
 
-    /// Learns from the reports which restores coexist, and returns the fence that the reports call
-    /// for. A forced successor takes precedence over a restored one. `restored` is a restore that
-    /// only `etcdd init` has recorded.
+    /// Records the restores that the reports list as coexisting. Then returns the reason to fence
+    /// this member, if there is one. A forced successor takes precedence over a restored one.
+    ///
+    /// `init_restore` is the URL and timeline of a restore that is known only from the records of
+    /// `etcdd init`, not from a report.
     pub(crate) fn evaluate_reports(
         &mut self,
         reports: &[(String, TimelineReport)],
-        restored: Option<(String, TimelineId)>,
+        init_restore: Option<(String, TimelineId)>,
     ) -> Option<FenceReason> {
-        let unknown = reports.iter().flat_map(|(_, it)| self.restore_ids(it, RestoreScope::Voters));
-        let mut ids = Vec::from_iter(unknown);
+        let unresolved = reports.iter().flat_map(|(_, peer_report)| {
+            self.unresolved_restore_ids(peer_report, RestoreScope::Voters)
+        });
+        let mut ids = Vec::from_iter(unresolved);
         ids.extend(self.fence.as_ref().and_then(FenceReason::restore));
-        ids.extend(restored.as_ref().map(|(_, id)| *id));
+        ids.extend(init_restore.as_ref().map(|(_, id)| *id));
         reports.iter().for_each(|(_, report)| self.adopt_coexisting(ids.clone(), report));
 
-        // If this member's cluster has a leader, it is about to see the restore, and to record it
-        // as coexisting.
+        // If this member's own cluster has a leader, no restore fences this member. That cluster
+        // will soon see the restore, and record it as coexisting.
         let has_leader = reports.iter().any(|(_, report)| {
             report.has_leader && self.timeline.compare(&report.timeline) == TimelineRelation::Same
         });
-        let found = reports.iter().filter_map(|(url, report)| self.fence_from(url, report));
-        let found =
-            found.chain(restored.map(|(url, id)| FenceReason::for_machine_restore(url, id)));
+        let fences = reports.iter().filter_map(|(url, report)| self.fence_for_report(url, report));
+        let fences =
+            fences.chain(init_restore.map(|(url, id)| FenceReason::for_init_restore(url, id)));
         let applies = |fence: &FenceReason| {
             let is_exempt = |id| has_leader || self.forks.coexisting.contains(&id);
             !self.rejected.contains(&fence.successor()) && !fence.restore().is_some_and(is_exempt)
         };
-        found.filter(applies).min_by_key(|fence| fence.restore().is_some())
+        fences.filter(applies).min_by_key(|fence| fence.restore().is_some())
     }
 
     /// Lifts a fence that a restore has caused, if that restore is now known to coexist. This
@@ -295,8 +307,8 @@ impl TimelineRecord {
         self.fence.as_ref()
     }
 
-    /// Returns the record as the next start would load it. It differs only if the simulator has
-    /// planted a bug.
+    /// Returns the record as the next start would load it. The result differs only if the simulator
+    /// has injected a bug.
     #[must_use]
     pub fn reloaded(self) -> Self {
         Self { fence: self.fence.filter(|_| !injected_bug!(FenceForgotten)), ..self }
@@ -310,9 +322,10 @@ impl TimelineRecord {
         Some(successor)
     }
 
-    /// Returns the fence that the report at `url` implies, if the reporting cluster is a successor.
-    fn fence_from(&self, url: &String, report: &TimelineReport) -> Option<FenceReason> {
-        let is_claimed = self.member_urls().any(|it| it == url)
+    /// Returns the reason to fence this member, if the cluster that reports from `url` is a
+    /// successor.
+    fn fence_for_report(&self, url: &String, report: &TimelineReport) -> Option<FenceReason> {
+        let is_claimed = self.member_urls().any(|entry| entry == url)
             && report.peer_urls.contains(url)
             && !self.unstarted.contains(url);
         let successor = report.timeline.id.filter(|_| is_claimed)?;
@@ -320,43 +333,51 @@ impl TimelineRecord {
             return Some(FenceReason::for_second_bootstrap(url.clone(), successor));
         }
         let ForkPath { revision, restore } = self.fork_path(report)?;
+        // Look up the term and index at which the reporting member was forced off this timeline.
         let mut positions = report.forks.forced_after.iter();
-        let last = positions.find(|it| Some(it.0) == self.timeline.id).map(|it| (it.1, it.2));
-        // Only a forced member records the end of its log, so without that position this is a
-        // snapshot restore.
-        if let Some(branch) = restore.filter(|_| last.is_none()) {
-            let fence = FenceReason::for_restore(url.clone(), successor, revision, branch);
+        let forced_after = positions
+            .find(|entry| Some(entry.0) == self.timeline.id)
+            .map(|entry| (entry.1, entry.2));
+        // Only a forced member records where its log ended. Without that position, the successor
+        // was restored from a snapshot.
+        if let Some(restored_id) = restore.filter(|_| forced_after.is_none()) {
+            let fence = FenceReason::for_restore(url.clone(), successor, revision, restored_id);
             return self.voters.contains(url).then_some(fence);
         }
-        Some(FenceReason::for_force(url.clone(), successor, revision, last, restore))
+        Some(FenceReason::for_force(url.clone(), successor, revision, forced_after, restore))
     }
 
-    /// Returns whether this member was bootstrapped again with an ID that a forced voter has
-    /// removed.
+    /// Returns whether this member was wiped and bootstrapped again, with an ID that the reporting
+    /// cluster removed in a forced start.
     fn is_second_bootstrap(&self, report: &TimelineReport) -> bool {
         self.is_removed_in(report) == Some(true)
             && self.timeline.ancestors.is_empty()
             && self.timeline.compare(&report.timeline) == TimelineRelation::Unrelated
-            && report.timeline.ancestors.first().is_some_and(|it| it.cause == ForkCause::Forced)
+            && report.timeline.ancestors.first().is_some_and(|fork| fork.cause == ForkCause::Forced)
     }
 
     /// Returns whether the reporting cluster has removed this member. Returns `None` if the report
-    /// or this record is from release 0.1.4.
+    /// or this record is from etcdd 0.1.4, which lacks the necessary fields.
     fn is_removed_in(&self, report: &TimelineReport) -> Option<bool> {
         Some(report.removed.as_ref()?.contains(&self.member?) && report.cluster == self.cluster)
     }
 
-    /// Returns how the reported timeline descends from this one, if it does. A restored member
-    /// without a timeline ID is ignored, because it has never had a leader, and may never get one.
+    /// Returns how the reported timeline descends from this one, if it does. A restored member that
+    /// has no timeline ID yet is ignored, because its cluster has never had a leader, and may never
+    /// elect one.
     fn fork_path(&self, report: &TimelineReport) -> Option<ForkPath> {
-        let (own, other) = (self.timeline.id?, &report.timeline);
-        let steps = Vec::from_iter(lineage(other).zip(&other.ancestors));
-        let steps = &steps[..=steps.iter().position(|(_, fork)| fork.parent == own)?];
-        let restore = steps.iter().rfind(|(_, fork)| fork.cause != ForkCause::Forced);
-        let old_copy = steps.last().filter(|_| self.is_removed_in(report) == Some(false));
+        let (own_id, reported) = (self.timeline.id?, &report.timeline);
+        // Pair each fork with the timeline that it created, newest first, back to the fork from
+        // this member's timeline.
+        let forks = Vec::from_iter(lineage(reported).zip(&reported.ancestors));
+        let forks = &forks[..=forks.iter().position(|(_, fork)| fork.parent == own_id)?];
+        let restore = forks.iter().rfind(|(_, fork)| fork.cause != ForkCause::Forced);
+        // A forced cluster that has not removed this member comes from a copy of the data that
+        // predates the member. It is treated as a restore.
+        let old_copy = forks.last().filter(|_| self.is_removed_in(report) == Some(false));
         Some(ForkPath {
-            revision: steps.iter().map(|(_, fork)| fork.revision).min()?,
-            restore: restore.or(old_copy).map(|(branch, _)| *branch),
+            revision: forks.iter().map(|(_, fork)| fork.revision).min()?,
+            restore: restore.or(old_copy).map(|(child, _)| *child),
         })
     }
 }
@@ -365,19 +386,22 @@ impl TimelineRecord {
 struct ForkPath {
     /// The lowest revision at which one of the forks occurred.
     revision: i64,
-    /// The timeline that the first restore has created; `None` if a forced voter has removed the
-    /// member.
+    /// The timeline that the first restore on the path created. It is `None` if the successor is
+    /// not treated as a restore, because a forced voter has removed the member.
     restore: Option<TimelineId>,
 }
 
-/// Returns whether a member accepts a peer's claim that it was removed. `--force-new-cluster`
-/// removes all other members, but only on its own timeline. Data from before the first timeline can
-/// be forced too, and then has no timeline, so a member that has one also distrusts a peer that has
-/// none.
+/// Returns whether a member on the timeline `own` believes a peer on the timeline `peer` that says
+/// that the member was removed.
+///
+/// `--force-new-cluster` removes all other members, but that removal is valid only on the new
+/// timeline. So a peer on a different timeline is not believed. Nor is a peer without a timeline,
+/// if this member has one: that peer may have been forced from data that predates the first
+/// timeline.
 #[must_use]
 pub fn accepts_removal(own: &Timeline, peer: &Timeline) -> bool {
-    let is_older = own.id.is_some() && peer.is_unknown();
-    !(own.compare(peer).differs() || is_older) || injected_bug!(OtherTimelineRemoves)
+    let peer_lacks_timeline = own.id.is_some() && peer.is_unknown();
+    !(own.compare(peer).differs() || peer_lacks_timeline) || injected_bug!(OtherTimelineRemoves)
 }
 
 /// Returns the ID of a timeline, followed by those of its ancestors. It is empty if the timeline

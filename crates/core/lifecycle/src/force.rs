@@ -1,20 +1,22 @@
 //! Decides whether `--force-new-cluster` takes effect, so that a leftover flag does not destroy a
 //! working cluster.
 //!
-//! To *force* is to remove all other members, and start a new timeline (cluster history).
+//! To *force* is to remove all other members, and start a new timeline (cluster history). The
+//! *autopilot* is the mode in which a cluster manages its own membership.
 //!
 //! A start with the flag stores a random token, and a start without it removes the token. While the
 //! token exists, the flag counts as *repeated*: it may be a leftover, or it may be needed again. An
 //! operator confirms a repeated flag by passing the token to `--force-new-cluster-again`.
 //!
-//! | the flag | the member |
-//! |---|---|
-//! | is new, or comes with the token | forces, and replaces the token |
-//! | is repeated | starts normally; a voter forces if no other responds in [`REPEAT_TIMEOUT`] |
-//! | is repeated, and [acts once](ForceFlag::acts_once) | starts normally |
-//! | is repeated at another peer URL | refuses to start if it has other voters; otherwise forces |
-//! | has an ID that an earlier start has used | starts normally |
-//! | is missing after an interrupted forced start | refuses to start |
+//! - If the flag is new, or comes with the token, the member forces and replaces the token.
+//! - If the flag is repeated, the member starts normally. A voter then forces only if no other
+//!   voter responds within [`REPEATED_FLAG_TIMEOUT`].
+//! - If the flag is repeated and is [one-shot](ForceFlag::is_one_shot), the member starts normally.
+//! - If the flag is repeated and the member's peer URL has changed, the member forces if there are
+//!   no other voters. Otherwise it refuses to start.
+//! - If `--force-new-cluster-on=NAME@ID` has an ID that an earlier start has used, the member
+//!   starts normally.
+//! - If the flag is missing after an interrupted forced start, the member refuses to start.
 
 #[cfg(test)]
 mod tests;
@@ -31,7 +33,7 @@ use crate::fencing::{RestoreScope, TimelineRecord};
 
 /// How long a member with a repeated flag waits for another voter. Members that restart together
 /// connect sooner than that.
-pub const REPEAT_TIMEOUT: Duration = Duration::from_secs(10);
+pub const REPEATED_FLAG_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The stored form of [`LastStart::Unfinished`].
 const UNFINISHED: &str = "unfinished";
@@ -39,15 +41,16 @@ const UNFINISHED: &str = "unfinished";
 /// The flags that ask a member to force a new cluster.
 #[derive(Clone, Debug, Default)]
 pub struct ForceFlag {
-    /// Whether a repeated flag is ignored, as with `--autopilot` or `--force-new-cluster-on`.
-    pub acts_once: bool,
+    /// Whether the flag takes effect only once, so that a repeated flag is always ignored. This is
+    /// the case with `--autopilot` and with `--force-new-cluster-on`.
+    pub is_one_shot: bool,
     /// The value of `--force-new-cluster-again`.
     pub token: String,
     /// The ID in `--force-new-cluster-on=NAME@ID`.
     pub id: Option<String>,
-    /// Whether the forced start counts as interrupted until `etcdd join` has finished its own
-    /// steps.
-    pub has_more_steps: bool,
+    /// Whether this start is one step of `etcdd join --force-new-cluster`. It then counts as
+    /// interrupted until that command has finished its remaining steps.
+    pub is_part_of_join: bool,
 }
 
 /// The data directory's record of how earlier starts used the flag.
@@ -77,8 +80,8 @@ pub enum LastStart {
     },
 }
 
-/// The inputs for decisions about forcing and fencing, which are read before the member opens its
-/// data.
+/// The inputs for deciding whether a member forces, or is *fenced* (kept down because its cluster
+/// was restored or forced elsewhere). They are read before the member opens its data.
 #[derive(Clone, Debug, Default)]
 pub struct RecoveryInputs {
     /// `None` if no flag asks this member to force.
@@ -95,8 +98,8 @@ pub struct RecoveryInputs {
     pub peer_urls: String,
     /// The peer URLs of the other members in `--initial-cluster`.
     pub initial_peers: Vec<String>,
-    /// The members at whose URLs a restore replaces the cluster.
-    pub restore_sites: RestoreScope,
+    /// The members whose peer URLs a restore must use to count as a replacement for the cluster.
+    pub restore_scope: RestoreScope,
     /// A random number, for a new token.
     pub random: u32,
 }
@@ -108,14 +111,14 @@ pub enum ForceTiming {
     Never,
     /// Before the member runs, unless it has no data.
     Immediately,
-    /// If no other voter responds within [`REPEAT_TIMEOUT`].
+    /// If no other voter responds within [`REPEATED_FLAG_TIMEOUT`].
     IfAlone,
 }
 
 /// A start's decision about the flag, and its progress.
 #[derive(Debug)]
 pub(crate) struct ForcePlan {
-    pub(crate) facts: RecoveryInputs,
+    pub(crate) inputs: RecoveryInputs,
     pub(crate) timing: ForceTiming,
     /// The record to store once the member runs.
     pub(crate) next_record: ForceRecord,
@@ -142,8 +145,8 @@ pub enum ForceRefusal {
          has moved, remove the flag; if this is a copy, add --force-new-cluster-again={0}"
     )]
     OtherPeerUrl(String),
-    /// The cluster is still working, so it must not be forced. The text says where, and what later
-    /// starts do.
+    /// The cluster is still working, so it must not be forced. The text says where it is running,
+    /// and how later starts treat the flag.
     #[error("{0}")]
     ClusterIsAlive(String),
 }
@@ -180,14 +183,15 @@ impl RecoveryInputs {
     ) -> Result<(ForceTiming, ForceRecord), ForceRefusal> {
         let mut used_ids = self.force.used_ids.clone();
         let id = self.flag.as_ref().and_then(|flag| flag.id.clone());
-        let is_replayed = id.as_ref().is_some_and(|id| used_ids.contains(id));
-        used_ids.extend(id.filter(|_| !is_replayed));
+        let is_id_used = id.as_ref().is_some_and(|id| used_ids.contains(id));
+        used_ids.extend(id.filter(|_| !is_id_used));
         let (timing, last_start) = match &self.flag {
-            Some(flag) if !is_replayed => self.decide_with_flag(flag, has_autopilot)?,
+            Some(flag) if !is_id_used => self.decide_with_flag(flag, has_autopilot)?,
             _ if self.force.last_start == LastStart::Unfinished && self.has_data => {
                 return Err(ForceRefusal::Interrupted);
             }
-            // Keep a token for as long as the flag is set, so that a new ID alone does not force.
+            // Store a token even though the flag is ignored. The flag then still counts as repeated
+            // at the next start, so that changing only its ID does not force.
             Some(_) => {
                 warn!("ignoring --force-new-cluster-on, because an earlier start had the same ID");
                 (ForceTiming::Never, self.new_token())
@@ -202,7 +206,7 @@ impl RecoveryInputs {
         flag: &ForceFlag,
         has_autopilot: bool,
     ) -> Result<(ForceTiming, LastStart), ForceRefusal> {
-        if flag.has_more_steps {
+        if flag.is_part_of_join {
             return Ok((ForceTiming::Immediately, LastStart::Unfinished));
         }
         // Without the autopilot, an empty member bootstraps or joins according to its flags, as in
@@ -220,8 +224,9 @@ impl RecoveryInputs {
             }
             _ => return Ok((ForceTiming::Immediately, self.new_token())),
         };
-        // The data was either copied or moved. A copy must start its own timeline, but a moved
-        // member must not remove its peers.
+        // The peer URL has changed, so the data was either copied or moved. A copy must start its
+        // own timeline, but a moved member must not remove its peers. Forcing is right in both
+        // cases only if there are no other voters.
         if *peer_urls != self.peer_urls {
             return if self.timeline.voters.is_empty() {
                 Ok((ForceTiming::Immediately, self.new_token()))
@@ -230,7 +235,7 @@ impl RecoveryInputs {
             };
         }
         let override_flag = format!("--force-new-cluster-again={token}");
-        if flag.acts_once {
+        if flag.is_one_shot {
             warn!(
                 "override" = override_flag,
                 "ignoring --force-new-cluster, because the previous start had it too; remove the \
@@ -243,7 +248,7 @@ impl RecoveryInputs {
             "the previous start had --force-new-cluster too, so it acts only if this member has \
              other voters, and none responds within {} seconds; remove the flag, or add the \
              override to remove all other members at once",
-            REPEAT_TIMEOUT.as_secs()
+            REPEATED_FLAG_TIMEOUT.as_secs()
         );
         Ok((ForceTiming::IfAlone, last_start.clone()))
     }
@@ -257,8 +262,9 @@ impl RecoveryInputs {
     }
 }
 
-/// Returns whether `etcdd init` or `etcdd join` must ignore the flag. A container reruns that
-/// command at each restart, so the flag acts only once, unless the forced start was interrupted.
+/// Returns whether `etcdd init` or `etcdd join` must ignore the flag, because the previous run of
+/// that command had it too. A container reruns the command at each restart, so the flag takes
+/// effect only once, unless the forced start was interrupted.
 #[must_use]
 pub fn is_command_repeated(previous_had_flag: bool, record: &ForceRecord) -> bool {
     previous_had_flag && record.last_start == LastStart::WithoutFlag

@@ -16,13 +16,15 @@
 //! - The *autopilot* is the mode in which a cluster manages its own membership.
 //! - A *mixed cluster* can contain both etcd and etcdd members.
 //!
+//! The table names the crate or module that drives each decision:
+//!
 //! | module | decides | driven by |
 //! |---|---|---|
 //! | [`start`] | how a member starts, and what it records when it fails | `member` |
-//! | [`bootstrap_check`] | whether peers reveal that it should not have started | `member` |
-//! | [`timeline_monitor`] | whether it is fenced, or a repeated force takes effect | `member` |
+//! | [`bootstrap_check`] | whether peers show that the member should not have started | `member` |
+//! | [`timeline_monitor`] | whether it is fenced, or obeys a repeated force flag | `member` |
 //! | [`registration`] | with a journal: which members are listed | `host` |
-//! | [`checkpoints`] | with a journal: when to store a checkpoint and trim entries | `host` |
+//! | [`checkpoints`] | with a journal: when to store a snapshot and trim entries | `host` |
 //! | [`discovery`] | with the autopilot: whether a member bootstraps, joins or waits | [`start`] |
 //! | [`force`] | what `--force-new-cluster` does | [`start`] |
 //! | [`fencing`] | which successor fences a member | [`start`], [`timeline_monitor`] |
@@ -30,18 +32,19 @@
 //! | [`StallDetector`] | whether a lease renewal needs a quorum check first | `host` |
 //! | [`ServingStatus`] | whether the member can serve a call, a stream or a health check | `api` |
 //!
-//! The first five are state machines. `next` takes an event, and returns one effect. The caller
-//! executes that effect, and passes its result to `next`. The first event is `Done`. Only the
-//! timeline monitor has several effects in flight at a time. The simulator in `sim` drives the same
-//! state machines.
+//! The first five are state machines. Their `next` method takes an event, and returns one effect.
+//! The caller executes that effect, and passes its result to `next`. The first event is `Done`.
+//! Only the timeline monitor has several effects in flight at a time. The simulator (the `sim`
+//! crate) drives the same state machines.
 //!
 //! # Invariants
 //!
 //! - A new member writes nothing before it has checked its flags and its cluster.
 //! - A crash after any effect leaves a data directory from which the next start can continue.
 //! - A member that may have lost votes or entries never participates in an election.
-//! - A forced start shuts down the old cluster. A restore never shuts down an old cluster that has
-//!   detected it while holding a quorum.
+//! - A forced start shuts down the old cluster.
+//! - A restore never shuts down an old cluster that still had a quorum when it detected the
+//!   restore.
 //! - A member that is not serving yet has a [`WaitReason`].
 //!
 //! # Out of scope

@@ -1,9 +1,12 @@
 //! Decides how a member starts, based on whether its peers run etcd or etcdd, and in which
 //! versions.
 //!
-//! A cluster is either *mixed*, so that etcd can be a member, or *etcdd-only*. User-facing messages
-//! call these "open" and "closed". A member must choose the same mode as its peers when it
-//! bootstraps, joins, or converts an etcd data directory.
+//! A cluster is either *mixed*, so that etcd can be a member, or *etcdd-only*. A member must choose
+//! the same mode as its peers when it bootstraps, joins, or *converts* an etcd data directory to
+//! etcdd's format.
+//!
+//! User-facing messages and some released names use other words: an "open" cluster is mixed, a
+//! "closed" one is etcdd-only, a "founder" is a bootstrap member, and a "program" is etcd or etcdd.
 
 use alloc::borrow::ToOwned;
 use alloc::format;
@@ -30,26 +33,26 @@ const ETCD_VERSION_MAX: [u16; 2] = [3, 7];
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum IncompatiblePeer {
     #[error("cannot find out which program the cluster runs: {peers}")]
-    AllSilent { peers: String },
+    NoResponse { peers: String },
     #[error(
-        "{open}, but its cluster has no version yet; start this member again when all other \
+        "{mixed_peer}, but its cluster has no version yet; start this member again when all other \
          members have run"
     )]
-    NoClusterVersion { open: String },
+    NoClusterVersion { mixed_peer: String },
     #[error(
-        "{other}: running beside etcd needs a build with the feature transport-etcd, the \
+        "{peer}: running beside etcd needs a build with the feature transport-etcd, the \
          transport grpc, and peer URLs without quic://"
     )]
-    NeedsTransport { other: String },
+    NeedsTransport { peer: String },
     #[error(
         "etcd 3.4 must start before a majority of the founders runs etcdd; remove that member, or \
          start it with etcdd and an empty data directory"
     )]
     LateEtcd34,
-    #[error("{other}: {}", supported_releases())]
-    Release { other: String },
-    #[error("{other} with the cluster version {major}.{minor}: {}", supported_releases())]
-    ClusterVersion { other: String, major: u16, minor: u16 },
+    #[error("{peer}: {}", supported_releases())]
+    UnsupportedRelease { peer: String },
+    #[error("{peer} with the cluster version {major}.{minor}: {}", supported_releases())]
+    UnsupportedClusterVersion { peer: String, major: u16, minor: u16 },
     #[error("{}", outdated_etcd_error(*id, *release))]
     OutdatedEtcd { id: NodeId, release: [u16; 3] },
 }
@@ -62,8 +65,9 @@ pub enum ConversionPeers {
     Stopped,
     /// The peers run etcd, or etcdd in a mixed cluster. The member stays in that cluster.
     Running {
-        /// Describes a peer that runs an etcd that does not check all permissions in transactions.
-        /// If set, the conversion fails if authentication is enabled.
+        /// Describes a peer that runs an outdated etcd, which does not check all permissions in
+        /// transactions. If there is such a peer and authentication is enabled, the conversion
+        /// fails.
         outdated: Option<String>,
     },
 }
@@ -86,16 +90,16 @@ pub enum ProbeOutcome {
     /// it.
     Waiting,
     /// The peer runs etcdd, and is converting its data directory for an etcdd-only cluster.
-    ToEtcddOnly,
+    ConvertingToEtcddOnly,
     /// The peer runs etcdd, and has started converting its data directory for a mixed cluster.
-    ToMixed,
-    /// The peer accepts no connection in time or has not started yet, or another cluster has its
-    /// address.
+    ConvertingToMixed,
+    /// The peer does not accept a connection in time, has not started yet, or has lost its address
+    /// to another cluster. The text says which.
     Absent(String),
     /// The peer accepts connections, but TLS or HTTP fails, or the response times out.
     Failed(String),
-    /// The peer reports this version, and serves etcd's peer protocol, which this member's
-    /// transport lacks.
+    /// The peer reports this version, and speaks etcd's peer protocol. This member's transport does
+    /// not.
     NeedsEtcdProtocol(String),
     /// This member's transport lacks etcd's peer protocol, and nothing indicates that the peer
     /// needs it.
@@ -106,8 +110,11 @@ impl ProbedPeer {
     /// Returns whether the probe has failed to find out which software the peer runs.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
-        use ProbeOutcome::{Absent, Failed, ToEtcddOnly, ToMixed, Waiting};
-        matches!(self.outcome, Waiting | ToEtcddOnly | ToMixed | Absent(_) | Failed(_))
+        use ProbeOutcome::{Absent, ConvertingToEtcddOnly, ConvertingToMixed, Failed, Waiting};
+        matches!(
+            self.outcome,
+            Waiting | ConvertingToEtcddOnly | ConvertingToMixed | Absent(_) | Failed(_)
+        )
     }
 
     fn software(&self) -> Option<PeerProgram> {
@@ -119,7 +126,7 @@ impl ProbedPeer {
 
     /// Returns whether the peer runs etcd, or etcdd in a mixed cluster.
     #[must_use]
-    pub fn is_mixed(&self) -> bool {
+    pub fn is_in_mixed_cluster(&self) -> bool {
         match self.outcome {
             ProbeOutcome::Runs(PeerProgram::Etcd(_), _) | ProbeOutcome::NeedsEtcdProtocol(_) => {
                 true
@@ -131,7 +138,7 @@ impl ProbedPeer {
 
     /// Returns whether the peer has started converting for a mixed cluster, and is not running yet.
     pub(crate) fn is_converting_to_mixed(&self) -> bool {
-        matches!(self.outcome, ProbeOutcome::ToMixed)
+        matches!(self.outcome, ProbeOutcome::ConvertingToMixed)
     }
 
     /// Returns the peer's release, if it runs an etcd that does not check all permissions.
@@ -154,7 +161,7 @@ impl ProbedPeer {
     fn mixed_version(&self) -> Option<[u16; 3]> {
         match self.outcome {
             ProbeOutcome::Runs(PeerProgram::Etcd(_), version) => {
-                version.filter(|it| *it > UNDECIDED_VERSION)
+                version.filter(|reported| *reported > UNDECIDED_VERSION)
             }
             ProbeOutcome::Runs(PeerProgram::Etcdd(status), _) => status.open_at,
             _ => None,
@@ -164,20 +171,22 @@ impl ProbedPeer {
 
 impl fmt::Display for ProbedPeer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { member, outcome: finding } = self;
-        write!(f, "member {} at {} {finding}", NodeId(member.id), member.peer_urls.join(","))
+        let Self { member, outcome } = self;
+        write!(f, "member {} at {} {outcome}", NodeId(member.id), member.peer_urls.join(","))
     }
 }
 
 impl fmt::Display for ProbeOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Runs(program, _) => write!(f, "runs {program}"),
+            Self::Runs(software, _) => write!(f, "runs {software}"),
             Self::Waiting => f.write_str("runs etcdd, and waits before its conversion"),
-            Self::ToEtcddOnly => f.write_str("runs etcdd, and converts for a closed cluster"),
-            Self::ToMixed => f.write_str("has begun its conversion for an open cluster"),
-            Self::Absent(why) => write!(f, "does not answer ({why})"),
-            Self::Failed(why) => write!(f, "cannot be probed ({why})"),
+            Self::ConvertingToEtcddOnly => {
+                f.write_str("runs etcdd, and converts for a closed cluster")
+            }
+            Self::ConvertingToMixed => f.write_str("has begun its conversion for an open cluster"),
+            Self::Absent(reason) => write!(f, "does not answer ({reason})"),
+            Self::Failed(reason) => write!(f, "cannot be probed ({reason})"),
             Self::NeedsEtcdProtocol(version) => {
                 write!(f, "runs etcd {version}, or etcdd beside it")
             }
@@ -189,16 +198,16 @@ impl fmt::Display for ProbeOutcome {
 /// Decides how a member bootstraps a cluster with these peers. Returns the cluster version for a
 /// mixed cluster, or `None` if no peer is known to run etcd.
 pub(crate) fn decide_bootstrap(peers: &[ProbedPeer]) -> Result<Option<Version>, IncompatiblePeer> {
-    if !peers.iter().any(ProbedPeer::is_mixed) {
+    if !peers.iter().any(ProbedPeer::is_in_mixed_cluster) {
         return Ok(None);
     }
     check_supported(peers)?;
     // The cluster version will be the lowest version of its members.
-    let version = |other: &ProbedPeer| match other.software()? {
-        PeerProgram::Etcd(release) => other.mixed_version().or(Some(release)),
-        _ => other.mixed_version(),
+    let version_of = |peer: &ProbedPeer| match peer.software()? {
+        PeerProgram::Etcd(release) => peer.mixed_version().or(Some(release)),
+        _ => peer.mixed_version(),
     };
-    let lowest = peers.iter().filter_map(version).min();
+    let lowest = peers.iter().filter_map(version_of).min();
     Ok(lowest.map(|[major, minor, _]| Version { major, minor, patch: 0 }))
 }
 
@@ -206,17 +215,19 @@ pub(crate) fn decide_bootstrap(peers: &[ProbedPeer]) -> Result<Option<Version>, 
 /// if their cluster is mixed, or `None` if it is etcdd-only.
 pub(crate) fn decide_join(peers: &[ProbedPeer]) -> Result<Option<Version>, IncompatiblePeer> {
     if !peers.is_empty() && peers.iter().all(ProbedPeer::is_unknown) {
-        return Err(IncompatiblePeer::AllSilent { peers: describe(peers) });
+        return Err(IncompatiblePeer::NoResponse { peers: describe(peers) });
     }
-    let Some(open) = peers.iter().find(|other| other.is_mixed()) else { return Ok(None) };
+    let Some(mixed_peer) = peers.iter().find(|peer| peer.is_in_mixed_cluster()) else {
+        return Ok(None);
+    };
     check_supported(peers)?;
     match peers.iter().filter_map(ProbedPeer::mixed_version).max() {
         Some([major, minor, _]) => Ok(Some(Version { major, minor, patch: 0 })),
-        None => Err(IncompatiblePeer::NoClusterVersion { open: open.to_string() }),
+        None => Err(IncompatiblePeer::NoClusterVersion { mixed_peer: mixed_peer.to_string() }),
     }
 }
 
-/// Decides how to convert an etcd data directory, given the state of the peers. `None` means that
+/// Decides how to convert an etcd data directory, given the state of the peers. Returns `None` if
 /// the member must probe again, because a missing response does not prove that etcd has stopped.
 pub(crate) fn decide_conversion(
     peers: &[ProbedPeer],
@@ -227,52 +238,58 @@ pub(crate) fn decide_conversion(
     if flags.force_new {
         return Ok(Some(ConversionPeers::Stopped));
     }
-    let is_converting = |other: &&ProbedPeer| matches!(other.outcome, ProbeOutcome::ToEtcddOnly);
-    if let Some(etcdd_only) =
-        peers.iter().find(|other| other.is_etcdd_only() || is_converting(other))
+    let is_converting =
+        |peer: &&ProbedPeer| matches!(peer.outcome, ProbeOutcome::ConvertingToEtcddOnly);
+    if let Some(etcdd_only) = peers.iter().find(|peer| peer.is_etcdd_only() || is_converting(peer))
     {
-        if let Some(open) = peers.iter().find(|other| other.is_mixed()) {
+        if let Some(mixed_peer) = peers.iter().find(|peer| peer.is_in_mixed_cluster()) {
             warn!(
-                "peer" = %open,
+                "peer" = %mixed_peer,
                 "reason" = %etcdd_only,
                 "converting for a closed cluster; this member does not connect to etcd"
             );
         }
         return Ok(Some(ConversionPeers::Stopped));
     }
-    if peers.iter().any(|other| other.software().is_some() || other.is_mixed()) {
+    if peers.iter().any(|peer| peer.software().is_some() || peer.is_in_mixed_cluster()) {
         check_supported(peers)?;
-        let found = peers.iter().find(|other| other.outdated_release().is_some());
-        let found = found.filter(|_| !flags.allows_outdated_etcd);
-        return Ok(Some(ConversionPeers::Running { outdated: found.map(ToString::to_string) }));
+        let outdated_peer = peers.iter().find(|peer| peer.outdated_release().is_some());
+        let outdated_peer = outdated_peer.filter(|_| !flags.allows_outdated_etcd);
+        return Ok(Some(ConversionPeers::Running {
+            outdated: outdated_peer.map(ToString::to_string),
+        }));
     }
-    // Wait for a peer that is converting for a mixed cluster. An etcdd-only cluster would exclude
-    // it, and waiting cannot deadlock, because that peer has already decided. Its announcement is
-    // not enough to follow it, because its conversion can still be rejected.
+    // Wait for a peer that is converting for a mixed cluster. Choosing an etcdd-only cluster now
+    // would exclude that peer. Choosing a mixed cluster would be premature, because the peer's
+    // conversion can still be rejected. Waiting cannot deadlock, because the peer has already
+    // decided.
     if peers.iter().any(ProbedPeer::is_converting_to_mixed) {
         return Ok(None);
     }
     // Without etcd's peer protocol, only the etcdd-only conversion is possible.
-    let cannot_probe = peers.iter().any(|other| matches!(other.outcome, ProbeOutcome::NotProbed));
-    // Once a majority has switched to etcdd, etcd can commit nothing more. With fewer voters, the
-    // etcdd-only cluster could not serve anyway. This member counts as a voter.
-    let voters = || peers.iter().filter(|other| !other.member.is_learner);
-    let waiting =
-        1 + voters().filter(|other| matches!(other.outcome, ProbeOutcome::Waiting)).count();
-    Ok((cannot_probe || 2 * waiting > 1 + voters().count()).then_some(ConversionPeers::Stopped))
+    let cannot_probe = peers.iter().any(|peer| matches!(peer.outcome, ProbeOutcome::NotProbed));
+    // Convert once a majority of the voters, including this member, is waiting in etcdd. From then
+    // on, etcd can commit nothing more. Converting earlier would gain nothing, because an
+    // etcdd-only cluster needs the same majority to serve.
+    let voters = || peers.iter().filter(|peer| !peer.member.is_learner);
+    let waiting_count =
+        1 + voters().filter(|peer| matches!(peer.outcome, ProbeOutcome::Waiting)).count();
+    Ok((cannot_probe || 2 * waiting_count > 1 + voters().count())
+        .then_some(ConversionPeers::Stopped))
 }
 
-/// Keeps the status of each peer that was converting for a mixed cluster in the `earlier` probe,
-/// until it responds again. Such a peer is unreachable between its conversion and its start.
+/// Preserves the status of peers that were converting for a mixed cluster in the `earlier` probe,
+/// and that do not respond now. Such a peer is unreachable between its conversion and its start.
 pub(crate) fn keep_converting_status(peers: &mut [ProbedPeer], earlier: &[ProbedPeer]) {
-    for other in peers {
-        let id = other.member.id;
-        let was_converting =
-            earlier.iter().any(|old| old.member.id == id && old.is_converting_to_mixed());
+    for peer in peers {
+        let id = peer.member.id;
+        let was_converting = earlier
+            .iter()
+            .any(|previous| previous.member.id == id && previous.is_converting_to_mixed());
         if was_converting
-            && matches!(other.outcome, ProbeOutcome::Absent(_) | ProbeOutcome::Failed(_))
+            && matches!(peer.outcome, ProbeOutcome::Absent(_) | ProbeOutcome::Failed(_))
         {
-            other.outcome = ProbeOutcome::ToMixed;
+            peer.outcome = ProbeOutcome::ConvertingToMixed;
         }
     }
 }
@@ -305,20 +322,24 @@ fn check_supported(peers: &[ProbedPeer]) -> Result<(), IncompatiblePeer> {
     let is_supported = |[major, minor, _]: [u16; 3]| {
         (ETCD_VERSION_MIN..=ETCD_VERSION_MAX).contains(&[major, minor])
     };
-    for other in peers {
-        let has_quic = other.member.peer_urls.iter().any(|url| url.starts_with("quic://"));
-        if has_quic || matches!(other.outcome, ProbeOutcome::NeedsEtcdProtocol(_)) {
-            return Err(IncompatiblePeer::NeedsTransport { other: other.to_string() });
+    for peer in peers {
+        let has_quic = peer.member.peer_urls.iter().any(|url| url.starts_with("quic://"));
+        if has_quic || matches!(peer.outcome, ProbeOutcome::NeedsEtcdProtocol(_)) {
+            return Err(IncompatiblePeer::NeedsTransport { peer: peer.to_string() });
         }
-        if matches!(other.software(), Some(PeerProgram::Etcd(release)) if !is_supported(release)) {
-            return Err(IncompatiblePeer::Release { other: other.to_string() });
+        if matches!(peer.software(), Some(PeerProgram::Etcd(release)) if !is_supported(release)) {
+            return Err(IncompatiblePeer::UnsupportedRelease { peer: peer.to_string() });
         }
     }
     // Take the highest cluster version, because a lagging member reports an older one.
-    let versions = peers.iter().filter_map(|other| Some((other.mixed_version()?, other)));
+    let versions = peers.iter().filter_map(|peer| Some((peer.mixed_version()?, peer)));
     match versions.max_by_key(|(version, _)| *version) {
-        Some((version @ [major, minor, _], other)) if !is_supported(version) => {
-            Err(IncompatiblePeer::ClusterVersion { other: other.to_string(), major, minor })
+        Some((version @ [major, minor, _], peer)) if !is_supported(version) => {
+            Err(IncompatiblePeer::UnsupportedClusterVersion {
+                peer: peer.to_string(),
+                major,
+                minor,
+            })
         }
         _ => Ok(()),
     }

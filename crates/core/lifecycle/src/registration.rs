@@ -4,6 +4,10 @@
 //!
 //! The list plays no role in committing entries. It only tells members and clients where the
 //! members are.
+//!
+//! A member gets a new ID at each start, so the list may still contain an entry with its peer URL:
+//! the *URL holder*. That is normally the member's own previous process, and the member replaces
+//! it. If the URL holder turns out to be alive, the member stops instead.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
@@ -28,16 +32,16 @@ pub const EXPIRY_ROUNDS: u32 = 10;
 /// own peer URL is unreachable.
 const SELF_CHECK_ROUNDS: u32 = 2;
 
-/// Another member with this member's peer URL counts as alive if a leader has not expired it for
-/// this many election timeouts. That is well beyond the expiry time, even though a round with a
-/// ping can take two election timeouts.
-const URL_HOLDER_TIMEOUTS: u32 = 3 * EXPIRY_ROUNDS;
+/// A URL holder that this member cannot reach counts as alive if the leader has not expired it for
+/// this many election timeouts. This is well beyond the expiry time, even if every round includes a
+/// ping and so takes two election timeouts.
+const URL_HOLDER_ALIVE_TIMEOUTS: u32 = 3 * EXPIRY_ROUNDS;
 
 /// The settings of a [`MemberRegistration`].
 #[derive(Clone, Debug)]
 pub struct Config {
     /// This member's entry for the member list.
-    pub own: Member,
+    pub local_member: Member,
     /// The delay before a failed membership change is retried.
     pub heartbeat: Duration,
     /// The length of a round. No effect may take longer.
@@ -90,17 +94,17 @@ pub struct RegistrationObservation {
     pub applied: Index,
     /// Whether the member knows a leader.
     pub has_leader: bool,
-    /// The term and the active peers, if this member is the leader and has applied all earlier
-    /// entries.
-    pub leading: Option<(Term, Vec<NodeId>)>,
-    /// The journal head from the member's last call to the journal.
+    /// The term and the active peers, if this member is the leader and has applied all entries of
+    /// earlier terms.
+    pub leadership: Option<(Term, Vec<NodeId>)>,
+    /// The journal's head (its metadata record), as of the member's last journal call.
     pub head: Option<Head>,
 }
 
 impl RegistrationObservation {
-    /// Computes the `leading` field from the consensus status.
+    /// Computes the `leadership` field from the consensus status.
     #[must_use]
-    pub fn leading(status: &consensus::Status) -> Option<(Term, Vec<NodeId>)> {
+    pub fn leadership(status: &consensus::Status) -> Option<(Term, Vec<NodeId>)> {
         let active = status.peers.iter().filter(|peer| peer.active).map(|peer| peer.id);
         (status.leader == Some(status.id)).then(|| (status.term, active.collect()))
     }
@@ -111,22 +115,23 @@ impl RegistrationObservation {
 #[derive(Debug)]
 pub struct MemberRegistration {
     config: Config,
-    steps: VecDeque<Effect>,
+    queued_effects: VecDeque<Effect>,
     is_registered: bool,
     /// Another member that had one of this member's peer URLs at the last observation.
     url_holder: Option<Member>,
     /// The time and the journal head at the last observation.
-    previous: Option<(Time, Head)>,
-    /// How long `url_holder` has stayed in the list, under a leader that this member cannot reach.
+    last_observed_head: Option<(Time, Head)>,
+    /// How long `url_holder` has stayed in the list while a leader was writing to the journal, but
+    /// was unreachable for this member.
     holder_alive_for: Duration,
     /// The old members whose peer URLs this member has taken over.
     replaced: Vec<NodeId>,
     /// The term in which this member was the leader in the last round.
-    term: Option<Term>,
+    leader_term: Option<Term>,
     /// The number of rounds for which each member has been inactive. Counting rounds instead of
     /// time ensures that a pause of the leader's own process expires no member.
-    silent_rounds: BTreeMap<NodeId, u32>,
-    /// The members that this round has yet to remove.
+    inactive_rounds: BTreeMap<NodeId, u32>,
+    /// The expired members that are still to be removed in this round.
     expired: Vec<NodeId>,
 }
 
@@ -136,14 +141,14 @@ impl MemberRegistration {
     pub fn new(config: Config) -> Self {
         Self {
             config,
-            steps: VecDeque::new(),
+            queued_effects: VecDeque::new(),
             is_registered: false,
             url_holder: None,
-            previous: None,
+            last_observed_head: None,
             holder_alive_for: Duration::ZERO,
             replaced: Vec::new(),
-            term: None,
-            silent_rounds: BTreeMap::new(),
+            leader_term: None,
+            inactive_rounds: BTreeMap::new(),
             expired: Vec::new(),
         }
     }
@@ -152,15 +157,18 @@ impl MemberRegistration {
     pub fn next(&mut self, event: Event) -> Effect {
         match event {
             Event::Done => {}
-            Event::Observed(obs) if self.is_registered => self.steps = self.expire(&obs).into(),
-            Event::Observed(obs) => self.steps = self.register(&obs).into(),
+            Event::Observed(obs) if self.is_registered => {
+                self.queued_effects = self.expire_inactive_members(&obs).into()
+            }
+            Event::Observed(obs) => self.queued_effects = self.register(&obs).into(),
             Event::Responded(id) if self.is_registered => {
-                // The peer is alive, but cannot connect to this leader. Its response has arrived
-                // only because it used the connection that this member opened.
-                let urls = &self.config.own.peer_urls;
+                // The peer is alive, but cannot connect to this leader's peer URL. Its response
+                // arrived only because it used the connection that this member opened.
+                let urls = &self.config.local_member.peer_urls;
                 warn!("peer-urls" = ?urls, "no member reaches this leader's peer URL");
                 return Effect::Transfer(id);
             }
+            // Before registration, only the URL holder is pinged. It is alive.
             Event::Responded(_) => return self.stop_for_taken_url(),
             Event::Changed(MemberChange::Remove { id }) => {
                 let reason = if self.replaced.contains(&id) {
@@ -171,37 +179,38 @@ impl MemberRegistration {
                 info!("removed-remote-peer-id" = %id, "reason" = reason, "expired a member");
             }
             // Drop the queued pause, which is only needed after a failed change.
-            Event::Changed(_) => self.steps.clear(),
+            Event::Changed(_) => self.queued_effects.clear(),
         }
-        self.steps.pop_front().unwrap_or(Effect::Observe)
+        self.queued_effects.pop_front().unwrap_or(Effect::Observe)
     }
 
-    fn node(&self) -> NodeId {
-        NodeId(self.config.own.id)
+    fn local_id(&self) -> NodeId {
+        NodeId(self.config.local_member.id)
     }
 
     fn register(&mut self, obs: &RegistrationObservation) -> Vec<Effect> {
-        let (node, own) = (self.node(), &self.config.own);
-        if obs.members.current.contains_key(&node) || obs.members.removed.contains(&node) {
-            let urls = &own.peer_urls;
-            info!("local-member-id" = %node, "peer-urls" = ?urls, "registered local member");
+        let (local_id, local_member) = (self.local_id(), &self.config.local_member);
+        if obs.members.current.contains_key(&local_id) || obs.members.removed.contains(&local_id) {
+            let urls = &local_member.peer_urls;
+            info!("local-member-id" = %local_id, "peer-urls" = ?urls, "registered local member");
             self.is_registered = true;
-            return self.replaced.iter().map(|id| removal(*id)).collect();
+            return self.replaced.iter().map(|id| propose_removal(*id)).collect();
         }
-        let shares_url =
-            |other: &&Member| other.peer_urls.iter().any(|url| own.peer_urls.contains(url));
+        let shares_url = |other: &&Member| {
+            other.peer_urls.iter().any(|url| local_member.peer_urls.contains(url))
+        };
         self.url_holder = obs.members.current.values().find(shares_url).cloned();
         if self.is_holder_alive(obs) {
             return vec![self.stop_for_taken_url()];
         }
         let url_holder = self.url_holder.as_ref().map(|url_holder| NodeId(url_holder.id));
-        let mut steps: Vec<Effect> = url_holder.map(Effect::Ping).into_iter().collect();
+        let mut effects: Vec<Effect> = url_holder.map(Effect::Ping).into_iter().collect();
         if !obs.has_leader {
-            steps.push(Effect::AwaitLeader);
-            return steps;
+            effects.push(Effect::AwaitLeader);
+            return effects;
         }
-        // The last member cannot be removed, so first clear the old member's URLs, and remove it
-        // after this one has registered.
+        // The last member in the list cannot be removed. So first clear the URL holder's URLs, and
+        // remove it only after this member has registered.
         let change = match url_holder.filter(|_| !injected_bug!(FormerMemberKeepsUrl)) {
             Some(id) => {
                 if !self.replaced.contains(&id) {
@@ -209,90 +218,101 @@ impl MemberRegistration {
                 }
                 MemberChange::Update { id, peer_urls: Vec::new() }
             }
-            None => MemberChange::Add(self.config.own.clone()),
+            None => MemberChange::Add(self.config.local_member.clone()),
         };
-        steps.extend([Effect::Propose(change), Effect::Pause(self.config.heartbeat)]);
-        steps
+        effects.extend([Effect::Propose(change), Effect::Pause(self.config.heartbeat)]);
+        effects
     }
 
-    /// Returns whether the member that has this member's peer URL has outlived its expiry, while a
-    /// leader is visible only in the journal. That happens if the URL leads to different processes
-    /// on different machines, as `localhost` does. This member can then ping neither that member
-    /// nor the leader.
+    /// Returns whether the URL holder must be alive, although this member cannot ping it.
+    ///
+    /// This is needed if a peer URL leads to different processes on different machines, as
+    /// `localhost` does. This member then reaches neither the URL holder nor the leader. But it can
+    /// see the leader's writes in the journal, and that leader would have expired a dead URL
+    /// holder.
     fn is_holder_alive(&mut self, obs: &RegistrationObservation) -> bool {
-        let previous = mem::replace(&mut self.previous, obs.head.map(|head| (obs.now, head)));
+        let previous =
+            mem::replace(&mut self.last_observed_head, obs.head.map(|head| (obs.now, head)));
         let timeout = self.config.election_timeout;
         match (previous, obs.head) {
-            (Some((then, previous)), Some(head))
+            (Some((observed_at, previous)), Some(head))
                 if self.url_holder.is_some() && previous.term == head.term && !obs.has_leader =>
             {
+                // Count the time only if the leader has written (`beat` is its write counter), and
+                // this member's list is up to date.
                 if head.beat > previous.beat && obs.applied >= previous.commit {
                     // Cap the increment, so that a pause of this process does not count.
-                    self.holder_alive_for += obs.now.since(then).min(2 * timeout);
+                    self.holder_alive_for += obs.now.since(observed_at).min(2 * timeout);
                 }
             }
             _ => self.holder_alive_for = Duration::ZERO,
         }
-        self.holder_alive_for >= timeout * URL_HOLDER_TIMEOUTS
+        self.holder_alive_for >= timeout * URL_HOLDER_ALIVE_TIMEOUTS
     }
 
     fn stop_for_taken_url(&self) -> Effect {
         let url_holder =
-            self.url_holder.as_ref().expect("only a member with the same URL is asked");
+            self.url_holder.as_ref().expect("the member stops only if a URL holder exists");
         let (holder, urls) = (NodeId(url_holder.id), url_holder.peer_urls.join(","));
         Effect::Stop(StopReason::PeerUrlTaken { holder, urls })
     }
 
-    fn expire(&mut self, obs: &RegistrationObservation) -> Vec<Effect> {
-        let (node, pause) = (self.node(), Effect::Pause(self.config.election_timeout));
-        // An installed checkpoint can contain this member's removal, although the member never
-        // applied that entry.
-        if obs.members.removed.contains(&node) {
+    fn expire_inactive_members(&mut self, obs: &RegistrationObservation) -> Vec<Effect> {
+        let (local_id, pause) = (self.local_id(), Effect::Pause(self.config.election_timeout));
+        // This member may have caught up from a checkpoint (a snapshot) that contains its removal,
+        // without ever applying the entry that removed it.
+        if obs.members.removed.contains(&local_id) {
             return vec![Effect::Stop(StopReason::Removed)];
         }
-        let previous = mem::replace(&mut self.term, obs.leading.as_ref().map(|(term, _)| *term));
-        let Some((_, active)) = obs.leading.as_ref().filter(|_| self.term == previous) else {
-            (self.silent_rounds, self.expired) = Default::default();
+        let previous_term =
+            mem::replace(&mut self.leader_term, obs.leadership.as_ref().map(|(term, _)| *term));
+        let Some((_, active)) =
+            obs.leadership.as_ref().filter(|_| self.leader_term == previous_term)
+        else {
+            (self.inactive_rounds, self.expired) = Default::default();
             return vec![pause];
         };
-        let mut steps = Vec::new();
+        let mut effects = Vec::new();
         if self.expired.is_empty() {
-            let is_silent = |id: &&NodeId| {
-                **id != node && (!active.contains(id) || injected_bug!(HeardMemberExpires))
+            let is_inactive = |id: &&NodeId| {
+                **id != local_id && (!active.contains(id) || injected_bug!(HeardMemberExpires))
             };
-            let rounds = |id: &NodeId| (*id, self.silent_rounds.get(id).unwrap_or(&0) + 1);
-            self.silent_rounds = obs.members.current.keys().filter(is_silent).map(rounds).collect();
-            if self.silent_for(SELF_CHECK_ROUNDS).len() + 1 == obs.members.current.len() {
-                // Ping one member per round in rotation, so that the length of a round does not
-                // grow with their number.
-                let slot = self.silent_rounds.values().min().map_or(0, |rounds| *rounds as usize);
-                steps
-                    .extend(self.silent_rounds.keys().cycle().nth(slot).copied().map(Effect::Ping));
+            let rounds = |id: &NodeId| (*id, self.inactive_rounds.get(id).unwrap_or(&0) + 1);
+            self.inactive_rounds =
+                obs.members.current.keys().filter(is_inactive).map(rounds).collect();
+            if self.members_inactive_for(SELF_CHECK_ROUNDS).len() + 1 == obs.members.current.len() {
+                // All peers are inactive, so check whether this leader's own URL is the problem.
+                // Ping one member per round in rotation, so that a round does not get longer with
+                // more members.
+                let slot = self.inactive_rounds.values().min().map_or(0, |rounds| *rounds as usize);
+                effects.extend(
+                    self.inactive_rounds.keys().cycle().nth(slot).copied().map(Effect::Ping),
+                );
             }
-            self.expired = self.silent_for(self.config.expiry_rounds);
+            self.expired = self.members_inactive_for(self.config.expiry_rounds);
             if !self.expired.is_empty() {
                 // Observe again before each removal, to confirm that this member is still the
                 // leader.
-                return steps;
+                return effects;
             }
         }
-        steps.extend(
+        effects.extend(
             self.expired
                 .pop()
                 .filter(|id| !active.contains(id) || injected_bug!(HeardMemberExpires))
-                .map(removal),
+                .map(propose_removal),
         );
-        steps.extend(self.expired.is_empty().then_some(pause));
-        steps
+        effects.extend(self.expired.is_empty().then_some(pause));
+        effects
     }
 
-    fn silent_for(&self, rounds_min: u32) -> Vec<NodeId> {
-        let silent = self.silent_rounds.iter().filter(|(_, rounds)| **rounds >= rounds_min);
-        silent.map(|(id, _)| *id).collect()
+    fn members_inactive_for(&self, rounds_min: u32) -> Vec<NodeId> {
+        let inactive = self.inactive_rounds.iter().filter(|(_, rounds)| **rounds >= rounds_min);
+        inactive.map(|(id, _)| *id).collect()
     }
 }
 
-fn removal(id: NodeId) -> Effect {
+fn propose_removal(id: NodeId) -> Effect {
     Effect::Propose(MemberChange::Remove { id })
 }
 
@@ -318,12 +338,12 @@ mod tests {
             members: Arc::new(members),
             applied: Index(9),
             has_leader: true,
-            leading: Some((Term(2), Vec::new())),
+            leadership: Some((Term(2), Vec::new())),
             head: None,
         };
         let second = Duration::from_secs(1);
         let mut registration = MemberRegistration::new(Config {
-            own: member(1),
+            local_member: member(1),
             heartbeat: second,
             election_timeout: second,
             expiry_rounds: EXPIRY_ROUNDS,
@@ -339,7 +359,7 @@ mod tests {
                 }
                 _ => timeouts += 1,
             }
-            assert!(timeouts < URL_HOLDER_TIMEOUTS, "no member has expired");
+            assert!(timeouts < URL_HOLDER_ALIVE_TIMEOUTS, "a member must expire in time");
         }
         assert_eq!(pinged.len(), 5);
     }

@@ -14,15 +14,16 @@ use units::{Time, injected_bug};
 /// have been elected.
 const HEARTBEATS_MISSED_MAX: u32 = 3;
 
-/// Counts the node's stalls. The node's thread updates it, and any thread can read it.
+/// Counts stalls: long gaps between two timer ticks of the local Raft node. The node's thread
+/// updates the detector, and any thread can read it.
 #[derive(Debug)]
 pub struct StallDetector {
-    gap_max: Duration,
+    tick_gap_max: Duration,
     /// When the node last handled its timers, in milliseconds.
     last_tick_ms: AtomicU64,
-    count: AtomicU64,
+    stall_count: AtomicU64,
     /// The stall count at the time when a quorum last confirmed the leadership.
-    confirmed: AtomicU64,
+    confirmed_count: AtomicU64,
 }
 
 impl StallDetector {
@@ -30,43 +31,48 @@ impl StallDetector {
     #[must_use]
     pub fn new(heartbeat: Duration) -> Self {
         let (last_tick_ms, count, confirmed) = Default::default();
-        Self { gap_max: heartbeat * HEARTBEATS_MISSED_MAX, last_tick_ms, count, confirmed }
+        Self {
+            tick_gap_max: heartbeat * HEARTBEATS_MISSED_MAX,
+            last_tick_ms,
+            stall_count: count,
+            confirmed_count: confirmed,
+        }
     }
 
     /// Records that the node has handled its timers. Returns the time since the previous call.
     pub fn record_tick(&self, now: Time) -> Duration {
-        let gap = self.gap(now);
+        let gap = self.time_since_tick(now);
         // Count the stall first, so that no thread sees the new timestamp together with the old
         // count.
-        if gap > self.gap_max {
-            self.count.fetch_add(1, Ordering::SeqCst);
+        if gap > self.tick_gap_max {
+            self.stall_count.fetch_add(1, Ordering::SeqCst);
         }
         let ms = u64::try_from(now.0.as_millis()).unwrap_or(u64::MAX);
         self.last_tick_ms.store(ms, Ordering::SeqCst);
         gap
     }
 
-    /// Returns `None` if the leader may acknowledge a renewal that it has made. Otherwise the
-    /// leader must first complete a linearizable read, and then pass the returned count to
+    /// Returns `None` if the leader may acknowledge a lease renewal. Otherwise returns the stall
+    /// count. The leader must then complete a linearizable read, and pass that count to
     /// [`confirm`](Self::confirm).
     #[must_use]
     pub fn unconfirmed_stalls(&self, now: Time) -> Option<u64> {
-        // The stall is still in progress, and is counted only when it ends. Return 0, which
-        // confirms nothing.
-        if self.gap(now) > self.gap_max {
+        // A stall that is still in progress has not been counted yet. Return 0, so that the
+        // caller's later call to `confirm` has no effect.
+        if self.time_since_tick(now) > self.tick_gap_max {
             return (!injected_bug!(StalledLeaderRenews)).then_some(0);
         }
-        let count = self.count.load(Ordering::SeqCst);
-        let is_confirmed = count == self.confirmed.load(Ordering::Relaxed);
+        let count = self.stall_count.load(Ordering::SeqCst);
+        let is_confirmed = count == self.confirmed_count.load(Ordering::Relaxed);
         (!is_confirmed && !injected_bug!(StalledLeaderRenews)).then_some(count)
     }
 
     /// Records that a quorum has confirmed the leadership after `count` stalls.
     pub fn confirm(&self, count: u64) {
-        self.confirmed.fetch_max(count, Ordering::Relaxed);
+        self.confirmed_count.fetch_max(count, Ordering::Relaxed);
     }
 
-    fn gap(&self, now: Time) -> Duration {
+    fn time_since_tick(&self, now: Time) -> Duration {
         now.0.saturating_sub(Duration::from_millis(self.last_tick_ms.load(Ordering::SeqCst)))
     }
 }

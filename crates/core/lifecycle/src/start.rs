@@ -1,7 +1,14 @@
 //! The startup state machine: decides what a member does with a given data directory and flags.
 //!
-//! The [crate documentation](crate) explains the terms journal, autopilot and mixed cluster. A
-//! *note* is a [`RepairNote`], a marker file that an earlier run has left.
+//! These terms are specific to etcdd:
+//!
+//! - The *engine* is the storage engine, which holds the applied state. The *log* is the Raft log.
+//! - A *note* is a [`RepairNote`], a marker file that an earlier run has left.
+//! - A *repair* replaces the engine with a copy of the peers' data.
+//! - A *mixed cluster* can contain both etcd and etcdd members.
+//! - The *journal* is an external database that replaces Raft with `--consensus=journal`. The
+//!   engine is then only a *local copy* of the journal's state.
+//! - The *autopilot* is the mode in which a cluster manages its own membership.
 //!
 //! | the directory has | flags | the member |
 //! |---|---|---|
@@ -27,11 +34,11 @@
 //! `new` and `existing` are the values of `--initial-cluster-state`. The high-water mark is a log
 //! index that the member is known to have synced.
 //!
-//! A storage component rejects a directory that another one has written, and a member with a
-//! journal rejects etcd's. The functions below follow the rows of the table. With `--autopilot`,
-//! the table in [`discovery`](crate::discovery) replaces `new` and `existing`, and is applied
-//! before each repair. The tables in [`force`](crate::force) and [`fencing`](crate::fencing) are
-//! applied before all others.
+//! A storage implementation rejects a directory that a different implementation has written, and a
+//! member with a journal rejects an etcd data directory. The functions below follow the rows of the
+//! table. With `--autopilot`, the table in [`discovery`](crate::discovery) replaces `new` and
+//! `existing`, and is applied before each repair. The tables in [`force`](crate::force) and
+//! [`fencing`](crate::fencing) are applied before all others.
 
 mod autopilot;
 mod recovery;
@@ -63,20 +70,20 @@ use crate::peer_versions::{self, ConversionPeers, IncompatiblePeer, ProbedPeer};
 use crate::stop::StopReason;
 use crate::wait::WaitReason;
 
-/// The delay between rounds of probes. It adds less downtime to a migration from etcd than an
-/// election does.
+/// The delay between two rounds of probing the peers. It is shorter than an election, so it adds
+/// little downtime to a migration from etcd.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The delay between attempts to reach the journal. After the database has started, it adds less
-/// downtime than an election does.
+/// The delay between attempts to reach the journal. It is shorter than an election, so it adds
+/// little downtime once the database is back.
 const JOURNAL_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// A persistent journal fault is logged once per this many attempts, which take at least ten
 /// seconds.
-const FAULT_LOGGED_EVERY: u64 = 20;
+const ATTEMPTS_PER_LOG_LINE: u64 = 20;
 
 /// The advice that is logged if the state reloaded from the journal is corrupt, too.
-const DAMAGED_AGAIN: &str = "the state that was loaded from the journal is damaged, too; check \
+const RELOAD_CORRUPT_ADVICE: &str = "the state that was loaded from the journal is damaged, too; check \
      this member's disk; if other members fail in the same way, the journal has the damage: \
      restore a snapshot under a new name with etcdutl snapshot restore --journal --journal-cluster";
 
@@ -88,22 +95,23 @@ type StartDecision = Result<Vec<Effect>, StartRefusal>;
 pub struct Lifecycle {
     flags: StartFlags,
     /// The queue of effects that have been decided, but not returned yet.
-    steps: VecDeque<Effect>,
+    pending_effects: VecDeque<Effect>,
     stage: StartStage,
     wait_reason: Option<WaitReason>,
     contents: DataDirContents,
     /// A summary of the Raft log, once it is open.
     log: Option<LogSummary>,
     /// Whether the initial corruption check must run.
-    needs_check: bool,
-    /// Whether a repair is in progress, during which a failure says nothing about the member's own
-    /// engine.
+    needs_corruption_check: bool,
+    /// Whether a repair is in progress. A failure during a repair does not indicate that the
+    /// member's own engine is damaged.
     is_repairing: bool,
     /// Whether this start reloads the state from the journal, because the engine was corrupt.
     is_reloaded: bool,
-    /// The number of consecutive observations without a leader, and the running member's IDs.
-    leaderless: Option<(u32, Identity)>,
-    recovery: Option<ForcePlan>,
+    /// The number of consecutive polls that found no leader, and the running member's IDs.
+    leaderless_polls: Option<(u32, Identity)>,
+    /// The decision about `--force-new-cluster`; `None` if forced starts and fencing are disabled.
+    force_plan: Option<ForcePlan>,
 }
 
 /// The context for interpreting the next event, where the event's variant is not enough.
@@ -115,14 +123,14 @@ enum StartStage {
     Converting(Vec<ProbedPeer>, String),
     Bootstrapping(InitialCluster),
     Joining(InitialCluster),
-    /// Running autopilot discovery. Holds the local data state, and the bootstrap members once all
-    /// of them are empty.
+    /// Running autopilot discovery. Holds the state of the local data directory. Also holds the
+    /// bootstrap members, once discovery has found that none of them has data.
     Discovering(DataDirState, Vec<Member>),
     SearchingJournal(JournalSearch),
     /// The member's threads are running. Holds whether the cluster was mixed when they started.
     Running(bool),
-    /// Checking the releases of etcd peers. Holds an outdated one that the transport already knows
-    /// of.
+    /// Checking which etcd releases the peers run. Holds the ID and version of an outdated peer, if
+    /// the transport has already seen one.
     CheckingReleases(Option<(NodeId, [u16; 3])>),
     Exiting,
 }
@@ -132,8 +140,9 @@ enum StartStage {
 struct JournalSearch {
     /// Once the local copy is open: its cluster ID, and whether it has any state.
     local_copy: Option<(Option<ClusterId>, bool)>,
-    found: Option<ClusterId>,
-    creations: u64,
+    /// The cluster ID that the journal has returned.
+    journal_cluster: Option<ClusterId>,
+    create_attempts: u64,
     failures: u64,
 }
 
@@ -143,16 +152,16 @@ impl Lifecycle {
     pub fn new(flags: StartFlags) -> Self {
         Self {
             flags,
-            steps: VecDeque::from([Effect::Inspect]),
+            pending_effects: VecDeque::from([Effect::Inspect]),
             stage: StartStage::None,
             wait_reason: Some(WaitReason::OpeningData),
             contents: DataDirContents::default(),
             log: None,
-            needs_check: flags.initial_corrupt_check,
+            needs_corruption_check: flags.initial_corrupt_check,
             is_repairing: false,
             is_reloaded: false,
-            leaderless: None,
-            recovery: None,
+            leaderless_polls: None,
+            force_plan: None,
         }
     }
 
@@ -169,8 +178,8 @@ impl Lifecycle {
                 Ok(self.on_timelines_found(&reports, restored))
             }
             Event::QuorumChecked(Ok(())) => Ok(Vec::new()),
-            Event::QuorumChecked(Err(why)) => Ok(self.refuse_force(why.to_string())),
-            Event::Measured(extent) => Ok(self.on_measured(extent)),
+            Event::QuorumChecked(Err(reason)) => Ok(self.refuse_force(reason.to_string())),
+            Event::DataMeasured(extent) => Ok(self.on_data_measured(extent)),
             Event::Inspected(DataDirKind::Etcd) => {
                 Ok(vec![Effect::BeginConversion, Effect::Inspect])
             }
@@ -184,37 +193,40 @@ impl Lifecycle {
                 Ok(vec![Effect::Probe(members, None)])
             }
             Event::Probed(peers) => self.on_probed(peers),
-            Event::Opened(log) => Ok(self.on_opened(log)),
-            Event::EngineOpened(Index(0)) => Ok(self.first_start()),
+            Event::Opened(log) => Ok(self.on_log_opened(log)),
+            Event::EngineOpened(Index(0)) => Ok(self.start_without_data()),
             Event::EngineOpened(_) if self.flags.autopilot => {
-                Ok(self.discover(DataDirState::Engine))
+                Ok(self.start_discovery(DataDirState::Engine))
             }
-            Event::IdentityRead(identity) => Ok(self.discover(DataDirState::Log(identity))),
-            Event::RoundFinished(round) => self.on_round_finished(&round),
+            Event::IdentityRead(identity) => Ok(self.start_discovery(DataDirState::Log(identity))),
+            Event::DiscoveryFinished(round) => self.on_round_finished(&round),
             Event::Declined(missing) => Ok(self.retry_discovery(missing)),
             Event::BackupsListed(has_any) => Ok(self.bootstrap_or_restore(has_any)),
             Event::IdsGenerated(initial) => {
-                self.flags.joins = false;
-                Ok(self.first_run(&initial, None))
+                self.flags.joins_existing = false;
+                Ok(self.bootstrap_or_join(&initial, None))
             }
             Event::EngineOpened(applied) => Err(StartRefusal::LogMissing(applied)),
-            Event::Discovered(initial) => {
+            Event::InitialClusterResolved(initial) => {
                 self.stage = StartStage::Bootstrapping(initial);
                 Ok(vec![Effect::FetchMembers])
             }
-            Event::MembersListed(known) => self.on_listed(known),
-            Event::Matched { known, own, mismatch } => self.on_matched(known, own, mismatch),
+            Event::MembersListed(known) => self.on_members_listed(known),
+            Event::MembersMatched { membership: known, local_id: own, mismatch } => {
+                self.on_members_matched(known, own, mismatch)
+            }
             Event::LocalCopyOpened { cluster, has_state, is_replaced } => {
                 self.is_reloaded = is_replaced;
-                Ok(self.on_copy_opened(cluster, has_state))
+                Ok(self.on_local_copy_opened(cluster, has_state))
             }
             Event::JournalResponded(result) => self.on_journal_result(result),
             Event::Running(view) => Ok(self.on_running(&view)),
             Event::Observed(view) => Ok(self.on_observed(&view)),
         };
-        let steps = decision.unwrap_or_else(|refusal| vec![exit(Some(refusal), ExitAction::Fail)]);
-        steps.into_iter().rev().for_each(|step| self.steps.push_front(step));
-        let effect = self.steps.pop_front().expect("no event follows the last effect");
+        let effects =
+            decision.unwrap_or_else(|refusal| vec![exit(Some(refusal), ExitAction::Fail)]);
+        effects.into_iter().rev().for_each(|step| self.pending_effects.push_front(step));
+        let effect = self.pending_effects.pop_front().expect("every event must lead to an effect");
         self.track_effect(&effect);
         effect
     }
@@ -236,7 +248,7 @@ impl Lifecycle {
             Effect::Inspect | Effect::Open | Effect::OpenLocalCopy | Effect::Run { .. } => {
                 WaitReason::OpeningData
             }
-            Effect::Discover => WaitReason::Discovery,
+            Effect::ResolveInitialCluster => WaitReason::Discovery,
             Effect::Restore(_) => WaitReason::Restore,
             Effect::FetchMembers => WaitReason::MemberList,
             Effect::FindTimelines(_) | Effect::CheckQuorumLost => WaitReason::SuccessorCheck,
@@ -267,57 +279,63 @@ impl Lifecycle {
         }
         let needs_repair = match note {
             Some((RepairNote::Forked, _)) if flags.force_new => false,
-            Some((RepairNote::Forked, why)) => return Err(StartRefusal::Forked(why)),
+            Some((RepairNote::Forked, reason)) => return Err(StartRefusal::Forked(reason)),
             Some((RepairNote::Outdated, _)) if flags.should_repair() => true,
             // Lost acknowledgments and votes do not matter for the only member of a new cluster.
             Some((RepairNote::Outdated, _)) if flags.force_new && has_engine => false,
             Some((RepairNote::Outdated, _)) if injected_bug!(OutdatedNoteIgnored) => false,
-            Some((RepairNote::Outdated, why)) => return Err(StartRefusal::Outdated(why)),
-            Some((RepairNote::LeftOpen, _)) => flags.can_repair(),
-            Some((RepairNote::Damaged | RepairNote::Stale, _)) => flags.should_repair(),
+            Some((RepairNote::Outdated, reason)) => return Err(StartRefusal::Outdated(reason)),
+            Some((RepairNote::PeersAreEtcddOnly, _)) => flags.can_repair(),
+            Some((RepairNote::Damaged | RepairNote::BelowHighWaterMark, _)) => {
+                flags.should_repair()
+            }
             Some((RepairNote::Removed, _)) | None => !has_engine && flags.should_repair(),
         };
         match (has_engine, has_log) {
             (_, true) if needs_repair => {
                 // Skip the corruption check, because a majority confirms the data during the
                 // repair.
-                self.needs_check = false;
+                self.needs_corruption_check = false;
                 Ok(vec![Effect::Repair, Effect::Open])
             }
             (true, true) => Ok(vec![Effect::Open]),
             (false, true) => Err(StartRefusal::EngineMissing),
             (true, false) => Ok(vec![Effect::OpenEngine]),
-            (false, false) => Ok(self.first_start()),
+            (false, false) => Ok(self.start_without_data()),
         }
     }
 
     fn on_probed(&mut self, peers: Vec<ProbedPeer>) -> StartDecision {
-        let decided = match mem::replace(&mut self.stage, StartStage::None) {
-            StartStage::Converting(earlier, logged) => self.convert(peers, &earlier, logged),
+        let decision = match mem::replace(&mut self.stage, StartStage::None) {
+            StartStage::Converting(earlier, logged) => {
+                self.convert_or_wait(peers, &earlier, logged)
+            }
             StartStage::Bootstrapping(initial) => peer_versions::decide_bootstrap(&peers)
-                .map(|mixed_version| self.first_run(&initial, mixed_version)),
+                .map(|mixed_version| self.bootstrap_or_join(&initial, mixed_version)),
             StartStage::Joining(initial) => peer_versions::decide_join(&peers)
-                .map(|mixed_version| self.first_run(&initial, mixed_version)),
-            StartStage::CheckingReleases(known) => self.check_releases(&peers, known),
-            stage => unreachable!("no member is probed in {stage:?}"),
+                .map(|mixed_version| self.bootstrap_or_join(&initial, mixed_version)),
+            StartStage::CheckingReleases(known_outdated) => {
+                self.check_releases(&peers, known_outdated)
+            }
+            stage => unreachable!("probe results are unexpected in stage {stage:?}"),
         };
-        decided.map_err(|why| StartRefusal::IncompatiblePeers(why.to_string()))
+        decision.map_err(|reason| StartRefusal::IncompatiblePeers(reason.to_string()))
     }
 
     /// Converts an etcd data directory, or probes the peers again. Like a member without a quorum,
     /// this waits indefinitely, because a wrong guess could not be undone.
-    fn convert(
+    fn convert_or_wait(
         &mut self,
         mut peers: Vec<ProbedPeer>,
-        earlier: &[ProbedPeer],
-        logged: String,
+        previous_probes: &[ProbedPeer],
+        last_logged: String,
     ) -> Result<Vec<Effect>, IncompatiblePeer> {
-        peer_versions::keep_converting_status(&mut peers, earlier);
-        if let Some(decided) = peer_versions::decide_conversion(&peers, self.flags)? {
-            for other in &peers {
-                info!("result" = %other, "probed a member before the conversion");
+        peer_versions::keep_converting_status(&mut peers, previous_probes);
+        if let Some(peer_state) = peer_versions::decide_conversion(&peers, self.flags)? {
+            for peer in &peers {
+                info!("result" = %peer, "probed a member before the conversion");
             }
-            let status = match decided {
+            let status = match peer_state {
                 // Keep members that switch to etcdd meanwhile from converting for an etcdd-only
                 // cluster.
                 ConversionPeers::Running { .. } => ConversionStatus::ToMixed,
@@ -327,7 +345,7 @@ impl Lifecycle {
                 }
                 ConversionPeers::Stopped => ConversionStatus::Starting,
             };
-            return Ok(vec![Effect::AnnounceStatus(status), Effect::Convert(decided)]);
+            return Ok(vec![Effect::AnnounceStatus(status), Effect::Convert(peer_state)]);
         }
         // While a peer converts for a mixed cluster, do not report `Waiting`. Otherwise a member
         // that has missed that peer's status could count this one toward an etcdd-only majority.
@@ -336,16 +354,16 @@ impl Lifecycle {
         } else {
             (ConversionStatus::Waiting, WaitReason::MajorityWithoutEtcd)
         };
-        let found = peer_versions::describe(&peers);
-        if found != logged {
+        let description = peer_versions::describe(&peers);
+        if description != last_logged {
             warn!(
-                "members" = found,
+                "members" = description,
                 "remedy" = wait.remedy(),
                 "waiting for the other members before the conversion"
             );
         }
-        let members = peers.iter().map(|other| other.member.clone()).collect();
-        (self.stage, self.wait_reason) = (StartStage::Converting(peers, found), Some(wait));
+        let members = peers.iter().map(|peer| peer.member.clone()).collect();
+        (self.stage, self.wait_reason) = (StartStage::Converting(peers, description), Some(wait));
         Ok(vec![
             Effect::AnnounceStatus(status),
             Effect::Pause(PROBE_INTERVAL),
@@ -353,9 +371,9 @@ impl Lifecycle {
         ])
     }
 
-    /// Continues with an opened log. An unused log belongs to a member that has joined and received
-    /// nothing yet, or to a bootstrap member that stopped before its first entries were complete.
-    fn on_opened(&mut self, log: LogSummary) -> Vec<Effect> {
+    /// Continues after the Raft log is open. A log can be unused in two cases: the member has
+    /// joined but has not received any entries, or it crashed while writing the bootstrap entries.
+    fn on_log_opened(&mut self, log: LogSummary) -> Vec<Effect> {
         self.log = Some(log);
         let is_unused = if injected_bug!(VoteLostByFounding) {
             log.last.index == Index(0)
@@ -366,40 +384,45 @@ impl Lifecycle {
             // The random IDs of an interrupted bootstrap are lost, and no other machine has them.
             return self.set_aside(SetAsideReason::Unused);
         }
-        if is_unused && (!self.flags.joins || log.is_bootstrap_only()) {
-            return vec![Effect::Discover];
+        if is_unused && (!self.flags.joins_existing || log.is_bootstrap_only()) {
+            return vec![Effect::ResolveInitialCluster];
         }
-        // A joining member receives the same bootstrap entries from a leader, but in a later term.
-        // It must not ignore its peers, because it may have too few entries to know which ones to
-        // query.
+        // A bootstrap member ignores its peers until `bootstrap_check` trusts them. A joining
+        // member can have the same bootstrap entries, but has received them from a leader, so its
+        // term is higher. That member must not ignore its peers: its log may be too short to list
+        // the peers to query.
         let ignores_peers = log.is_bootstrap_only()
             && (log.hard_state.term == log.last.term || self.has_bootstrapped());
         self.restart(ignores_peers)
     }
 
-    fn on_listed(&mut self, known: Option<Membership>) -> StartDecision {
+    fn on_members_listed(&mut self, membership: Option<Membership>) -> StartDecision {
         let StartStage::Bootstrapping(initial) = &self.stage else {
-            unreachable!("the flags come first")
+            unreachable!("the initial cluster must be known before members are listed")
         };
         let Identity { node, cluster } = initial.identity;
-        // The note without a log means that a crash has interrupted the preparation of a repair.
-        let is_noted = matches!(self.contents.note, Some((RepairNote::Outdated, _)));
-        match known {
-            Some(known) if self.flags.joins => Ok(vec![Effect::MatchMembers(known)]),
-            Some(known) if known.has_run(node) && self.flags.should_repair() => {
-                self.prepare_repair(Identity { node, cluster: known.cluster })
+        // If this note exists without a log, a crash has interrupted `prepare_repair`.
+        let has_outdated_note = matches!(self.contents.note, Some((RepairNote::Outdated, _)));
+        match membership {
+            Some(membership) if self.flags.joins_existing => {
+                Ok(vec![Effect::MatchMembers(membership)])
             }
-            Some(known) if known.has_run(node) => Err(StartRefusal::AlreadyBootstrapped(node)),
-            // Exit now, because a majority of such members could elect a leader before they learn
-            // of their removal.
-            Some(known) if known.has_removed(initial.identity) => {
+            Some(membership) if membership.has_run(node) && self.flags.should_repair() => {
+                self.prepare_repair(Identity { node, cluster: membership.cluster })
+            }
+            Some(membership) if membership.has_run(node) => {
+                Err(StartRefusal::AlreadyBootstrapped(node))
+            }
+            // Exit now. Otherwise several removed members could form a majority of the initial
+            // cluster, and elect a leader before they learn of their removal.
+            Some(membership) if membership.has_removed(initial.identity) => {
                 warn!(
                     "remedy" = "run `etcdctl member add`, and start with the flags that it prints",
                     "not bootstrapping, because this cluster already runs without this member"
                 );
-                Ok(vec![exit(Some(StartRefusal::Removed), ExitAction::Retire)])
+                Ok(vec![exit(Some(StartRefusal::Removed), ExitAction::Succeed)])
             }
-            _ if self.flags.joins || is_noted && !self.flags.force_new => {
+            _ if self.flags.joins_existing || has_outdated_note && !self.flags.force_new => {
                 Err(StartRefusal::ClusterUnknown)
             }
             // A missing response is normal here, because the other bootstrap members may not be
@@ -408,18 +431,18 @@ impl Lifecycle {
         }
     }
 
-    fn on_matched(
+    fn on_members_matched(
         &mut self,
-        known: Membership,
-        own: Option<NodeId>,
+        membership: Membership,
+        own_id: Option<NodeId>,
         mismatch: Option<String>,
     ) -> StartDecision {
-        let identity = own.map(|node| Identity { node, cluster: known.cluster });
+        let identity = own_id.map(|node| Identity { node, cluster: membership.cluster });
         // An in-memory log is empty at every start, and startup has already warned about that.
-        let is_wiped = own.is_some_and(|id| known.has_run(id))
+        let is_wiped = own_id.is_some_and(|id| membership.has_run(id))
             && !self.flags.has_volatile_log
             && !injected_bug!(EmptiedMemberJoins);
-        let learners = known.members.iter().filter(|member| member.is_learner).count();
+        let learners = membership.members.iter().filter(|member| member.is_learner).count();
         match (identity, mismatch) {
             // Ignore a mismatch, because the `--initial-*` flags are not updated after membership
             // changes.
@@ -427,11 +450,13 @@ impl Lifecycle {
                 self.prepare_repair(identity)
             }
             (_, Some(mismatch)) => Err(StartRefusal::MemberMismatch(mismatch)),
-            (None, None) => unreachable!("flags that fit the list name this member"),
+            (None, None) => unreachable!(
+                "if the flags match the member list, the list must contain this member"
+            ),
             _ if learners > self.flags.learners_max => Err(StartRefusal::TooManyLearners),
             (Some(identity), None) if is_wiped => Err(StartRefusal::Wiped(identity.node)),
             (Some(identity), None) => {
-                let initial = InitialCluster { identity, members: known.members };
+                let initial = InitialCluster { identity, members: membership.members };
                 let probe = Effect::ProbeToJoin(initial.peers(), identity.cluster);
                 self.stage = StartStage::Joining(initial);
                 Ok(vec![probe])
@@ -442,19 +467,19 @@ impl Lifecycle {
     /// Creates an empty log for a wiped member, which the next start repairs. The note is written
     /// first, so that a crash cannot leave a log that looks like a new member's.
     fn prepare_repair(&self, identity: Identity) -> StartDecision {
-        let mut steps = vec![Effect::MakeDirectory, Effect::NoteWiped(identity.node)];
+        let mut effects = vec![Effect::MakeDirectory, Effect::WriteWipedNote(identity.node)];
         match self.log {
             Some(log) if log.identity != identity => return Err(StartRefusal::IdentityMismatch),
             Some(_) => {}
-            None => steps.push(Effect::CreateLog(identity)),
+            None => effects.push(Effect::CreateLog(identity)),
         }
-        steps.push(exit(Some(StartRefusal::Wiped(identity.node)), ExitAction::Repair));
-        Ok(steps)
+        effects.push(exit(Some(StartRefusal::Wiped(identity.node)), ExitAction::Repair));
+        Ok(effects)
     }
 
     /// Returns the effects that bootstrap or join a cluster. The cluster is mixed if
     /// `mixed_version` is set.
-    fn first_run(
+    fn bootstrap_or_join(
         &mut self,
         initial: &InitialCluster,
         mixed_version: Option<Version>,
@@ -464,71 +489,76 @@ impl Lifecycle {
         }
         // Create the log last: a log without an engine means that the engine was lost, and a member
         // with a log does not probe its peers again.
-        let mut steps = vec![Effect::MakeDirectory, Effect::CreateEngine];
-        steps.extend(mixed_version.map(Effect::EnableMixedMode));
+        let mut effects = vec![Effect::MakeDirectory, Effect::CreateEngine];
+        effects.extend(mixed_version.map(Effect::EnableMixedMode));
         if self.log.is_none() {
-            let at = if injected_bug!(LogCreatedFirst) { 1 } else { steps.len() };
-            steps.insert(at, Effect::CreateLog(initial.identity));
+            let at = if injected_bug!(LogCreatedFirst) { 1 } else { effects.len() };
+            effects.insert(at, Effect::CreateLog(initial.identity));
         }
-        if !self.flags.joins {
-            steps.push(Effect::Bootstrap(initial.members.clone()));
+        if !self.flags.joins_existing {
+            effects.push(Effect::Bootstrap(initial.members.clone()));
         }
-        self.needs_check = false;
-        let ignores_peers = !self.flags.joins && !self.flags.has_volatile_log;
-        steps.push(Effect::Run {
+        self.needs_corruption_check = false;
+        let ignores_peers = !self.flags.joins_existing && !self.flags.has_volatile_log;
+        effects.push(Effect::Run {
             peers: initial.peers(),
             is_restarted: false,
             ignores_peers,
             forces_cluster: false,
         });
-        steps
+        effects
     }
 
-    fn search(&mut self) -> &mut JournalSearch {
+    fn journal_search(&mut self) -> &mut JournalSearch {
         let StartStage::SearchingJournal(search) = &mut self.stage else {
-            unreachable!("there is no journal")
+            unreachable!("the member must be in the `SearchingJournal` stage")
         };
         search
     }
 
-    fn on_copy_opened(&mut self, cluster: Option<ClusterId>, has_state: bool) -> Vec<Effect> {
-        self.search().local_copy = Some((cluster, has_state));
-        let Some(found) = self.search().found else { return vec![Effect::ReadHead] };
-        self.needs_check &= has_state;
+    fn on_local_copy_opened(&mut self, cluster: Option<ClusterId>, has_state: bool) -> Vec<Effect> {
+        self.journal_search().local_copy = Some((cluster, has_state));
+        let Some(journal_cluster) = self.journal_search().journal_cluster else {
+            return vec![Effect::ReadHead];
+        };
+        self.needs_corruption_check &= has_state;
         let run = Effect::Run {
             peers: Vec::new(),
             is_restarted: has_state,
             ignores_peers: false,
             forces_cluster: false,
         };
-        vec![Effect::ResumeLocalCopy(found), run]
+        vec![Effect::ResumeLocalCopy(journal_cluster), run]
     }
 
     /// Handles the journal's response. Like a member without a quorum, this waits indefinitely
     /// while the fault is transient.
     fn on_journal_result(&mut self, result: Result<Option<ClusterId>, Fault>) -> StartDecision {
-        let joins = self.flags.joins;
-        let search = self.search();
-        let known = search.local_copy.and_then(|(cluster, _)| cluster);
+        let joins = self.flags.joins_existing;
+        let search = self.journal_search();
+        let local_cluster = search.local_copy.and_then(|(cluster, _)| cluster);
         match result {
-            Ok(Some(found)) => {
-                search.found = Some(found);
+            Ok(Some(journal_cluster)) => {
+                search.journal_cluster = Some(journal_cluster);
                 Ok(match search.local_copy {
-                    Some((cluster, has_state)) => self.on_copy_opened(cluster, has_state),
+                    Some((cluster, has_state)) => self.on_local_copy_opened(cluster, has_state),
                     None => vec![Effect::OpenLocalCopy],
                 })
             }
-            Ok(None) if joins || known.is_some() => Err(StartRefusal::NotInJournal { known }),
+            Ok(None) if joins || local_cluster.is_some() => {
+                Err(StartRefusal::NotInJournal { local_cluster })
+            }
             Ok(None) => {
-                search.creations += 1;
-                let pause = (search.creations > 1).then_some(Effect::Pause(JOURNAL_RETRY_DELAY));
+                search.create_attempts += 1;
+                let pause =
+                    (search.create_attempts > 1).then_some(Effect::Pause(JOURNAL_RETRY_DELAY));
                 Ok(pause.into_iter().chain([Effect::CreateCluster]).collect())
             }
             Err(fault) if matches!(fault.kind, FaultKind::Damaged | FaultKind::Refused) => {
                 Err(StartRefusal::Journal(fault))
             }
             Err(fault) => {
-                if search.failures.is_multiple_of(FAULT_LOGGED_EVERY) {
+                if search.failures.is_multiple_of(ATTEMPTS_PER_LOG_LINE) {
                     warn!("error" = %fault, "waiting for the journal");
                 }
                 search.failures += 1;
@@ -538,21 +568,25 @@ impl Lifecycle {
         }
     }
 
-    /// Returns the effects that follow the start of the member's threads. A member serves its peers
-    /// only after its corruption check. Members that check at the same time then skip each other,
-    /// so a single corrupt member cannot keep all of them from starting.
+    /// Returns the effects that follow the start of the member's threads.
+    ///
+    /// A member serves its peers only after its own corruption check. Members that run the check at
+    /// the same time therefore skip each other, and a single corrupt member cannot keep all of them
+    /// from starting.
     fn on_running(&mut self, view: &MemberView) -> Vec<Effect> {
         self.stage = StartStage::Running(view.is_mixed);
-        let first = if view.is_mixed {
+        let before_serving = if view.is_mixed {
             Some(Effect::WritePlaceholder)
         } else {
-            (self.needs_check && !self.flags.has_journal).then_some(Effect::CheckData)
+            (self.needs_corruption_check && !self.flags.has_journal).then_some(Effect::CheckData)
         };
-        let mut steps = self.record_start(view);
-        steps.extend(self.record_first_revision(view));
-        steps.extend(first.into_iter().chain([Effect::ServePeers]).chain(self.start_monitor()));
-        steps.push(Effect::AwaitJoining);
-        steps
+        let mut effects = self.record_start(view);
+        effects.extend(self.record_first_revision(view));
+        effects.extend(
+            before_serving.into_iter().chain([Effect::ServePeers]).chain(self.start_monitor()),
+        );
+        effects.push(Effect::AwaitJoining);
+        effects
     }
 
     fn on_observed(&mut self, view: &MemberView) -> Vec<Effect> {
@@ -561,9 +595,10 @@ impl Lifecycle {
             return self.check_removal(view).into_iter().chain([Effect::AwaitJoining]).collect();
         }
         if !view.is_mixed && !matches!(self.stage, StartStage::Running(true)) {
-            // With a journal, check only now, because the members in the local state may have been
-            // gone before this one joined.
-            let check = (self.needs_check && self.flags.has_journal).then_some(Effect::CheckData);
+            // With a journal, the corruption check runs only after joining. Until then, the local
+            // member list may name members that no longer exist.
+            let check = (self.needs_corruption_check && self.flags.has_journal)
+                .then_some(Effect::CheckData);
             return check.into_iter().chain([Effect::Serve]).collect();
         }
         // Probe all peers, because a member can join before its transport has connected to each of
@@ -580,11 +615,10 @@ impl Lifecycle {
     fn check_releases(
         &self,
         peers: &[ProbedPeer],
-        known: Option<(NodeId, [u16; 3])>,
+        known_outdated: Option<(NodeId, [u16; 3])>,
     ) -> Result<Vec<Effect>, IncompatiblePeer> {
-        let outdated =
-            |other: &ProbedPeer| Some((NodeId(other.member.id), other.outdated_release()?));
-        if let Some((id, release)) = peers.iter().find_map(outdated).or(known) {
+        let outdated = |peer: &ProbedPeer| Some((NodeId(peer.member.id), peer.outdated_release()?));
+        if let Some((id, release)) = peers.iter().find_map(outdated).or(known_outdated) {
             if !self.flags.allows_outdated_etcd {
                 return Err(IncompatiblePeer::OutdatedEtcd { id, release });
             }
@@ -596,16 +630,16 @@ impl Lifecycle {
     fn on_failed(&mut self, cause: &FailureCause) -> Vec<Effect> {
         let was_exiting =
             matches!(mem::replace(&mut self.stage, StartStage::Exiting), StartStage::Exiting);
-        self.steps.clear();
-        if let Some(steps) = self.on_monitor_stop(cause) {
-            return steps;
+        self.pending_effects.clear();
+        if let Some(effects) = self.on_monitor_stop(cause) {
+            return effects;
         }
         // A member without a log has no ID, so another start would only fail in the same way.
         let may_write_note = !was_exiting && !self.is_repairing && self.contents.has_log;
         let (note, next) =
             if may_write_note { self.failure_policy(cause) } else { (None, ExitAction::Fail) };
-        let steps = [self.undo_force(cause), note.map(Effect::WriteNote), Some(exit(None, next))];
-        steps.into_iter().flatten().collect()
+        let effects = [self.undo_force(cause), note.map(Effect::WriteNote), Some(exit(None, next))];
+        effects.into_iter().flatten().collect()
     }
 
     /// Returns the repair note to leave for the next start, and what the process does next.
@@ -619,13 +653,13 @@ impl Lifecycle {
             FailureCause::Stopped(StopReason::Removed) if flags.autopilot => {
                 (Some(RepairNote::Removed), ExitAction::Rejoin)
             }
-            FailureCause::Stopped(StopReason::Removed) => (None, ExitAction::Retire),
+            FailureCause::Stopped(StopReason::Removed) => (None, ExitAction::Succeed),
             FailureCause::Stopped(StopReason::JournalLoss(_)) => (None, ExitAction::SyncAndFail),
             FailureCause::Stopped(StopReason::LeftOpen) if flags.can_repair() => {
-                (Some(RepairNote::LeftOpen), ExitAction::Repair)
+                (Some(RepairNote::PeersAreEtcddOnly), ExitAction::Repair)
             }
-            // A freshly restored member gets no note: a repair would undo the restore, whose data
-            // is the right one once the old members have stopped.
+            // A freshly restored member gets no note, because a repair would undo the restore. The
+            // restored data is the data to keep once the old cluster's members have stopped.
             FailureCause::Stopped(
                 StopReason::LostAcknowledgedEntries { .. }
                 | StopReason::Emptied { .. }
@@ -637,14 +671,14 @@ impl Lifecycle {
                 (Some(RepairNote::Forked), ExitAction::Fail)
             }
             FailureCause::Stopped(StopReason::StaleLog { .. }) if flags.should_repair() => {
-                (Some(RepairNote::Stale), ExitAction::Repair)
+                (Some(RepairNote::BelowHighWaterMark), ExitAction::Repair)
             }
             FailureCause::Damage
             | FailureCause::Stopped(StopReason::Engine(backend::Fault::Corrupt { .. })) => {
-                // Reload only once, because the corruption may be in the journal, and then every
-                // further copy has it too.
+                // Reload from the journal only once. If the journal itself is corrupt, every
+                // further copy would be corrupt too.
                 if self.is_reloaded {
-                    error!("{DAMAGED_AGAIN}");
+                    error!("{RELOAD_CORRUPT_ADVICE}");
                 }
                 let repairs = !self.is_reloaded && (flags.has_journal || flags.should_repair());
                 (repairs.then_some(RepairNote::Damaged), repair_if(repairs))

@@ -1,4 +1,5 @@
-//! The reasons why a running member stops.
+//! The reasons why a running member stops. In this file, the *engine* is the storage engine, and a
+//! `Fault` is a disk error or data corruption.
 
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
@@ -9,10 +10,10 @@ use units::{Index, NodeId, Position};
 use crate::fencing::TimelineRecord;
 
 /// The suffix of the error message of a member whose log is outdated.
-pub(crate) const OUTDATED: &str = "its data directory is an old copy or was emptied";
+pub(crate) const OUTDATED_LOG_SUFFIX: &str = "its data directory is an old copy or was emptied";
 
 /// The prefix of the error message of a member whose journal has lost entries.
-pub(crate) const LOST: &str = "the journal's database has lost acknowledged entries";
+pub(crate) const JOURNAL_LOSS_PREFIX: &str = "the journal's database has lost acknowledged entries";
 
 /// Why a member has stopped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,11 +24,13 @@ pub enum StopReason {
     Bug(String),
     /// The member's data directory was wiped: it has the log of a new bootstrap member, but a peer
     /// knows that it has run before.
-    #[error("member {own} has already been bootstrapped, as member {witness} knows: {OUTDATED}")]
+    #[error(
+        "member {own} has already been bootstrapped, as member {witness} knows: {OUTDATED_LOG_SUFFIX}"
+    )]
     Emptied {
         /// This member.
         own: NodeId,
-        /// The peer that knows.
+        /// The peer that knows that this member has run before.
         witness: NodeId,
     },
     /// The storage engine failed, or its data cannot be trusted.
@@ -52,10 +55,10 @@ pub enum StopReason {
     },
     /// The journal, the external database that stores the log with `--consensus=journal`, lacks
     /// entries that it has acknowledged.
-    #[error("{LOST}: {0}")]
+    #[error("{JOURNAL_LOSS_PREFIX}: {0}")]
     JournalLoss(Loss),
-    /// The member has converted from etcd for a mixed ("open") cluster, but a majority has
-    /// converted for an etcdd-only ("closed") one.
+    /// This member has converted its etcd data directory for a mixed ("open") cluster, which etcd
+    /// members can still join. But a majority has converted for an etcdd-only ("closed") cluster.
     #[error(
         "a majority of the voters has left etcd for a closed cluster, so this member needs a copy \
          of their data"
@@ -67,10 +70,11 @@ pub enum StopReason {
     /// The log and the engine are each intact, but inconsistent with each other. The text says how.
     #[error("the raft log does not fit the engine: {0}")]
     LogAndEngineMismatch(String),
-    /// The log lacks entries that the member has acknowledged to a leader, and perhaps votes.
+    /// The log lacks entries that the member has acknowledged to a leader. It may also lack votes
+    /// that the member has cast.
     #[error(
         "this member has acknowledged index {index} to the leader {leader}, but its raft log does \
-         not show that: {OUTDATED}"
+         not show that: {OUTDATED_LOG_SUFFIX}"
     )]
     LostAcknowledgedEntries {
         /// The leader.
@@ -112,7 +116,7 @@ pub enum StopReason {
          stop the others for good, and start it once with --force-new-cluster"
     )]
     RivalLeader {
-        /// The other leader, or a learner that has that leader's entries.
+        /// The other leader, or a learner that has received entries from that leader.
         leader: NodeId,
     },
     /// The log ends before the member's high-water mark, an index that it is known to have synced.
@@ -131,13 +135,13 @@ pub enum StopReason {
     /// The text says why.
     #[error("{0}")]
     Unfit(String),
-    /// The member is fenced, because its cluster was restored or forced elsewhere. The record has
-    /// the details.
+    /// The member is fenced: it must not run again, because its cluster was replaced by a restore
+    /// or by `--force-new-cluster` on another member. The record has the details.
     #[doc(hidden)]
     #[error("{}", .0.fence().map(ToString::to_string).unwrap_or_default())]
     Fenced(Box<TimelineRecord>),
-    /// No other voter has responded after a repeated `--force-new-cluster`, so the member restarts
-    /// to force a new cluster.
+    /// This start and the previous one both had `--force-new-cluster`, and no other voter has
+    /// responded in time. The member restarts to force a new cluster.
     #[doc(hidden)]
     #[error("no other voter has responded, so the next start with --force-new-cluster forces")]
     ForceDue,
@@ -166,8 +170,8 @@ impl From<state::Halt> for StopReason {
     fn from(halt: state::Halt) -> Self {
         match halt {
             state::Halt::Fault(fault) => Self::Engine(fault),
-            unfit @ (state::Halt::Incompatible { .. } | state::Halt::TooOld { .. }) => {
-                Self::Unfit(unfit.to_string())
+            incompatible @ (state::Halt::Incompatible { .. } | state::Halt::TooOld { .. }) => {
+                Self::Unfit(incompatible.to_string())
             }
         }
     }

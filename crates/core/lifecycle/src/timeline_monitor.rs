@@ -2,15 +2,24 @@
 //!
 //! A *timeline* identifies one history of a cluster. Each bootstrap, restore and forced start
 //! (`--force-new-cluster`) starts a new one. If the member's cluster was replaced in that way, the
-//! monitor *fences* the member: it stops it for good.
+//! monitor *fences* the member: it stops it for good. There is one exception. If the old cluster
+//! confirms its quorum after it has seen a restore, the two clusters *coexist*, and the monitor
+//! only reports the conflict.
 //!
 //! The monitor keeps the member's [`TimelineRecord`] up to date, reports conflicts, and applies the
 //! rules of [`fencing`](crate::fencing) and [`force`](crate::force). It also verifies a peer's
 //! claim that the member was removed, because a peer on another timeline cannot remove it.
 //!
-//! A member responds only to peer RPCs from its own timeline. So a healthy cluster needs no extra
-//! connections, and only unresponsive peers are dialed for their timeline reports. The effects run
-//! concurrently, so a peer that drops packets does not delay the report of another one.
+//! The monitor contacts peers in three ways:
+//!
+//! - A *ping* is an ordinary peer RPC, which succeeds only between members on the same timeline.
+//! - A *dial* opens an extra connection to a peer URL, and fetches the [`TimelineReport`] of the
+//!   member there. Only unresponsive peers are dialed, so a healthy cluster needs no extra
+//!   connections.
+//! - An *announcement* sends this member's report to a conflicting cluster.
+//!
+//! These requests run concurrently, so a peer that drops packets does not delay the report of
+//! another.
 
 mod peers;
 mod repeated_force;
@@ -37,18 +46,18 @@ use crate::fencing::{
 use crate::force::ForceTiming;
 use crate::stop::StopReason;
 
-/// How often an unresponsive member's URL is dialed, as in etcd. A restored member must be detected
-/// before another failure costs the cluster its quorum.
+/// How often an unresponsive member's URL is dialed; etcd retries at the same rate. A restored
+/// member must be detected before another failure costs the cluster its quorum.
 const DIAL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How often a member with a leader polls its connection state.
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How often a URL with a known conflict is dialed. Another restore at that URL takes longer than
-/// this.
+/// How often a URL with a known conflict is dialed. This is frequent enough to notice another
+/// restore at that URL, because a restore takes longer.
 const CONFLICT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often all peers are checked. Alerts are evaluated less often.
+/// How often all peers are checked. This is more frequent than alerts are evaluated.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a conflict is reported after the other cluster has announced it. That cluster repeats
@@ -67,11 +76,12 @@ const LEADERLESS_TIMEOUTS: u32 = 6;
 pub struct MonitorConfig {
     /// The value of `--election-timeout`.
     pub election_timeout: Duration,
-    /// Whether `--autopilot` is set.
+    /// Whether `--autopilot` is set, so that the cluster manages its own membership.
     pub has_autopilot: bool,
-    /// The members at whose URLs a restore replaces the cluster.
+    /// Which members' URLs are considered: a restore at one of them counts as replacing the
+    /// cluster.
     pub restore_sites: RestoreScope,
-    /// When this start forces a new cluster.
+    /// Whether and when this start forces a new cluster.
     pub force: ForceTiming,
 }
 
@@ -86,8 +96,8 @@ pub enum Effect {
     CheckQuorum,
     /// Send this member's timeline report to this peer URL. No event follows.
     Announce(String),
-    /// Serve this record's fork history to peers from now on, and store the record before executing
-    /// the next effect. Report [`Event::SaveFailed`] if that fails.
+    /// Store this record before executing the next effect, and use its fork history in all later
+    /// reports to peers. Report [`Event::SaveFailed`] if storing fails.
     Save(Box<TimelineRecord>),
     /// Expose these conflicts to operators, each with its peer URL.
     ReportConflicts(Vec<(String, TimelineReport)>),
@@ -130,11 +140,12 @@ pub struct TimelineMonitor {
     leaderless_since: Option<Duration>,
     pings: BTreeMap<NodeId, PeriodicRequest<bool>>,
     dials: BTreeMap<String, PeriodicRequest<Option<TimelineReport>>>,
-    /// While a quorum check is in flight: the restores that were detected before it started.
+    /// While a quorum check is in flight: the restored timelines that were detected before it
+    /// started. If the check succeeds, they are recorded as coexisting.
     quorum_check: Option<Vec<TimelineId>>,
     /// When each peer first claimed that this member was removed.
     removal_claims: BTreeMap<NodeId, Duration>,
-    /// Since when the member has had no quorum, after a removal claim that could not be verified.
+    /// When an unverifiable removal claim arrived. Cleared as soon as a quorum check succeeds.
     unverified_claim_since: Option<Duration>,
     announcements: BTreeMap<String, (Duration, TimelineReport)>,
     reported_conflicts: Vec<(String, TimelineReport)>,
@@ -172,16 +183,16 @@ impl TimelineMonitor {
     pub fn handle(&mut self, now: Duration, event: Event) -> Vec<Effect> {
         let is_tick = matches!(event, Event::Observed(_));
         self.apply_event(now, event);
-        let observed = self.observed.take().expect("the first event is an observation");
+        let observed = self.observed.take().expect("the first event must be `Observed`");
         let reports = self.reports();
         let stop = self.check_fence(&reports);
         let stop = stop.or_else(|| self.check_removal(now, &observed));
         let stop = stop.or_else(|| self.check_force(now, &observed));
-        self.save(now);
+        self.save_if_changed(now);
         self.report_conflicts(now, reports);
         if stop.is_none() {
-            self.ping(now, &observed);
-            self.dial(now, &observed);
+            self.start_pings(now, &observed);
+            self.start_dials(now, &observed);
             // Retry only on a tick, because a failed check completes immediately, and would cause a
             // busy loop.
             if is_tick && self.unverified_claim_since.is_some() {
@@ -189,7 +200,7 @@ impl TimelineMonitor {
             }
         }
         self.observed = Some(observed);
-        // Save first, because an announcement must include what the record has just learned.
+        // Put `Save` first, so that an announcement includes the latest changes to the record.
         self.effects.sort_by_key(|effect| !matches!(effect, Effect::Save(_)));
         self.effects.extend(stop);
         mem::take(&mut self.effects)
@@ -224,9 +235,9 @@ impl TimelineMonitor {
                 self.dials.entry(url).or_default().finish(report);
             }
             Event::QuorumChecked(has_quorum) => {
-                let restores = self.quorum_check.take().unwrap_or_default();
+                let restore_ids = self.quorum_check.take().unwrap_or_default();
                 if has_quorum {
-                    self.record.record_coexisting(restores);
+                    self.record.record_coexisting(restore_ids);
                     self.unverified_claim_since = None;
                     let reports = self.reports();
                     reports.iter().for_each(|(url, report)| self.announce(url, report));
@@ -243,9 +254,9 @@ impl TimelineMonitor {
     }
 
     fn on_report(&mut self, url: &str, report: &TimelineReport) {
-        let restores = self.record.restore_ids(report, self.config.restore_sites);
-        if !restores.is_empty() && self.leaderless_since.is_none() {
-            self.check_quorum(restores);
+        let restore_ids = self.record.unresolved_restore_ids(report, self.config.restore_sites);
+        if !restore_ids.is_empty() && self.leaderless_since.is_none() {
+            self.check_quorum(restore_ids);
         }
         self.announce(url, report);
     }
@@ -253,9 +264,9 @@ impl TimelineMonitor {
     /// Sends this member's report to a conflicting cluster that might not find it otherwise. A
     /// member that was restored alone does not know the URLs of the other cluster.
     fn announce(&mut self, url: &str, report: &TimelineReport) {
-        let is_sibling = self.record.member_urls().any(|it| it == url)
+        let has_diverged = self.record.member_urls().any(|member_url| member_url == url)
             && self.record.timeline.compare(&report.timeline) == TimelineRelation::Diverged;
-        if is_sibling || self.record.coexists_with(report) {
+        if has_diverged || self.record.coexists_with(report) {
             self.effects.push(Effect::Announce(url.into()));
         }
     }
@@ -263,21 +274,21 @@ impl TimelineMonitor {
     /// Handles a report that another cluster has sent. An announcement can prevent a fence, but
     /// never causes one.
     fn on_announcement(&mut self, now: Duration, report: TimelineReport) {
-        let own = &self.record.timeline;
+        let own_timeline = &self.record.timeline;
         let Some(url) = report.peer_urls.first().cloned() else { return };
-        let relation = own.compare(&report.timeline);
+        let relation = own_timeline.compare(&report.timeline);
         if !matches!(relation, TimelineRelation::Descendant | TimelineRelation::Diverged) {
             return;
         }
-        self.record.adopt_coexisting(lineage(own).collect(), &report);
+        self.record.adopt_coexisting(lineage(own_timeline).collect(), &report);
         if self.announcements.len() < ANNOUNCEMENTS_MAX || self.announcements.contains_key(&url) {
             self.announcements.insert(url, (now, report));
         }
     }
 
-    fn check_quorum(&mut self, restores: Vec<TimelineId>) {
+    fn check_quorum(&mut self, restore_ids: Vec<TimelineId>) {
         if self.quorum_check.is_none() {
-            self.quorum_check = Some(restores);
+            self.quorum_check = Some(restore_ids);
             self.effects.push(Effect::CheckQuorum);
         }
     }
@@ -285,11 +296,15 @@ impl TimelineMonitor {
     fn check_fence(&mut self, reports: &[(String, TimelineReport)]) -> Option<Effect> {
         let fence = self.record.evaluate_reports(reports, None)?;
         let overrides_quorum = fence.restore().is_none() && !injected_bug!(QuorumSurvivesForce);
-        // A restore fences only if its report was fetched after the quorum was lost, because an
-        // older report may not say yet that the two clusters coexist.
-        let lost = self.leaderless_since.map(|since| since + self.quorum_timeout());
+        // A restore fences the member only if the restored cluster's report was fetched after the
+        // quorum was lost. An older report may not yet say that the two clusters coexist.
+        let quorum_lost_at = self.leaderless_since.map(|since| since + self.quorum_timeout());
         if !overrides_quorum
-            && lost.and_then(|lost| self.dials.get(fence.url())?.result_since(lost)).is_none()
+            && quorum_lost_at
+                .and_then(|quorum_lost_at| {
+                    self.dials.get(fence.url())?.result_since(quorum_lost_at)
+                })
+                .is_none()
         {
             return None;
         }
@@ -297,13 +312,14 @@ impl TimelineMonitor {
         Some(Effect::Stop(StopReason::Fenced(Box::new(self.record.clone()))))
     }
 
-    /// Accepts a removal that a peer on the member's own timeline has claimed.
+    /// Checks the peers' claims that this member was removed, and accepts a claim from a peer on
+    /// the same timeline.
     fn check_removal(&mut self, now: Duration, observed: &MonitorObservation) -> Option<Effect> {
-        for (peer, claimed) in mem::take(&mut self.removal_claims) {
-            let result = |url| self.dials.get(url)?.result_since(claimed);
+        for (peer, claimed_at) in mem::take(&mut self.removal_claims) {
+            let result = |url| self.dials.get(url)?.result_since(claimed_at);
             let results: Option<Vec<_>> = observed.urls_of(peer).iter().map(result).collect();
             let Some(results) = results else {
-                self.removal_claims.insert(peer, claimed);
+                self.removal_claims.insert(peer, claimed_at);
                 continue;
             };
             let timelines = results.into_iter().flatten().map(|report| &report.timeline);
@@ -311,15 +327,16 @@ impl TimelineMonitor {
             if timelines.iter().any(|other| accepts_removal(&observed.view.timeline, other)) {
                 return Some(Effect::AcceptRemoval);
             }
-            // The peer may have exited, so accept the claim if the quorum stays lost. If that is
-            // wrong, a member without a quorum can simply restart. With the autopilot it could not,
-            // so the autopilot queries all machines instead.
+            // The peer's timeline is unknown, perhaps because the peer has exited. Accept its claim
+            // if no quorum check succeeds in time. If the claim was wrong, the member had no quorum
+            // anyway, and can simply be restarted. A restart would not be enough with
+            // `--autopilot`, which therefore queries all machines instead.
             if timelines.is_empty() && !self.config.has_autopilot {
                 self.unverified_claim_since.get_or_insert(now);
             }
         }
         let is_due =
-            self.unverified_claim_since.is_some_and(|it| now >= it + self.quorum_timeout());
+            self.unverified_claim_since.is_some_and(|since| now >= since + self.quorum_timeout());
         is_due.then_some(Effect::AcceptRemoval)
     }
 
@@ -332,8 +349,12 @@ impl TimelineMonitor {
         None
     }
 
-    fn save(&mut self, now: Duration) {
-        if self.saved.as_ref().map_or_else(|retry| now >= *retry, |saved| *saved != self.record) {
+    fn save_if_changed(&mut self, now: Duration) {
+        if self
+            .saved
+            .as_ref()
+            .map_or_else(|retry_at| now >= *retry_at, |saved| *saved != self.record)
+        {
             self.saved = Ok(self.record.clone());
             self.effects.push(Effect::Save(Box::new(self.record.clone())));
         }
@@ -354,7 +375,7 @@ impl TimelineMonitor {
             if !self
                 .reported_conflicts
                 .iter()
-                .any(|(at, old)| at == url && old.timeline == report.timeline)
+                .any(|(old_url, old)| old_url == url && old.timeline == report.timeline)
             {
                 log_conflict(&self.record.timeline, url, report);
             }
@@ -366,16 +387,19 @@ impl TimelineMonitor {
         self.effects.push(Effect::ReportConflicts(conflicts));
     }
 
-    fn ping(&mut self, now: Duration, observed: &MonitorObservation) {
-        let is_waiting = self.repeated_force.is_some();
-        let peers = if is_waiting || self.can_be_fenced() {
+    fn start_pings(&mut self, now: Duration, observed: &MonitorObservation) {
+        let is_force_pending = self.repeated_force.is_some();
+        let peers = if is_force_pending || self.can_be_fenced() {
             observed.monitored_peers()
         } else {
             Vec::new()
         };
-        self.pings.retain(|peer, probe| peers.contains(peer) || probe.is_in_flight());
-        let interval =
-            if is_waiting || observed.leader.is_none() { OBSERVE_INTERVAL } else { CHECK_INTERVAL };
+        self.pings.retain(|peer, request| peers.contains(peer) || request.is_in_flight());
+        let interval = if is_force_pending || observed.leader.is_none() {
+            OBSERVE_INTERVAL
+        } else {
+            CHECK_INTERVAL
+        };
         for peer in peers {
             if self.pings.entry(peer).or_default().try_start(now, interval) {
                 self.effects.push(Effect::Ping(peer));
@@ -383,9 +407,9 @@ impl TimelineMonitor {
         }
     }
 
-    fn dial(&mut self, now: Duration, observed: &MonitorObservation) {
+    fn start_dials(&mut self, now: Duration, observed: &MonitorObservation) {
         let intervals = self.urls_to_dial(observed);
-        self.dials.retain(|url, probe| intervals.contains_key(url) || probe.is_in_flight());
+        self.dials.retain(|url, request| intervals.contains_key(url) || request.is_in_flight());
         for (url, interval) in intervals {
             if self.dials.entry(url.clone()).or_default().try_start(now, interval) {
                 self.effects.push(Effect::Dial(url));
@@ -397,18 +421,22 @@ impl TimelineMonitor {
     fn urls_to_dial(&self, observed: &MonitorObservation) -> BTreeMap<String, Duration> {
         let mut intervals = BTreeMap::new();
         if self.can_be_fenced() {
-            let others = observed.machine_urls.iter().chain(&self.record.former_peers);
+            let non_member_urls = observed.machine_urls.iter().chain(&self.record.former_peers);
             let members = &observed.view.members.current;
-            let others =
-                others.filter(|url| !members.values().any(|it| it.peer_urls.contains(url)));
-            intervals.extend(others.map(|url| (url.clone(), CHECK_INTERVAL)));
-            // Dial all peers before a restore fences the member, because its own cluster may know
-            // that the two coexist.
+            let non_member_urls = non_member_urls.filter(|url| {
+                !members.values().any(|peer_state| peer_state.peer_urls.contains(url))
+            });
+            intervals.extend(non_member_urls.map(|url| (url.clone(), CHECK_INTERVAL)));
+            // If a restore may be about to fence this member, dial all peers. One of them may know
+            // that the two clusters coexist.
             let dials_all = observed.leader.is_none() && !self.reported_conflicts.is_empty();
             for peer in observed.monitored_peers() {
-                let is_silent = observed.view.unconnected.contains(&peer)
-                    || self.pings.get(&peer).is_some_and(|it| it.result() == Some(&false));
-                for url in observed.urls_of(peer).iter().filter(|_| is_silent || dials_all) {
+                let is_unresponsive = observed.view.unconnected.contains(&peer)
+                    || self
+                        .pings
+                        .get(&peer)
+                        .is_some_and(|peer_state| peer_state.result() == Some(&false));
+                for url in observed.urls_of(peer).iter().filter(|_| is_unresponsive || dials_all) {
                     intervals.insert(url.clone(), self.dial_interval(url));
                 }
             }
@@ -425,13 +453,13 @@ impl TimelineMonitor {
 
     /// Returns the dial interval for a member's URL.
     fn dial_interval(&self, url: &str) -> Duration {
-        let report = self.dials.get(url).and_then(|probe| probe.result()?.as_ref());
+        let report = self.dials.get(url).and_then(|request| request.result()?.as_ref());
         let Some(report) = report.filter(|it| it.timeline.id.is_some()) else {
             return DIAL_INTERVAL;
         };
         if self.record.timeline.compare(&report.timeline) == TimelineRelation::Same {
             CHECK_INTERVAL
-        } else if self.record.restore_ids(report, self.config.restore_sites).is_empty() {
+        } else if self.record.unresolved_restore_ids(report, self.config.restore_sites).is_empty() {
             CONFLICT_INTERVAL
         } else {
             DIAL_INTERVAL
@@ -440,8 +468,8 @@ impl TimelineMonitor {
 
     /// Returns the latest report from each dialed URL.
     fn reports(&self) -> Vec<(String, TimelineReport)> {
-        let report = |(url, probe): (&String, &PeriodicRequest<Option<TimelineReport>>)| {
-            Some((url.clone(), probe.result()?.clone()?))
+        let report = |(url, request): (&String, &PeriodicRequest<Option<TimelineReport>>)| {
+            Some((url.clone(), request.result()?.clone()?))
         };
         self.dials.iter().filter_map(report).collect()
     }

@@ -18,13 +18,14 @@ use crate::facts::{MemberView, StartFlags};
 pub enum WaitReason {
     /// The member is opening its data directory.
     OpeningData,
-    /// The member is checking with its peers whether its cluster was restored or forced, or is
-    /// still working.
+    /// The member is asking its peers whether its cluster is still working, or was replaced by a
+    /// restore or by `--force-new-cluster`.
     SuccessorCheck,
-    /// The member has an etcd data directory, and no peer shows whether etcd is still running.
+    /// The member has an etcd data directory, and cannot convert it yet: no peer is running, and no
+    /// majority has switched from etcd to etcdd.
     MajorityWithoutEtcd,
-    /// The member has an etcd data directory, and a peer is converting its own for a mixed cluster
-    /// with etcd.
+    /// The member has an etcd data directory, and waits for a peer that is converting its own
+    /// directory to run alongside etcd members.
     ConvertingPeer,
     /// The member is converting an etcd data directory.
     Conversion,
@@ -39,8 +40,8 @@ pub enum WaitReason {
     Restore,
     /// The member is fetching the member list from the peers in its flags.
     MemberList,
-    /// With `--consensus=journal`, the member is waiting for the journal database, which may have
-    /// reported this fault.
+    /// With `--consensus=journal`, the member is waiting for the journal, the external database
+    /// that stores the log. Holds the database's last error, if any.
     Journal(Option<FaultKind>),
     /// The member knows no leader. Holds the peers to which it has no connection, and the position
     /// of its last log entry.
@@ -101,8 +102,8 @@ impl WaitReason {
     #[must_use]
     pub fn describe(&self, peer_urls: &[String]) -> String {
         match self {
-            // After a quorum loss, an operator compares this position to choose the member to
-            // force.
+            // After a quorum loss, an operator compares the members' log positions to choose where
+            // to run `--force-new-cluster`.
             Self::Leader(_, Position { term, index }) => format!(
                 "{self}; this member's peer URL is {}, and its raft log ends at index {index} of \
                  term {term}",
@@ -127,7 +128,7 @@ impl fmt::Display for WaitReason {
             Self::Conversion => "the conversion of etcd's data directory",
             Self::Repair => "a copy of the data that a majority of the voters confirms",
             Self::Discovery => "the addresses of the other members",
-            Self::Autopilot(what) => what,
+            Self::Autopilot(missing) => missing,
             Self::Restore => "the restore of a backup",
             Self::MemberList => "the list of members",
             Self::Journal(None) => "the journal",

@@ -8,16 +8,16 @@ use bytes::{Bytes, BytesMut};
 /// keeps its whole page in memory.
 const PAGE_BYTES: usize = 16 << 10;
 
-/// The size of the first page. At low write rates a batch holds a single put, and allocators are
-/// fastest up to this size.
+/// The size of the first page. It is smaller than later pages, because at low write rates a batch
+/// holds a single put, and allocations up to this size are fastest.
 const FIRST_PAGE_BYTES: usize = 1 << 10;
 
 /// Records of at least this size get their own allocation, so that no page is mostly unused.
 pub(crate) const DEDICATED_BYTES_MIN: usize = PAGE_BYTES / 4;
 
-/// The longest record that is encoded in the scratch buffer. Longer ones are encoded directly into
-/// their own allocation, which is cheaper than copying them to a page, and which the engine can
-/// take over without a copy.
+/// The maximum length of a record that is encoded in the scratch buffer. A longer record is encoded
+/// directly into its own allocation. That is cheaper than copying it to a page, and the storage
+/// engine can take ownership of the allocation without a copy.
 const SCRATCH_BYTES_MAX: usize = 1 << 10;
 
 /// Allocates copies of scanned or newly written records from shared pages, so that 500 records cost
@@ -37,7 +37,8 @@ impl Arena {
         Self::default()
     }
 
-    /// Returns the bytes that `write` appends to an empty vector. `length` is their expected size.
+    /// Calls `write` with an empty buffer, and returns the bytes that it appends. `length` is the
+    /// expected number of bytes.
     pub(crate) fn encode(&mut self, length: usize, write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
         if length > SCRATCH_BYTES_MAX {
             let mut buffer = Vec::with_capacity(length);

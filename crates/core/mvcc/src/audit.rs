@@ -1,5 +1,8 @@
-//! A consistency check between the `heads` table, which holds each key's newest version and serves
-//! reads, and the `revisions` table, which is the only one that hashes cover.
+//! A consistency check between two tables of the keyspace.
+//!
+//! The `revisions` table holds every version of every key. The `heads` table holds one *head* per
+//! key, which describes the key's newest version, and may contain an inline copy of it. Reads start
+//! from `heads`, but keyspace hashes cover only `revisions`, so they cannot detect a wrong head.
 
 use core::ops::Bound;
 
@@ -18,37 +21,37 @@ impl Reader<'_> {
     ///
     /// Fails if the engine reports a fault.
     pub fn heads_match_history(&self) -> Result<bool, Fault> {
-        let (all, how) =
+        let (full_range, scan_mode) =
             ((Bound::Unbounded, Bound::Unbounded), (Direction::Ascending, Projection::Records));
-        let (mut matches, mut matched_heads, mut live_heads) = (true, 0_u64, 0_u64);
-        scan(self.view, REVISIONS, all, how, &mut |key, value| {
+        let (mut is_consistent, mut matched_heads, mut live_heads) = (true, 0_u64, 0_u64);
+        scan(self.view, REVISIONS, full_range, scan_mode, &mut |key, value| {
             let version = StoredVersion::read(value)?;
             let meta = version.meta()?;
-            let stored = Unfolded(self.view).get(HEADS, meta.key(version.record()))?;
-            matches =
-                match (stored.as_deref().map(read_head).transpose()?, RevisionKey::decode(key)) {
-                    (Some((head, inline)), Some(at)) if head.at == at => {
-                        matched_heads += u64::from(head.is_live());
-                        let fields =
-                            head.live.map(|fields| (fields.create, fields.version, fields.lease));
-                        fields
-                            == (!version.tombstone).then_some((
-                                meta.create,
-                                meta.version,
-                                meta.lease,
-                            ))
-                            && inline.is_none_or(|inline| inline.record == version.record())
-                    }
-                    (Some((head, _)), Some(at)) => head.at > at,
-                    _ => false,
-                };
-            Ok(if matches { Step::Next } else { Step::Stop })
+            let stored_head = Unfolded(self.view).get(HEADS, meta.key(version.record()))?;
+            is_consistent = match (
+                stored_head.as_deref().map(read_head).transpose()?,
+                RevisionKey::decode(key),
+            ) {
+                // The head points to this version, so their contents must be equal.
+                (Some((head, inline)), Some(at)) if head.at == at => {
+                    matched_heads += u64::from(head.is_live());
+                    let fields =
+                        head.live.map(|fields| (fields.create, fields.version, fields.lease));
+                    fields
+                        == (!version.tombstone).then_some((meta.create, meta.version, meta.lease))
+                        && inline.is_none_or(|inline| inline.record == version.record())
+                }
+                // Any other version must be older than the head.
+                (Some((head, _)), Some(at)) => head.at > at,
+                _ => false,
+            };
+            Ok(if is_consistent { Step::Next } else { Step::Stop })
         })?;
-        scan(self.view, HEADS, all, how, &mut |_, value| {
+        scan(self.view, HEADS, full_range, scan_mode, &mut |_, value| {
             live_heads += u64::from(KeyHead::read(value)?.is_live());
             Ok(Step::Next)
         })?;
         // The counts differ if a live head has no version in `revisions`.
-        Ok(matches && matched_heads == live_heads)
+        Ok(is_consistent && matched_heads == live_heads)
     }
 }

@@ -1,4 +1,5 @@
-//! Watch events: their types, their protobuf encoding, and reading past events from the engine.
+//! Watch events: their types, their protobuf encoding, and reading past events from the storage
+//! engine.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -16,8 +17,8 @@ use crate::tables::scan;
 use crate::tables::{REVISIONS, StoredVersion, corrupt_table};
 
 /// Protobuf field tags of `mvccpb.Event`.
-const TYPE: u8 = 0x08;
-const KV: u8 = 0x12;
+const TYPE_TAG: u8 = 0x08;
+const KV_TAG: u8 = 0x12;
 
 /// The enum value of `DELETE`. `PUT` is 0, which protobuf omits.
 const TYPE_DELETE: u8 = 1;
@@ -31,8 +32,8 @@ pub struct Changes {
     pub events: Vec<Event>,
 }
 
-/// A revision with too many changes to keep their events in memory. They can be read from the
-/// engine.
+/// A summary of a revision that has too many changes to keep its events in memory. The events can
+/// be read from the engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LargeRevision {
     /// The revision that the command created.
@@ -108,8 +109,9 @@ impl Event {
         size_of::<Self>() + self.encoded.len() + self.previous.memory()
     }
 
-    /// Returns whether an earlier change in `revision` may have touched the same key. A creation
-    /// has no link to a preceding tombstone, so it always may.
+    /// Returns whether an earlier change in `revision` may have touched the same key. This is
+    /// always possible for a put that creates the key: it has no link to the key's previous
+    /// tombstone, which may be in the same revision.
     pub(crate) fn may_repeat_key(&self, revision: Revision) -> bool {
         self.create || matches!(self.previous, Previous::At(before) if before.main == revision)
     }
@@ -122,13 +124,13 @@ impl StoredChange<'_> {
         self.at
     }
 
-    /// The key that changed.
+    /// Returns the key that changed.
     #[must_use]
     pub fn key(&self) -> &[u8] {
         self.meta.key(self.version.record())
     }
 
-    /// Whether the key was put or deleted.
+    /// Returns whether the key was put or deleted.
     #[must_use]
     pub fn kind(&self) -> EventKind {
         if self.version.tombstone { EventKind::Delete } else { EventKind::Put }
@@ -155,7 +157,7 @@ impl Previous {
 /// Encodes the event of a put.
 pub(crate) fn encode_put(record: &[u8]) -> Bytes {
     let mut bytes = Vec::with_capacity(6 + record.len());
-    bytes.push(KV);
+    bytes.push(KV_TAG);
     write_varint(&mut bytes, record.len() as u64);
     bytes.extend_from_slice(record);
     bytes.into()
@@ -164,7 +166,7 @@ pub(crate) fn encode_put(record: &[u8]) -> Bytes {
 /// Encodes the event of a deletion. Its record holds the key and the revision.
 pub(crate) fn encode_delete(record: &KeyValue<'_>) -> Bytes {
     let mut bytes = Vec::with_capacity(8 + record.len());
-    bytes.extend_from_slice(&[TYPE, TYPE_DELETE, KV]);
+    bytes.extend_from_slice(&[TYPE_TAG, TYPE_DELETE, KV_TAG]);
     write_varint(&mut bytes, record.len() as u64);
     record.write(&mut bytes);
     bytes.into()
@@ -183,25 +185,31 @@ impl Reader<'_> {
         to: Revision,
         Selection { wants, kept_bytes_max, read_bytes_max, revision_bytes_max }: Selection<'_>,
     ) -> Result<(Vec<Arc<Changes>>, Revision), Fault> {
-        let mut all: Vec<Changes> = Vec::new();
-        let (mut kept_bytes, mut read_bytes, mut current, mut through) = (0, 0, from, to);
+        let mut selected: Vec<Changes> = Vec::new();
+        let (mut kept_bytes, mut read_bytes, mut current_revision, mut complete_through) =
+            (0, 0, from, to);
         let (mut kept_bytes_before, mut first_events) = (0, FirstEventIndex::default());
         self.each_change(RevisionKey::first(from)..=RevisionKey::last(to), &mut |change| {
             let revision = change.at.main;
-            if revision != current && (kept_bytes > kept_bytes_max || read_bytes > read_bytes_max) {
-                through = current;
+            if revision != current_revision
+                && (kept_bytes > kept_bytes_max || read_bytes > read_bytes_max)
+            {
+                complete_through = current_revision;
                 return Step::Stop;
             }
-            (current, read_bytes) = (revision, read_bytes + change.bytes);
+            (current_revision, read_bytes) = (revision, read_bytes + change.bytes);
             if !wants(revision, change.key()) {
                 return Step::Next;
             }
-            if all.last().is_none_or(|last| last.revision != revision) {
-                all.push(Changes { revision, events: Vec::new() });
+            if selected.last().is_none_or(|last| last.revision != revision) {
+                selected.push(Changes { revision, events: Vec::new() });
                 (kept_bytes_before, first_events) = (kept_bytes, FirstEventIndex::default());
             }
             let mut event = change.event();
-            let events = &mut all.last_mut().expect("the revision has an element").events;
+            let events = &mut selected
+                .last_mut()
+                .expect("an entry for this revision was pushed above")
+                .events;
             if event.may_repeat_key(revision)
                 && let Some(first) = first_events.find(events, &event.key)
             {
@@ -213,13 +221,13 @@ impl Reader<'_> {
             events.push(event);
             if kept_bytes - kept_bytes_before > revision_bytes_max {
                 // The revision is too large for memory, so the result ends before it.
-                all.pop();
-                through = Revision(revision.0 - 1);
+                selected.pop();
+                complete_through = Revision(revision.0 - 1);
                 return Step::Stop;
             }
             Step::Next
         })?;
-        Ok((all.into_iter().map(Arc::new).collect(), through))
+        Ok((selected.into_iter().map(Arc::new).collect(), complete_through))
     }
 
     /// See [`Snapshot::each_change`](crate::Snapshot::each_change).
@@ -234,8 +242,8 @@ impl Reader<'_> {
     ) -> Result<(), Fault> {
         let (from, to) = (positions.start().encode(), positions.end().encode());
         let bounds = (Bound::Included(&from[..]), Bound::Included(&to[..]));
-        let how = (Direction::Ascending, Projection::Records);
-        scan(self.view, REVISIONS, bounds, how, &mut |key, value| {
+        let scan_mode = (Direction::Ascending, Projection::Records);
+        scan(self.view, REVISIONS, bounds, scan_mode, &mut |key, value| {
             let at = RevisionKey::decode(key)
                 .ok_or_else(|| corrupt_table(REVISIONS, "a key is not a revision"))?;
             let version = StoredVersion::read(value)?;
@@ -250,17 +258,22 @@ impl Reader<'_> {
 #[derive(Default)]
 struct FirstEventIndex {
     positions: BTreeMap<Bytes, usize>,
-    indexed: usize,
+    indexed_len: usize,
 }
 
 impl FirstEventIndex {
     /// Returns the first event for `key`. `events` may only have grown since the previous call.
     fn find<'a>(&mut self, events: &'a [Event], key: &[u8]) -> Option<&'a Event> {
-        assert!(self.indexed <= events.len(), "{} of {} are indexed", self.indexed, events.len());
-        for (position, event) in events.iter().enumerate().skip(self.indexed) {
+        assert!(
+            self.indexed_len <= events.len(),
+            "the event list must not shrink: {} events are indexed, but it has {}",
+            self.indexed_len,
+            events.len()
+        );
+        for (position, event) in events.iter().enumerate().skip(self.indexed_len) {
             self.positions.entry(event.key.clone()).or_insert(position);
         }
-        self.indexed = events.len();
+        self.indexed_len = events.len();
         self.positions.get(key).map(|position| &events[*position])
     }
 }

@@ -1,4 +1,8 @@
 //! Compaction: removes the history below the compacted revision.
+//!
+//! The `revisions` table holds every version, each with a link to the version that it supersedes.
+//! The `history` table indexes superseded versions by key, and a key's *head* points to its newest
+//! version. A [`Group`] is the write batch that receives the deletions.
 
 use alloc::vec::Vec;
 use core::ops::Bound;
@@ -45,13 +49,13 @@ pub struct Budget {
     pub bytes_max: usize,
 }
 
-/// A scanned version that leaves something to remove: it supersedes another version, or is a
+/// A scanned version that requires a removal: either it supersedes another version, or it is a
 /// tombstone.
 struct CompactionCandidate {
     at: RevisionKey,
     key: Bytes,
     /// The length of the `KeyValue`.
-    bytes: u64,
+    record_bytes: u64,
     tombstone: bool,
     previous: Option<RevisionKey>,
     /// The length of the previous version's `KeyValue`; 0 if it is unknown.
@@ -81,25 +85,25 @@ impl Compaction {
     ///
     /// Fails if the engine reports a fault.
     pub fn step(&mut self, group: &mut Group, budget: Budget) -> Result<bool, Fault> {
-        let (mut candidates, done) = self.scan_candidates(group, budget)?;
+        let (mut candidates, is_finished) = self.scan_candidates(group, budget)?;
         // Superseded versions and tombstones are removed in separate passes. For a deleted range,
         // the keys are then written in ascending order, which is cheaper.
-        candidates.iter().try_for_each(|version| self.drop_previous(group, version))?;
+        candidates.iter().try_for_each(|version| self.remove_previous(group, version))?;
         candidates.retain(|version| version.tombstone && version.at.main < self.to);
         for chunk in candidates.chunks(PREFETCHED_KEYS) {
             group.prefetch(chunk.iter().map(|version| &version.key[..]));
-            chunk.iter().try_for_each(|version| Self::drop_tombstone(group, version))?;
+            chunk.iter().try_for_each(|version| Self::remove_tombstone(group, version))?;
         }
-        if done {
+        if is_finished {
             group.store.finished = self.to;
             let to = self.to.0.to_be_bytes().to_vec();
             group.overlay.put(KEYSPACE, COMPACT_FINISHED, to);
         }
-        Ok(done)
+        Ok(is_finished)
     }
 
     /// Scans the next versions within `budget`. Returns the candidates among them, and whether the
-    /// scan reached the target revision's end.
+    /// scan has reached the end of the target revision.
     fn scan_candidates(
         &mut self,
         group: &Group,
@@ -107,16 +111,16 @@ impl Compaction {
     ) -> Result<(Vec<CompactionCandidate>, bool), Fault> {
         let mut candidates = Vec::new();
         let (mut versions, mut bytes) = (0, 0);
-        let mut done = true;
+        let mut is_finished = true;
         let to = if injected_bug!(CompactionOffByOne) { self.to.next() } else { self.to };
         let (from, to) = (self.next.encode(), RevisionKey::last(to).encode());
         let bounds = (Bound::Included(&from[..]), Bound::Included(&to[..]));
-        let how = (Direction::Ascending, Projection::Records);
-        scan(&group.overlay, REVISIONS, bounds, how, &mut |key, value| {
+        let scan_mode = (Direction::Ascending, Projection::Records);
+        scan(&group.overlay, REVISIONS, bounds, scan_mode, &mut |key, value| {
             let at = RevisionKey::decode(key)
                 .ok_or_else(|| corrupt_table(REVISIONS, "a key is not a revision"))?;
             if versions == budget.versions_max || bytes >= budget.bytes_max {
-                (self.next, done) = (at, false);
+                (self.next, is_finished) = (at, false);
                 return Ok(Step::Stop);
             }
             (versions, bytes) = (versions + 1, bytes + value.len());
@@ -128,7 +132,7 @@ impl Compaction {
                 candidates.push(CompactionCandidate {
                     at,
                     key,
-                    bytes,
+                    record_bytes: bytes,
                     tombstone,
                     previous,
                     previous_bytes,
@@ -136,41 +140,46 @@ impl Compaction {
             }
             Ok(Step::Next)
         })?;
-        Ok((candidates, done))
+        Ok((candidates, is_finished))
     }
 
     /// Removes the version that `version` supersedes.
-    fn drop_previous(&self, group: &mut Group, version: &CompactionCandidate) -> Result<(), Fault> {
+    fn remove_previous(
+        &self,
+        group: &mut Group,
+        version: &CompactionCandidate,
+    ) -> Result<(), Fault> {
         let CompactionCandidate { at, key, previous, previous_bytes, .. } = version;
         // The previous compaction removed the versions that were superseded up to `from`.
         if let Some(previous) = previous.filter(|_| at.main > self.from) {
-            // An interrupted compaction may have removed the version and counted its bytes.
+            // If a compaction was interrupted, it may already have removed this version and counted
+            // its bytes. In that case, look the version up.
             let is_length_known =
                 *previous_bytes > 0 && at.main > group.store.interrupted_compaction;
-            let freed = if is_length_known {
+            let freed_bytes = if is_length_known {
                 Some(*previous_bytes)
             } else {
                 stored_length(group, previous)?
             };
-            drop_superseded(group, key, previous, freed);
+            remove_superseded(group, key, previous, freed_bytes);
         }
         Ok(())
     }
 
     /// Removes a tombstone below the compacted revision.
-    fn drop_tombstone(
+    fn remove_tombstone(
         group: &mut Group,
-        CompactionCandidate { at, key, bytes, .. }: &CompactionCandidate,
+        CompactionCandidate { at, key, record_bytes: bytes, .. }: &CompactionCandidate,
     ) -> Result<(), Fault> {
         // Unless the key was recreated, its head points to the tombstone and must be removed with
         // it.
         if group.reader().head(key)?.is_some_and(|head| head.at == *at) {
             group.overlay.delete(REVISIONS, at.encode().to_vec());
             group.operations.dropped += 1;
-            group.store.subtract_size(size::of_version(key.len(), *bytes));
+            group.store.subtract_size(size::version_size(key.len(), *bytes));
             group.purge_head(key)?;
         } else {
-            drop_superseded(group, key, *at, Some(*bytes));
+            remove_superseded(group, key, *at, Some(*bytes));
         }
         Ok(())
     }
@@ -186,8 +195,8 @@ fn stored_length(group: &Group, at: RevisionKey) -> Result<Option<u64>, Fault> {
 
 /// Removes a superseded version. `bytes` is the length of its `KeyValue`, or `None` if the version
 /// is gone and only its entry in `history` may be left.
-fn drop_superseded(group: &mut Group, key: &[u8], at: RevisionKey, bytes: Option<u64>) {
-    group.store.subtract_size(bytes.map_or(0, |bytes| size::of_version(key.len(), bytes)));
+fn remove_superseded(group: &mut Group, key: &[u8], at: RevisionKey, bytes: Option<u64>) {
+    group.store.subtract_size(bytes.map_or(0, |bytes| size::version_size(key.len(), bytes)));
     group.operations.dropped += u64::from(bytes.is_some());
     group.overlay.delete(REVISIONS, at.encode().to_vec());
     group.overlay.delete(HISTORY, history_key(key, at));

@@ -1,7 +1,10 @@
 //! Counts the keys in a range, for the `count` field of a range response.
 //!
-//! The fences (`fences.rs`) hold the number of live keys in each block of adjacent keys, so only
-//! the blocks at the two ends of a range are scanned.
+//! The keyspace is divided into blocks of adjacent keys. A *fence* (`fences.rs`) stores the number
+//! of live keys in each block, so a count scans only the blocks at the two ends of a range.
+//!
+//! Those scans read the `heads` table. It has one *head* per key, which describes the key's newest
+//! version. A deleted key keeps its head until its tombstone is compacted.
 
 use alloc::vec::Vec;
 use core::ops::Bound;
@@ -17,9 +20,9 @@ use crate::revision::RevisionKey;
 use crate::tables::scan;
 use crate::tables::{HEADS, KeyHead, REVISIONS, StoredVersion};
 
-/// A count at an older revision starts from the newest count and undoes the changes since then, up
-/// to this many. Beyond that it scans the range: reading a change costs about as much as reading a
-/// key's head.
+/// The maximum number of changes that a count at an older revision undoes, starting from the newest
+/// count. With more changes, it scans the range instead, because reading a change costs about as
+/// much as reading a key's head.
 const UNDONE_CHANGES_MAX: u64 = 16 << 10;
 
 /// How many heads [`Reader::count_side`] reads from each side in its first round. Small in tests,
@@ -74,8 +77,8 @@ impl Reader<'_> {
     #[must_use]
     pub fn middle(&self, keys: &Interval, counts: core::ops::Range<u64>) -> Option<Bytes> {
         let fences = &self.store.fences;
-        let second = fences.next_block(&fences.block(keys.start()));
-        let blocks = core::iter::successors(second, |block| fences.next_block(block));
+        let second_block = fences.next_block(&fences.block(keys.start()));
+        let blocks = core::iter::successors(second_block, |block| fences.next_block(block));
         let (mut starts, mut count) = (Vec::new(), 0);
         for block in blocks.take_while(|block| keys.contains(block.start)) {
             starts.push((count, block.start));
@@ -86,7 +89,7 @@ impl Reader<'_> {
         }
         // Skip the key `\0`: as a range end, it would mean that the range is unbounded.
         let (_, middle) =
-            starts.iter().find(|(below, key)| *below >= count / 2 && key[..] != [0])?;
+            starts.iter().find(|(keys_below, key)| *keys_below >= count / 2 && key[..] != [0])?;
         counts.contains(&count).then(|| Bytes::clone(middle))
     }
 
@@ -103,30 +106,35 @@ impl Reader<'_> {
     fn count_newest(&self, keys: &Interval) -> Result<u64, Fault> {
         let fences = &self.store.fences;
         let (start, end) = keys.bounds();
-        let first = fences.block(keys.start());
-        let last = match end {
+        let first_block = fences.block(keys.start());
+        let last_block = match end {
             Bound::Excluded(end) | Bound::Included(end) => Some(fences.block(end)),
             Bound::Unbounded => None,
         };
-        let Some(second) = fences.next_block(&first) else {
-            return self.count_in_block(&first, keys.bounds());
+        let Some(second_block) = fences.next_block(&first_block) else {
+            return self.count_in_block(&first_block, keys.bounds());
         };
         // Both ends are in one block. This also covers an inverted interval, whose scan finds
         // nothing.
-        if last.as_ref().is_some_and(|last| last.start <= first.start) {
-            return self.count_in_block(&first, keys.bounds());
+        if last_block.as_ref().is_some_and(|last_block| last_block.start <= first_block.start) {
+            return self.count_in_block(&first_block, keys.bounds());
         }
-        let in_first = if first.start == keys.start() {
-            first.live
+        let in_first = if first_block.start == keys.start() {
+            first_block.live
         } else {
-            let outside = (Bound::Included(&first.start[..]), Bound::Excluded(&keys.start()[..]));
-            self.count_side(&first, (start, Bound::Excluded(&second.start[..])), outside)?
+            let outside =
+                (Bound::Included(&first_block.start[..]), Bound::Excluded(&keys.start()[..]));
+            self.count_side(
+                &first_block,
+                (start, Bound::Excluded(&second_block.start[..])),
+                outside,
+            )?
         };
-        let in_last = match &last {
-            Some(last) => self.count_block_start(last, end)?,
+        let in_last = match &last_block {
+            Some(last_block) => self.count_block_start(last_block, end)?,
             None => 0,
         };
-        Ok(in_first + fences.live_between(&second, last.as_ref()) + in_last)
+        Ok(in_first + fences.live_between(&second_block, last_block.as_ref()) + in_last)
     }
 
     /// Counts the live keys from the start of `block` up to `end`, which lies within the block.
@@ -202,8 +210,8 @@ impl Reader<'_> {
     /// Counts the keys within the bounds that exist at a revision, by scanning them.
     fn count_by_scan_at(&self, bounds: Bounds<'_>, at: Revision) -> Result<u64, Fault> {
         let mut count = 0;
-        let how = (Direction::Ascending, Projection::Records);
-        scan(self.view, HEADS, bounds, how, &mut |key, value| {
+        let scan_mode = (Direction::Ascending, Projection::Records);
+        scan(self.view, HEADS, bounds, scan_mode, &mut |key, value| {
             let head = KeyHead::read(value)?;
             let exists = if head.at.main > at { self.existed_at(key, at)? } else { head.is_live() };
             count += u64::from(exists);
@@ -222,14 +230,14 @@ impl Reader<'_> {
         at: Revision,
         newest_count: u64,
     ) -> Result<Option<u64>, Fault> {
-        let (mut created, mut deleted, mut seen) = (0, 0, 0);
+        let (mut created, mut deleted, mut changes_read) = (0, 0, 0);
         let from = RevisionKey::first(at.next()).encode();
         let bounds = (Bound::Included(&from[..]), Bound::Unbounded);
-        let how = (Direction::Ascending, Projection::Records);
-        scan(self.view, REVISIONS, bounds, how, &mut |_, value| {
-            seen += 1;
+        let scan_mode = (Direction::Ascending, Projection::Records);
+        scan(self.view, REVISIONS, bounds, scan_mode, &mut |_, value| {
+            changes_read += 1;
             // The caller knows only the number of revisions, and each may have many changes.
-            if seen > UNDONE_CHANGES_MAX {
+            if changes_read > UNDONE_CHANGES_MAX {
                 return Ok(Step::Stop);
             }
             let version = StoredVersion::read(value)?;
@@ -242,6 +250,6 @@ impl Reader<'_> {
             }
             Ok(Step::Next)
         })?;
-        Ok((seen <= UNDONE_CHANGES_MAX).then(|| newest_count + deleted - created))
+        Ok((changes_read <= UNDONE_CHANGES_MAX).then(|| newest_count + deleted - created))
     }
 }

@@ -1,5 +1,8 @@
 //! Counts the keys in a range while reusing a scan of its first keys, such as one page of a
 //! paginated list.
+//!
+//! The keyspace is divided into blocks of adjacent keys, and the store's *fences* hold the number
+//! of live keys in each block. So only the first and the last block of a range need to be scanned.
 
 use alloc::vec::Vec;
 use core::ops::Bound;
@@ -13,28 +16,28 @@ use crate::reader::Reader;
 
 /// Counts an interval with the help of a scan that reads its first keys in order.
 ///
-/// The scan reports each key with [`meet`](Self::meet). Keys are counted in blocks of adjacent
-/// keys, and the reported keys save a second scan of the interval's first block.
+/// The scan reports each key to [`meet`](Self::meet). The reported keys do not have to be scanned
+/// again when the interval's first block is counted.
 pub struct Counter<'a> {
     /// The block after the one that contains the interval's start.
-    second: KeyBlock<'a>,
+    second_block: KeyBlock<'a>,
     /// The block that contains the interval's end, if the interval has one.
-    last: Option<KeyBlock<'a>>,
+    last_block: Option<KeyBlock<'a>>,
     /// The number of reported keys before the second block.
     reported: u64,
     /// The last of those keys.
     last_key: Vec<u8>,
-    reached_second: bool,
+    reached_second_block: bool,
 }
 
 impl Counter<'_> {
     /// Reports the next live key of the interval. No key may be skipped.
     pub fn meet(&mut self, key: &[u8]) {
-        if self.reached_second {
+        if self.reached_second_block {
             return;
         }
-        self.reached_second = key >= self.second.start;
-        if !self.reached_second {
+        self.reached_second_block = key >= self.second_block.start;
+        if !self.reached_second_block {
             self.reported += 1;
             self.last_key.clear();
             self.last_key.extend_from_slice(key);
@@ -51,16 +54,22 @@ impl Reader<'_> {
             return None;
         }
         let fences = &self.store.fences;
-        let first = fences.block(keys.start());
-        let last = match keys.bounds().1 {
+        let first_block = fences.block(keys.start());
+        let last_block = match keys.bounds().1 {
             Bound::Excluded(end) | Bound::Included(end) => Some(fences.block(end)),
             Bound::Unbounded => None,
         };
-        if last.as_ref().is_some_and(|last| last.start <= first.start) {
+        if last_block.as_ref().is_some_and(|last_block| last_block.start <= first_block.start) {
             return None;
         }
-        let second = fences.next_block(&first)?;
-        Some(Counter { second, last, reported: 0, last_key: Vec::new(), reached_second: false })
+        let second_block = fences.next_block(&first_block)?;
+        Some(Counter {
+            second_block,
+            last_block,
+            reported: 0,
+            last_key: Vec::new(),
+            reached_second_block: false,
+        })
     }
 
     /// Alias of [`counter`](Self::counter).
@@ -77,19 +86,24 @@ impl Reader<'_> {
     ///
     /// Fails if the engine reports a fault.
     pub fn count_on(&self, keys: &Interval, counter: &Counter<'_>) -> Result<u64, Fault> {
-        let Counter { second, last, reported, last_key, reached_second } = counter;
-        let in_first = if *reached_second {
+        let Counter { second_block, last_block, reported, last_key, reached_second_block } =
+            counter;
+        let in_first = if *reached_second_block {
             *reported
         } else if *reported == 0 {
-            self.count_by_scan((Bound::Included(keys.start()), Bound::Excluded(&second.start[..])))?
+            self.count_by_scan((
+                Bound::Included(keys.start()),
+                Bound::Excluded(&second_block.start[..]),
+            ))?
         } else {
-            let unreported = (Bound::Excluded(&last_key[..]), Bound::Excluded(&second.start[..]));
+            let unreported =
+                (Bound::Excluded(&last_key[..]), Bound::Excluded(&second_block.start[..]));
             reported + self.count_by_scan(unreported)?
         };
-        let in_last = match last {
-            Some(last) => self.count_block_start(last, keys.bounds().1)?,
+        let in_last = match last_block {
+            Some(last_block) => self.count_block_start(last_block, keys.bounds().1)?,
             None => 0,
         };
-        Ok(in_first + self.store.fences.live_between(second, last.as_ref()) + in_last)
+        Ok(in_first + self.store.fences.live_between(second_block, last_block.as_ref()) + in_last)
     }
 }

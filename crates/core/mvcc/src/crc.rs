@@ -42,15 +42,15 @@ impl Crc32c {
         self.0 = multiply(self.0, suffix.shift) ^ suffix.crc;
     }
 
-    /// Converts this checksum into a suffix. `bytes` is the length of the input that it covers.
-    pub(crate) fn suffix(self, mut bytes: u64) -> CrcSuffix {
+    /// Converts this checksum into a suffix. `length` is the length of the input that it covers.
+    pub(crate) fn suffix(self, mut length: u64) -> CrcSuffix {
         // Exponentiation by squaring, starting from x⁸ (one byte).
         let (mut shift, mut power) = (ONE, ONE >> 8);
-        while bytes > 0 {
-            if bytes % 2 == 1 {
+        while length > 0 {
+            if length % 2 == 1 {
                 shift = multiply(shift, power);
             }
-            (bytes, power) = (bytes / 2, multiply(power, power));
+            (length, power) = (length / 2, multiply(power, power));
         }
         CrcSuffix { crc: self.0, shift }
     }

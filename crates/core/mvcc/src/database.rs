@@ -1,4 +1,8 @@
 //! Exports and imports the keyspace in the format of the `key` bucket in etcd's bbolt database.
+//!
+//! An import writes through a [`Group`], which builds one write batch. For each version, it also
+//! updates the key's *head*, which describes the key's newest version, and the *fences*, which
+//! count the keys in each block of adjacent keys.
 
 use core::ops::Bound;
 
@@ -67,21 +71,28 @@ impl Snapshot {
     ///
     /// Fails if the engine reports a fault.
     pub fn each_stored(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> Step) -> Result<(), Fault> {
-        let all = (Bound::Unbounded, Bound::Unbounded);
-        let how = (Direction::Ascending, Projection::Records);
-        scan(&UncachedView(self.view().clone()), REVISIONS, all, how, &mut |key, value| {
-            let at = RevisionKey::decode(key)
-                .ok_or_else(|| corrupt_table(REVISIONS, "a key is not a revision"))?;
-            let version = StoredVersion::read(value)?;
-            let (key, length) = at.etcd_key(version.tombstone);
-            Ok(visit(&key[..length], version.record()))
-        })
+        let full_range = (Bound::Unbounded, Bound::Unbounded);
+        let scan_mode = (Direction::Ascending, Projection::Records);
+        scan(
+            &UncachedView(self.view().clone()),
+            REVISIONS,
+            full_range,
+            scan_mode,
+            &mut |key, value| {
+                let at = RevisionKey::decode(key)
+                    .ok_or_else(|| corrupt_table(REVISIONS, "a key is not a revision"))?;
+                let version = StoredVersion::read(value)?;
+                let (key, length) = at.etcd_key(version.tombstone);
+                Ok(visit(&key[..length], version.record()))
+            },
+        )
     }
 }
 
 impl Group {
-    /// Imports a version at its original revision, which must be higher than all existing ones. Any
-    /// version can be the first of its key, because a compaction may have removed the earlier ones.
+    /// Imports a version at its original revision, which must be higher than all existing ones. A
+    /// key's first imported version need not be its creation, because a compaction may have removed
+    /// the earlier ones.
     ///
     /// The group's head cache must be empty. The resulting store is valid only for further imports;
     /// reopen the keyspace to read from it.
@@ -102,12 +113,12 @@ impl Group {
         let live_head = head.filter(KeyHead::is_live);
         let (revision_key, version) =
             write_version(&mut self.arena, at, tombstone, live_head.as_ref(), &record);
-        self.store.size += size::of_version(key.len(), record.len() as u64);
+        self.store.size += size::version_size(key.len(), record.len() as u64);
         let head_entry = if tombstone {
             write_deleted_head(&mut self.arena, key, at)
         } else {
-            self.store.size += size::of_inline_copy(record.len() as u64);
-            write_head(&mut self.arena, at, &record, self.store.fences.keys())
+            self.store.size += size::inline_copy_size(record.len() as u64);
+            write_head(&mut self.arena, at, &record, self.store.fences.live_keys())
         };
         self.overlay.put_folded(HEADS, head_entry.0, head_entry.1);
         if let Some(head) = &head {
@@ -121,15 +132,19 @@ impl Group {
             (Some(false), true) | (Some(true), false) => None,
         };
         if let Some(head_change) = head_change {
-            self.store.fences.record(&self.overlay, key, head_change)?;
+            self.store.fences.record_change(&self.overlay, key, head_change)?;
         }
-        let former_lease =
+        let previous_lease =
             head.and_then(|head| head.live).map_or(LeaseId::NONE, |fields| fields.lease);
-        Ok(Some(Inserted { former_lease, version: (REVISIONS, revision_key, version) }))
+        Ok(Some(Inserted {
+            former_lease: previous_lease,
+            version: (REVISIONS, revision_key, version),
+        }))
     }
 
     /// Sets the revisions of the scheduled and the finished compaction; −1 means none. Also raises
-    /// the current revision to match, because a compaction may have removed the newest versions.
+    /// the current revision to at least the compacted one, because a compaction may have removed
+    /// the newest versions.
     pub fn set_compacted(&mut self, scheduled: Revision, finished: Revision) {
         let store = &mut self.store;
         (store.compacted, store.finished) = (scheduled.max(finished), finished);

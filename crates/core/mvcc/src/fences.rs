@@ -3,6 +3,9 @@
 //! The keyspace is partitioned into blocks. A *fence* holds a block's first key and counts its
 //! *heads*, the entries of the `heads` table. Every live key has a head, and so does a deleted key
 //! until its tombstone is compacted.
+//!
+//! In memory, consecutive fences are grouped into copy-on-write *chunks*. A fence's position is a
+//! pair: the index of its chunk, and its index within that chunk.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -34,7 +37,7 @@ pub(crate) struct Fences {
     /// The chunks in key order. No chunk is empty. The first fence starts at the empty key.
     chunks: Arc<Vec<Arc<FenceChunk>>>,
     /// The total number of live keys.
-    keys: u64,
+    live_keys: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -92,9 +95,9 @@ impl Fences {
     /// Reads the fences from the engine.
     pub(crate) fn open(view: &dyn View) -> Result<Self, Fault> {
         let mut fences = Vec::new();
-        let all = (Bound::Unbounded, Bound::Unbounded);
-        let how = (Direction::Ascending, Projection::Records);
-        scan(view, FENCES, all, how, &mut |start, counts| {
+        let full_range = (Bound::Unbounded, Bound::Unbounded);
+        let scan_mode = (Direction::Ascending, Projection::Records);
+        scan(view, FENCES, full_range, scan_mode, &mut |start, counts| {
             let counts = counts.split_first_chunk::<4>().and_then(|(live, deleted)| {
                 Some((u32::from_be_bytes(*live), u32::from_be_bytes(deleted.try_into().ok()?)))
             });
@@ -109,12 +112,15 @@ impl Fences {
         }
         let chunk = |fences: &[BlockFence]| Arc::new(FenceChunk::new(fences.to_vec()));
         let keys = fences.iter().map(|fence| u64::from(fence.live)).sum();
-        Ok(Self { chunks: Arc::new(fences.chunks(CHUNK_FENCES).map(chunk).collect()), keys })
+        Ok(Self {
+            chunks: Arc::new(fences.chunks(CHUNK_FENCES).map(chunk).collect()),
+            live_keys: keys,
+        })
     }
 
     /// Returns the number of live keys.
-    pub(crate) fn keys(&self) -> u64 {
-        self.keys
+    pub(crate) fn live_keys(&self) -> u64 {
+        self.live_keys
     }
 
     /// Returns the block that `key` belongs to.
@@ -140,14 +146,16 @@ impl Fences {
             let fences = &self.chunks[chunk].fences[from..to];
             fences.iter().map(|fence| u64::from(fence.live)).sum::<u64>()
         };
-        let (a, i) = first.position;
-        let (b, j) = last.map_or((self.chunks.len(), 0), |last| last.position);
-        if a == b {
-            return sum(a, i, j.max(i));
+        let (first_chunk, first_fence) = first.position;
+        let (last_chunk, last_fence) = last.map_or((self.chunks.len(), 0), |last| last.position);
+        if first_chunk == last_chunk {
+            return sum(first_chunk, first_fence, last_fence.max(first_fence));
         }
-        let whole = self.chunks[a + 1..b].iter().map(|chunk| chunk.live).sum::<u64>();
-        let in_last = if b < self.chunks.len() { sum(b, 0, j) } else { 0 };
-        sum(a, i, self.chunks[a].fences.len()) + whole + in_last
+        let in_between =
+            self.chunks[first_chunk + 1..last_chunk].iter().map(|chunk| chunk.live).sum::<u64>();
+        let in_last =
+            if last_chunk < self.chunks.len() { sum(last_chunk, 0, last_fence) } else { 0 };
+        sum(first_chunk, first_fence, self.chunks[first_chunk].fences.len()) + in_between + in_last
     }
 
     /// Returns the subranges of `keys` that remain after skipping the blocks without live keys, in
@@ -177,8 +185,8 @@ impl Fences {
         Some(ranges)
     }
 
-    fn chunk_mut(&mut self, at: usize) -> &mut FenceChunk {
-        Arc::make_mut(&mut Arc::make_mut(&mut self.chunks)[at])
+    fn chunk_mut(&mut self, index: usize) -> &mut FenceChunk {
+        Arc::make_mut(&mut Arc::make_mut(&mut self.chunks)[index])
     }
 
     fn block_at(&self, position: (usize, usize)) -> KeyBlock<'_> {
@@ -189,16 +197,16 @@ impl Fences {
 
     /// Updates the counts after a change to a key's head, which must already be written to `heads`.
     /// Splits a block that has become too large, and merges one that has become too small.
-    pub(crate) fn record(
+    pub(crate) fn record_change(
         &mut self,
         heads: &Overlay,
         key: &[u8],
         head_change: HeadChange,
     ) -> Result<(), Fault> {
-        let at = self.find(key);
-        let other_chunks_live = self.keys - self.chunks[at.0].live;
-        let chunk = self.chunk_mut(at.0);
-        let fence = &mut chunk.fences[at.1];
+        let position = self.find(key);
+        let other_chunks_live = self.live_keys - self.chunks[position.0].live;
+        let chunk = self.chunk_mut(position.0);
+        let fence = &mut chunk.fences[position.1];
         match head_change {
             HeadChange::Created => (fence.live, chunk.live) = (fence.live + 1, chunk.live + 1),
             HeadChange::Purged => fence.deleted -= 1,
@@ -213,37 +221,41 @@ impl Fences {
             }
         }
         let count = fence.heads();
-        self.keys = other_chunks_live + chunk.live;
+        self.live_keys = other_chunks_live + chunk.live;
         if count > BLOCK_HEADS_MAX {
-            return self.split(heads, at);
+            return self.split(heads, position);
         }
         // Only a purge shrinks a block, because a deleted key keeps its head until then.
         if count < BLOCK_HEADS_MIN && head_change == HeadChange::Purged {
-            // Also merge an empty next block: it has no heads left whose purge would trigger its
-            // merge.
-            if self.chunks[at.0].fences.get(at.1 + 1).is_some_and(|next| next.heads() == 0) {
-                self.merge((at.0, at.1 + 1));
+            // Also merge the next block if it is empty. That block has no heads left to purge, so
+            // nothing else would trigger its merge.
+            if self.chunks[position.0]
+                .fences
+                .get(position.1 + 1)
+                .is_some_and(|next| next.heads() == 0)
+            {
+                self.merge((position.0, position.1 + 1));
             }
-            self.merge(at);
+            self.merge(position);
         }
         Ok(())
     }
 
-    /// Like [`record`](Self::record), for the deletion of many live keys. `keys` must be in
-    /// ascending order.
+    /// Like [`record_change`](Self::record_change), for the deletion of many live keys. `keys` must
+    /// be in ascending order.
     pub(crate) fn record_deletions<'a>(&mut self, keys: impl Iterator<Item = &'a Bytes>) {
         let mut keys = keys.peekable();
         while let Some(first) = keys.next() {
-            let (at, mut count) = (self.find(first), 1);
-            let end = self.next_block(&self.block_at(at)).map(|next| next.start);
+            let (position, mut count) = (self.find(first), 1);
+            let end = self.next_block(&self.block_at(position)).map(|next| next.start);
             while keys.next_if(|key| end.is_none_or(|end| *key < end)).is_some() {
                 count += 1;
             }
-            self.keys -= u64::from(count);
-            let chunk = self.chunk_mut(at.0);
+            self.live_keys -= u64::from(count);
+            let chunk = self.chunk_mut(position.0);
             chunk.live -= u64::from(count);
-            chunk.fences[at.1].live -= count;
-            chunk.fences[at.1].deleted += count;
+            chunk.fences[position.1].live -= count;
+            chunk.fences[position.1].deleted += count;
         }
     }
 
@@ -259,7 +271,7 @@ impl Fences {
             let is_removed = match (old.peek(), new.peek()) {
                 (None, None) => return,
                 (Some(old), Some(new)) => old.start < new.start,
-                (one, _) => one.is_some(),
+                (next_old, _) => next_old.is_some(),
             };
             if is_removed {
                 let fence = old.next().expect("the peeked fence exists");
@@ -267,8 +279,8 @@ impl Fences {
                 continue;
             }
             let fence = new.next().expect("the peeked fence exists");
-            let same = old.next_if(|old| old.start == fence.start);
-            if same != Some(fence) {
+            let old_fence = old.next_if(|old| old.start == fence.start);
+            if old_fence != Some(fence) {
                 let counts = [fence.live.to_be_bytes(), fence.deleted.to_be_bytes()].concat();
                 overlay.put_folded(FENCES, fence.start.clone(), counts.into());
             }
@@ -279,10 +291,12 @@ impl Fences {
     fn unshared_fences<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a BlockFence> {
         // Splits and merges shift chunks to other indexes, so also look the chunk up in `other` by
         // its first key.
-        let is_at =
-            |chunk, at: usize| other.chunks.get(at).is_some_and(|it| Arc::ptr_eq(chunk, it));
-        let changed = self.chunks.iter().enumerate().filter(move |&(at, chunk)| {
-            !is_at(chunk, at) && !is_at(chunk, other.find(&chunk.fences[0].start).0)
+        let is_shared_at = |chunk, index: usize| {
+            other.chunks.get(index).is_some_and(|other_chunk| Arc::ptr_eq(chunk, other_chunk))
+        };
+        let changed = self.chunks.iter().enumerate().filter(move |&(index, chunk)| {
+            !is_shared_at(chunk, index)
+                && !is_shared_at(chunk, other.find(&chunk.fences[0].start).0)
         });
         changed.flat_map(|(_, chunk)| &chunk.fences)
     }
@@ -290,68 +304,71 @@ impl Fences {
     /// Returns the indexes of the chunk and the fence that `key` belongs to.
     fn find(&self, key: &[u8]) -> (usize, usize) {
         let chunk = self.chunks.partition_point(|chunk| chunk.fences[0].start <= key);
-        let chunk = chunk.checked_sub(1).expect("the first fence is below every key");
+        let chunk = chunk.checked_sub(1).expect("the first fence must start at the empty key");
         let fences = &self.chunks[chunk].fences;
         (chunk, fences.partition_point(|fence| fence.start <= key) - 1)
     }
 
     /// Splits a block into two halves. One scan finds the middle and counts both halves.
-    fn split(&mut self, heads: &Overlay, at: (usize, usize)) -> Result<(), Fault> {
-        let fence = self.chunks[at.0].fences[at.1].clone();
-        let end = self.next_block(&self.block_at(at)).map(|next| next.start.clone());
+    fn split(&mut self, heads: &Overlay, position: (usize, usize)) -> Result<(), Fault> {
+        let fence = self.chunks[position.0].fences[position.1].clone();
+        let end = self.next_block(&self.block_at(position)).map(|next| next.start.clone());
         let bounds = (
             Bound::Included(&fence.start[..]),
             end.as_ref().map_or(Bound::Unbounded, |end| Bound::Excluded(&end[..])),
         );
-        let how = (Direction::Ascending, Projection::Records);
+        let scan_mode = (Direction::Ascending, Projection::Records);
         let mut halves = [(0, 0); 2];
         let mut middle = Bytes::new();
-        let mut seen = 0;
-        scan(heads, HEADS, bounds, how, &mut |key, value| {
-            if seen == fence.heads() / 2 {
+        let mut heads_read = 0;
+        scan(heads, HEADS, bounds, scan_mode, &mut |key, value| {
+            if heads_read == fence.heads() / 2 {
                 middle = Bytes::copy_from_slice(key);
             }
-            let half = &mut halves[usize::from(seen >= fence.heads() / 2)];
+            let half = &mut halves[usize::from(heads_read >= fence.heads() / 2)];
             let count = if KeyHead::read(value)?.is_live() { &mut half.0 } else { &mut half.1 };
-            (*count, seen) = (*count + 1, seen + 1);
+            (*count, heads_read) = (*count + 1, heads_read + 1);
             Ok(Step::Next)
         })?;
-        if seen != fence.heads() {
+        if heads_read != fence.heads() {
             return Err(corrupt_table(
                 FENCES,
                 "a block has another number of keys than its fence says",
             ));
         }
-        let chunk = self.chunk_mut(at.0);
+        let chunk = self.chunk_mut(position.0);
         let [low, high] = halves;
-        (chunk.fences[at.1].live, chunk.fences[at.1].deleted) = low;
-        chunk.fences.insert(at.1 + 1, BlockFence { start: middle, live: high.0, deleted: high.1 });
+        (chunk.fences[position.1].live, chunk.fences[position.1].deleted) = low;
+        chunk
+            .fences
+            .insert(position.1 + 1, BlockFence { start: middle, live: high.0, deleted: high.1 });
         if chunk.fences.len() > CHUNK_FENCES {
             let upper = chunk.fences.split_off(CHUNK_FENCES / 2);
             *chunk = FenceChunk::new(core::mem::take(&mut chunk.fences));
-            Arc::make_mut(&mut self.chunks).insert(at.0 + 1, Arc::new(FenceChunk::new(upper)));
+            Arc::make_mut(&mut self.chunks)
+                .insert(position.0 + 1, Arc::new(FenceChunk::new(upper)));
         }
         Ok(())
     }
 
     /// Merges a block into the previous one, if the result is small. Blocks are merged only within
     /// a chunk, and only if both or neither have live keys.
-    fn merge(&mut self, at: (usize, usize)) {
-        let chunk = &self.chunks[at.0];
-        if at.1 == 0 {
-            self.drop_empty_chunk(at.0);
+    fn merge(&mut self, position: (usize, usize)) {
+        let chunk = &self.chunks[position.0];
+        if position.1 == 0 {
+            self.drop_empty_chunk(position.0);
             return;
         }
-        let (left, right) = (&chunk.fences[at.1 - 1], &chunk.fences[at.1]);
+        let (left, right) = (&chunk.fences[position.1 - 1], &chunk.fences[position.1]);
         // Keep blocks without live keys separate, so that scans can skip them: the engine may still
         // hold many tombstones there.
         let both_or_neither_live = (left.live == 0) == (right.live == 0);
         if !both_or_neither_live || left.heads() + right.heads() > BLOCK_HEADS_MAX / 2 {
             return;
         }
-        let chunk = self.chunk_mut(at.0);
-        let removed = chunk.fences.remove(at.1);
-        let left = &mut chunk.fences[at.1 - 1];
+        let chunk = self.chunk_mut(position.0);
+        let removed = chunk.fences.remove(position.1);
+        let left = &mut chunk.fences[position.1 - 1];
         (left.live, left.deleted) = (left.live + removed.live, left.deleted + removed.deleted);
     }
 
@@ -359,8 +376,11 @@ impl Fences {
     /// either. That block takes over the key range.
     fn drop_empty_chunk(&mut self, chunk: usize) {
         let fences = &self.chunks[chunk].fences;
-        let previous = self.chunks[..chunk].last().and_then(|it| it.fences.last());
-        if previous.is_some_and(|it| it.live == 0) && fences.len() == 1 && fences[0].heads() == 0 {
+        let previous = self.chunks[..chunk].last().and_then(|fence| fence.fences.last());
+        if previous.is_some_and(|fence| fence.live == 0)
+            && fences.len() == 1
+            && fences[0].heads() == 0
+        {
             Arc::make_mut(&mut self.chunks).remove(chunk);
         }
     }

@@ -1,5 +1,5 @@
-//! Stores keys that are longer than the engine allows, by *folding* them: a long key is cut into a
-//! fixed-length prefix and a suffix, and the suffix is replaced by its hash.
+//! Stores keys that are longer than the storage engine allows, by *folding* them: a long key is cut
+//! into a fixed-length prefix and a suffix, and the suffix is replaced by its hash.
 //!
 //! ```text
 //!   short key   key                          → value
@@ -34,10 +34,10 @@ const PREFIX_BYTES: usize = if cfg!(test) { 2 } else { 32 << 10 };
 const SORTED_BYTES_MAX: usize = if cfg!(test) { 200 } else { 16 << 20 };
 
 /// The memory of a sorted record in addition to its key and value.
-const SORTED_OVERHEAD: usize = 64;
+const SORTED_OVERHEAD_BYTES: usize = 64;
 
-/// A view of tables that were written with [`Overlay::put_folded`], which restores the original
-/// keys and their order.
+/// Wraps a view of tables that were written with [`Overlay::put_folded`]. Reads through it return
+/// the original keys, in their original order.
 pub struct Unfolded<'a>(pub &'a dyn View);
 
 impl Overlay {
@@ -74,17 +74,18 @@ impl View for Unfolded<'_> {
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault> {
         let (low, high) = (widen(bounds.0, u8::MIN), widen(bounds.1, u8::MAX));
-        let stored = (low.as_ref().map(|key| &key[..]), high.as_ref().map(|key| &key[..]));
+        let stored_bounds = (low.as_ref().map(|key| &key[..]), high.as_ref().map(|key| &key[..]));
         let (view, seek_target) = (self.0, None);
         let mut scan =
             UnfoldingScan { view, table, bounds, direction, projection, visit, seek_target };
         let mut visited_prefix = Vec::new();
-        scan_stored(view, table, stored, (direction, projection), &mut |key, value| {
+        scan_stored(view, table, stored_bounds, (direction, projection), &mut |key, value| {
             if !is_long(key) {
                 return Ok(scan.emit(key, value));
             }
             let prefix = &key[..PREFIX_BYTES];
-            // The first long key with a prefix emits all of them, so skip the others.
+            // When the scan reaches the first long key with this prefix, it emits all of them. So
+            // skip the others.
             if visited_prefix == prefix {
                 return Ok(Step::Next);
             }
@@ -159,15 +160,15 @@ impl UnfoldingScan<'_> {
         after: Option<&[u8]>,
     ) -> Result<(Vec<SuffixEntry>, bool), Fault> {
         let is_ascending = self.direction == Direction::Ascending;
-        let size = |suffix: &[u8], value: &[u8]| SORTED_OVERHEAD + suffix.len() + value.len();
+        let size = |suffix: &[u8], value: &[u8]| SORTED_OVERHEAD_BYTES + suffix.len() + value.len();
         let (mut records, mut bytes) = (BTreeMap::new(), 0);
         // The first suffix that did not fit in memory. It and all later ones are left for the next
         // pass.
         let mut first_deferred: Option<Vec<u8>> = None;
         let last = folded_bound(prefix, u8::MAX);
         let bounds = (Bound::Excluded(prefix), Bound::Included(&last[..]));
-        let how = (Direction::Ascending, Projection::Records);
-        scan_stored(self.view, self.table, bounds, how, &mut |_, stored| {
+        let scan_mode = (Direction::Ascending, Projection::Records);
+        scan_stored(self.view, self.table, bounds, scan_mode, &mut |_, stored| {
             let (suffix, value) = split_suffix(self.table, stored)?;
             let value = if self.projection == Projection::Keys { &[] } else { value };
             if after.is_none_or(|after| is_before(self.direction, after, suffix))
@@ -181,7 +182,8 @@ impl UnfoldingScan<'_> {
             }
             while bytes > SORTED_BYTES_MAX && records.len() > 1 {
                 let furthest = if is_ascending { records.pop_last() } else { records.pop_first() };
-                let (suffix, value) = furthest.expect("there are several records");
+                let (suffix, value) =
+                    furthest.expect("the loop condition ensures that `records` is not empty");
                 bytes -= size(&suffix, &value);
                 first_deferred = Some(suffix);
             }

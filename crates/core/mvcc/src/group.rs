@@ -1,8 +1,10 @@
 //! The write path: applies a group of commands to the keyspace, and collects their changes in one
-//! write batch.
+//! write batch for the storage engine.
 //!
-//! A key's *head* is its entry in the `heads` table, which describes its newest version. A command
-//! that is too large for memory is written in several chunks, which the API calls *pieces*.
+//! A key's *head* is its entry in the `heads` table, which describes its newest version. The
+//! *fences* count the keys in each block of adjacent keys. A command that is too large for memory
+//! is written in several chunks, which the public API calls *pieces*. A [`Fault`] is a disk error
+//! or data corruption.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -57,22 +59,24 @@ pub struct Group {
     /// Allocates small versions and heads.
     pub(crate) arena: Arena,
     pub(crate) store: Store,
-    /// The head cache, including the commands so far.
+    /// The cache of heads, which includes the changes of the commands so far.
     heads: Heads,
-    /// The state that the engine holds: from before the group, or after its last written chunk.
+    /// The state that is already written to the engine: the one before this group, or the one after
+    /// the last written chunk.
     written_store: Arc<Store>,
     /// The current command's events since its last written chunk.
     events: Vec<Event>,
     /// The number of changes that the current command has made.
-    changes: u32,
+    change_count: u32,
     /// The memory used by the finished commands.
     finished_bytes: usize,
     /// The memory used by the current command since its last written chunk.
     command_bytes: usize,
-    /// Whether a command is being written in chunks. That command is the last one of the group.
+    /// Whether a command is being written in chunks (pieces). That command is the last one of the
+    /// group.
     has_pieces: bool,
     /// A summary of the chunked command's changes, whose events are dropped.
-    unlisted: Option<LargeRevision>,
+    large_revision: Option<LargeRevision>,
     pub(crate) operations: Operations,
 }
 
@@ -111,21 +115,22 @@ impl Group {
             heads,
             written_store: snapshot.store().clone(),
             events: Vec::new(),
-            changes: 0,
+            change_count: 0,
             finished_bytes: 0,
             command_bytes: 0,
             has_pieces: false,
-            unlisted: None,
+            large_revision: None,
             operations: Operations::default(),
         }
     }
 
     /// Resumes a command that was interrupted between two [chunks](Self::write_piece). `snapshot`
-    /// ends with the last written chunk, and `changes` is what [`changes`](Self::changes) returned
-    /// for that chunk.
+    /// must include the last written chunk. `changes` is the value that [`changes`](Self::changes)
+    /// returned when that chunk was written.
     #[must_use]
     pub fn resume(snapshot: &Snapshot, changes: u32) -> Self {
-        let mut group = Self { changes, has_pieces: true, ..Self::new(snapshot, Heads::new()) };
+        let mut group =
+            Self { change_count: changes, has_pieces: true, ..Self::new(snapshot, Heads::new()) };
         // If the command has made changes, the engine already holds its new revision. Step back to
         // the revision before the command.
         group.store.revision.0 -= i64::from(changes > 0);
@@ -135,7 +140,7 @@ impl Group {
     /// Returns the number of changes that the current command has made.
     #[must_use]
     pub fn changes(&self) -> u32 {
-        self.changes
+        self.change_count
     }
 
     /// Returns the memory used by the current command, excluding chunks that are already written.
@@ -157,11 +162,11 @@ impl Group {
         self.has_pieces || self.finished_bytes >= bytes_max
     }
 
-    /// Returns the last command's revision and key range if it was written in chunks, in which case
-    /// [`end`](Self::end) returns no events.
+    /// If the last command was written in chunks, returns its revision and key range.
+    /// [`end`](Self::end) does not list the events of such a command.
     #[must_use]
     pub fn unlisted(&self) -> Option<&LargeRevision> {
-        self.unlisted.as_ref()
+        self.large_revision.as_ref()
     }
 
     /// Returns a reader that sees all changes so far, including those of the current command.
@@ -181,14 +186,14 @@ impl Group {
         self.operations.ranges += 1;
     }
 
-    /// Returns the store as of before the current command.
+    /// Returns the in-memory state, with the revision from before the current command.
     #[must_use]
     pub fn store(&self) -> &Store {
         &self.store
     }
 
-    /// Returns the overlay, through which other crates read their own tables, including their
-    /// changes in this batch.
+    /// Returns the write buffer, through which other crates read their own tables. Reads include
+    /// the changes in this batch.
     #[must_use]
     pub fn tables(&self) -> &Overlay {
         &self.overlay
@@ -223,7 +228,9 @@ impl Group {
         let head = self.reader().head(key)?;
         let superseded = head.and_then(|head| live_version(key, &head));
         let fields = match head.and_then(|head| head.live) {
-            Some(before) => LiveFields { version: before.version + 1, lease, ..before },
+            Some(previous_fields) => {
+                LiveFields { version: previous_fields.version + 1, lease, ..previous_fields }
+            }
             None => LiveFields { create: at.main, version: 1, lease },
         };
         let record = KeyValue { value, ..fields.without_value(key, at.main) };
@@ -235,8 +242,8 @@ impl Group {
         let (encoded, bytes) = (encode_put(stored), stored.len() as u64);
         self.overlay.put(REVISIONS, revision_key, version);
 
-        self.store.size += size::of_version(key.len(), bytes) + size::of_inline_copy(bytes);
-        let head_entry = write_head(&mut self.arena, at, &record, self.store.fences.keys());
+        self.store.size += size::version_size(key.len(), bytes) + size::inline_copy_size(bytes);
+        let head_entry = write_head(&mut self.arena, at, &record, self.store.fences.live_keys());
         self.write_head(key, KeyHead { at, live: Some(fields), bytes }, head_entry);
         if let Some(head) = &head {
             self.supersede(key, head);
@@ -245,10 +252,11 @@ impl Group {
             // The head must already be written, because splitting the block scans its heads.
             let head_change =
                 if head.is_some() { HeadChange::Recreated } else { HeadChange::Created };
-            self.store.fences.record(&self.overlay, key, head_change)?;
+            self.store.fences.record_change(&self.overlay, key, head_change)?;
             self.store.recent.push(at.main, true, key);
         }
-        let (key, previous) = (shared_key(&encoded, &record), self.previous(key, head.as_ref())?);
+        let (key, previous) =
+            (shared_key(&encoded, &record), self.previous_state(key, head.as_ref())?);
         let (kind, create) = (EventKind::Put, superseded.is_none());
         self.record_event(Event { key, kind, create, encoded, previous }, value.len());
         Ok(superseded)
@@ -275,24 +283,24 @@ impl Group {
         keys: &Interval,
         bytes_max: usize,
     ) -> Result<(Vec<SupersededVersion>, Option<Interval>), Fault> {
-        let (mut found, mut rest) = (Vec::<(KeyHead, SupersededVersion)>::new(), None);
+        let (mut to_delete, mut rest) = (Vec::<(KeyHead, SupersededVersion)>::new(), None);
         if let Some(key) = keys.as_single() {
             let head = self.reader().head(key)?;
-            found.extend(head.and_then(|head| Some((head, live_version(key, &head)?))));
+            to_delete.extend(head.and_then(|head| Some((head, live_version(key, &head)?))));
         } else {
             let (mut arena, mut bytes) = (Arena::new(), self.command_bytes);
-            let how = (Direction::Ascending, Projection::Records);
-            scan(&self.overlay, HEADS, keys.bounds(), how, &mut |key, value| {
+            let scan_mode = (Direction::Ascending, Projection::Records);
+            scan(&self.overlay, HEADS, keys.bounds(), scan_mode, &mut |key, value| {
                 let head = KeyHead::read(value)?;
                 if !head.is_live() {
                     return Ok(Step::Next);
                 }
-                if bytes >= bytes_max && !found.is_empty() {
+                if bytes >= bytes_max && !to_delete.is_empty() {
                     rest = Some(keys.from(Bytes::copy_from_slice(key)));
                     return Ok(Step::Stop);
                 }
                 bytes += change_memory(key.len(), 0);
-                found.extend(
+                to_delete.extend(
                     live_version(&arena.keep(key), &head).map(|superseded| (head, superseded)),
                 );
                 Ok(Step::Next)
@@ -300,24 +308,26 @@ impl Group {
         }
         // A delete that takes several calls counts once, in the last call.
         self.operations.deletes += u64::from(rest.is_none());
-        for chunk in found.chunks(PREFETCHED_KEYS) {
+        for chunk in to_delete.chunks(PREFETCHED_KEYS) {
             if chunk.len() > 1 {
                 self.prefetch(chunk.iter().map(|(_, superseded)| &superseded.key[..]));
             }
             chunk.iter().try_for_each(|(head, superseded)| self.delete(&superseded.key, head))?;
         }
         if !injected_bug!(FenceForgetsDelete) {
-            self.store.fences.record_deletions(found.iter().map(|(_, superseded)| &superseded.key));
+            self.store
+                .fences
+                .record_deletions(to_delete.iter().map(|(_, superseded)| &superseded.key));
         }
-        Ok((found.into_iter().map(|(_, superseded)| superseded).collect(), rest))
+        Ok((to_delete.into_iter().map(|(_, superseded)| superseded).collect(), rest))
     }
 
     /// Writes the changes so far to the engine as one chunk of the current command, and frees their
     /// memory. The command's events are dropped; see [`unlisted`](Self::unlisted).
     ///
     /// The engine then holds a partial revision, which no reader may see. Before this call, the
-    /// caller must add a record to the chunk from which it can [resume](Self::resume) the command
-    /// after a crash.
+    /// caller must add a progress record to the batch, so that it can [resume](Self::resume) the
+    /// command after a crash.
     ///
     /// # Errors
     ///
@@ -326,11 +336,11 @@ impl Group {
         self.drop_events();
         // The chunk stores the command's new revision, but in memory the revision advances only
         // when the command ends.
-        let before = self.store.revision;
+        let previous_revision = self.store.revision;
         self.store.revision = self.newest();
         self.write_store_changes();
         self.written_store = Arc::new(self.store.clone());
-        self.store.revision = before;
+        self.store.revision = previous_revision;
         (self.command_bytes, self.has_pieces) = (0, true);
         engine.write(mem::replace(&mut self.overlay, Overlay::new(engine.view())).into_batch())?;
         // The rest of the command needs a view that includes this chunk. Most of what it scans is
@@ -349,12 +359,12 @@ impl Group {
         // If the command changed anything, this advances the store to its new revision.
         self.store.revision = revision;
         assert!(
-            self.has_pieces || self.events.len() == self.changes as usize,
-            "{} changes have {} events",
-            self.changes,
+            self.has_pieces || self.events.len() == self.change_count as usize,
+            "each change must have one event, but there are {} changes and {} events",
+            self.change_count,
             self.events.len()
         );
-        self.changes = 0;
+        self.change_count = 0;
         self.finished_bytes += mem::take(&mut self.command_bytes);
         if self.events.is_empty() {
             return None;
@@ -372,7 +382,7 @@ impl Group {
     ///
     /// Returns an error if `to` is already compacted, or is higher than the newest revision.
     pub fn compact(&mut self, to: Revision) -> Result<(), Refused> {
-        assert!(self.changes == 0, "a compaction must be a separate command");
+        assert!(self.change_count == 0, "a compaction must be a separate command");
         if to <= self.store.compacted {
             return Err(Refused::Compacted);
         }
@@ -388,7 +398,7 @@ impl Group {
     /// once it is written.
     #[must_use]
     pub fn finish(mut self) -> (Batch, Store, Heads) {
-        assert!(self.changes == 0, "the last command was not ended");
+        assert!(self.change_count == 0, "the last command was not ended");
         self.write_store_changes();
         (self.overlay.into_batch(), self.store, self.heads)
     }
@@ -397,12 +407,12 @@ impl Group {
     /// change, this is the revision that it creates.
     fn newest(&self) -> Revision {
         let current = self.store.revision;
-        if self.changes == 0 { current } else { current.next() }
+        if self.change_count == 0 { current } else { current.next() }
     }
 
     /// Returns the main and sub revision of the current command's next change.
     fn next_position(&self) -> RevisionKey {
-        RevisionKey { main: self.store.revision.next(), sub: self.changes }
+        RevisionKey { main: self.store.revision.next(), sub: self.change_count }
     }
 
     /// Deletes a live key whose current head is `head`. The caller updates the fences.
@@ -411,13 +421,13 @@ impl Group {
         let record = KeyValue { key, ..KeyValue::default() };
         let (revision_key, version) = write_version(&mut self.arena, at, true, Some(head), &record);
         self.overlay.put(REVISIONS, revision_key, version);
-        self.store.size += size::of_version(key.len(), record.len() as u64);
+        self.store.size += size::version_size(key.len(), record.len() as u64);
         let head_entry = write_deleted_head(&mut self.arena, key, at);
         self.write_head(key, KeyHead { at, live: None, bytes: 0 }, head_entry);
         self.supersede(key, head);
         self.store.recent.push(at.main, false, key);
         let deleted = KeyValue { modified: at.main, ..record };
-        let previous = self.previous(key, Some(head))?;
+        let previous = self.previous_state(key, Some(head))?;
         // A chunked command uses only the keys of its events, so skip the encoding.
         let (key, encoded) = if self.has_pieces {
             (key.clone(), Bytes::new())
@@ -434,7 +444,8 @@ impl Group {
 
     /// Counts a change of the current command, and stores its event.
     fn record_event(&mut self, event: Event, value_bytes: usize) {
-        self.changes = self.changes.checked_add(1).expect("a command has fewer changes than 2^32");
+        self.change_count =
+            self.change_count.checked_add(1).expect("a command must make fewer than 2^32 changes");
         self.command_bytes += change_memory(event.key.len(), value_bytes) + event.previous.memory();
         self.events.push(event);
     }
@@ -445,11 +456,11 @@ impl Group {
         for Event { key, .. } in self.events.drain(..) {
             let single_key =
                 || LargeRevision { revision, lowest: key.clone(), highest: key.clone() };
-            let unlisted = self.unlisted.get_or_insert_with(single_key);
-            if key < unlisted.lowest {
-                unlisted.lowest = key;
-            } else if key > unlisted.highest {
-                unlisted.highest = key;
+            let summary = self.large_revision.get_or_insert_with(single_key);
+            if key < summary.lowest {
+                summary.lowest = key;
+            } else if key > summary.highest {
+                summary.highest = key;
             }
         }
     }
@@ -458,7 +469,7 @@ impl Group {
     fn write_store_changes(&mut self) {
         let (store, old) = (&mut self.store, &self.written_store);
         store.fences.write(&old.fences, &mut self.overlay);
-        store.recent.seal(store.revision);
+        store.recent.finish_batch(store.revision);
         if (store.revision, store.has_long_keys) != (old.revision, old.has_long_keys) {
             self.overlay.put(KEYSPACE, CURRENT, store.encode_revision());
         }
@@ -481,19 +492,19 @@ impl Group {
     pub(crate) fn purge_head(&mut self, key: &Bytes) -> Result<(), Fault> {
         self.heads.remove(key);
         self.overlay.delete_folded(HEADS, key);
-        self.store.fences.record(&self.overlay, key, HeadChange::Purged)
+        self.store.fences.record_change(&self.overlay, key, HeadChange::Purged)
     }
 
     /// Records the version that `head` points to as superseded, in the `history` table.
     pub(crate) fn supersede(&mut self, key: &[u8], head: &KeyHead) {
         let tombstone = !head.is_live();
-        self.store.subtract_size(size::of_inline_copy(head.bytes));
+        self.store.subtract_size(size::inline_copy_size(head.bytes));
         self.overlay.put(HISTORY, history_key(key, head.at), history_value(tombstone));
     }
 
     /// Returns the key's state before the current command. `head` is the key's latest head, which
     /// the current command may have written.
-    fn previous(&self, key: &[u8], head: Option<&KeyHead>) -> Result<Previous, Fault> {
+    fn previous_state(&self, key: &[u8], head: Option<&KeyHead>) -> Result<Previous, Fault> {
         // A chunked command's events are dropped, so they need no previous state.
         let Some(head) = head.filter(|_| !self.has_pieces) else { return Ok(Previous::None) };
         if head.at.main > self.store.revision && !injected_bug!(PreviousOfTxn) {

@@ -1,4 +1,9 @@
 //! Computes etcd's `HashKV` checksum of the keyspace, which is used to compare members.
+//!
+//! The hash covers the `revisions` table, in revision order. A version is *superseded* once its key
+//! is written again, and each version links to the one that it supersedes. At or below the
+//! compacted revision, the hash normally skips tombstones and superseded versions, whether or not
+//! the compaction has already removed them.
 
 mod cache;
 
@@ -65,8 +70,8 @@ impl Reader<'_> {
         self.hash_with(scope, Self::keeps_any)
     }
 
-    /// Computes the hash as releases up to 0.1.2 do. It differs from [`hash`](Self::hash) only at a
-    /// revision that deletes all keys and recreates some of them.
+    /// Computes the legacy hash of etcdd releases up to 0.1.2. It differs from [`hash`](Self::hash)
+    /// only at a revision that deletes all keys and recreates some of them.
     ///
     /// # Errors
     ///
@@ -75,8 +80,9 @@ impl Reader<'_> {
         self.hash_with(scope, Self::has_live_key)
     }
 
-    /// Returns whether etcd's hash at this revision finds any version that a compaction must keep.
-    /// If it finds none, etcd hashes every version that its compaction has not removed yet.
+    /// Returns whether a compaction at this revision would keep any version, according to the check
+    /// that etcd makes before hashing. If not, etcd hashes every version that is still in its
+    /// database.
     ///
     /// For this check, etcd treats a key that the revision deletes as deleted, even if the same
     /// revision puts it again.
@@ -85,27 +91,28 @@ impl Reader<'_> {
     ///
     /// Fails if the engine reports a fault.
     pub fn keeps_any(&self, at: Revision) -> Result<bool, Fault> {
-        let (mut has_older, mut has_new) = (false, false);
+        let (mut has_older_key, mut has_created_key) = (false, false);
         let walk = Walk { order: Direction::Ascending, projection: Projection::Records, ahead: 1 };
-        self.scan(&Interval::all(), at, walk, &mut |found| {
-            *if found.meta.create == at { &mut has_new } else { &mut has_older } = true;
-            if has_older { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        self.scan(&Interval::all(), at, walk, &mut |record| {
+            *if record.meta.create == at { &mut has_created_key } else { &mut has_older_key } =
+                true;
+            if has_older_key { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
-        Ok(has_older || has_new && !self.deletes_each_put(at)?)
+        Ok(has_older_key || has_created_key && !self.deletes_all_put_keys(at)?)
     }
 
     /// Returns whether the revision also deletes every key that it puts.
-    fn deletes_each_put(&self, at: Revision) -> Result<bool, Fault> {
+    fn deletes_all_put_keys(&self, at: Revision) -> Result<bool, Fault> {
         // Collect the puts, not the deletions: only the puts are bounded by the request size.
         let mut puts = BTreeSet::new();
-        for tombstones in [false, true] {
+        for is_delete_pass in [false, true] {
             self.each_version_at(at, &mut |version| {
-                if version.tombstone == tombstones {
+                if version.tombstone == is_delete_pass {
                     let meta = Meta::read(version.record());
                     let meta =
                         meta.ok_or_else(|| corrupt_table(REVISIONS, "a record is malformed"))?;
                     let key = meta.key(version.record());
-                    _ = if tombstones { puts.remove(key) } else { puts.insert(key.to_vec()) };
+                    _ = if is_delete_pass { puts.remove(key) } else { puts.insert(key.to_vec()) };
                 }
                 Ok(Step::Next)
             })?;
@@ -120,8 +127,10 @@ impl Reader<'_> {
     ) -> Result<(), Fault> {
         let (start, end) = (RevisionKey::first(at).encode(), RevisionKey::last(at).encode());
         let bounds = (Bound::Included(&start[..]), Bound::Included(&end[..]));
-        let how = (Direction::Ascending, Projection::Records);
-        scan(self.view, REVISIONS, bounds, how, &mut |_, value| visit(StoredVersion::read(value)?))
+        let scan_mode = (Direction::Ascending, Projection::Records);
+        scan(self.view, REVISIONS, bounds, scan_mode, &mut |_, value| {
+            visit(StoredVersion::read(value)?)
+        })
     }
 
     fn hash_with(
@@ -142,7 +151,7 @@ impl Reader<'_> {
                 Ok(revision) => (revision, self.store.compacted),
                 Err(refused) => return Ok(Err(refused)),
             },
-            HashScope::BeforeCompaction { former, to } => (to, former),
+            HashScope::BeforeCompaction { former: previous, to } => (to, previous),
         };
         let retains_any = match scope {
             HashScope::Revision(_) => retains_any_at(self, revision)?,
@@ -174,7 +183,9 @@ impl Reader<'_> {
             let (first, first_excluded) = (superseded.first, superseded.first_excluded);
             let end = first_excluded.unwrap_or(RevisionKey::first(compacted.next()));
             let sorted = superseded.into_sorted();
-            self.each_hashed(first..end, &sorted, compacted, |at, it| older.add(at, it))?;
+            self.each_hashed_version(first..end, &sorted, compacted, |at, stored| {
+                older.add(at, stored)
+            })?;
             let Some(first) = first_excluded else { break };
             superseded = SupersededSet::new(first, compacted);
             self.each_version_since_compaction(compacted, superseded_through, |_, version| {
@@ -189,7 +200,7 @@ impl Reader<'_> {
     }
 
     /// Visits the versions in `range` that the hash includes. `superseded` must be sorted.
-    fn each_hashed(
+    fn each_hashed_version(
         &self,
         range: Range<RevisionKey>,
         superseded: &[RevisionKey],
@@ -199,7 +210,7 @@ impl Reader<'_> {
         let skipped = superseded.partition_point(|at| *at < range.start);
         let mut superseded = superseded[skipped..].iter().peekable();
         self.each_version(range, |at, version| {
-            while superseded.next_if(|one| **one < at).is_some() {}
+            while superseded.next_if(|position| **position < at).is_some() {}
             // etcd's hash leaves out the tombstones at the compacted revision, although its
             // compaction keeps them.
             if at.main > compacted || !version.tombstone && superseded.peek() != Some(&&at) {
@@ -208,8 +219,8 @@ impl Reader<'_> {
         })
     }
 
-    /// Visits the versions up to `last` that are newer than the last finished compaction. Only
-    /// these can link to a superseded version that is still stored.
+    /// Visits the versions up to `last` that are newer than the last finished compaction. Older
+    /// versions are skipped, because the versions that they supersede are already removed.
     fn each_version_since_compaction(
         &self,
         compacted: Revision,
@@ -229,30 +240,30 @@ impl Reader<'_> {
         }
         let (start, end) = (range.start.encode(), range.end.encode());
         let bounds = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
-        let how = (Direction::Ascending, Projection::Records);
-        scan(self.view, REVISIONS, bounds, how, &mut |key, value| {
+        let scan_mode = (Direction::Ascending, Projection::Records);
+        scan(self.view, REVISIONS, bounds, scan_mode, &mut |key, value| {
             visit(revision_key(key)?, StoredVersion::read(value)?);
             Ok(Step::Next)
         })
     }
 
     fn has_live_key(&self, at: Revision) -> Result<bool, Fault> {
-        let mut any = false;
+        let mut found = false;
         let walk = Walk { order: Direction::Ascending, projection: Projection::Keys, ahead: 1 };
         self.scan(&Interval::all(), at, walk, &mut |_| {
-            any = true;
+            found = true;
             ControlFlow::Break(())
         })?;
-        Ok(any)
+        Ok(found)
     }
 
     fn has_tombstone_at(&self, at: Revision) -> Result<bool, Fault> {
-        let mut any = false;
+        let mut found = false;
         self.each_version_at(at, &mut |version| {
-            any |= version.tombstone;
-            Ok(if any { Step::Stop } else { Step::Next })
+            found |= version.tombstone;
+            Ok(if found { Step::Stop } else { Step::Next })
         })?;
-        Ok(any)
+        Ok(found)
     }
 }
 

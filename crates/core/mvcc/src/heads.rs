@@ -30,12 +30,12 @@ const BUCKET_BYTES_MAX: usize = 1472;
 /// Caches the heads of recently written keys, so that a write does not have to read them from the
 /// engine. That read costs as much as the rest of applying a put.
 ///
-/// The single writer owns the cache: a [`Group`](crate::Group) takes it, updates it, and returns it
-/// with the batch. Drop the cache if the batch cannot be written, or if the engine's contents are
-/// replaced.
+/// The single writer owns the cache. A [`Group`](crate::Group), which builds one write batch, takes
+/// the cache, updates it, and returns it with the batch. Drop the cache if the batch cannot be
+/// written, or if the engine's contents are replaced.
 ///
-/// Each key maps to one bucket, and a full bucket evicts its least recently written key.
-/// Deliberately colliding keys therefore only evict each other sooner.
+/// Each key maps to one bucket, and a full bucket evicts its least recently written key. So a
+/// client that chooses colliding keys only makes those keys evict each other sooner.
 ///
 /// # Invariants
 ///
@@ -90,11 +90,13 @@ impl Heads {
     pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
         let cacheable = keys.filter(|key| is_cacheable(key));
         let slots: Vec<_> = cacheable.map(|key| self.bucket_and_tag(key)).collect();
-        let buckets = || slots.iter().filter_map(|(at, tag)| Some((self.buckets.get(*at)?, *tag)));
-        black_box(buckets().fold(0, |all, (bucket, _)| all | bucket.len()));
-        black_box(buckets().flat_map(|(bucket, _)| bucket).fold(0, |all, cached| all | cached.tag));
-        let found = buckets().filter_map(|(bucket, tag)| bucket.iter().find(|one| one.tag == tag));
-        black_box(found.filter_map(|cached| cached.key.first()).fold(0, |all, byte| all | byte));
+        let buckets =
+            || slots.iter().filter_map(|(index, tag)| Some((self.buckets.get(*index)?, *tag)));
+        black_box(buckets().fold(0, |acc, (bucket, _)| acc | bucket.len()));
+        black_box(buckets().flat_map(|(bucket, _)| bucket).fold(0, |acc, cached| acc | cached.tag));
+        let found =
+            buckets().filter_map(|(bucket, tag)| bucket.iter().find(|entry| entry.tag == tag));
+        black_box(found.filter_map(|cached| cached.key.first()).fold(0, |acc, byte| acc | byte));
     }
 
     /// Inserts or replaces the key's head.
@@ -110,7 +112,7 @@ impl Heads {
         if let Some(cached) = bucket.iter_mut().find(|cached| cached.has_key(key, tag)) {
             assert!(
                 cached.head.at < head.at,
-                "the head at {:?} does not follow the one at {:?}",
+                "the new head at {:?} must be newer than the cached head at {:?}",
                 head.at,
                 cached.head.at
             );
@@ -132,7 +134,7 @@ impl Heads {
 
     /// Returns all cached heads.
     #[cfg(test)]
-    pub(crate) fn all(&self) -> impl Iterator<Item = (&[u8], KeyHead)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], KeyHead)> {
         self.buckets.iter().flatten().map(|cached| (&cached.key[..], cached.head))
     }
 
@@ -140,9 +142,9 @@ impl Heads {
     pub(crate) fn remove(&mut self, key: &[u8]) {
         let (bucket, tag) = self.bucket_and_tag(key);
         if let Some(bucket) = self.buckets.get_mut(bucket)
-            && let Some(at) = bucket.iter().position(|cached| cached.has_key(key, tag))
+            && let Some(index) = bucket.iter().position(|cached| cached.has_key(key, tag))
         {
-            bucket.swap_remove(at);
+            bucket.swap_remove(index);
         }
     }
 

@@ -17,7 +17,7 @@ enum IntervalEnd {
     /// The interval ends before this key. If the end is not above the start, the interval is empty.
     Before(Bytes),
     /// The interval has no upper bound.
-    Open,
+    Unbounded,
     /// The interval contains only its start.
     Single,
 }
@@ -30,7 +30,7 @@ impl Interval {
     pub fn new(key: Bytes, range_end: Bytes) -> Self {
         let end = match &range_end[..] {
             [] => IntervalEnd::Single,
-            [0] => IntervalEnd::Open,
+            [0] => IntervalEnd::Unbounded,
             _ => IntervalEnd::Before(range_end),
         };
         Self { start: key, end }
@@ -45,7 +45,7 @@ impl Interval {
     /// Creates the interval of all keys.
     #[must_use]
     pub fn all() -> Self {
-        Self { start: Bytes::new(), end: IntervalEnd::Open }
+        Self { start: Bytes::new(), end: IntervalEnd::Unbounded }
     }
 
     /// Returns the key, if this is a single-key interval.
@@ -72,7 +72,7 @@ impl Interval {
     pub fn contains(&self, key: &[u8]) -> bool {
         match &self.end {
             IntervalEnd::Before(end) => self.start <= key && key < &end[..],
-            IntervalEnd::Open => self.start <= key,
+            IntervalEnd::Unbounded => self.start <= key,
             IntervalEnd::Single => self.start == key,
         }
     }
@@ -82,7 +82,7 @@ impl Interval {
     pub fn bounds(&self) -> Bounds<'_> {
         let end = match &self.end {
             IntervalEnd::Before(end) => Bound::Excluded(&end[..]),
-            IntervalEnd::Open => Bound::Unbounded,
+            IntervalEnd::Unbounded => Bound::Unbounded,
             IntervalEnd::Single => Bound::Included(&self.start[..]),
         };
         (Bound::Included(&self.start[..]), end)

@@ -1,4 +1,5 @@
-//! A write buffer on top of an engine view, so that a batch can read its own uncommitted changes.
+//! A write buffer on top of a view (a consistent read) of the storage engine, so that a batch can
+//! read its own uncommitted changes.
 
 mod changes;
 
@@ -48,14 +49,17 @@ impl Overlay {
     /// Returns the keys of `table` that have a buffered put, in ascending order.
     pub fn written(&self, table: Table) -> impl Iterator<Item = &Bytes> {
         let changes = self.changes(table).into_iter();
-        let changes = changes.flat_map(|all| all.range((Bound::Unbounded, Bound::Unbounded)));
+        let changes = changes
+            .flat_map(|table_changes| table_changes.range((Bound::Unbounded, Bound::Unbounded)));
         changes.filter(|(_, value)| value.is_some()).map(|(key, _)| key)
     }
 
     /// Converts the changes into a batch.
     #[must_use]
     pub fn into_batch(self) -> Batch {
-        let mut batch = Batch::with_capacity(self.tables.iter().map(|(_, all)| all.len()).sum());
+        let mut batch = Batch::with_capacity(
+            self.tables.iter().map(|(_, table_changes)| table_changes.len()).sum(),
+        );
         for (table, changes) in self.tables {
             changes.write(table, &mut batch);
         }
@@ -225,11 +229,11 @@ fn changes_within<'a>(
     }
 }
 
-/// Returns whether a scan in `direction` visits `one` before `other`.
-pub(crate) fn is_before(direction: Direction, one: &[u8], other: &[u8]) -> bool {
+/// Returns whether a scan in `direction` visits `left` before `right`.
+pub(crate) fn is_before(direction: Direction, left: &[u8], right: &[u8]) -> bool {
     match direction {
-        Direction::Ascending => one < other,
-        Direction::Descending => one > other,
+        Direction::Ascending => left < right,
+        Direction::Descending => left > right,
     }
 }
 

@@ -1,6 +1,9 @@
-//! Read-ahead for range scans. A scan goes through the `heads` table in key order, but values that
-//! are not inline there must be fetched from the `revisions` table. This module batches those
-//! fetches.
+//! Read-ahead for range scans.
+//!
+//! A range scan walks the `heads` table, which has one entry per key, in key order. A small record
+//! can be stored inline in that entry. Any other record must be fetched from the `revisions` table,
+//! which is in revision order. This module batches those fetches. The *visitor* is the callback
+//! that receives the scan's records.
 
 use alloc::vec::Vec;
 use core::ops::{Bound, ControlFlow};
@@ -22,10 +25,10 @@ const BUFFER_KEYS_MAX: usize = if cfg!(test) { 3 } else { 512 };
 const BUFFER_BYTES_MAX: usize = if cfg!(test) { 1500 } else { 1 << 20 };
 
 /// Two versions are fetched in the same scan if their revisions are at most this far apart.
-const GAP_MAX: i64 = 8;
+const REVISION_GAP_MAX: i64 = 8;
 
 /// The minimum number of nearby versions for which one scan is cheaper than separate lookups.
-const RUN_MIN: usize = if cfg!(test) { 2 } else { 4 };
+const RUN_LENGTH_MIN: usize = if cfg!(test) { 2 } else { 4 };
 
 /// Buffers the records that a scan has found, until their values have been fetched and they can be
 /// passed to the visitor. Values are fetched in revision order, because versions that were written
@@ -37,7 +40,7 @@ pub(crate) struct ReadAheadBuffer<'a> {
     /// The versions that still need fetching, each with its index in `records`.
     unfetched: Vec<(RevisionKey, usize)>,
     /// The number of records left in the current read-ahead window.
-    window: usize,
+    window_remaining: usize,
     /// Half the size of the next window.
     base_window: usize,
     arena: Arena,
@@ -55,7 +58,14 @@ impl<'a> ReadAheadBuffer<'a> {
         let ahead = ahead.max(1);
         let base_window = ahead.min(BUFFER_KEYS_MAX);
         let (records, unfetched) = (Vec::new(), Vec::new());
-        Self { reader, records, unfetched, window: ahead, base_window, arena: Arena::new() }
+        Self {
+            reader,
+            records,
+            unfetched,
+            window_remaining: ahead,
+            base_window,
+            arena: Arena::new(),
+        }
     }
 
     /// Returns whether every record so far has been passed to the visitor.
@@ -66,8 +76,8 @@ impl<'a> ReadAheadBuffer<'a> {
     /// Counts a record that bypasses the buffer and goes directly to the visitor. The buffer must
     /// be empty.
     pub(crate) fn count_unbuffered(&mut self) {
-        assert!(self.is_empty(), "records must be passed on in order");
-        self.window = self.window.saturating_sub(1);
+        assert!(self.is_empty(), "a record must not bypass earlier buffered records");
+        self.window_remaining = self.window_remaining.saturating_sub(1);
     }
 
     /// Buffers a record whose bytes are already available.
@@ -84,7 +94,7 @@ impl<'a> ReadAheadBuffer<'a> {
 
     /// Returns whether it is time to call [`flush`](Self::flush).
     pub(crate) fn is_full(&self) -> bool {
-        self.records.len() >= self.window.clamp(1, BUFFER_KEYS_MAX)
+        self.records.len() >= self.window_remaining.clamp(1, BUFFER_KEYS_MAX)
     }
 
     /// Passes all buffered records to the visitor, until it breaks.
@@ -93,10 +103,10 @@ impl<'a> ReadAheadBuffer<'a> {
         visit: &mut dyn FnMut(ScannedRecord<'_>) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, Fault> {
         self.fetch()?;
-        self.window = self.window.saturating_sub(self.records.len());
-        if self.window == 0 {
-            self.window = self.base_window.saturating_mul(2);
-            self.base_window = self.window.min(BUFFER_KEYS_MAX);
+        self.window_remaining = self.window_remaining.saturating_sub(self.records.len());
+        if self.window_remaining == 0 {
+            self.window_remaining = self.base_window.saturating_mul(2);
+            self.base_window = self.window_remaining.min(BUFFER_KEYS_MAX);
         }
         for BufferedRecord { at, record: bytes } in self.records.drain(..) {
             let record = match bytes {
@@ -115,13 +125,13 @@ impl<'a> ReadAheadBuffer<'a> {
         let mut unfetched = core::mem::take(&mut self.unfetched);
         unfetched.sort_unstable();
         let mut bytes = 0;
-        for run in
-            unfetched.chunk_by(|(previous, _), (next, _)| next.main.0 - previous.main.0 <= GAP_MAX)
+        for run in unfetched
+            .chunk_by(|(previous, _), (next, _)| next.main.0 - previous.main.0 <= REVISION_GAP_MAX)
         {
             if bytes >= BUFFER_BYTES_MAX {
                 break;
             }
-            bytes += if run.len() < RUN_MIN {
+            bytes += if run.len() < RUN_LENGTH_MIN {
                 self.fetch_each(run)?
             } else {
                 self.fetch_run(run, BUFFER_BYTES_MAX - bytes)?
@@ -158,11 +168,11 @@ impl<'a> ReadAheadBuffer<'a> {
     ) -> Result<usize, Fault> {
         let (first, last) = (run[0].0.encode(), run[run.len() - 1].0.encode());
         let bounds = (Bound::Included(&first[..]), Bound::Included(&last[..]));
-        let how = (Direction::Ascending, Projection::Records);
+        let scan_mode = (Direction::Ascending, Projection::Records);
         let mut rest = run.iter();
         let mut next = rest.next();
         let mut bytes = 0;
-        scan(self.reader.view, REVISIONS, bounds, how, &mut |key, value| {
+        scan(self.reader.view, REVISIONS, bounds, scan_mode, &mut |key, value| {
             let Some((at, index)) = next else { return Ok(Step::Stop) };
             let wanted_key = at.encode();
             if key < &wanted_key[..] {

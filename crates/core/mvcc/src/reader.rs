@@ -2,7 +2,8 @@
 //!
 //! A read starts at the key's *head*, its entry in the `heads` table, which describes its newest
 //! version and may contain it inline. Older versions are found through the `history` table. See
-//! `tables.rs` for the layout.
+//! `tables.rs` for the layout. A [`Fault`] is a disk error or data corruption in the storage
+//! engine.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -35,7 +36,7 @@ pub struct Reader<'a> {
     /// store's revision plus one.
     newest: Revision,
     /// The writer's head cache.
-    heads: Option<&'a Heads>,
+    head_cache: Option<&'a Heads>,
 }
 
 /// Options for a range scan.
@@ -92,15 +93,15 @@ impl<'a> Reader<'a> {
     pub(crate) fn new(view: &'a dyn View, store: &'a Store, newest: Revision) -> Self {
         debug_assert!(
             newest == store.revision || newest == store.revision.next(),
-            "a reader at revision {newest} has a store at {}",
+            "the reader's revision {newest} must be the store's revision {} or the next one",
             store.revision
         );
-        Self { view, store, newest, heads: None }
+        Self { view, store, newest, head_cache: None }
     }
 
     /// Makes the reader consult the head cache first.
     pub(crate) fn with_heads(self, heads: &'a Heads) -> Self {
-        Self { heads: Some(heads), ..self }
+        Self { head_cache: Some(heads), ..self }
     }
 
     /// Returns the revision that is read by default. After the current command's first change, this
@@ -153,7 +154,7 @@ impl<'a> Reader<'a> {
             }
         };
         if head.at.main > at {
-            return self.read_past(key, at);
+            return self.read_historical(key, at);
         }
         match inline {
             Some(record) => Ok(Some(record)),
@@ -190,7 +191,8 @@ impl<'a> Reader<'a> {
         walk: Walk,
         visit: &mut dyn FnMut(ScannedRecord<'_>) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
-        // Skip the blocks without live keys. Their counts are known only for the newest revision.
+        // Skip the blocks of adjacent keys that have no live key. The per-block key counts
+        // (`fences`) are valid only for the newest revision.
         let occupied =
             (at >= self.newest).then(|| self.store.fences.occupied_ranges(keys)).flatten();
         let Some(mut ranges) = occupied else {
@@ -224,8 +226,8 @@ impl<'a> Reader<'a> {
         }
         let mut read_ahead = ReadAheadBuffer::new(*self, walk.ahead);
         let mut flow = ControlFlow::Continue(());
-        let how = (walk.order, Projection::Records);
-        scan(self.view, HEADS, bounds, how, &mut |key, value| {
+        let scan_mode = (walk.order, Projection::Records);
+        scan(self.view, HEADS, bounds, scan_mode, &mut |key, value| {
             let (head, inline) = read_head(value)?;
             if head.at.main > at {
                 if let Some((position, false)) = self.find_in_history(key, at)? {
@@ -266,13 +268,13 @@ impl<'a> Reader<'a> {
         scan(self.view, HEADS, bounds, (order, Projection::Records), &mut |key, value| {
             let (head, inline) = read_head(value)?;
             let flow = if head.at.main > at {
-                self.read_past(key, at)?.map(|record| visit(ScannedRecord::from(record)))
+                self.read_historical(key, at)?.map(|record| visit(ScannedRecord::from(record)))
             } else if let Some(InlineRecord { record, meta, .. }) = inline {
                 Some(visit(ScannedRecord { meta, encoded: RecordBytes::Borrowed(record) }))
             } else if let Some(fields) = head.live {
                 buffer.clear();
                 fields.without_value(key, head.at.main).write(&mut buffer);
-                let meta = Meta::read(&buffer).expect("it was just written");
+                let meta = Meta::read(&buffer).expect("a record that was just encoded must parse");
                 Some(visit(ScannedRecord {
                     meta,
                     encoded: RecordBytes::WithoutValue(&buffer, head.bytes),
@@ -302,11 +304,11 @@ impl<'a> Reader<'a> {
     }
 
     fn cached_head(&self, key: &[u8]) -> Option<KeyHead> {
-        self.heads.and_then(|heads| heads.find(key))
+        self.head_cache.and_then(|heads| heads.find(key))
     }
 
     /// Reads the key at a revision that is older than its head.
-    fn read_past(&self, key: &[u8], at: Revision) -> Result<Option<Record>, Fault> {
+    fn read_historical(&self, key: &[u8], at: Revision) -> Result<Option<Record>, Fault> {
         match self.find_in_history(key, at)? {
             Some((position, false)) => self.version(position).map(Some),
             Some((_, true)) | None => Ok(None),
@@ -326,15 +328,15 @@ impl<'a> Reader<'a> {
     ) -> Result<Option<(RevisionKey, bool)>, Fault> {
         let first = history_key(key, RevisionKey::last(at));
         let mut last = first.clone();
-        let revision = last.len() - REVISION_KEY_BYTES;
-        // Revisions are bit-inverted in `history` keys, so the highest bytes sort after the oldest
-        // version.
-        last[revision..].fill(u8::MAX);
+        let revision_offset = last.len() - REVISION_KEY_BYTES;
+        // Revisions are bit-inverted in `history` keys, so newer versions sort first. A suffix of
+        // 0xff bytes therefore sorts after the key's oldest version.
+        last[revision_offset..].fill(u8::MAX);
         let bounds = (Bound::Included(&first[..]), Bound::Included(&last[..]));
         let mut found = None;
         // A key's versions are sorted newest first, so the first match is the result.
-        let how = (Direction::Ascending, Projection::Records);
-        scan(self.view, HISTORY, bounds, how, &mut |key, value| {
+        let scan_mode = (Direction::Ascending, Projection::Records);
+        scan(self.view, HISTORY, bounds, scan_mode, &mut |key, value| {
             found = Some((history_revision(key)?, history_value(true) == value));
             Ok(Step::Stop)
         })?;
@@ -360,8 +362,8 @@ impl ScannedRecord<'_> {
     }
 
     /// Returns the length of the encoded `KeyValue` including its value, even if the scan did not
-    /// read the value. Returns `None` if the length is unknown, because data format 1 does not
-    /// store it.
+    /// read the value. Returns `None` if the length is unknown, because the head was written in the
+    /// older on-disk format 1.
     #[must_use]
     pub fn whole_length(&self) -> Option<usize> {
         match self.encoded {
@@ -372,13 +374,13 @@ impl ScannedRecord<'_> {
         }
     }
 
-    /// The key.
+    /// Returns the key.
     #[must_use]
     pub fn key(&self) -> &[u8] {
         self.meta.key(self.bytes())
     }
 
-    /// The value; empty if the scan did not read it.
+    /// Returns the value, which is empty if the scan did not read it.
     #[must_use]
     pub fn value(&self) -> &[u8] {
         self.meta.value(self.bytes())

@@ -15,8 +15,8 @@ const SEGMENT_BYTES_MAX: usize = if cfg!(test) { 1000 } else { 4 << 20 };
 const OVERHEAD_BYTES: usize = 64;
 
 /// The key creations and deletions since some revision. The key count at a recent revision is the
-/// newest count, minus the keys created since then, plus those deleted. A paginated list is counted
-/// this way from its second page on.
+/// newest count, minus the keys created since then, plus those deleted. A paginated list needs this
+/// for every page after the first, because all pages are read at the first page's revision.
 ///
 /// Memory is bounded by two segments: when the newer one is full, it replaces the older one.
 /// Cloning is cheap, because each segment is a linked list that is shared with older snapshots, and
@@ -69,7 +69,7 @@ impl RecentKeyChanges {
 
     /// Moves the pending changes into the newer segment. `revision` is the last revision of their
     /// batch.
-    pub(crate) fn seal(&mut self, revision: Revision) {
+    pub(crate) fn finish_batch(&mut self, revision: Revision) {
         if self.pending.is_empty() {
             return;
         }
@@ -93,9 +93,9 @@ impl RecentKeyChanges {
         if revision < self.older.since {
             return None;
         }
-        let sealed = self.newer.batches().chain(self.older.batches());
+        let flushed = self.newer.batches().chain(self.older.batches());
         let all =
-            self.pending.iter().rev().chain(sealed.flat_map(|batch| batch.changes.iter().rev()));
+            self.pending.iter().rev().chain(flushed.flat_map(|batch| batch.changes.iter().rev()));
         Some(all.take_while(move |change| change.revision > revision))
     }
 }

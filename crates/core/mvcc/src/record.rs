@@ -48,13 +48,13 @@ impl Record {
         Some(Self { bytes, meta })
     }
 
-    /// The key.
+    /// Returns the key.
     #[must_use]
     pub fn key(&self) -> Bytes {
         self.bytes.slice(self.meta.key.clone())
     }
 
-    /// The value.
+    /// Returns the value.
     #[must_use]
     pub fn value(&self) -> Bytes {
         self.bytes.slice(self.meta.value.clone())
@@ -66,7 +66,7 @@ impl Record {
         self.bytes.slice(..self.meta.key_only_len)
     }
 
-    /// The record without its value.
+    /// Returns the encoded record without its value.
     #[must_use]
     pub fn without_value(&self) -> Bytes {
         if self.meta.value.is_empty() {
@@ -81,15 +81,15 @@ impl Meta {
     /// library writes them. The `keys_only` form of a record is then a prefix of its encoding.
     #[inline(always)]
     pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
-        let mut fields = FieldReader { bytes, at: 0 };
+        let mut fields = FieldReader { bytes, offset: 0 };
         let key = fields.bytes_field(KEY)?;
         let create = Revision(fields.number_field(CREATE)?);
         let modified = Revision(fields.number_field(MODIFIED)?);
         let version = fields.number_field(VERSION)?;
-        let key_only_len = fields.at;
+        let key_only_len = fields.offset;
         let value = fields.bytes_field(VALUE)?;
         let lease = LeaseId(fields.number_field(LEASE)?);
-        let is_valid = fields.at == bytes.len() && !key.is_empty();
+        let is_valid = fields.offset == bytes.len() && !key.is_empty();
         is_valid.then_some(Self { create, modified, version, lease, key, value, key_only_len })
     }
 
@@ -119,7 +119,7 @@ impl Meta {
 /// Reads a record's fields in tag order. The methods return `None` for a malformed field.
 struct FieldReader<'a> {
     bytes: &'a [u8],
-    at: usize,
+    offset: usize,
 }
 
 impl FieldReader<'_> {
@@ -127,8 +127,8 @@ impl FieldReader<'_> {
     #[inline]
     fn number_field(&mut self, tag: u8) -> Option<i64> {
         let mut number = 0;
-        if self.bytes.get(self.at) == Some(&tag) {
-            (number, self.at) = read_varint(self.bytes, self.at + 1)?;
+        if self.bytes.get(self.offset) == Some(&tag) {
+            (number, self.offset) = read_varint(self.bytes, self.offset + 1)?;
         }
         Some(number.cast_signed())
     }
@@ -138,9 +138,9 @@ impl FieldReader<'_> {
     #[inline]
     fn bytes_field(&mut self, tag: u8) -> Option<Range<usize>> {
         let length = usize::try_from(self.number_field(tag)?).ok()?;
-        let start = self.at;
-        self.at = start.checked_add(length)?;
-        Some(if length == 0 { 0..0 } else { start..self.at })
+        let start = self.offset;
+        self.offset = start.checked_add(length)?;
+        Some(if length == 0 { 0..0 } else { start..self.offset })
     }
 }
 
@@ -225,15 +225,15 @@ pub(crate) fn write_varint(out: &mut Vec<u8>, mut number: u64) {
     out.push(number.to_le_bytes()[0]);
 }
 
-/// Reads the varint at `at`. Returns the number and the position after it.
+/// Reads the varint at `offset`. Returns the number and the offset after it.
 #[inline]
-pub(crate) fn read_varint(bytes: &[u8], at: usize) -> Option<(u64, usize)> {
+pub(crate) fn read_varint(bytes: &[u8], offset: usize) -> Option<(u64, usize)> {
     let mut number = 0;
     // A 64-bit varint has at most ten bytes. More would overflow the shift.
-    for (index, byte) in bytes.get(at..)?.iter().take(10).enumerate() {
+    for (index, byte) in bytes.get(offset..)?.iter().take(10).enumerate() {
         number |= u64::from(byte & 0x7f) << (7 * index);
         if byte & 0x80 == 0 {
-            return Some((number, at + index + 1));
+            return Some((number, offset + index + 1));
         }
     }
     None

@@ -74,10 +74,11 @@ impl RevisionKey {
     #[must_use]
     pub fn of_etcd_key(bytes: &[u8]) -> Option<(Self, bool)> {
         let (main, rest) = bytes.split_first_chunk::<8>()?;
-        let (sub, mark) = rest.strip_prefix(b"_")?.split_first_chunk::<8>()?;
+        let (sub, suffix) = rest.strip_prefix(b"_")?.split_first_chunk::<8>()?;
         let main = Revision(i64::from_be_bytes(*main));
         let at = Self { main, sub: u64::from_be_bytes(*sub).try_into().ok()? };
-        let is_valid = (Revision(0)..=Self::MAIN_MAX).contains(&main) && matches!(mark, b"" | b"t");
-        is_valid.then_some((at, mark == b"t"))
+        let is_valid =
+            (Revision(0)..=Self::MAIN_MAX).contains(&main) && matches!(suffix, b"" | b"t");
+        is_valid.then_some((at, suffix == b"t"))
     }
 }

@@ -7,9 +7,13 @@
 //!   size    revision i64 BE · scheduled i64 BE · finished i64 BE · bytes u64 BE
 //! ```
 //!
-//! The three revisions identify the state that the size was computed for. If an older release that
-//! does not maintain this record has written to the data directory since, they differ from the
-//! store's revisions, and opening the store recomputes the size.
+//! The three revisions are the current one, and those of the scheduled and the finished compaction.
+//! They identify the state that the size was computed for. An older release does not maintain this
+//! record. If such a release has written to the data directory, the revisions do not match the
+//! store's, and opening the store recomputes the size.
+//!
+//! Every version is stored in the `revisions` table. It also has one index entry: in `heads` if it
+//! is the newest version of its key, and otherwise in `history`.
 
 use core::ops::Bound;
 
@@ -22,29 +26,29 @@ use crate::tables::{
     corrupt_table,
 };
 
-/// The size of a version in addition to its `KeyValue` and its key: the link to its predecessor,
-/// and its revision in `revisions` and in `history` or `heads`.
+/// The size of a version in addition to its `KeyValue` and its key. It covers the link to the
+/// previous version, and the revision number in `revisions` and in the index entry.
 const VERSION_OVERHEAD_BYTES: u64 = 32;
 
 /// Returns the size of a version: its record in `revisions`, and its entry in `heads` or `history`.
-pub(crate) fn of_version(key_bytes: usize, record_bytes: u64) -> u64 {
+pub(crate) fn version_size(key_bytes: usize, record_bytes: u64) -> u64 {
     VERSION_OVERHEAD_BYTES + key_bytes as u64 + record_bytes
 }
 
-/// Returns the size of the inline copy that `heads` holds of a live key's newest record, if that is
-/// small. The copy counts even if a large store omits it, so that the size depends only on the
-/// record.
-pub(crate) fn of_inline_copy(record_bytes: u64) -> u64 {
+/// Returns the size of a record's inline copy. If a live key's newest record is small, `heads`
+/// stores a second copy of it. A large store may omit that copy, but it is counted anyway, so that
+/// the size depends only on the record.
+pub(crate) fn inline_copy_size(record_bytes: u64) -> u64 {
     if record_bytes <= INLINE_RECORD_BYTES_MAX as u64 { record_bytes } else { 0 }
 }
 
 /// Reads the stored size, or recomputes it if it is missing or stale.
 pub(crate) fn open(view: &dyn View, store: &Store) -> Result<u64, Fault> {
     if let Some(stored) = view.get(KEYSPACE, SIZE)? {
-        let (state, bytes) = stored.split_last_chunk::<8>().ok_or_else(|| {
+        let (revisions, bytes) = stored.split_last_chunk::<8>().ok_or_else(|| {
             corrupt_table(KEYSPACE, "the record of the size has the wrong length")
         })?;
-        if *state == encode_revisions(store) {
+        if *revisions == encode_revisions(store) {
             return Ok(u64::from_be_bytes(*bytes));
         }
     }
@@ -60,27 +64,27 @@ pub(crate) fn encode(store: &Store) -> [u8; 32] {
 }
 
 fn encode_revisions(store: &Store) -> [u8; 24] {
-    let mut state = [0; 24];
+    let mut encoded = [0; 24];
     let revisions = [store.revision, store.compacted, store.finished];
-    for (slot, revision) in state.chunks_exact_mut(8).zip(revisions) {
+    for (slot, revision) in encoded.chunks_exact_mut(8).zip(revisions) {
         slot.copy_from_slice(&revision.0.to_be_bytes());
     }
-    state
+    encoded
 }
 
 /// Computes the size by reading every version and every head.
 fn recompute(view: &dyn View) -> Result<u64, Fault> {
     let mut size = 0;
-    let all = (Bound::Unbounded, Bound::Unbounded);
-    let how = (Direction::Ascending, Projection::Records);
-    scan(view, REVISIONS, all, how, &mut |_, value| {
+    let full_range = (Bound::Unbounded, Bound::Unbounded);
+    let scan_mode = (Direction::Ascending, Projection::Records);
+    scan(view, REVISIONS, full_range, scan_mode, &mut |_, value| {
         let version = StoredVersion::read(value)?;
         let key_bytes = version.meta()?.key(version.record()).len();
-        size += of_version(key_bytes, version.record().len() as u64);
+        size += version_size(key_bytes, version.record().len() as u64);
         Ok(Step::Next)
     })?;
-    scan(view, HEADS, all, how, &mut |_, value| {
-        size += of_inline_copy(KeyHead::read(value)?.bytes);
+    scan(view, HEADS, full_range, scan_mode, &mut |_, value| {
+        size += inline_copy_size(KeyHead::read(value)?.bytes);
         Ok(Step::Next)
     })?;
     Ok(size)

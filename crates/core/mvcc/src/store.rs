@@ -1,5 +1,6 @@
-//! The keyspace's in-memory state, [`Store`], and the [`Snapshot`] that pairs it with an engine
-//! view.
+//! The keyspace's in-memory state, [`Store`], and the [`Snapshot`] that pairs it with a view (a
+//! consistent read) of the storage engine. A [`Fault`] is a disk error or data corruption in that
+//! engine.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -51,16 +52,17 @@ pub struct Store {
     pub(crate) interrupted_compaction: Revision,
     /// Whether the store has ever contained a key that is too long for older releases.
     pub(crate) has_long_keys: bool,
+    /// The key counts for each block of adjacent keys.
     pub(crate) fences: Fences,
     pub(crate) recent: RecentKeyChanges,
     /// An identity token, shared by all states that descend from one [`open`](Self::open) call and
     /// therefore have the same history.
-    pub(crate) origin: Arc<()>,
+    pub(crate) identity: Arc<()>,
 }
 
 impl Store {
-    /// Loads the state from the engine. Reads no keys, unless the size must be recomputed, which
-    /// happens once for a data directory of format 1.
+    /// Loads the state from the engine. Reads no keys, unless the size must be recomputed. That
+    /// happens once for a data directory in the older on-disk format 1.
     ///
     /// # Errors
     ///
@@ -69,8 +71,8 @@ impl Store {
         let scheduled = read_revision(view, COMPACT_SCHEDULED)?.unwrap_or(NEVER_COMPACTED);
         let finished = read_revision(view, COMPACT_FINISHED)?.unwrap_or(NEVER_COMPACTED);
         let compacted = scheduled.max(finished);
-        // The stored current revision is normally the highest of the three. The other two matter if
-        // the engine was populated in some other way.
+        // The stored current revision is normally at least as high as the newest version and the
+        // compacted revision. Take the maximum in case the engine was populated in some other way.
         let current = read_revision(view, CURRENT)?.unwrap_or(FIRST_REVISION);
         let revision = current.max(newest_stored_revision(view)?).max(compacted);
         // A compaction's progress is not stored, so an unfinished one may have removed any of its
@@ -78,7 +80,7 @@ impl Store {
         let interrupted_compaction = if finished < compacted { compacted } else { NEVER_COMPACTED };
         let (fences, recent) = (Fences::open(view)?, RecentKeyChanges::new(revision));
         let has_long_keys =
-            view.get(KEYSPACE, CURRENT)?.is_some_and(|it| it.ends_with(LONG_KEYS_MARKER));
+            view.get(KEYSPACE, CURRENT)?.is_some_and(|value| value.ends_with(LONG_KEYS_MARKER));
         let mut store = Self {
             revision,
             compacted,
@@ -88,7 +90,7 @@ impl Store {
             has_long_keys,
             fences,
             recent,
-            origin: Arc::default(),
+            identity: Arc::default(),
         };
         store.size = size::open(view, &store)?;
         Ok(store)
@@ -123,8 +125,8 @@ fn read_revision(view: &dyn View, name: &[u8]) -> Result<Option<Revision>, Fault
 /// Returns the main revision of the newest stored version.
 fn newest_stored_revision(view: &dyn View) -> Result<Revision, Fault> {
     let mut last = FIRST_REVISION;
-    let all = (Bound::Unbounded, Bound::Unbounded);
-    scan(view, REVISIONS, all, (Direction::Descending, Projection::Keys), &mut |key, _| {
+    let full_range = (Bound::Unbounded, Bound::Unbounded);
+    scan(view, REVISIONS, full_range, (Direction::Descending, Projection::Keys), &mut |key, _| {
         let at = RevisionKey::decode(key)
             .ok_or_else(|| corrupt_table(REVISIONS, "a key is not a revision"))?;
         last = at.main;
@@ -169,7 +171,7 @@ impl Snapshot {
         &self.store
     }
 
-    /// The newest revision.
+    /// Returns the newest revision.
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.store.revision
@@ -182,13 +184,14 @@ impl Snapshot {
         self.store.compacted
     }
 
-    /// The size of live data and history in bytes, the same on every member and with every engine.
+    /// Returns the size of live data and history in bytes. It is the same on every member and with
+    /// every engine.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.store.size
     }
 
-    /// A reader of this state.
+    /// Returns a reader of this state.
     #[must_use]
     pub fn reader(&self) -> Reader<'_> {
         Reader::new(&*self.view, &self.store, self.store.revision)
@@ -223,13 +226,13 @@ impl Snapshot {
         bytes_max: usize,
     ) -> Result<Vec<Arc<Changes>>, Fault> {
         let wants = &mut |_, _: &[u8]| true;
-        let all = Selection {
+        let selection = Selection {
             wants,
             kept_bytes_max: bytes_max,
             read_bytes_max: usize::MAX,
             revision_bytes_max: usize::MAX,
         };
-        Ok(self.select(from, to, all)?.0)
+        Ok(self.select(from, to, selection)?.0)
     }
 
     /// Visits the changes at `positions` in order, without buffering them. Compacted changes are
@@ -246,8 +249,9 @@ impl Snapshot {
         self.reader().each_change(positions, visit)
     }
 
-    /// Corrects [`Event::previous`] in an event from a [`StoredChange`], so that it describes the
-    /// key before the whole revision, even if the revision changed the key more than once.
+    /// Corrects [`Event::previous`] in an event that was built from a [`StoredChange`]. Afterwards
+    /// the field holds the key's state before `revision`, even if that revision changed the key
+    /// more than once.
     ///
     /// # Errors
     ///

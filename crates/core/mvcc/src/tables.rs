@@ -24,8 +24,8 @@
 //!
 //! The lowest bit of `flags` marks a tombstone. The other bits hold the length of the previous
 //! version's `KeyValue`, so that compaction knows how many bytes it frees without reading that
-//! version. Data format 1 stores 0 there, and no length in pointer heads; the length is then
-//! unknown.
+//! version. The older on-disk format 1 stores 0 there, and no length in pointer heads; the length
+//! is then unknown.
 //!
 //! Keys that are too long for the engine are partly hashed in `heads` and `fences` (see
 //! `folded.rs`). In `history` they are replaced by their SHA-256, because only the order of each
@@ -41,8 +41,8 @@
 //! times more slowly. In the first, each put must also seek the newest version, and each range scan
 //! must skip all old ones. In the second, each update must move its predecessor.
 //!
-//! With inline heads, one scan reads a page of a list, but disk usage and the engine's merge work
-//! double. So only small stores have them.
+//! With inline heads, a single scan returns a whole page of a paginated list. But they double the
+//! disk usage and the engine's merge work, so only small stores have them.
 //!
 //! The fences are kept both in the engine and in memory, because Kubernetes requests a count with
 //! every page of a list. Without the copy in memory, a count would read thousands of records.
@@ -112,7 +112,7 @@ pub(crate) const INLINE_RECORD_BYTES_MAX: usize = 512;
 ///
 /// Without a budget, the store would need more disk space than etcd: 837 MiB against 725 MiB for a
 /// million such keys. With only pointer heads, the data directory is over 200 MiB smaller than
-/// etcd's, and the copies with their engine overhead fit in that margin. Small in tests, so that
+/// etcd's. This budget, plus the engine's overhead, fits in that margin. Small in tests, so that
 /// both kinds of head are common.
 const INLINE_TOTAL_BYTES_MAX: u64 = if cfg!(test) { 200 } else { 144 << 20 };
 
@@ -133,9 +133,9 @@ const ESCAPED_ZERO: [u8; 2] = [0x00, 0xff];
 /// Precedes the hash of a long key. No escaped key starts with these bytes.
 const HASHED_KEY_PREFIX: [u8; 2] = [0x00, 0x02];
 
-/// Returns the fault for a malformed record in `table`.
-pub(crate) fn corrupt_table(table: Table, what: impl core::fmt::Display) -> Fault {
-    Fault::Corrupt { file: format!("table {}", table.name), what: format!("{what}") }
+/// Returns the [`Fault`] (a disk or data error) for a malformed record in `table`.
+pub(crate) fn corrupt_table(table: Table, description: impl core::fmt::Display) -> Fault {
+    Fault::Corrupt { file: format!("table {}", table.name), what: format!("{description}") }
 }
 
 /// A parsed value of the `revisions` table.
@@ -192,7 +192,8 @@ pub(crate) fn write_version(
     previous: Option<&KeyHead>,
     record: &KeyValue<'_>,
 ) -> (Bytes, Bytes) {
-    let (previous, previous_bytes) = previous.map_or_else(Default::default, |p| (p.at, p.bytes));
+    let (previous, previous_bytes) =
+        previous.map_or_else(Default::default, |head| (head.at, head.bytes));
     let (main, sub) = (previous.main.0.cast_unsigned(), u64::from(previous.sub));
     let flags = previous_bytes << 1 | if tombstone { TOMBSTONE } else { 0 };
     let header_len = varint_len(flags) + varint_len(main) + varint_len(sub);
@@ -420,12 +421,12 @@ pub(crate) fn scan(
     view: &dyn View,
     table: Table,
     bounds: Bounds<'_>,
-    how: (Direction, Projection),
+    scan_mode: (Direction, Projection),
     visit: Visitor<'_>,
 ) -> Result<(), Fault> {
     let unfolded = Unfolded(view);
     let is_folded = [HEADS.id, FENCES.id].contains(&table.id);
-    scan_stored(if is_folded { &unfolded } else { view }, table, bounds, how, visit)
+    scan_stored(if is_folded { &unfolded } else { view }, table, bounds, scan_mode, visit)
 }
 
 /// Like [`scan`], but passes long keys in their stored, folded form.
@@ -438,8 +439,8 @@ pub(crate) fn scan_stored(
 ) -> Result<(), Fault> {
     let mut fault = None;
     view.scan(table, bounds, direction, projection, &mut |key, value| {
-        visit(key, value).unwrap_or_else(|what| {
-            fault = Some(what);
+        visit(key, value).unwrap_or_else(|error| {
+            fault = Some(error);
             Step::Stop
         })
     })?;

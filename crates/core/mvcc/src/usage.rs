@@ -48,26 +48,27 @@ impl Reader<'_> {
             return Ok(Usage { keys, bytes, estimated: false });
         }
         for key in sample {
-            let value = self.get(&key, at)?.map_or(0, |record| record.value().len());
-            bytes += (key.len() + value) as u64;
+            let value_len = self.get(&key, at)?.map_or(0, |record| record.value().len());
+            bytes += (key.len() + value_len) as u64;
         }
         Ok(Usage { keys, bytes: bytes.saturating_mul(keys) / sampled, estimated: true })
     }
 
-    /// Picks keys that are evenly spread over the interval, according to the newest per-block key
-    /// counts. Scans only the blocks that contain a picked key.
+    /// Picks keys that are evenly spread over the interval. A key's *rank* is its index within the
+    /// interval. The store's `fences` hold the newest key count for each block of adjacent keys, so
+    /// only the blocks that contain a picked rank are scanned.
     fn sample(&self, interval: &Interval, at: Revision) -> Result<Vec<Vec<u8>>, Fault> {
         let fences = &self.store.fences;
         let mut sample_ranks = sample_ranks(self.count(interval, self.newest())?).peekable();
         let first = fences.block(interval.start());
-        let mut before_start =
+        let mut keys_before_start =
             self.count_block_start(&first, Bound::Excluded(&interval.start()[..]))?;
-        let (mut next, mut end, mut sample) = (Some(first), 0, Vec::new());
-        while let (Some(block), Some(&wanted_rank)) = (next, sample_ranks.peek()) {
-            let mut rank = end;
-            end += block.live - core::mem::take(&mut before_start);
-            next = fences.next_block(&block);
-            if wanted_rank >= end {
+        let (mut next_block, mut end_rank, mut sample) = (Some(first), 0, Vec::new());
+        while let (Some(block), Some(&wanted_rank)) = (next_block, sample_ranks.peek()) {
+            let mut rank = end_rank;
+            end_rank += block.live - core::mem::take(&mut keys_before_start);
+            next_block = fences.next_block(&block);
+            if wanted_rank >= end_rank {
                 continue;
             }
             let rest = interval.from(block.start.max(interval.start()).clone());
@@ -77,12 +78,12 @@ impl Reader<'_> {
                 }
                 rank += 1;
                 match sample_ranks.peek() {
-                    Some(wanted_rank) if *wanted_rank < end => ControlFlow::Continue(()),
+                    Some(wanted_rank) if *wanted_rank < end_rank => ControlFlow::Continue(()),
                     _ => ControlFlow::Break(()),
                 }
             })?;
             // Skip the ranks that the scan did not reach, because there were fewer keys at `at`.
-            while sample_ranks.next_if(|wanted_rank| *wanted_rank < end).is_some() {}
+            while sample_ranks.next_if(|wanted_rank| *wanted_rank < end_rank).is_some() {}
         }
         Ok(sample)
     }
@@ -95,11 +96,11 @@ fn ascending(projection: Projection) -> Walk {
 /// Returns the ranks of the keys to sample: one from each of [`SAMPLE_KEYS`] equal strata. The
 /// offset within a stratum varies, because sizes are often periodic, as in `1/data`, `1/owner`,
 /// `2/data`.
-fn sample_ranks(keys: u64) -> impl Iterator<Item = u64> {
+fn sample_ranks(key_count: u64) -> impl Iterator<Item = u64> {
     /// 2⁶⁴ divided by the golden ratio. Multiplying by it scatters small numbers.
     const SCATTER: u64 = 0x9e37_79b9_7f4a_7c15;
     (0..SAMPLE_KEYS).filter_map(move |stratum| {
-        let [start, end] = [stratum, stratum + 1].map(|stratum| stratum * keys / SAMPLE_KEYS);
+        let [start, end] = [stratum, stratum + 1].map(|stratum| stratum * key_count / SAMPLE_KEYS);
         Some(start + (stratum.pow(3).wrapping_mul(SCATTER) >> 32).checked_rem(end - start)?)
     })
 }

@@ -6,8 +6,8 @@
 use consensus::{Body, Message, Status};
 use units::{Index, Position};
 
-/// An upper bound on what this member can have acknowledged, as a leader's term and an index in
-/// that leader's log.
+/// An upper bound on the log entries that this member may have acknowledged. It consists of a
+/// leader's term and an index in that leader's log.
 #[derive(Debug)]
 pub(crate) struct AckWatermark {
     /// The bound for acknowledgements sent before this process started.
@@ -17,11 +17,11 @@ pub(crate) struct AckWatermark {
 }
 
 impl AckWatermark {
-    /// Derives the bound from the state on disk. An acknowledgement is sent only after its term and
-    /// its entries are durable, so no earlier one can exceed the stored term, or the end of the log
-    /// in that term.
-    pub(crate) fn at_startup(start: &Status) -> Self {
-        let before_start = Position { term: start.term, index: start.last.index };
+    /// Derives the bound from the state on disk. A member sends an acknowledgement only after the
+    /// term and the entries are durable. So the stored term and the last log index bound all
+    /// acknowledgements from earlier runs.
+    pub(crate) fn at_startup(status: &Status) -> Self {
+        let before_start = Position { term: status.term, index: status.last.index };
         Self { before_start, since_start: Position::default() }
     }
 
@@ -43,10 +43,13 @@ impl AckWatermark {
         }
     }
 
-    /// Returns the commit index of a heartbeat that exceeds the bound. That proves a forgotten
-    /// acknowledgement, because a leader caps the commit index in a heartbeat at what the receiver
-    /// has acknowledged in that term.
-    pub(crate) fn forgotten_ack(&self, message: &Message) -> Option<Index> {
+    /// Checks a heartbeat for proof that this member has lost entries, and returns its commit index
+    /// if so.
+    ///
+    /// A leader never sends a heartbeat whose commit index is higher than what the receiver has
+    /// acknowledged in that term. So a commit index above the bound proves that acknowledged
+    /// entries are missing.
+    pub(crate) fn find_lost_ack(&self, message: &Message) -> Option<Index> {
         let (Body::Heartbeat { commit, .. }, Some(term)) = (&message.body, message.term) else {
             return None;
         };
@@ -68,7 +71,7 @@ mod tests {
 
     fn proves_data_loss(watermark: &AckWatermark, term: u64, commit: u64) -> bool {
         let heartbeat = Body::Heartbeat { commit: Index(commit), context: Bytes::new() };
-        watermark.forgotten_ack(&message(term, heartbeat)).is_some()
+        watermark.find_lost_ack(&message(term, heartbeat)).is_some()
     }
 
     /// Returns the watermark of a member that started in term 3 with ten entries.
@@ -88,7 +91,7 @@ mod tests {
         assert!(proves_data_loss(&watermark, 3, 11));
         assert!(
             proves_data_loss(&watermark, 4, 5),
-            "the log is long enough, but may have other entries"
+            "nothing was acknowledged in term 4, although the log is long enough"
         );
         watermark.record_sent(&message(4, Body::AppendAccepted { matched: Index(5) }));
         assert!(!proves_data_loss(&watermark, 4, 5) && proves_data_loss(&watermark, 4, 6));
@@ -99,7 +102,10 @@ mod tests {
         let mut watermark = watermark_after_restart();
         let rejection = Body::AppendRejected { refused: Index(8), hint: Position::default() };
         watermark.record_sent(&message(2, rejection.clone()));
-        assert!(!proves_data_loss(&watermark, 3, 10), "an earlier leader has another log");
+        assert!(
+            !proves_data_loss(&watermark, 3, 10),
+            "rejecting an earlier leader's entry must not lower the bound"
+        );
         watermark.record_sent(&message(3, rejection));
         assert!(!proves_data_loss(&watermark, 3, 7) && proves_data_loss(&watermark, 3, 8));
         watermark.record_sent(&message(3, Body::AppendAccepted { matched: Index(9) }));

@@ -1,8 +1,9 @@
 //! Tracks this member's in-flight proposals until they commit, and detects those that were lost in
 //! a leader change, so that the node can retry them safely.
 //!
-//! An attempt that is *bound* to a term yields at most one entry, and that entry has the same term
-//! (see `binding.rs`). Committed entries reach the state machine without gaps, and their terms
+//! An *attempt* is one submission of a proposal, which is identified by its [`Ticket`] (request
+//! ID). An attempt that is *bound* to a term yields at most one entry, and that entry has the same
+//! term (see `binding.rs`). Committed entries reach the state machine without gaps, and their terms
 //! never decrease. So when a member sees a committed entry of a later term, it has seen every entry
 //! of the earlier term that will ever commit. An attempt that was not among them is lost, and its
 //! proposal can be retried. A snapshot skips entries, so it leaves the outcome unknown.
@@ -21,15 +22,15 @@ use crate::Ticket;
 use crate::proposals::QueuedProposal;
 
 /// The maximum number of tracked proposals. Further ones are sent but never retried. Even a busy
-/// member receives fewer in the time that it takes to replace a hung leader.
+/// member receives fewer proposals than this while a hung leader is being replaced.
 const TRACKED_MAX: usize = 65_536;
 
 /// The maximum total size of tracked proposals. It equals the limit of the proposal queue.
 const TRACKED_BYTES_MAX: usize = 64 << 20;
 
-/// How many heartbeat intervals an unbound proposal is still awaited after an entry of a later term
-/// has committed. A former leader forwards proposals once it learns of the new leader, which takes
-/// one interval.
+/// The grace period of an unbound proposal, in heartbeat intervals. It starts when an entry of a
+/// later term commits. The proposal may still commit during this time, because a deposed leader
+/// forwards proposals once it learns of the new leader, which takes one interval.
 const UNBOUND_GRACE_HEARTBEATS: u32 = 3;
 
 /// How many bytes at each end of a command its fingerprint covers. A command's request ID is near
@@ -65,9 +66,9 @@ pub(crate) struct InflightProposals {
     fingerprints: BTreeSet<(u64, Ticket)>,
     bytes: usize,
     /// The number of attempts so far.
-    count: u64,
+    attempt_count: u64,
     /// The highest term of a committed entry that was seen while proposals were tracked.
-    term: Term,
+    committed_term: Term,
     /// How long an unbound proposal is still awaited after its term has ended.
     grace_period: Duration,
     /// No unbound proposal times out before this time.
@@ -79,14 +80,15 @@ struct ProposalAttempt {
     proposal: QueuedProposal,
     term: Term,
     /// The sequence number of the attempt, so that retries keep the original order.
-    order: u64,
+    sequence: u64,
 }
 
 /// What to do with a forwarded proposal that has not committed when its term ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LossPolicy {
     Retry,
-    /// Fail it with an unknown outcome. The deadline for that is set when its term ends.
+    /// Fail it with an unknown outcome. Holds the end of its grace period, which is set when its
+    /// term ends.
     Fail(Option<Time>),
 }
 
@@ -97,8 +99,8 @@ impl InflightProposals {
             forwarded: BTreeMap::new(),
             fingerprints: BTreeSet::new(),
             bytes: 0,
-            count: 0,
-            term: Term(0),
+            attempt_count: 0,
+            committed_term: Term(0),
             grace_period: timing.heartbeat.saturating_mul(UNBOUND_GRACE_HEARTBEATS),
             deadline: None,
         }
@@ -110,12 +112,12 @@ impl InflightProposals {
         if self.local.len() + self.forwarded.len() >= TRACKED_MAX || bytes > TRACKED_BYTES_MAX {
             return;
         }
-        self.count += 1;
-        let order = self.count;
+        self.attempt_count += 1;
+        let sequence = self.attempt_count;
         let (policy, term) = match route {
             ProposalRoute::Local { term } => {
                 self.bytes = bytes;
-                return self.local.push_back(ProposalAttempt { proposal, term, order });
+                return self.local.push_back(ProposalAttempt { proposal, term, sequence });
             }
             ProposalRoute::Bound { term, .. } => (LossPolicy::Retry, term),
             ProposalRoute::Unbound { term } if injected_bug!(UnboundReproposed) => {
@@ -129,7 +131,7 @@ impl InflightProposals {
         // This keeps the counters correct even if the node's caller reuses a ticket.
         self.remove_forwarded(ticket);
         self.fingerprints.insert((fingerprint(proposal.payload.data()), ticket));
-        self.forwarded.insert(ticket, (policy, ProposalAttempt { proposal, term, order }));
+        self.forwarded.insert(ticket, (policy, ProposalAttempt { proposal, term, sequence }));
     }
 
     /// Matches committed entries against the tracked proposals. Returns the proposals that can
@@ -144,13 +146,15 @@ impl InflightProposals {
             if self.local.is_empty() && self.forwarded.is_empty() {
                 break;
             }
-            self.forget_forwarded(&entry.data);
-            if entry.term > self.term {
-                self.term = entry.term;
+            self.untrack_committed(&entry.data);
+            if entry.term > self.committed_term {
+                self.committed_term = entry.term;
                 lost.append(&mut self.remove_bound(|term| term < entry.term));
                 self.start_grace_period(now);
             }
-            if let Some(attempt) = self.local.pop_front_if(|own| own.may_match(entry)) {
+            if let Some(attempt) =
+                self.local.pop_front_if(|local_attempt| local_attempt.may_match(entry))
+            {
                 self.bytes -= attempt.proposal.payload.data().len();
             }
         }
@@ -162,16 +166,17 @@ impl InflightProposals {
         into_sorted_proposals(lost)
     }
 
-    /// Removes and returns the proposals that may be contained in a snapshot whose last entry has
-    /// the term `last`.
-    pub(crate) fn take_covered_by_snapshot(&mut self, last: Term) -> Vec<QueuedProposal> {
-        let mut hidden = self.remove_bound(|term| term <= last);
-        hidden.append(&mut self.remove_forwarded_if(|policy, _| policy != LossPolicy::Retry));
-        into_sorted_proposals(hidden)
+    /// Removes and returns the proposals that may be contained in a snapshot whose last entry is
+    /// from `snapshot_term`.
+    pub(crate) fn take_covered_by_snapshot(&mut self, snapshot_term: Term) -> Vec<QueuedProposal> {
+        let mut covered = self.remove_bound(|term| term <= snapshot_term);
+        covered.append(&mut self.remove_forwarded_if(|policy, _| policy != LossPolicy::Retry));
+        into_sorted_proposals(covered)
     }
 
     /// Removes and returns the proposals that are bound to earlier terms, although they may still
-    /// commit. This is unsafe, and only a planted bug (see `units::planted`) calls it.
+    /// commit. Retrying them is incorrect, so only a bug that the simulator injects
+    /// (`units::planted`) calls this.
     pub(crate) fn take_bound_before(&mut self, current: Term) -> Vec<QueuedProposal> {
         into_sorted_proposals(self.remove_bound(|term| term < current))
     }
@@ -181,8 +186,9 @@ impl InflightProposals {
         if self.deadline.is_none_or(|deadline| deadline > now) {
             return Vec::new();
         }
-        let overdue =
-            self.remove_forwarded_if(|policy, _| policy.deadline().is_some_and(|at| at <= now));
+        let overdue = self.remove_forwarded_if(|policy, _| {
+            policy.deadline().is_some_and(|expires_at| expires_at <= now)
+        });
         self.deadline = self.forwarded.values().filter_map(|(policy, _)| policy.deadline()).min();
         into_sorted_proposals(overdue)
     }
@@ -196,7 +202,8 @@ impl InflightProposals {
     /// withdrawn first.
     pub(crate) fn withdraw(&mut self, ticket: Ticket) {
         if self.remove_forwarded(ticket).is_none()
-            && let Some(position) = self.local.iter().position(|own| own.proposal.ticket == ticket)
+            && let Some(position) =
+                self.local.iter().position(|local_attempt| local_attempt.proposal.ticket == ticket)
             && let Some(attempt) = self.local.remove(position)
         {
             self.bytes -= attempt.proposal.payload.data().len();
@@ -205,7 +212,7 @@ impl InflightProposals {
 
     /// Stops tracking every forwarded proposal with this payload, because any of them may be the
     /// one that has committed.
-    fn forget_forwarded(&mut self, data: &[u8]) {
+    fn untrack_committed(&mut self, data: &[u8]) {
         if self.forwarded.is_empty() {
             return;
         }
@@ -224,21 +231,23 @@ impl InflightProposals {
 
     /// Starts the grace period for the unbound proposals of terms that have ended.
     fn start_grace_period(&mut self, now: Time) {
-        let at = now + self.grace_period;
+        let expires_at = now + self.grace_period;
         for (policy, attempt) in self.forwarded.values_mut() {
-            if *policy == LossPolicy::Fail(None) && attempt.term < self.term {
-                *policy = LossPolicy::Fail(Some(at));
-                self.deadline = self.deadline.or(Some(at));
+            if *policy == LossPolicy::Fail(None) && attempt.term < self.committed_term {
+                *policy = LossPolicy::Fail(Some(expires_at));
+                self.deadline = self.deadline.or(Some(expires_at));
             }
         }
     }
 
-    /// Removes the attempts that are bound to old terms. `is_old` must be true up to some term, and
-    /// false after it.
+    /// Removes the attempts that are bound to old terms. `is_old` must be monotonic: true up to
+    /// some term, and false for all later ones.
     fn remove_bound(&mut self, is_old: impl Fn(Term) -> bool) -> Vec<ProposalAttempt> {
         let mut removed =
             self.remove_forwarded_if(|policy, term| policy == LossPolicy::Retry && is_old(term));
-        while let Some(attempt) = self.local.pop_front_if(|own| is_old(own.term)) {
+        while let Some(attempt) =
+            self.local.pop_front_if(|local_attempt| is_old(local_attempt.term))
+        {
             self.bytes -= attempt.proposal.payload.data().len();
             removed.push(attempt);
         }
@@ -261,7 +270,7 @@ impl InflightProposals {
         debug_assert_eq!(
             self.fingerprints.len(),
             self.forwarded.len(),
-            "the payload index is stale"
+            "each forwarded proposal must have exactly one fingerprint"
         );
         let (_, attempt) = self.forwarded.remove(&ticket)?;
         let data = attempt.proposal.payload.data();
@@ -290,13 +299,13 @@ impl LossPolicy {
     fn deadline(self) -> Option<Time> {
         match self {
             Self::Retry => None,
-            Self::Fail(at) => at,
+            Self::Fail(expires_at) => expires_at,
         }
     }
 }
 
 fn into_sorted_proposals(mut attempts: Vec<ProposalAttempt>) -> Vec<QueuedProposal> {
-    attempts.sort_unstable_by_key(|attempt| attempt.order);
+    attempts.sort_unstable_by_key(|attempt| attempt.sequence);
     attempts.into_iter().map(|attempt| attempt.proposal).collect()
 }
 
@@ -327,16 +336,16 @@ mod tests {
     const BOUND: ProposalRoute = ProposalRoute::Bound { leader: NodeId(2), term: Term(2) };
     const LOCAL: ProposalRoute = ProposalRoute::Local { term: Term(2) };
 
-    fn tracking(
+    fn track_all(
         route: ProposalRoute,
         commands: impl IntoIterator<Item = Bytes>,
     ) -> InflightProposals {
         let timing = FailoverTiming::new(Duration::from_millis(100), Duration::from_secs(1));
         let mut attempts = InflightProposals::new(timing);
         for (ticket, command) in (0..).map(Ticket).zip(commands) {
-            let (payload, urgency) = (ProposalPayload::Command(command), ProposalPriority::Normal);
+            let (payload, priority) = (ProposalPayload::Command(command), ProposalPriority::Normal);
             attempts
-                .track(route, QueuedProposal { ticket, payload, priority: urgency, term: None });
+                .track(route, QueuedProposal { ticket, payload, priority, required_term: None });
         }
         attempts
     }
@@ -351,7 +360,7 @@ mod tests {
     fn commands_with_equal_ends_are_compared_completely() {
         let command = |middle: u8| Bytes::from([&[0; 100][..], &[middle], &[0; 100]].concat());
         assert_eq!(fingerprint(&command(1)), fingerprint(&command(2)));
-        let mut attempts = tracking(BOUND, [1_u8, 2, 3, 2].map(command));
+        let mut attempts = track_all(BOUND, [1_u8, 2, 3, 2].map(command));
         assert!(lost_after(&mut attempts, 2, command(2)).is_empty());
         assert_eq!(lost_after(&mut attempts, 3, Bytes::new()), [0, 2]);
     }
@@ -361,7 +370,7 @@ mod tests {
         for route in [BOUND, LOCAL] {
             for (bytes, tracked) in [(1, TRACKED_MAX), (1 << 20, TRACKED_BYTES_MAX >> 20)] {
                 let command = Bytes::from(vec![0; bytes]);
-                let mut attempts = tracking(route, vec![command; tracked + 1]);
+                let mut attempts = track_all(route, vec![command; tracked + 1]);
                 assert_eq!(lost_after(&mut attempts, 3, Bytes::new()).len(), tracked);
                 assert_eq!((attempts.bytes, attempts.fingerprints.len()), (0, 0));
             }

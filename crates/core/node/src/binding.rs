@@ -3,9 +3,12 @@
 //! (`attempts.rs`).
 //!
 //! A leader advertises support for this (the *offer*) in its appends and heartbeats. Its followers
-//! then put a sequence number on each frame of proposals, and the leader drops duplicates. The
-//! table of sequence numbers need not be durable, because a member that restarts never leads the
-//! same term again.
+//! then put a sequence number on each frame (encoded message) of proposals, and the leader drops
+//! duplicates. The table of sequence numbers need not be durable, because a member that restarts
+//! never leads the same term again.
+//!
+//! The [`Intake`] says whether this member accepts commands. It is closed while the disk is nearly
+//! full.
 
 use alloc::collections::{BTreeMap, VecDeque};
 
@@ -16,9 +19,9 @@ use crate::frame::{self, TermBinding};
 use crate::proposals::{FORWARDED_BYTES_MAX, FORWARDED_MAX, ProposalBatch};
 use crate::{Effect, Intake, Lane};
 
-/// The maximum number of peer incarnations that a leader tracks in one term. A peer has a new
-/// incarnation after each restart. None is evicted, because duplicates of its frames would then be
-/// accepted.
+/// The maximum number of peer incarnations that a leader tracks in one term. An incarnation is one
+/// run of a peer's process. Entries are never evicted, because the leader would then accept
+/// duplicate frames from that incarnation.
 const INCARNATIONS_MAX: usize = 4096;
 
 /// The follower's side: tracks whether the leader supports bound proposals, and sends them.
@@ -33,14 +36,14 @@ pub(crate) struct BoundProposalSender {
 }
 
 impl BoundProposalSender {
-    /// Creates a sender. The first read ticket serves as the incarnation ID, because it differs for
-    /// each start of the process.
+    /// Creates a sender. `first_read`, the ID of the first read index request, differs for each
+    /// start of the process, so it also serves as the incarnation ID.
     pub(crate) fn new(id: NodeId, first_read: ReadTicket) -> Self {
         Self { id, incarnation: first_read.0, sequence: 0, offered_in: None }
     }
 
     /// Records whether a leader's message contains the offer.
-    pub(crate) fn note_offer(&mut self, decoded: &frame::DecodedFrame) {
+    pub(crate) fn record_offer(&mut self, decoded: &frame::DecodedFrame) {
         let term = decoded.message.term;
         if decoded.offers_binding {
             // A delayed message from an earlier leader must not overwrite a newer leader's offer.
@@ -55,18 +58,24 @@ impl BoundProposalSender {
         self.offered_in == Some(term)
     }
 
-    /// Returns the effect that sends the batch to the leader, bound to `term`. `tag` identifies
-    /// this member's timeline.
+    /// Returns the effect that sends the batch to the leader, bound to `term`. `timeline_tag`
+    /// identifies the cluster history that this member belongs to.
     pub(crate) fn forward(
         &mut self,
         leader: NodeId,
         term: Term,
         batch: ProposalBatch,
-        tag: &[u8],
+        timeline_tag: &[u8],
     ) -> Effect {
         self.sequence += 1;
         let binding = TermBinding::new(term, self.incarnation, self.sequence);
-        let frame = frame::encode_tagged_bound(self.id, leader, binding, batch.into_entries(), tag);
+        let frame = frame::encode_tagged_bound(
+            self.id,
+            leader,
+            binding,
+            batch.into_entries(),
+            timeline_tag,
+        );
         Effect::Send { to: leader, lane: Lane::Bulk, frame }
     }
 }
@@ -74,7 +83,7 @@ impl BoundProposalSender {
 /// The leader's side: appends the proposals of each bound frame at most once.
 #[derive(Debug, Default)]
 pub(crate) struct BoundProposalReceiver {
-    /// The highest term in which this member, as the leader, has applied an entry of that term.
+    /// The latest term in which this member was the leader and applied an entry of its own term.
     ready_term: Term,
     /// The term to which the following fields belong.
     term: Term,
@@ -86,8 +95,8 @@ pub(crate) struct BoundProposalReceiver {
 }
 
 impl BoundProposalReceiver {
-    /// Returns whether this member may advertise bound proposals as the leader of `term`. It stops
-    /// when its table is full.
+    /// Returns whether this member may advertise bound proposals as the leader of `term`. It may
+    /// not once `last_sequence` is full.
     pub(crate) fn can_offer(&self, term: Option<Term>) -> bool {
         term != Some(self.term) || self.last_sequence.len() < INCARNATIONS_MAX
     }
@@ -101,7 +110,8 @@ impl BoundProposalReceiver {
             return false;
         }
         let status = consensus.status();
-        // The leader's initial empty entry is not part of the backlog.
+        // The backlog is the unapplied entries, except for the empty entry that a new leader
+        // appends.
         let has_backlog = status.applied.next() < status.last.index;
         status.role == Role::Leader && status.term != self.ready_term && has_backlog
     }
@@ -111,9 +121,9 @@ impl BoundProposalReceiver {
         self.ready_term = term;
     }
 
-    /// Appends the proposals of a bound frame, queues them until consensus can append them, or
-    /// drops them. They are never forwarded, because another leader would append them in another
-    /// term.
+    /// Handles the proposals of a bound frame: appends them, queues them until consensus can append
+    /// them, or drops them. They are never forwarded, because another leader would append them in a
+    /// different term.
     pub(crate) fn receive(
         &mut self,
         now: Time,
@@ -126,7 +136,7 @@ impl BoundProposalReceiver {
         }
         debug_assert!(
             self.pending_bytes == 0 || !self.pending.is_empty(),
-            "an empty queue counts {} bytes",
+            "the queue is empty, but its size is recorded as {} bytes",
             self.pending_bytes
         );
         let bytes = self.pending_bytes + batch.bytes();
@@ -153,8 +163,9 @@ impl BoundProposalReceiver {
         while let Some(batch) = self.pending.front() {
             let Leadership { term, role, .. } = consensus.leadership();
             let is_admitted = intake == Intake::Open || matches!(batch, ProposalBatch::Change(_));
-            // Any other rejection drops the batch silently. Its sender expects no response, and
-            // only watches the committed entries.
+            // Keep a batch that is only temporarily blocked. In all other cases it is removed
+            // below, whether it was appended or not. Its sender expects no response, and only
+            // watches the committed entries.
             if (term, role) == (self.term, Role::Leader)
                 && is_admitted
                 && (self.must_defer(&*consensus, batch)
@@ -196,21 +207,21 @@ mod tests {
 
     #[test]
     fn a_leader_with_a_full_table_rejects_new_incarnations_and_withdraws_its_offer() {
-        let mut acceptor = BoundProposalReceiver::default();
-        let accepts = |acceptor: &mut BoundProposalReceiver, term, incarnation, sequence| {
+        let mut receiver = BoundProposalReceiver::default();
+        let accepts = |receiver: &mut BoundProposalReceiver, term, incarnation, sequence| {
             let term = Term(term);
             let leadership = Leadership { term, leader: Some(NodeId(1)), role: Role::Leader };
-            acceptor.try_accept(
+            receiver.try_accept(
                 leadership,
                 NodeId(2),
                 TermBinding::new(term, incarnation, sequence),
             )
         };
         for incarnation in 0..INCARNATIONS_MAX as u64 {
-            assert!(acceptor.can_offer(Some(Term(2))) && accepts(&mut acceptor, 2, incarnation, 1));
+            assert!(receiver.can_offer(Some(Term(2))) && accepts(&mut receiver, 2, incarnation, 1));
         }
-        assert!(!acceptor.can_offer(Some(Term(2))) && !accepts(&mut acceptor, 2, u64::MAX, 1));
-        assert!(!accepts(&mut acceptor, 2, 0, 1) && accepts(&mut acceptor, 2, 0, 2));
-        assert!(acceptor.can_offer(Some(Term(3))) && accepts(&mut acceptor, 3, u64::MAX, 1));
+        assert!(!receiver.can_offer(Some(Term(2))) && !accepts(&mut receiver, 2, u64::MAX, 1));
+        assert!(!accepts(&mut receiver, 2, 0, 1) && accepts(&mut receiver, 2, 0, 2));
+        assert!(receiver.can_offer(Some(Term(3))) && accepts(&mut receiver, 3, u64::MAX, 1));
     }
 }

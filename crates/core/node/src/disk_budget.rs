@@ -1,8 +1,8 @@
 //! Limits how many bytes may be appended to the Raft log between two free space checks.
 //!
-//! Peers can fill the disk between two checks, and the storage engine writes its copy of an entry
-//! seconds after the log does. The last measured free space alone therefore does not show whether
-//! another entry fits.
+//! The last measured free space alone does not show whether another entry fits. Entries from peers
+//! can fill the disk between two checks. And the storage engine writes its own copy of each entry
+//! several seconds after the log does.
 
 use alloc::collections::VecDeque;
 
@@ -14,15 +14,16 @@ const COPIES: u64 = 2;
 /// The approximate per-entry overhead of the log, and also of the engine.
 const OVERHEAD_BYTES: u64 = 64;
 
-/// Small appends are merged into one record up to this size, to keep `unflushed` short.
-const GROUP_BYTES: u64 = 64 << 10;
+/// Small appends are merged into one element of `unflushed` up to this size, to keep that queue
+/// short.
+const MERGE_BYTES_MAX: u64 = 64 << 10;
 
 /// The number of bytes that may still be appended to the log.
 #[derive(Debug)]
 pub(crate) struct LogDiskBudget {
     remaining_bytes: u64,
-    /// The last index and the size of each group of entries that is not yet durable in the engine.
-    /// The free space bounds their total size.
+    /// The appends that are not yet durable in the engine, each as its last index and its size in
+    /// bytes. The queue is bounded, because their total size cannot exceed the free space.
     unflushed: VecDeque<(Index, u64)>,
 }
 
@@ -54,8 +55,8 @@ impl LogDiskBudget {
         // An append that overlaps earlier entries truncates them, so they never reach the engine.
         while self.unflushed.pop_back_if(|(end, _)| *end >= first.index).is_some() {}
         let bytes = entries.iter().map(|entry| disk_bytes(&entry.data)).sum::<u64>();
-        let group = self.unflushed.pop_back_if(|(_, bytes)| *bytes < GROUP_BYTES);
-        self.unflushed.push_back((last.index, bytes + group.map_or(0, |(_, bytes)| bytes)));
+        let previous = self.unflushed.pop_back_if(|(_, bytes)| *bytes < MERGE_BYTES_MAX);
+        self.unflushed.push_back((last.index, bytes + previous.map_or(0, |(_, bytes)| bytes)));
     }
 
     /// Records that all entries up to `index` are durable in the engine.

@@ -1,8 +1,8 @@
 //! Starts an election before the election timeout when the leader's process has exited.
 //!
-//! The transport can report that a peer is down. If that peer is the leader, a follower waits
-//! briefly, forgets the leader, and then requests pre-votes. Each voter campaigns in its own time
-//! slot. The slots are ordered by voter ID, so that split votes are rare.
+//! The transport can send a *report* that a peer is down. If that peer is the leader, a follower
+//! waits briefly, forgets the leader, and then requests pre-votes. Each voter campaigns in its own
+//! time slot. The slots are ordered by voter ID, so that split votes are rare.
 //!
 //! ```text
 //!         leader reported down        leader stays silent
@@ -111,18 +111,18 @@ impl EarlyElection {
     }
 
     /// Handles the transport's report that the peer's process has probably exited.
-    pub(crate) fn peer_down(&mut self, now: Time, peer: NodeId) {
+    pub(crate) fn handle_peer_down(&mut self, now: Time, peer: NodeId) {
         if peer == self.id {
             return;
         }
-        self.down_reports.retain(|(reported, _)| *reported != peer);
+        self.down_reports.retain(|(reported_peer, _)| *reported_peer != peer);
         if self.down_reports.len() == REPORTS_MAX {
             self.down_reports.pop_front();
         }
         self.down_reports.push_back((peer, now));
         if self.leader == Some(peer) && self.phase == EarlyElectionPhase::Idle {
-            // Wait briefly: if a proxy has dropped all connections, the reports about the other
-            // peers arrive in the meantime.
+            // Wait briefly. If a proxy has dropped all of this member's connections, the reports
+            // about the other peers arrive during the wait, and prevent the election.
             self.phase = EarlyElectionPhase::Suspecting { until: now + self.timing.heartbeat / 5 };
         }
     }
@@ -130,8 +130,9 @@ impl EarlyElection {
     /// Observes an incoming message before it is passed to consensus.
     pub(crate) fn observe_received(&mut self, now: Time, message: &Message) {
         match message.body {
-            // `observe_leadership` would be too late, because it runs only at the next poll. It
-            // does not run at all if the leader was forgotten and has returned between two polls.
+            // Record the leader here, because `observe_leadership` runs only at the next poll,
+            // which is too late. It is also not called at all if the leader is forgotten and
+            // returns between two polls.
             Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. }
                 if message.term >= Some(self.term) =>
             {
@@ -182,13 +183,13 @@ impl EarlyElection {
             EarlyElectionPhase::Suspecting { .. } if leadership.leader == self.leader => self.phase,
             EarlyElectionPhase::Suspecting { .. } => EarlyElectionPhase::Idle,
             _ if leadership.leader.is_some() => EarlyElectionPhase::Idle,
-            // A real election has started, and more pre-votes would disrupt it. One last campaign
-            // resolves a split vote. Real votes need disk writes, so that campaign comes later, and
-            // its slots are twice as long.
+            // A real election has started, and more pre-votes would disrupt it. Schedule one last
+            // campaign, in case the vote is split. Real votes need disk writes, so that campaign
+            // comes later, and its slots are twice as long.
             EarlyElectionPhase::Campaigning { slot, .. } if is_new_term => {
                 let wait = self.timing.heartbeat.saturating_mul(2);
                 EarlyElectionPhase::FinalCampaign {
-                    at: now + wait + self.slot_time(slot.position).saturating_mul(2),
+                    at: now + wait + self.slots_duration(slot.position).saturating_mul(2),
                 }
             }
             _ if is_new_term => EarlyElectionPhase::Idle,
@@ -205,9 +206,9 @@ impl EarlyElection {
             self.phase = match self.slot(conf) {
                 // The rejected candidate may still win with the other voters, so leave it the first
                 // slot.
-                Some(slot) => {
-                    EarlyElectionPhase::FinalCampaign { at: at + self.slot_time(slot.position + 1) }
-                }
+                Some(slot) => EarlyElectionPhase::FinalCampaign {
+                    at: at + self.slots_duration(slot.position + 1),
+                },
                 None => EarlyElectionPhase::Idle,
             };
         }
@@ -222,7 +223,7 @@ impl EarlyElection {
             EarlyElectionPhase::Campaigning { slot, end, .. }
                 if now < end && self.has_live_quorum(now, conf) =>
             {
-                let at = now + self.slot_time(slot.count);
+                let at = now + self.slots_duration(slot.count);
                 (
                     EarlyElectionPhase::Campaigning { slot, at, end },
                     Some(EarlyElectionStep::Campaign),
@@ -241,7 +242,7 @@ impl EarlyElection {
     pub(crate) fn finish_forgetting(&mut self, now: Time, has_forgotten: bool) {
         self.phase = match self.phase {
             EarlyElectionPhase::Forgetting { slot: Some(slot) } if has_forgotten => {
-                let at = now + self.slot_time(slot.position);
+                let at = now + self.slots_duration(slot.position);
                 EarlyElectionPhase::Campaigning {
                     slot,
                     at,
@@ -252,8 +253,8 @@ impl EarlyElection {
         };
     }
 
-    /// Returns when to call [`next_step`](Self::next_step). Once that has returned `None`, the
-    /// deadline is in the future.
+    /// Returns when to call [`next_step`](Self::next_step). After `next_step` has returned `None`,
+    /// the deadline is in the future.
     pub(crate) fn deadline(&self) -> Option<Time> {
         match self.phase {
             EarlyElectionPhase::Idle | EarlyElectionPhase::Forgetting { .. } => None,
@@ -264,29 +265,32 @@ impl EarlyElection {
         }
     }
 
-    /// Handles a message from a peer other than the leader. The peer's report is cleared only if
-    /// the leader was heard from after that report. Otherwise both connections may have failed
-    /// together, and the leader may simply be the last to reconnect.
+    /// Handles a message from a peer other than the leader, and clears the report that this peer is
+    /// down.
+    ///
+    /// The report is cleared only if a message from the leader has arrived since the report.
+    /// Otherwise the connections to the peer and to the leader may have failed together, and the
+    /// leader may simply be the last to reconnect.
     fn clear_report(&mut self, now: Time, from: NodeId) {
         let is_outdated = |(peer, at): &(NodeId, Time)| *peer == from && *at < self.leader_seen_at;
         let Some(position) = self.down_reports.iter().position(is_outdated) else { return };
         self.down_reports.remove(position);
-        // Followers talk to each other only during elections. So the first message from a restarted
-        // peer is usually a pre-vote request, which arrives after this member has decided to keep
-        // the leader. Reconsider that decision.
+        // Followers talk to each other only during elections, so a restarted peer is usually silent
+        // until it requests a pre-vote. By then, this member may have counted that peer as down,
+        // found no live quorum, and kept its leader. Reconsider that decision now.
         let is_leader_reported =
             self.down_reports.iter().any(|(peer, _)| Some(*peer) == self.leader);
-        // After an election timeout, consensus responds to the request anyway, and an early
-        // campaign would only disrupt that election.
-        let is_early = now.since(self.leader_seen_at) < self.timing.election_timeout;
-        if self.phase == EarlyElectionPhase::Idle && is_leader_reported && is_early {
+        // After an election timeout, consensus responds to the pre-vote request anyway, and an
+        // early campaign would only disrupt that election.
+        let is_before_timeout = now.since(self.leader_seen_at) < self.timing.election_timeout;
+        if self.phase == EarlyElectionPhase::Idle && is_leader_reported && is_before_timeout {
             self.phase = EarlyElectionPhase::Suspecting { until: now };
         }
     }
 
     /// Returns the duration of `count` slots. One slot is 0.3 heartbeat intervals, which is enough
     /// for a round trip. It is never zero, so that time passes between two rounds.
-    fn slot_time(&self, count: u32) -> Duration {
+    fn slots_duration(&self, count: u32) -> Duration {
         (self.timing.heartbeat / 10 * 3).max(Duration::from_nanos(1)).saturating_mul(count)
     }
 
@@ -307,9 +311,9 @@ impl EarlyElection {
         is_voter.then_some(slot)
     }
 
-    /// Returns whether the voters that were not reported down within the last election timeout form
-    /// a quorum. If not, the failure is probably in this member's own connections, not in the
-    /// leader.
+    /// Returns whether the live voters form a quorum. A voter counts as live unless it was reported
+    /// down within the last election timeout. Without a live quorum, the failure is probably in
+    /// this member's own connections, not in the leader.
     fn has_live_quorum(&self, now: Time, conf: &ConfState) -> bool {
         let is_reported = |voter: NodeId| {
             let is_recent = |at: Time| now.since(at) < self.timing.election_timeout;

@@ -1,4 +1,9 @@
 //! The outputs of a node: actions that its caller must perform.
+//!
+//! A *ticket* is an ID: [`Ticket`] identifies a client request, [`WriteTicket`] a log write, and
+//! [`SpoolTicket`] a received snapshot that the caller has buffered. A [`Marker`] is Raft's
+//! snapshot metadata: a log position, and the cluster configuration at that position. A *frame* is
+//! an encoded Raft message.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -147,7 +152,7 @@ pub enum Effect {
     },
 }
 
-/// Why a request was rejected. A rejected proposal is never applied, except after
+/// Why a request was rejected. A rejected proposal is never applied, unless the reason is
 /// [`OutcomeUnknown`](Self::OutcomeUnknown).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NodeRejection {
@@ -171,9 +176,9 @@ pub enum NodeRejection {
     /// Only the leader can serve this request.
     #[error("this member does not lead")]
     NotLeader,
-    /// The proposal may have been applied, or may still be. Either a snapshot has replaced the
-    /// entries that would show the outcome, or the proposal was sent to a former leader that does
-    /// not bind proposals to terms.
+    /// The proposal may have been applied, or may be applied later. Either a snapshot has replaced
+    /// the entries that would show the outcome, or the proposal was forwarded to a deposed leader
+    /// that may still pass it on to a later term.
     #[error("the outcome is unknown")]
     OutcomeUnknown,
     /// This member is not part of the cluster.

@@ -1,4 +1,8 @@
 //! The inputs of a node: client requests, peer messages, and the results of its effects.
+//!
+//! A [`Marker`] is Raft's snapshot metadata: a log position, and the cluster configuration at that
+//! position. A *frame* is an encoded Raft message. To *trim* the log is to discard its oldest
+//! entries.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -55,17 +59,18 @@ pub enum Event {
         /// The entries that were read. Empty if they were trimmed meanwhile.
         entries: Vec<Entry>,
     },
-    /// The entries up to this applied position must not be replicated, for example because a peer
-    /// might be unable to apply them. A peer that lacks one of them receives a snapshot, even
-    /// though the log still contains them. The caller reports the floor again after each restart. A
-    /// floor at or below the start of the log has no effect.
+    /// Sets the replication floor: the entries up to this applied position must not be replicated,
+    /// for example because a peer might be unable to apply them. A peer that lacks one of them
+    /// receives a snapshot, even though the log still contains them.
+    ///
+    /// The caller reports the floor again after each restart. A floor at or below the start of the
+    /// log has no effect.
     ReplicationFloor {
         /// The last entry that is not sent.
         position: Position,
     },
-    /// The result of a free space check. The node stops accepting commands while the entries that
-    /// it has already accepted may need all of this space. Until the first such event, there is no
-    /// limit.
+    /// The result of a free space check. The node stops accepting commands once the entries that it
+    /// has accepted could fill this space. Until the first such event, there is no limit.
     FreeSpace {
         /// The bytes that the log and the engine may still write together.
         bytes: u64,
@@ -79,7 +84,8 @@ pub enum Event {
         /// How much to shorten the election timeout; normally most of it.
         by: Duration,
     },
-    /// Sets whether commands may enter the log. Initially they may.
+    /// Sets whether commands may enter the log. The caller closes the intake when the disk is
+    /// nearly full. It is initially open.
     Intake(Intake),
     /// The peer's process has probably exited. Report this after the peer's last frame. If the peer
     /// is the leader, an election may start early. A false report is harmless.
@@ -89,7 +95,7 @@ pub enum Event {
     },
     /// All writes up to the ticket are durable.
     Persisted {
-        /// The ticket of the newest durable [`Effect::Append`](crate::Effect::Append).
+        /// The ID of the newest durable [`Effect::Append`](crate::Effect::Append).
         ticket: WriteTicket,
     },
     /// Proposes a command. The proposal is queued while no leader is known. It completes with its
@@ -181,7 +187,8 @@ pub enum Event {
     /// Sets the timeline of the applied state. A timeline is one history of the cluster, since a
     /// bootstrap, restore or forced start. The node then drops messages from other timelines.
     Timeline(Arc<Timeline>),
-    /// Allows a [distrusting](crate::Node::distrusting) node to vote for a peer and to follow it.
+    /// Allows the node to vote for a peer and to follow it. This matters only for a node that was
+    /// created with [`distrusting`](crate::Node::distrusting).
     Trust {
         /// The peer, or `None` for all peers.
         peer: Option<NodeId>,

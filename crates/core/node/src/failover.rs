@@ -14,12 +14,16 @@ use crate::{Effect, Intake};
 /// A node's state for handling leader failover. A node has it only if its consensus implementation
 /// reports a [`FailoverTiming`].
 pub(crate) struct FailoverState {
+    /// The proposals that may need a retry after a leader change.
     pub(crate) inflight: InflightProposals,
+    /// As a follower: forwards proposals that are *bound* to a term, which means that the leader
+    /// appends them at most once, and only in that term.
     pub(crate) sender: BoundProposalSender,
+    /// As the leader: appends the bound proposals of followers.
     pub(crate) receiver: BoundProposalReceiver,
     pub(crate) early_election: EarlyElection,
-    stall: DiskStallDetector,
-    policy: ConsensusProperties,
+    stall_detector: DiskStallDetector,
+    properties: ConsensusProperties,
 }
 
 impl FailoverState {
@@ -27,7 +31,7 @@ impl FailoverState {
         id: NodeId,
         first_read: ReadTicket,
         timing: FailoverTiming,
-        policy: ConsensusProperties,
+        properties: ConsensusProperties,
         consensus: &dyn Consensus,
     ) -> Self {
         let mut early_election = EarlyElection::new(id, timing);
@@ -37,8 +41,8 @@ impl FailoverState {
             sender: BoundProposalSender::new(id, first_read),
             receiver: BoundProposalReceiver::default(),
             early_election,
-            stall: DiskStallDetector::new(timing),
-            policy,
+            stall_detector: DiskStallDetector::new(timing),
+            properties,
         }
     }
 
@@ -48,7 +52,7 @@ impl FailoverState {
         let term = status.term;
         match (status.role, status.leader) {
             // No other member can take over, so there is nothing to retry.
-            (Role::Leader, _) if status.peers.is_empty() && self.policy.logs_are_durable => {
+            (Role::Leader, _) if status.peers.is_empty() && self.properties.logs_are_durable => {
                 ProposalRoute::Untracked
             }
             (Role::Leader, _) => ProposalRoute::Local { term },
@@ -62,11 +66,12 @@ impl FailoverState {
     /// Observes an incoming message before it is passed to consensus.
     pub(crate) fn observe_received(&mut self, now: Time, message: &Message) {
         self.early_election.observe_received(now, message);
-        self.stall.observe_received(now, message);
+        self.stall_detector.observe_received(now, message);
     }
 
-    /// Runs after each consensus timeout. Returns [`Effect::HandingOver`] if this member has
-    /// started a leadership transfer because its disk is stalled.
+    /// Runs after each consensus timeout. `intake` says whether this member has disk space for new
+    /// commands. Returns [`Effect::HandingOver`] if this member has started a leadership transfer
+    /// because its disk is stalled.
     pub(crate) fn after_consensus_timeout(
         &mut self,
         now: Time,
@@ -75,10 +80,10 @@ impl FailoverState {
     ) -> Option<Effect> {
         // Consensus may have aborted a leadership transfer, which unblocks proposals.
         self.receiver.append_pending(now, consensus, intake);
-        if !self.policy.logs_are_durable || consensus.leadership().role != Role::Leader {
+        if !self.properties.logs_are_durable || consensus.leadership().role != Role::Leader {
             return None;
         }
-        let (to, lag) = self.stall.sample(now, &consensus.status())?;
+        let (to, lag) = self.stall_detector.sample(now, &consensus.status())?;
         // If consensus rejects the transfer, the detector counts a failed attempt, and chooses a
         // voter again later.
         consensus.transfer(now, to).is_ok().then_some(Effect::HandingOver { to, lag })

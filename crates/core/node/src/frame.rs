@@ -6,10 +6,16 @@
 //! the log: the sender and the recipient, that entries are contiguous, and that no term or index is
 //! large enough to overflow when incremented. Consensus relies on these checks.
 //!
-//! Frames also carry two flags that consensus does not know about, in fields of appends and
-//! heartbeats that etcd neither sets nor reads. A leader that accepts no commands (see [`Intake`])
-//! sets `reject`. A leader that supports proposals bound to a term sets `reject_hint` to 1, which
-//! is called the *offer*.
+//! Frames also carry two flags that consensus does not know about. They use fields of appends and
+//! heartbeats that etcd neither sets nor reads:
+//!
+//! - `reject` is set if the leader's [`Intake`] is closed: it accepts no commands, because its disk
+//!   is nearly full.
+//! - `reject_hint` is 1 if the leader supports *bound* proposals, which it appends at most once,
+//!   and only in a given term. This flag is called the *offer*.
+//!
+//! A [`Marker`] is `raftpb.SnapshotMetadata`, and a [`ReadTicket`] is the ID of a read index
+//! request.
 //!
 //! Version 2 is used only for forwarded proposals with a [`TermBinding`], and is sent only to a
 //! leader that has made the offer. A binary without support for bindings rejects this version, so a
@@ -41,7 +47,7 @@ const CAMPAIGN_TRANSFER: &[u8] = b"CampaignTransfer";
 
 /// The largest accepted term or index. It is half of the range, so that later increments cannot
 /// overflow.
-const NUMBER_MAX: u64 = u64::MAX >> 1;
+const TERM_OR_INDEX_MAX: u64 = u64::MAX >> 1;
 
 /// The smallest encoded entry that a member sends. Rejecting smaller ones keeps a decoded frame
 /// from using more than about twenty times its wire size in memory.
@@ -49,9 +55,9 @@ const ENTRY_BYTES_MIN: u64 = 2;
 
 /// An encoded `raftpb.Message` starts with its `type` field: the protobuf key, and a one-byte
 /// varint.
-const KIND_FIELD: u32 = 1;
-const KIND_KEY: u8 = 0x08;
-const KIND_MAX: u8 = 0x7f;
+const TYPE_FIELD: u32 = 1;
+const TYPE_KEY: u8 = 0x08;
+const TYPE_MAX: u8 = 0x7f;
 
 /// The numbers of the `raftpb.Message` fields that contain repeated nested messages.
 const ENTRIES_FIELD: u32 = 7;
@@ -133,8 +139,8 @@ pub fn encode(message: &Message, intake: Intake) -> Bytes {
 
 /// Like [`encode`], but appends the [tag](recovery::TimelineGate::tag) that identifies the sender's
 /// timeline (the cluster history that it belongs to).
-pub(crate) fn encode_tagged(message: &Message, intake: Intake, tag: &[u8]) -> Bytes {
-    to_frame(VERSION, &with_intake(message, intake), tag)
+pub(crate) fn encode_tagged(message: &Message, intake: Intake, timeline_tag: &[u8]) -> Bytes {
+    to_frame(VERSION, &to_wire_with_intake(message, intake), timeline_tag)
 }
 
 /// Like [`encode`], but an append or a heartbeat also advertises support for bound proposals.
@@ -143,12 +149,12 @@ pub fn encode_with_offer(message: &Message, intake: Intake) -> Bytes {
     encode_tagged_offer(message, intake, &[])
 }
 
-pub(crate) fn encode_tagged_offer(message: &Message, intake: Intake, tag: &[u8]) -> Bytes {
-    let mut wire = with_intake(message, intake);
+pub(crate) fn encode_tagged_offer(message: &Message, intake: Intake, timeline_tag: &[u8]) -> Bytes {
+    let mut wire = to_wire_with_intake(message, intake);
     if is_leader_message(&message.body) {
         wire.reject_hint = Some(BINDING_OFFER);
     }
-    to_frame(VERSION, &wire, tag)
+    to_frame(VERSION, &wire, timeline_tag)
 }
 
 /// Encodes proposals with a binding, for a leader that has advertised support for it.
@@ -167,12 +173,12 @@ pub(crate) fn encode_tagged_bound(
     to: NodeId,
     binding: TermBinding,
     entries: Vec<(EntryKind, Bytes)>,
-    tag: &[u8],
+    timeline_tag: &[u8],
 ) -> Bytes {
     let mut wire = to_wire(&Message { from, to, term: None, body: Body::Propose { entries } });
     set_position(&mut wire, Position { term: binding.term, index: Index(binding.sequence) });
     wire.context = Some(Bytes::copy_from_slice(&binding.incarnation.to_be_bytes()));
-    to_frame(VERSION_BOUND, &wire, tag)
+    to_frame(VERSION_BOUND, &wire, timeline_tag)
 }
 
 /// Decodes a frame that `from` has sent to `to`. Returns the message and, if the sender is a
@@ -215,9 +221,10 @@ pub fn decode_all(from: NodeId, to: NodeId, frame: &Bytes) -> Result<DecodedFram
     })
 }
 
-/// Returns the header for an [`Event::SnapshotReceived`](crate::Event::SnapshotReceived) with which
-/// a member passes a checkpoint to its own node. A checkpoint is a snapshot that the member has
-/// fetched from a journal (a log in an external database). Its marker need not list voters.
+/// Builds the header with which a member passes a checkpoint to its own node, in an
+/// [`Event::SnapshotReceived`](crate::Event::SnapshotReceived). A checkpoint is a snapshot that the
+/// member has fetched from a journal (a log in an external database). Its marker need not list
+/// voters.
 #[must_use]
 pub fn checkpoint_header(id: NodeId, marker: &Marker) -> Bytes {
     let (term, body) = (Some(marker.position.term), Body::Snapshot { marker: marker.clone() });
@@ -244,17 +251,17 @@ fn is_leader_message(body: &Body) -> bool {
 /// because it is called for every frame from every peer.
 #[must_use]
 pub fn is_proposal(frame: &Bytes) -> bool {
-    frame.starts_with(&[VERSION, KIND_KEY, MessageType::MsgProp as u8]) || is_bound(frame)
+    frame.starts_with(&[VERSION, TYPE_KEY, MessageType::MsgProp as u8]) || is_bound(frame)
 }
 
 /// Returns whether a valid frame contains proposals with a [`TermBinding`]. A leader appends them
 /// at most once, even if the frame is duplicated.
 #[must_use]
 pub fn is_bound(frame: &Bytes) -> bool {
-    frame.starts_with(&[VERSION_BOUND, KIND_KEY, MessageType::MsgProp as u8])
+    frame.starts_with(&[VERSION_BOUND, TYPE_KEY, MessageType::MsgProp as u8])
 }
 
-fn with_intake(message: &Message, intake: Intake) -> raftpb::Message {
+fn to_wire_with_intake(message: &Message, intake: Intake) -> raftpb::Message {
     let mut wire = to_wire(message);
     // etcd does not read `reject` in these messages, so the field is free.
     if is_leader_message(&message.body) && intake == Intake::Closed {
@@ -263,16 +270,17 @@ fn with_intake(message: &Message, intake: Intake) -> raftpb::Message {
     wire
 }
 
-fn to_frame(version: u8, wire: &raftpb::Message, tag: &[u8]) -> Bytes {
-    let mut frame = Vec::with_capacity(1 + wire.encoded_len() + tag.len());
+fn to_frame(version: u8, wire: &raftpb::Message, timeline_tag: &[u8]) -> Bytes {
+    let mut frame = Vec::with_capacity(1 + wire.encoded_len() + timeline_tag.len());
     frame.push(version);
     wire.encode_raw(&mut frame);
-    frame.extend_from_slice(tag);
+    frame.extend_from_slice(timeline_tag);
     frame.into()
 }
 
 fn binding_from_wire(wire: &raftpb::Message) -> Result<TermBinding, FrameError> {
     let Ok(incarnation) = <[u8; 8]>::try_from(wire.context.as_deref().unwrap_or_default()) else {
+        // The message calls the incarnation a "life".
         return invalid("a binding whose life does not have eight bytes");
     };
     if wire.log_term() == 0 || wire.term() != 0 {
@@ -284,7 +292,7 @@ fn binding_from_wire(wire: &raftpb::Message) -> Result<TermBinding, FrameError> 
 /// Scans the top-level fields before decoding, because decoded nested messages can take far more
 /// memory than their encoding.
 fn check_before_decoding(frame: &Bytes) -> Result<(), FrameError> {
-    let [KIND_KEY, (..=KIND_MAX), rest @ ..] = &**frame else {
+    let [TYPE_KEY, (..=TYPE_MAX), rest @ ..] = &**frame else {
         return invalid("a message that does not begin with its kind");
     };
     let mut rest: &[u8] = rest;
@@ -306,8 +314,8 @@ fn check_before_decoding(frame: &Bytes) -> Result<(), FrameError> {
             }
             WireType::StartGroup | WireType::EndGroup => return Err(FrameError::Malformed),
         };
-        // In protobuf the last value wins, so a second kind would mislead `is_proposal`.
-        if field == KIND_FIELD {
+        // In protobuf the last value wins, so a second `type` field would mislead `is_proposal`.
+        if field == TYPE_FIELD {
             return invalid("a message with two kinds");
         }
         if field == RESPONSES_FIELD {
@@ -321,8 +329,8 @@ fn check_before_decoding(frame: &Bytes) -> Result<(), FrameError> {
     Ok(())
 }
 
-fn invalid<T>(what: &'static str) -> Result<T, FrameError> {
-    Err(FrameError::Invalid { what })
+fn invalid<T>(problem: &'static str) -> Result<T, FrameError> {
+    Err(FrameError::Invalid { what: problem })
 }
 
 fn to_wire(message: &Message) -> raftpb::Message {
@@ -332,8 +340,8 @@ fn to_wire(message: &Message) -> raftpb::Message {
         term: message.term.map(|term| term.0),
         ..raftpb::Message::default()
     };
-    let kind = set_body(&mut wire, &message.body);
-    wire.r#type = Some(kind as i32);
+    let message_type = set_body(&mut wire, &message.body);
+    wire.r#type = Some(message_type as i32);
     wire
 }
 
@@ -410,47 +418,47 @@ fn set_body(wire: &mut raftpb::Message, body: &Body) -> MessageType {
 }
 
 fn from_wire(from: NodeId, to: NodeId, wire: raftpb::Message) -> Result<Message, FrameError> {
-    let kind = wire.r#type.map_or(Ok(MessageType::MsgHup), MessageType::try_from);
-    let kind = kind.map_err(|_| FrameError::Malformed)?;
+    let message_type = wire.r#type.map_or(Ok(MessageType::MsgHup), MessageType::try_from);
+    let message_type = message_type.map_err(|_| FrameError::Malformed)?;
     if wire.to() != to.0 {
         return Err(FrameError::WrongRecipient { to: wire.to() });
     }
-    if wire.from() != from.0 && kind != MessageType::MsgTransferLeader {
+    if wire.from() != from.0 && message_type != MessageType::MsgTransferLeader {
         return Err(FrameError::WrongSender { from: wire.from() });
     }
     let numbers = [wire.term(), wire.log_term(), wire.index(), wire.commit(), wire.reject_hint()];
-    if numbers.iter().any(|number| *number > NUMBER_MAX) {
+    if numbers.iter().any(|number| *number > TERM_OR_INDEX_MAX) {
         return invalid("a term or index above the limit");
     }
     let term = (wire.term() != 0).then(|| Term(wire.term()));
-    let last = Position { term: Term(wire.log_term()), index: Index(wire.index()) };
+    let position = Position { term: Term(wire.log_term()), index: Index(wire.index()) };
     let context = wire.context.clone().unwrap_or_default();
     let transfer = *context == *CAMPAIGN_TRANSFER;
     let granted = !wire.reject();
     let commit = Index(wire.commit());
     let committed = Position { term: Term(wire.reject_hint()), index: commit };
-    let carries_term = !matches!(kind, MessageType::MsgProp | MessageType::MsgReadIndex);
-    if carries_term && term.is_none() && kind != MessageType::MsgTransferLeader {
+    let carries_term = !matches!(message_type, MessageType::MsgProp | MessageType::MsgReadIndex);
+    if carries_term && term.is_none() && message_type != MessageType::MsgTransferLeader {
         return invalid("a message without a term");
     }
-    let body = match kind {
+    let body = match message_type {
         MessageType::MsgApp => {
-            let entries = entries_from_wire(wire.entries, last, Term(wire.term.unwrap_or(0)))?;
-            Body::Append { previous: last, entries, commit }
+            let entries = entries_from_wire(wire.entries, position, Term(wire.term.unwrap_or(0)))?;
+            Body::Append { previous: position, entries, commit }
         }
-        MessageType::MsgAppResp if granted => Body::AppendAccepted { matched: last.index },
+        MessageType::MsgAppResp if granted => Body::AppendAccepted { matched: position.index },
         MessageType::MsgAppResp => Body::AppendRejected {
-            refused: last.index,
-            hint: Position { term: last.term, index: Index(wire.reject_hint()) },
+            refused: position.index,
+            hint: Position { term: position.term, index: Index(wire.reject_hint()) },
         },
         MessageType::MsgHeartbeat => Body::Heartbeat { commit, context },
         MessageType::MsgHeartbeatResp => Body::HeartbeatAnswer { context },
-        MessageType::MsgPreVote => Body::PreVote { last, transfer, committed },
-        MessageType::MsgPreVoteResp => Body::PreVoteAnswer { granted, committed: last },
+        MessageType::MsgPreVote => Body::PreVote { last: position, transfer, committed },
+        MessageType::MsgPreVoteResp => Body::PreVoteAnswer { granted, committed: position },
         MessageType::MsgProp => Body::Propose { entries: proposals_from_wire(wire.entries)? },
         MessageType::MsgReadIndex => Body::ReadIndex { ticket: ticket_from_wire(&wire)? },
         MessageType::MsgReadIndexResp => {
-            Body::ReadIndexAnswer { ticket: ticket_from_wire(&wire)?, index: last.index }
+            Body::ReadIndexAnswer { ticket: ticket_from_wire(&wire)?, index: position.index }
         }
         MessageType::MsgSnap => Body::Snapshot { marker: snapshot_from_wire(wire.snapshot)? },
         MessageType::MsgTimeoutNow => Body::TimeoutNow,
@@ -458,8 +466,8 @@ fn from_wire(from: NodeId, to: NodeId, wire: raftpb::Message) -> Result<Message,
             0 => return invalid("a transfer of leadership to member 0"),
             transferee => Body::TransferLeader { transferee: NodeId(transferee) },
         },
-        MessageType::MsgVote => Body::Vote { last, transfer, committed },
-        MessageType::MsgVoteResp => Body::VoteAnswer { granted, committed: last },
+        MessageType::MsgVote => Body::Vote { last: position, transfer, committed },
+        MessageType::MsgVoteResp => Body::VoteAnswer { granted, committed: position },
         MessageType::MsgHup
         | MessageType::MsgBeat
         | MessageType::MsgUnreachable
@@ -612,7 +620,7 @@ fn marker_from_wire(wire: Option<raftpb::Snapshot>) -> Result<Marker, FrameError
         return invalid("a snapshot without metadata");
     };
     let position = Position { term: Term(metadata.term()), index: Index(metadata.index()) };
-    if position.index.0 > NUMBER_MAX || position.term.0 > NUMBER_MAX {
+    if position.index.0 > TERM_OR_INDEX_MAX || position.term.0 > TERM_OR_INDEX_MAX {
         return invalid("a term or index above the limit");
     }
     let conf_state = metadata.conf_state.unwrap_or_default();

@@ -13,9 +13,10 @@ use units::{NodeId, Position, Term, injected_bug};
 /// The term of the initial entries, which add the bootstrap members.
 const BOOTSTRAP_TERM: Term = Term(1);
 
-/// The peers that a newly bootstrapped member may vote for and follow. The node's caller adds a
-/// peer after checking that the peer does not remember this member from an earlier run, which would
-/// mean that this member has lost its data.
+/// The peers that a newly bootstrapped member may vote for and follow.
+///
+/// If a peer knows this member from an earlier run, this member has lost its data, and must not
+/// take part. So the node's caller adds a peer only after it has checked that this is not the case.
 #[derive(Debug, Default)]
 pub(crate) struct TrustedPeers(BTreeSet<NodeId>);
 
@@ -24,9 +25,12 @@ impl TrustedPeers {
         self.0.insert(peer);
     }
 
-    /// Returns whether the message may be processed. Two kinds of message need no trust. A
-    /// candidate that has never had a leader cannot remember an earlier run. Responses are admitted
-    /// too, because a peer without entries has no member list to check yet.
+    /// Returns whether the message may be processed. Two kinds of message are accepted even from an
+    /// untrusted peer:
+    ///
+    /// - Vote requests from a candidate that has never had a leader. It cannot know this member
+    ///   from an earlier run.
+    /// - Responses, because a peer without entries has no member list that could be checked yet.
     pub(crate) fn admits(&self, message: &Message) -> bool {
         let is_harmless = match &message.body {
             Body::PreVote { last, .. } | Body::Vote { last, .. } => last.term <= BOOTSTRAP_TERM,
@@ -41,13 +45,14 @@ impl TrustedPeers {
     }
 }
 
-/// Returns a position in the current leader's message that cannot occur in any log that contains
-/// `committed`. A legitimate leader has all committed entries (Raft dissertation, §3.6.3), and the
-/// terms in a log never decrease.
+/// Looks for proof that the leader's log lacks the entry at `committed`. Returns the first position
+/// in the leader's message that contradicts that entry, given that the terms in a log never
+/// decrease. A legitimate leader has all committed entries (Raft dissertation, §3.6.3), so it never
+/// sends such a position.
 pub(crate) fn find_conflict(committed: Position, message: &Message) -> Option<Position> {
-    let conflicts = |seen: &Position| {
-        seen.index <= committed.index && seen.term > committed.term
-            || seen.index >= committed.index && seen.term < committed.term
+    let conflicts = |position: &Position| {
+        position.index <= committed.index && position.term > committed.term
+            || position.index >= committed.index && position.term < committed.term
     };
     match &message.body {
         Body::Append { previous, entries, .. } => {

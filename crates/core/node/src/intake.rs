@@ -1,5 +1,6 @@
 //! Admission control for the Raft log: keeps commands out of the log while the member's disk is
-//! nearly full.
+//! nearly full. The *intake* is the switch for this: it is open while commands are accepted, and
+//! closed otherwise.
 
 use alloc::vec::Vec;
 
@@ -10,8 +11,8 @@ use units::{Entry, EntryKind, Term};
 use crate::disk_budget::LogDiskBudget;
 
 /// How many bytes of commands from earlier terms a member still accepts while its intake is closed.
-/// Other members accepted those commands before their own disks filled up. The limit is a fraction
-/// of the space that remains on a disk that counts as full.
+/// Other members accepted those commands before their own disks filled up. The intake closes while
+/// some space is still free, and this limit is a fraction of that space.
 const OLD_TERM_BYTES_MAX: usize = 16 << 20;
 
 /// Whether this member's log accepts new commands. The intake closes when disk space runs out.
@@ -20,7 +21,7 @@ pub enum Intake {
     /// Commands are not accepted. Client proposals are rejected. Forwarded proposals, and commands
     /// replicated by a leader, are dropped as if the network had lost them. A leader notifies its
     /// followers, so that they reject proposals too. Votes, heartbeats and reads continue. So do
-    /// configuration changes, because one may solve the problem.
+    /// configuration changes, because a membership change may solve the problem.
     Closed,
     /// Commands are accepted.
     #[default]
@@ -72,7 +73,7 @@ impl LogAdmission {
     /// whole message must be dropped.
     pub(crate) fn admit(&mut self, message: Message) -> Option<Message> {
         if self.is_closed() {
-            return self.restrict(message);
+            return self.filter_while_closed(message);
         }
         match &message.body {
             Body::Append { entries, .. } => {
@@ -105,21 +106,21 @@ impl LogAdmission {
         entries.truncate(first_rejected.unwrap_or(entries.len()));
     }
 
-    fn restrict(&mut self, mut message: Message) -> Option<Message> {
+    fn filter_while_closed(&mut self, mut message: Message) -> Option<Message> {
         let term = message.term;
         match &mut message.body {
             Body::Append { entries, .. } => {
-                let sent = entries.len();
+                let sent_count = entries.len();
                 let first_rejected =
                     entries.iter().position(|entry| !self.try_admit_entry(entry, term));
-                // Truncating is safe, because the leader could have sent a shorter message. An
-                // empty one is dropped instead: it would be acknowledged, and the leader would
-                // resend the same entries immediately.
-                entries.truncate(first_rejected.unwrap_or(sent));
-                if sent > 0 {
+                // Truncating is safe, because the leader could have sent a shorter message. If no
+                // entry remains, drop the message. Otherwise it would be acknowledged, and the
+                // leader would resend the same entries immediately.
+                entries.truncate(first_rejected.unwrap_or(sent_count));
+                if sent_count > 0 {
                     self.has_dropped_entries = first_rejected.is_some();
                 }
-                if sent > 0 && entries.is_empty() {
+                if sent_count > 0 && entries.is_empty() {
                     return None;
                 }
             }
@@ -138,10 +139,10 @@ impl LogAdmission {
         if entry.kind != EntryKind::Normal || entry.data.is_empty() {
             return true;
         }
-        let left = self.old_term_bytes_left.checked_sub(entry.data.len());
-        match left.filter(|_| Some(entry.term) < term) {
-            Some(left) => {
-                self.old_term_bytes_left = left;
+        let bytes_left = self.old_term_bytes_left.checked_sub(entry.data.len());
+        match bytes_left.filter(|_| Some(entry.term) < term) {
+            Some(bytes_left) => {
+                self.old_term_bytes_left = bytes_left;
                 true
             }
             None => false,

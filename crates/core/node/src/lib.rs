@@ -34,11 +34,11 @@
 //! - starts an early election when the leader's process exits (`early_election.rs`);
 //! - transfers its leadership when its disk stalls (`stall.rs`).
 //!
-//! A bound proposal is appended at most once, and only by the leader of its term. It is therefore
-//! lost for certain once an entry of a later term commits without the proposal before it, and only
-//! then does the node retry it. If a snapshot has replaced those entries, the outcome is unknown,
-//! and the proposal fails. Lease keep-alives and other peer RPCs are not proposals; `host` resends
-//! them to the new leader.
+//! A proposal that is *bound* to a term is appended at most once, and only by the leader of that
+//! term. So if an entry of a later term commits first, the proposal is certainly lost. Only then
+//! does the node retry it. If the node receives a snapshot in place of those entries, it cannot
+//! tell, and the proposal fails with an unknown outcome. Lease keep-alives and other peer RPCs are
+//! not proposals; the `host` crate resends them to the new leader.
 //!
 //! # Journals
 //!

@@ -1,5 +1,6 @@
 //! Encodes and decodes Raft configuration changes, and tracks them until the state machine has
-//! applied them.
+//! applied them. The state machine accepts or rejects each change, and reports that as a
+//! [`Verdict`].
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -82,12 +83,12 @@ fn decode_step(wire: &raftpb::ConfChangeSingle) -> Result<ChangeStep, MalformedC
     }
 }
 
-/// Returns whether the voters for which `counts` returns true are a majority. A joint configuration
-/// needs a majority in both halves.
-pub(crate) fn is_quorum(conf: &ConfState, counts: impl Fn(NodeId) -> bool) -> bool {
-    [&conf.voters, &conf.voters_outgoing].into_iter().all(|half| {
-        let counted = half.iter().filter(|voter| counts(**voter)).count();
-        half.is_empty() || counted * 2 > half.len()
+/// Returns whether the voters for which `is_counted` returns true are a majority. A joint
+/// configuration needs a majority of both the incoming and the outgoing voters.
+pub(crate) fn is_quorum(conf: &ConfState, is_counted: impl Fn(NodeId) -> bool) -> bool {
+    [&conf.voters, &conf.voters_outgoing].into_iter().all(|voters| {
+        let counted = voters.iter().filter(|voter| is_counted(**voter)).count();
+        voters.is_empty() || counted * 2 > voters.len()
     })
 }
 
@@ -134,7 +135,7 @@ impl MembershipTracker {
         };
         assert_eq!(
             verdict_index, index,
-            "the verdict is on another entry than the next configuration change"
+            "the verdict's index must be that of the next pending configuration change"
         );
         Some(match (change, verdict) {
             // A change without steps exits a joint configuration. It names no members, so the state
@@ -145,7 +146,7 @@ impl MembershipTracker {
         })
     }
 
-    /// Sets the configuration. Returns whether it removed this member.
+    /// Sets the configuration. Returns whether the new configuration removes this member.
     pub(crate) fn update(&mut self, conf_state: ConfState) -> bool {
         let was_member = self.conf_state.contains(self.id);
         self.conf_state = conf_state;

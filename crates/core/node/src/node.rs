@@ -1,4 +1,16 @@
 //! [`Node`] connects consensus with clients, the Raft log, the state machine and peers.
+//!
+//! Terms in this file:
+//!
+//! - A *ticket* is the ID of a request, and a *frame* is an encoded Raft message.
+//! - A [`Marker`] is Raft's snapshot metadata: a log position, and the configuration at that
+//!   position.
+//! - The [`Intake`] says whether the log accepts commands. It is closed while the disk is nearly
+//!   full.
+//! - A *bound* proposal is one that the leader appends at most once, and only in a given term.
+//! - A [`Verdict`] says whether the state machine has accepted a configuration change.
+//! - A *journal* is a log in an external database, which some consensus implementations use instead
+//!   of Raft.
 
 mod snapshot_transfer;
 
@@ -40,8 +52,8 @@ pub const LAG_MAX: u64 = 5000;
 pub struct Config {
     /// This member's ID.
     pub id: NodeId,
-    /// The ticket of the first read index request. Later requests count up from it. No member may
-    /// ever reuse any of these tickets.
+    /// The ID of the first read index request. Later requests count up from it. The IDs must be
+    /// unique across all members and restarts.
     pub first_read: ReadTicket,
     /// How much of the log is retained.
     pub trim: TrimPolicy,
@@ -70,8 +82,10 @@ pub struct Node {
     consensus: Box<dyn Consensus>,
     leadership: Leadership,
     admission: LogAdmission,
-    policy: ConsensusProperties,
-    /// `None` once the node has told the member to stop, because of lost or diverged log entries.
+    properties: ConsensusProperties,
+    /// An upper bound on the entries that this member has acknowledged. It becomes `None` when the
+    /// node tells the member to stop because of lost or diverged entries. All peer messages are
+    /// then ignored.
     ack_watermark: Option<AckWatermark>,
     /// `None` if all peers are trusted.
     trusted_peers: Option<TrustedPeers>,
@@ -81,7 +95,7 @@ pub struct Node {
     /// The position of the last entry delivered to the state machine.
     committed: Position,
     /// The highest term whose leader has reported that its disk is too full to accept commands.
-    no_space_term: Option<Term>,
+    leader_disk_full_term: Option<Term>,
     proposals: ProposalQueue,
     forwarded: ForwardedQueue,
     /// `None` if failover handling is disabled.
@@ -93,7 +107,8 @@ pub struct Node {
     /// Consensus treats the log as starting after this index: the last trim, or a higher
     /// [`Event::ReplicationFloor`].
     log_floor: Index,
-    handle_applied: Index,
+    /// The index up to which the state machine has applied entries.
+    applied_index: Index,
     /// The last position and the size in bytes of each batch that is being applied.
     applying: VecDeque<(Position, u64)>,
     /// The first entry of the highest term that was delivered to the state machine.
@@ -102,9 +117,9 @@ pub struct Node {
     incoming_snapshot: Option<SpoolTicket>,
     /// The peer for which a snapshot was just taken, while consensus decides whether to send it.
     outgoing_snapshot: Option<NodeId>,
-    frames_refused: u64,
-    /// Log writes that must wait until a snapshot is installed. There are few, because a leader
-    /// sends little to a peer that has not responded.
+    invalid_frames: u64,
+    /// Log writes that must wait until a snapshot is installed. The queue stays short, because a
+    /// leader sends few entries to a peer that has not responded.
     deferred_writes: VecDeque<Effect>,
     effects: VecDeque<Effect>,
 }
@@ -129,15 +144,15 @@ impl Node {
     #[must_use]
     pub fn new(config: Config, start: StartPositions, consensus: Box<dyn Consensus>) -> Self {
         let status = consensus.status();
-        assert_eq!(status.id, config.id, "the consensus machine belongs to another member");
+        assert_eq!(status.id, config.id, "consensus and the node must have the same member ID");
         assert_eq!(
             status.applied, start.applied.position.index,
-            "the consensus machine starts at another index"
+            "consensus and the node must start at the same applied index"
         );
         let leadership = Leadership { term: status.term, leader: status.leader, role: status.role };
-        let policy = ConsensusProperties::of(&*consensus);
+        let properties = ConsensusProperties::of(&*consensus);
         let failover = consensus.failover_timing().map(|timing| {
-            FailoverState::new(config.id, config.first_read, timing, policy, &*consensus)
+            FailoverState::new(config.id, config.first_read, timing, properties, &*consensus)
         });
         Self {
             id: config.id,
@@ -145,41 +160,41 @@ impl Node {
             leadership,
             consensus,
             admission: LogAdmission::open(),
-            policy,
+            properties,
             ack_watermark: Some(AckWatermark::at_startup(&status)),
             trusted_peers: None,
             timeline_gate: TimelineGate::default(),
             committed: start.applied.position,
-            no_space_term: None,
+            leader_disk_full_term: None,
             proposals: ProposalQueue::default(),
             forwarded: ForwardedQueue::default(),
             failover,
             reads: ReadBatcher::new(config.first_read),
             membership: MembershipTracker::new(config.id, start.applied.conf_state.clone()),
             snapshots: SnapshotTracker::default(),
-            handle_applied: start.applied.position.index,
+            applied_index: start.applied.position.index,
             log_floor: start.log.index,
             trim: LogTrimmer::new(config.trim, start.applied, start.log),
             applying: VecDeque::new(),
             term_start: Position::default(),
             incoming_snapshot: None,
             outgoing_snapshot: None,
-            frames_refused: 0,
+            invalid_frames: 0,
             deferred_writes: VecDeque::new(),
             effects: VecDeque::new(),
         }
     }
 
     /// Disables failover handling, so that the simulator can model members that lack it, such as
-    /// etcd. The node then neither advertises, sends nor accepts bound proposals, and retries none.
-    /// It starts no early elections, and stays leader when its disk stalls.
+    /// etcd. The node then does not advertise, send or accept bound proposals, and does not retry
+    /// proposals. It starts no early elections, and stays leader when its disk stalls.
     #[must_use]
     pub fn without_binding(self) -> Self {
         Self { failover: None, ..self }
     }
 
-    /// Makes a newly bootstrapped member ignore every peer that has had a leader, until
-    /// [`Event::Trust`] names that peer. This protects the cluster if the member is bootstrapping
+    /// Makes a newly bootstrapped member ignore every peer that has had a leader, until it receives
+    /// [`Event::Trust`] for that peer. This protects the cluster if the member is bootstrapping
     /// again because it has lost its data.
     #[must_use]
     pub fn distrusting(self) -> Self {
@@ -207,21 +222,21 @@ impl Node {
             Event::EntriesRead { first, entries } => {
                 self.consensus.entries_read(self.now, first, entries);
             }
-            Event::ReplicationFloor { position } => self.set_floor(position),
+            Event::ReplicationFloor { position } => self.set_replication_floor(position),
             Event::FreeSpace { bytes, spare_bytes } => self.set_free_space(bytes, spare_bytes),
             Event::HastenElection { by } => self.consensus.hasten_election(self.now, by),
             Event::Intake(intake) => self.set_intake(intake),
-            Event::PeerDown { peer } => self.peer_down(peer),
+            Event::PeerDown { peer } => self.handle_peer_down(peer),
             Event::Persisted { ticket } => self.consensus.persisted(self.now, ticket),
             Event::Propose { ticket, command, priority, required_term: term } => {
                 let payload = ProposalPayload::Command(command);
-                self.enqueue(QueuedProposal { ticket, payload, priority, term });
+                self.enqueue(QueuedProposal { ticket, payload, priority, required_term: term });
             }
             Event::ProposeChange { ticket, mut change, required_term: term } => {
                 change.id = ticket.0;
                 let payload = ProposalPayload::Change(encode_change(&change));
                 let priority = ProposalPriority::Normal;
-                self.enqueue(QueuedProposal { ticket, payload, priority, term });
+                self.enqueue(QueuedProposal { ticket, payload, priority, required_term: term });
             }
             Event::Read { ticket } => {
                 if !self.reads.push(ticket) {
@@ -229,15 +244,15 @@ impl Node {
                 }
             }
             Event::Receive { from, frame } => self.receive(from, &frame),
-            Event::SnapshotInstalled { marker } => self.snapshot_installed(&marker),
+            Event::SnapshotInstalled { marker } => self.handle_snapshot_installed(&marker),
             Event::SnapshotReceived { from, header, spool } => {
-                self.snapshot_received(from, &header, spool);
+                self.handle_snapshot_received(from, &header, spool);
             }
-            Event::SnapshotSent { to, arrived } => self.snapshot_sent(to, arrived),
-            Event::SnapshotTaken { to, marker } => self.snapshot_taken(to, &marker),
+            Event::SnapshotSent { to, arrived } => self.handle_snapshot_sent(to, arrived),
+            Event::SnapshotTaken { to, marker } => self.handle_snapshot_taken(to, &marker),
             Event::Transfer { ticket, to } => {
-                if let Err(why) = self.consensus.transfer(self.now, to) {
-                    self.reject([ticket], why.into());
+                if let Err(reason) = self.consensus.transfer(self.now, to) {
+                    self.reject([ticket], reason.into());
                 }
             }
             Event::Trimmed { marker } => {
@@ -246,7 +261,7 @@ impl Node {
             }
             Event::Timeline(timeline) => self.timeline_gate = TimelineGate::new(&timeline),
             Event::Trust { peer: Some(peer) } => {
-                self.trusted_peers.iter_mut().for_each(|it| it.add(peer))
+                self.trusted_peers.iter_mut().for_each(|peers| peers.add(peer))
             }
             Event::Trust { peer: None } => self.trusted_peers = None,
             Event::Unreachable { peer } => self.consensus.unreachable(peer),
@@ -331,8 +346,8 @@ impl Node {
     /// after a restart the entries that the engine lacks are read from the journal. On other nodes,
     /// this does nothing.
     pub fn trim_applied(&mut self) {
-        if !self.policy.logs_are_durable {
-            self.trim.durable(self.handle_applied);
+        if !self.properties.logs_are_durable {
+            self.trim.durable(self.applied_index);
             self.trim();
         }
     }
@@ -357,7 +372,7 @@ impl Node {
             proposals_waiting: self.proposals.len(),
             reads: self.reads.len(),
             snapshots: self.snapshots.len(),
-            frames_refused: self.frames_refused,
+            frames_refused: self.invalid_frames,
         }
     }
 
@@ -375,17 +390,17 @@ impl Node {
         self.reject(rejected, NodeRejection::NoSpace);
     }
 
-    fn peer_down(&mut self, peer: NodeId) {
+    fn handle_peer_down(&mut self, peer: NodeId) {
         // The peer may be a new leader that consensus has not reported yet.
         self.drain_consensus();
-        if !self.policy.peers_elect {
+        if !self.properties.has_peer_elections {
             self.consensus.unreachable(peer);
             self.consensus.peer_is_down(peer);
             if self.leadership.leader == Some(peer) {
                 self.consensus.forget_leader(self.now);
             }
         } else if let Some(failover) = &mut self.failover {
-            failover.early_election.peer_down(self.now, peer);
+            failover.early_election.handle_peer_down(self.now, peer);
         }
     }
 
@@ -427,12 +442,13 @@ impl Node {
         }
     }
 
-    /// Returns whether another member is the leader and accepts no commands. It would silently drop
-    /// forwarded commands, and their clients would wait until they time out.
+    /// Returns whether another member is the leader, and its disk is too full to accept commands.
+    /// That leader would silently drop forwarded commands, and their clients would wait until they
+    /// time out.
     fn is_leader_out_of_space(&self) -> bool {
         let leader = self.leadership.leader;
         leader.is_some_and(|leader| leader != self.id)
-            && self.no_space_term == Some(self.leadership.term)
+            && self.leader_disk_full_term == Some(self.leadership.term)
     }
 
     /// Passes the queued proposals to consensus. Returns whether there were any.
@@ -447,17 +463,20 @@ impl Node {
         // A proposal that requires a term is rejected unless this member leads exactly that term.
         // Leading a later term is not enough.
         let led_term = (status.role == Role::Leader).then_some(status.term);
-        let wrong_term =
-            self.proposals.reject_unless(|one| one.term.is_none() || one.term == led_term);
+        let wrong_term = self.proposals.reject_unless(|proposal| {
+            proposal.required_term.is_none() || proposal.required_term == led_term
+        });
         self.reject(wrong_term, NodeRejection::NotLeader);
         let lag = status.commit.0.saturating_sub(status.applied.0);
-        let too_many = self.proposals.reject_unless(|one| match one.priority {
+        let over_lag_limit = self.proposals.reject_unless(|proposal| match proposal.priority {
             ProposalPriority::Normal => lag <= LAG_MAX,
             ProposalPriority::Urgent => lag <= 2 * LAG_MAX,
         });
-        self.reject(too_many, NodeRejection::TooManyRequests);
-        let route =
-            self.failover.as_ref().map_or(ProposalRoute::Untracked, |one| one.route(&status));
+        self.reject(over_lag_limit, NodeRejection::TooManyRequests);
+        let route = self
+            .failover
+            .as_ref()
+            .map_or(ProposalRoute::Untracked, |proposal| proposal.route(&status));
         while let Some(batch) = self.proposals.next_batch() {
             self.propose_batch(route, batch);
         }
@@ -468,7 +487,8 @@ impl Node {
     /// for retries.
     fn propose_batch(&mut self, route: ProposalRoute, batch: ProposalBatch) {
         let consensus = &*self.consensus;
-        if self.failover.as_ref().is_some_and(|one| one.receiver.must_defer(consensus, &batch)) {
+        if self.failover.as_ref().is_some_and(|state| state.receiver.must_defer(consensus, &batch))
+        {
             return self.proposals.pause();
         }
         let count = batch.count();
@@ -484,13 +504,13 @@ impl Node {
             }
             _ => batch.propose(self.now, &mut *self.consensus),
         };
-        let refused = self.proposals.finish_batch(count, result, |proposal| {
+        let rejected = self.proposals.finish_batch(count, result, |proposal| {
             if let Some(failover) = &mut self.failover {
                 failover.inflight.track(route, proposal);
             }
         });
-        if let Err(why) = result {
-            self.reject(refused, why.into());
+        if let Err(reason) = result {
+            self.reject(rejected, reason.into());
         }
     }
 
@@ -501,10 +521,10 @@ impl Node {
         if self.forwarded.is_empty() || self.leadership.leader.is_none() {
             return false;
         }
-        let takes_commands = !self.admission.is_closed();
+        let accepts_commands = !self.admission.is_closed();
         for (kind, data) in self.forwarded.take() {
             match kind {
-                EntryKind::Normal if takes_commands => {
+                EntryKind::Normal if accepts_commands => {
                     self.consensus.propose(self.now, vec![data]).ok();
                 }
                 EntryKind::Normal => {}
@@ -520,9 +540,9 @@ impl Node {
     fn request_read_index(&mut self) -> bool {
         let Some(request) = self.reads.next_request(self.now) else { return false };
         let result = self.consensus.read_index(self.now, request);
-        let lost = self.reads.record_request(self.now, result);
-        if let Err(why) = result {
-            self.reject(lost, why.into());
+        let rejected = self.reads.record_request(self.now, result);
+        if let Err(reason) = result {
+            self.reject(rejected, reason.into());
         }
         true
     }
@@ -533,7 +553,7 @@ impl Node {
                 && (decoded.binding.is_none() || self.failover.is_some())
         };
         let Some(decoded) = frame::decode_all(from, self.id, data).ok().filter(is_valid) else {
-            self.frames_refused += 1;
+            self.invalid_frames += 1;
             return;
         };
         if !self.check_history(&decoded.message, data) {
@@ -542,12 +562,16 @@ impl Node {
         let term = decoded.message.term;
         match decoded.intake {
             // A delayed message from an earlier leader must not overwrite a newer leader's state.
-            Some(Intake::Closed) => self.no_space_term = self.no_space_term.max(term),
-            Some(Intake::Open) if self.no_space_term == term => self.no_space_term = None,
+            Some(Intake::Closed) => {
+                self.leader_disk_full_term = self.leader_disk_full_term.max(term)
+            }
+            Some(Intake::Open) if self.leader_disk_full_term == term => {
+                self.leader_disk_full_term = None
+            }
             _ => {}
         }
         if let Some(failover) = &mut self.failover {
-            failover.sender.note_offer(&decoded);
+            failover.sender.record_offer(&decoded);
             failover.observe_received(self.now, &decoded.message);
         }
         let Some(message) = self.admission.admit(decoded.message) else { return };
@@ -567,13 +591,14 @@ impl Node {
     /// Returns whether a peer's message may be passed to consensus. Tells the member to stop if the
     /// message proves that this member or the leader has lost entries.
     fn check_history(&mut self, message: &Message, frame: &[u8]) -> bool {
-        let Some(acknowledged) = &self.ack_watermark else { return false };
-        if self.trusted_peers.as_ref().is_some_and(|trust| !trust.admits(message)) {
+        let Some(watermark) = &self.ack_watermark else { return false };
+        if self.trusted_peers.as_ref().is_some_and(|trusted| !trusted.admits(message)) {
             return false;
         }
         let (leader, committed) = (message.from, self.committed);
-        let is_current = self.policy.peers_elect && message.term >= Some(self.leadership.term);
-        let stop = if !self.timeline_gate.accepts(frame) {
+        let is_current =
+            self.properties.has_peer_elections && message.term >= Some(self.leadership.term);
+        let stop_effect = if !self.timeline_gate.accepts(frame) {
             // Messages from another timeline are normally just dropped. But if the first member of
             // a cluster loses its disk, it bootstraps a second cluster, and then hears from the
             // leader of the original one.
@@ -584,9 +609,9 @@ impl Node {
                 return false;
             }
             Effect::RivalLeader { leader }
-        } else if self.policy.peers_elect && self.is_from_rival(message) {
+        } else if self.properties.has_peer_elections && self.is_from_rival(message) {
             Effect::RivalLeader { leader }
-        } else if let Some(index) = acknowledged.forgotten_ack(message) {
+        } else if let Some(index) = watermark.find_lost_ack(message) {
             Effect::Outdated { leader, index }
         } else if let Some(seen) = find_conflict(committed, message)
             && is_current
@@ -597,12 +622,13 @@ impl Node {
             return true;
         };
         self.ack_watermark = None;
-        self.effects.push_back(stop);
+        self.effects.push_back(stop_effect);
         false
     }
 
-    /// Returns whether a message proves that this member wrongly believes itself to be the sole
-    /// voter. If it were, no other member could have won an election.
+    /// Returns whether this member believes that it is the sole voter, although the message proves
+    /// that another leader exists. If it really were the sole voter, no other member could have won
+    /// an election.
     fn is_from_rival(&self, message: &Message) -> bool {
         let Some(term) = message.term.filter(|_| self.membership.is_sole_voter()) else {
             return false;
@@ -615,15 +641,15 @@ impl Node {
                     && matched > self.committed.index
                     && matched > self.consensus.status().last.index
             }
-            // Another leader is not proof in itself: a follower may still be applying the entries
-            // that add the other voters.
+            // A message from another leader is not enough proof: this member may be a follower that
+            // has not yet applied the entries that add the other voters.
             Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. } => {
                 let status = self.consensus.status();
                 let disagrees = status.role != Role::Follower
                     || find_conflict(self.committed, message).is_some();
                 term >= status.term && disagrees
                     || self.membership.was_sole_voter_in(term)
-                        && status.commit <= self.handle_applied
+                        && status.commit <= self.applied_index
             }
             _ => false,
         }
@@ -639,7 +665,7 @@ impl Node {
             (Some(failover), Some(batch)) => {
                 failover.receiver.receive(self.now, &mut *self.consensus, (from, binding), batch);
             }
-            _ => self.frames_refused += 1,
+            _ => self.invalid_frames += 1,
         }
     }
 
@@ -658,24 +684,28 @@ impl Node {
         );
         let mut end = Position::default();
         let mut bytes = 0;
-        while let Some(group) = self.applying.pop_front_if(|(end, _)| end.index <= index) {
-            end = group.0;
-            bytes += group.1;
+        while let Some(batch) = self.applying.pop_front_if(|(end, _)| end.index <= index) {
+            end = batch.0;
+            bytes += batch.1;
         }
         assert_eq!(
             end.index, index,
-            "applied index {index} is not the end of a group that was handed out"
+            "the applied index {index} must be the last index of an `Apply` effect"
         );
-        assert!(index <= self.committed.index, "applied {index}, committed {:?}", self.committed);
+        assert!(
+            index <= self.committed.index,
+            "the applied index {index} must not exceed the committed position {:?}",
+            self.committed
+        );
         let was_ready = self.is_ready_leader();
-        self.handle_applied = index;
+        self.applied_index = index;
         self.consensus.applied(self.now, index);
         if !was_ready && self.is_ready_leader() {
             self.report_leader_ready();
         }
         if has_changes {
-            // Removing the target of a leadership transfer aborts the transfer. If the target was
-            // the last peer, no timeout would follow to unblock the proposals.
+            // Removing the target of a leadership transfer aborts the transfer. Resume the
+            // proposals here, because no later timeout does so if the target was the last peer.
             self.resume_proposals();
         }
         self.trim.record_applied(end, bytes, self.membership.conf_state());
@@ -693,7 +723,7 @@ impl Node {
     fn is_ready_leader(&self) -> bool {
         self.leadership.leader == Some(self.id)
             && self.term_start.term == self.leadership.term
-            && self.term_start.index <= self.handle_applied
+            && self.term_start.index <= self.applied_index
     }
 
     /// Reports that this leader is ready, and resumes the proposals that were waiting for that.
@@ -717,19 +747,19 @@ impl Node {
         self.proposals.resume();
     }
 
-    fn read_ready(&mut self, ticket: ReadTicket, index: Index) {
+    fn handle_read_index(&mut self, ticket: ReadTicket, index: Index) {
         // With a full disk, this member cannot reach the read index, and the reads would time out.
         // Fail them now, so that their clients can try another member.
         if self.admission.is_stalled() && index > self.consensus.status().last.index {
-            let refused = self.reads.fail_round(ticket);
-            return self.reject(refused, NodeRejection::Behind);
+            let rejected = self.reads.fail_round(ticket);
+            return self.reject(rejected, NodeRejection::Behind);
         }
         self.reads.confirm(ticket, index);
         self.finish_reads();
     }
 
     fn finish_reads(&mut self) {
-        let done = self.reads.take_ready(self.handle_applied);
+        let done = self.reads.take_ready(self.applied_index);
         self.effects.extend(done.into_iter().map(|ticket| Effect::ReadDone { ticket }));
     }
 
@@ -747,21 +777,22 @@ impl Node {
             return;
         }
         let status = self.consensus.status();
-        self.snapshots.update_catch_up(self.now, self.handle_applied, &status.peers);
+        self.snapshots.update_catch_up(self.now, self.applied_index, &status.peers);
         // With a journal, the log is only a cache. No peer needs its entries, but they can be
         // applied before they are synced, so the trim must stop at the synced index.
-        let synced = (!self.policy.logs_are_durable).then_some(status.persisted);
-        let after_snapshot = self.snapshots.lowest_needed(self.trim.oldest_affordable());
-        let needed = after_snapshot.into_iter().chain(self.trim.needed_by(&status.peers)).min();
+        let synced = (!self.properties.logs_are_durable).then_some(status.persisted);
+        let after_snapshot = self.snapshots.lowest_needed(self.trim.oldest_retainable());
+        let needed =
+            after_snapshot.into_iter().chain(self.trim.lowest_needed_by(&status.peers)).min();
         if let Some(marker) = self.trim.start_trim(synced.or(needed)) {
             self.effects.push_back(Effect::Trim { marker });
         }
     }
 
-    fn set_floor(&mut self, position: Position) {
-        // A floor above the applied index belongs to the snapshot that is being installed. That
-        // snapshot replaces the log anyway.
-        if position.index <= self.handle_applied {
+    fn set_replication_floor(&mut self, position: Position) {
+        // A floor above the applied index comes from the snapshot that is being installed. It can
+        // be ignored, because that snapshot replaces the log anyway.
+        if position.index <= self.applied_index {
             self.hide_log_up_to(&Marker {
                 position,
                 conf_state: self.membership.conf_state().clone(),
@@ -804,7 +835,9 @@ impl Node {
                 consensus::Effect::ReadLog { first, last, bytes_max } => {
                     self.effects.push_back(Effect::ReadLog { first, last, bytes_max });
                 }
-                consensus::Effect::ReadReady { ticket, index } => self.read_ready(ticket, index),
+                consensus::Effect::ReadReady { ticket, index } => {
+                    self.handle_read_index(ticket, index)
+                }
                 consensus::Effect::ReadLost { ticket } => self.reads.request_lost(self.now, ticket),
                 consensus::Effect::Send(message) => self.send(&message),
                 consensus::Effect::SnapshotWanted { to } => {
@@ -820,7 +853,7 @@ impl Node {
         let spool = self
             .incoming_snapshot
             .take()
-            .expect("consensus installs only a snapshot that was offered");
+            .expect("consensus must install only a snapshot that the node has received");
         let term = marker.position.term;
         self.snapshots.begin_install(spool);
         self.effects.push_back(Effect::InstallSnapshot { spool, marker });
@@ -834,8 +867,8 @@ impl Node {
     }
 
     fn send(&mut self, message: &Message) {
-        if let Some(acknowledged) = &mut self.ack_watermark {
-            acknowledged.record_sent(message);
+        if let Some(watermark) = &mut self.ack_watermark {
+            watermark.record_sent(message);
         }
         if let Some(failover) = &mut self.failover {
             failover.early_election.observe_sent(self.now, message);
@@ -851,7 +884,7 @@ impl Node {
             assert_eq!(
                 self.outgoing_snapshot.take(),
                 Some(to),
-                "a snapshot was sent to {to} that was not taken"
+                "consensus must send {to} only a snapshot that was just taken for that peer"
             );
             Effect::SendSnapshot { to, header: frame }
         } else {
@@ -863,11 +896,18 @@ impl Node {
         let (first, last) = match &*entries {
             [first, .., last] => (first, last),
             [only] => (only, only),
-            [] => panic!("consensus handed out no entries"),
+            [] => panic!("consensus must not deliver an empty batch of entries"),
         };
-        let before = self.applying.back().map_or(self.handle_applied, |(end, _)| end.index);
-        assert_eq!(first.index, before.next(), "consensus handed out entries with a gap");
-        assert_eq!(before, self.committed.index, "the last batch must end at the committed index");
+        let previous_index = self.applying.back().map_or(self.applied_index, |(end, _)| end.index);
+        assert_eq!(
+            first.index,
+            previous_index.next(),
+            "consensus must deliver entries without gaps"
+        );
+        assert_eq!(
+            previous_index, self.committed.index,
+            "the last batch must end at the committed index"
+        );
         let bytes = entries.iter().map(|entry| entry.data.len() as u64).sum();
         self.committed = Position { term: last.term, index: last.index };
         self.applying.push_back((self.committed, bytes));
@@ -886,9 +926,10 @@ impl Node {
     }
 
     fn update_leadership(&mut self, leadership: Leadership) {
-        let before = mem::replace(&mut self.leadership, leadership);
-        assert!(before.term <= leadership.term, "the term decreased");
-        let changed = (before.term, before.leader) != (leadership.term, leadership.leader);
+        let previous = mem::replace(&mut self.leadership, leadership);
+        assert!(previous.term <= leadership.term, "the term must not decrease");
+        let has_leader_changed =
+            (previous.term, previous.leader) != (leadership.term, leadership.leader);
         if leadership.leader == Some(self.id) {
             self.membership.record_election(leadership.term);
             self.trim.record_election();
@@ -900,7 +941,7 @@ impl Node {
             }
         }
         self.effects.push_back(Effect::Leadership(leadership));
-        if changed && leadership.leader.is_some() {
+        if has_leader_changed && leadership.leader.is_some() {
             self.reads.leader_elected(self.now);
         }
         self.proposals.resume();
@@ -913,9 +954,9 @@ impl Node {
         }
     }
 
-    fn reject(&mut self, tickets: impl IntoIterator<Item = Ticket>, why: NodeRejection) {
-        let refusals = tickets.into_iter().map(|ticket| Effect::Refused { ticket, why });
-        self.effects.extend(refusals);
+    fn reject(&mut self, tickets: impl IntoIterator<Item = Ticket>, reason: NodeRejection) {
+        let rejections = tickets.into_iter().map(|ticket| Effect::Refused { ticket, why: reason });
+        self.effects.extend(rejections);
     }
 }
 

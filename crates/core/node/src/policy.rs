@@ -6,13 +6,13 @@ use consensus::Consensus;
 /// The properties of a consensus implementation that affect the node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConsensusProperties {
-    /// Whether the members' own logs make entries durable. Otherwise the local log is only a cache:
-    /// it can be trimmed up to the applied index, a stalled disk delays no commit, and even a
-    /// leader without peers can lose a batch.
+    /// Whether an entry is durable once it is in the members' own logs. If not, the local log is
+    /// only a cache of the journal. It can then be trimmed up to the applied index, a stalled disk
+    /// does not delay commits, and even a leader without peers can lose a batch of proposals.
     pub(crate) logs_are_durable: bool,
-    /// Whether a quorum of peers elects the leader. Otherwise consensus checks by itself that the
-    /// leader is alive and has all committed entries.
-    pub(crate) peers_elect: bool,
+    /// Whether a quorum of peers elects the leader. If not, the consensus implementation itself
+    /// ensures that the leader is alive and has all committed entries.
+    pub(crate) has_peer_elections: bool,
     /// Whether a member fetches snapshots itself, instead of receiving them from the leader. Such a
     /// snapshot can contain the member's own removal.
     pub(crate) fetches_snapshots: bool,
@@ -20,11 +20,7 @@ pub(crate) struct ConsensusProperties {
 
 impl ConsensusProperties {
     pub(crate) fn of(consensus: &dyn Consensus) -> Self {
-        let has_quorum = !consensus.has_journal();
-        Self {
-            logs_are_durable: has_quorum,
-            peers_elect: has_quorum,
-            fetches_snapshots: !has_quorum,
-        }
+        let is_raft = !consensus.has_journal();
+        Self { logs_are_durable: is_raft, has_peer_elections: is_raft, fetches_snapshots: !is_raft }
     }
 }

@@ -1,8 +1,8 @@
 //! Queues of proposals that consensus has not accepted yet.
 //!
-//! Proposals accumulate until the node is polled, so that those that arrive together go to
+//! Proposals accumulate until the node is polled, so that proposals that arrive together go to
 //! consensus as one batch. As in etcd, they stay queued while no leader is known, until their
-//! clients give up.
+//! clients give up. A proposal's [`Ticket`] is its request ID.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -13,8 +13,8 @@ use units::{EntryKind, Term, Time};
 
 use crate::{ProposalPriority, Ticket};
 
-/// The maximum number of queued proposals. A busy member receives fewer in one second without a
-/// leader, and a new leader can work off this many quickly.
+/// The maximum number of queued proposals. A busy member receives fewer than this during one second
+/// without a leader, and a new leader can process this many quickly.
 pub const PROPOSALS_WAITING_MAX: usize = 8192;
 
 /// The maximum total size of queued proposals. It bounds the queue's memory even if every proposal
@@ -41,7 +41,7 @@ pub(crate) struct QueuedProposal {
     pub(crate) payload: ProposalPayload,
     pub(crate) priority: ProposalPriority,
     /// If set, the proposal is valid only while this member is the leader of this term.
-    pub(crate) term: Option<Term>,
+    pub(crate) required_term: Option<Term>,
 }
 
 /// The proposals that are passed to consensus in one call.
@@ -61,8 +61,8 @@ pub(crate) enum ProposalBatch {
 pub(crate) struct ProposalQueue {
     queue: VecDeque<QueuedProposal>,
     bytes: usize,
-    /// The lowest ticket queued since the queue was last empty. It lets `withdraw` skip the search
-    /// for a lower ticket, which usually belongs to an older proposal.
+    /// The lowest ticket queued since the queue was last empty. `withdraw` skips its search for any
+    /// lower ticket, which usually belongs to a proposal that has already left the queue.
     lowest_ticket: Option<Ticket>,
     /// Whether consensus is temporarily accepting no proposals. [`resume`](Self::resume) clears
     /// this.
@@ -136,19 +136,23 @@ impl ProposalQueue {
     }
 
     /// Handles the result of proposing the first `count` proposals. Passes the accepted ones to
-    /// `accepted`, and returns the tickets of the rejected ones. After a temporary error, the
+    /// `on_accepted`, and returns the tickets of the rejected ones. After a temporary error, the
     /// proposals stay queued.
     pub(crate) fn finish_batch(
         &mut self,
         count: usize,
         result: Result<(), Refused>,
-        accepted: impl FnMut(QueuedProposal),
+        on_accepted: impl FnMut(QueuedProposal),
     ) -> Vec<Ticket> {
-        assert!(count <= self.queue.len(), "{count} settled of {}", self.queue.len());
+        assert!(
+            count <= self.queue.len(),
+            "a batch of {count} proposals must not exceed the queue's length {}",
+            self.queue.len()
+        );
         match result {
             Ok(()) => {
                 // `take` is lazy: `bytes` shrinks only while the iterator is consumed.
-                self.take(count).for_each(accepted);
+                self.take(count).for_each(on_accepted);
                 self.one_by_one &= !self.queue.is_empty();
                 Vec::new()
             }
@@ -161,9 +165,9 @@ impl ProposalQueue {
                 Vec::new()
             }
             Err(_) => {
-                let refused = self.take(count).map(|proposal| proposal.ticket).collect();
+                let rejected = self.take(count).map(|proposal| proposal.ticket).collect();
                 self.one_by_one &= !self.queue.is_empty();
-                refused
+                rejected
             }
         }
     }
@@ -208,7 +212,7 @@ impl ProposalQueue {
     fn account_for(&mut self, proposal: &QueuedProposal) {
         debug_assert!(
             self.bytes == 0 || !self.queue.is_empty(),
-            "an empty queue has {} bytes",
+            "the queue is empty, but its size is recorded as {} bytes",
             self.bytes
         );
         self.bytes += proposal.payload.len();

@@ -7,6 +7,9 @@
 //!
 //! A read that arrives during a round waits for the next one, because a round's index is valid only
 //! for reads that began before the round.
+//!
+//! A [`Ticket`] is the ID of a client's read, and a [`ReadTicket`] is the ID of a read index
+//! request. A read is *withdrawn* if its client has stopped waiting.
 
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -32,12 +35,12 @@ pub const READ_RETRY: Duration = Duration::from_millis(500);
 /// Invariants:
 /// - Each ticket is in exactly one of `waiting`, `round` and `confirmed`. It is also in `active`,
 ///   unless it was withdrawn.
-/// - `ticket_count` counts the tickets in those three, including withdrawn ones, so that withdrawn
-///   tickets are bounded too.
+/// - `ticket_count` is the number of tickets in `waiting`, `round` and `confirmed`. It includes
+///   withdrawn tickets, so that [`READS_MAX`] limits those too.
 #[derive(Debug)]
 pub(crate) struct ReadBatcher {
-    /// The ticket of the next read index request.
-    next_ticket: ReadTicket,
+    /// The ID of the next read index request.
+    next_request_id: ReadTicket,
     waiting: Vec<Ticket>,
     round: Option<ReadIndexRound>,
     /// Reads that have their read index and wait for it to be applied, oldest round first.
@@ -51,17 +54,17 @@ pub(crate) struct ReadBatcher {
 #[derive(Debug)]
 struct ReadIndexRound {
     tickets: Vec<Ticket>,
-    /// The ticket of the round's first request. Higher tickets are retries.
-    first: ReadTicket,
+    /// The ID of the round's first request. Higher IDs belong to retries.
+    first_request_id: ReadTicket,
     /// When to send or retry the request.
     send_at: Time,
 }
 
 impl ReadBatcher {
-    /// Creates an empty batcher. `first` is the ticket of the first read index request.
-    pub(crate) fn new(first: ReadTicket) -> Self {
+    /// Creates an empty batcher whose read index requests are numbered from `first_request_id`.
+    pub(crate) fn new(first_request_id: ReadTicket) -> Self {
         Self {
-            next_ticket: first,
+            next_request_id: first_request_id,
             waiting: Vec::new(),
             round: None,
             confirmed: VecDeque::new(),
@@ -91,21 +94,22 @@ impl ReadBatcher {
     /// result of sending it to [`record_request`](Self::record_request).
     pub(crate) fn next_request(&mut self, now: Time) -> Option<ReadTicket> {
         if let Some(mut round) = self.round.take_if(|round| round.send_at <= now) {
-            self.forget_withdrawn(&mut round.tickets);
+            self.remove_withdrawn(&mut round.tickets);
             self.round = (!round.tickets.is_empty()).then_some(round);
         }
         // Reads that arrive during a round wait for the next one, because the index of the current
         // round may be older than a write that they must see.
         if self.round.is_none() {
             let mut tickets = mem::take(&mut self.waiting);
-            self.forget_withdrawn(&mut tickets);
-            let round = ReadIndexRound { tickets, first: self.next_ticket, send_at: now };
+            self.remove_withdrawn(&mut tickets);
+            let round =
+                ReadIndexRound { tickets, first_request_id: self.next_request_id, send_at: now };
             self.round = (!round.tickets.is_empty()).then_some(round);
         }
         self.round.as_ref().filter(|round| round.send_at <= now)?;
-        let request = self.next_ticket;
-        self.next_ticket = ReadTicket(request.0.wrapping_add(1));
-        Some(request)
+        let request_id = self.next_request_id;
+        self.next_request_id = ReadTicket(request_id.0.wrapping_add(1));
+        Some(request_id)
     }
 
     /// Handles the result of sending a read index request. If the error is permanent, returns the
@@ -118,7 +122,7 @@ impl ReadBatcher {
             // These errors are temporary, so the request is retried.
             Err(Refused::NoLeader | Refused::Transferring | Refused::TooMuchUncommitted) => {}
             Err(Refused::BadTransferee | Refused::NotLeader | Refused::Removed) => {
-                return self.abandon();
+                return self.abort_round();
             }
         }
         Vec::new()
@@ -126,22 +130,22 @@ impl ReadBatcher {
 
     /// Handles a read index response: the round's reads may be served once `index` is applied.
     /// Responses for earlier rounds are ignored, because their index may be stale.
-    pub(crate) fn confirm(&mut self, response: ReadTicket, index: Index) {
-        if let Some(round) = self.take_round(response) {
+    pub(crate) fn confirm(&mut self, request_id: ReadTicket, index: Index) {
+        if let Some(round) = self.take_round(request_id) {
             self.confirmed.push_back((index, round.tickets));
         }
     }
 
     /// Handles a response with a read index that this member cannot reach. Returns the reads that
     /// must be rejected.
-    pub(crate) fn fail_round(&mut self, response: ReadTicket) -> Vec<Ticket> {
-        self.take_round(response).map(|round| self.release(round.tickets)).unwrap_or_default()
+    pub(crate) fn fail_round(&mut self, request_id: ReadTicket) -> Vec<Ticket> {
+        self.take_round(request_id).map(|round| self.release(round.tickets)).unwrap_or_default()
     }
 
     /// Schedules an immediate retry of a lost read index request.
-    pub(crate) fn request_lost(&mut self, now: Time, request: ReadTicket) {
+    pub(crate) fn request_lost(&mut self, now: Time, request_id: ReadTicket) {
         if let Some(round) = &mut self.round
-            && round.first <= request
+            && round.first_request_id <= request_id
         {
             round.send_at = now;
         }
@@ -183,16 +187,18 @@ impl ReadBatcher {
     }
 
     /// Ends and returns the current round, if the response belongs to it.
-    fn take_round(&mut self, response: ReadTicket) -> Option<ReadIndexRound> {
-        self.round.take_if(|round| round.first <= response && response < self.next_ticket)
+    fn take_round(&mut self, request_id: ReadTicket) -> Option<ReadIndexRound> {
+        self.round.take_if(|round| {
+            round.first_request_id <= request_id && request_id < self.next_request_id
+        })
     }
 
-    fn abandon(&mut self) -> Vec<Ticket> {
+    fn abort_round(&mut self) -> Vec<Ticket> {
         let tickets = self.round.take().map(|round| round.tickets).unwrap_or_default();
         self.release(tickets)
     }
 
-    fn forget_withdrawn(&mut self, tickets: &mut Vec<Ticket>) {
+    fn remove_withdrawn(&mut self, tickets: &mut Vec<Ticket>) {
         let before = tickets.len();
         tickets.retain(|ticket| self.active.contains(ticket));
         self.ticket_count -= before - tickets.len();

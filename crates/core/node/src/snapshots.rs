@@ -31,6 +31,7 @@ pub(crate) struct SnapshotTracker {
     sending: BTreeMap<NodeId, Option<SnapshotInFlight>>,
     /// The peers that have received a snapshot, and must install it and catch up.
     catching_up: BTreeMap<NodeId, PeerCatchUp>,
+    /// The ID of the received snapshot that is being installed.
     installing: Option<SpoolTicket>,
 }
 
@@ -48,9 +49,9 @@ struct PeerCatchUp {
     index: Index,
     /// The peer's smallest lag, in entries, since it installed the snapshot.
     lag_min: u64,
-    /// How long the log is retained for the peer. Installing a snapshot takes about as long as
-    /// sending it, so the peer initially gets that much time. With a fixed timeout, a peer could
-    /// never catch up with a large store under load.
+    /// The time until which the log is retained for the peer. Installing a snapshot takes about as
+    /// long as sending it, so the peer initially gets that much time. With a fixed timeout, a peer
+    /// could never catch up with a large store under load.
     retain_until: Time,
 }
 
@@ -68,7 +69,7 @@ impl SnapshotTracker {
             return None;
         }
         let to = self.queued.pop_front()?;
-        // The peer has failed to catch up after any earlier snapshot.
+        // If the peer was catching up after an earlier snapshot, that attempt has failed.
         self.catching_up.remove(&to);
         debug_assert!(!self.sending.contains_key(&to), "a snapshot is already being sent to {to}");
         self.sending.insert(to, None);
@@ -82,14 +83,14 @@ impl SnapshotTracker {
     /// Panics if no snapshot was requested for the peer.
     pub(crate) fn record_taken(&mut self, now: Time, to: NodeId, index: Index) {
         let transfer = self.sending.get_mut(&to);
-        *transfer.expect("a snapshot is taken only on request") =
+        *transfer.expect("`start_next` must have requested this snapshot") =
             Some(SnapshotInFlight { index, taken_at: now });
     }
 
     /// Records the end of a transfer. Returns whether this node had started such a transfer.
-    pub(crate) fn finish_transfer(&mut self, now: Time, to: NodeId, arrived: bool) -> bool {
+    pub(crate) fn finish_transfer(&mut self, now: Time, to: NodeId, is_delivered: bool) -> bool {
         let Some(transfer) = self.sending.remove(&to) else { return false };
-        if let Some(SnapshotInFlight { index, taken_at }) = transfer.filter(|_| arrived) {
+        if let Some(SnapshotInFlight { index, taken_at }) = transfer.filter(|_| is_delivered) {
             let retain_until = now + INSTALL_GRACE_MIN.max(now.0.saturating_sub(taken_at.0));
             self.catching_up.insert(to, PeerCatchUp { index, lag_min: u64::MAX, retain_until });
         }
@@ -124,7 +125,7 @@ impl SnapshotTracker {
     /// Without those entries, they would immediately need another snapshot. Peers that are behind
     /// `oldest` are ignored.
     pub(crate) fn lowest_needed(&self, oldest: Index) -> Option<Index> {
-        let sending = self.sending.values().flatten().map(|taken| taken.index);
+        let sending = self.sending.values().flatten().map(|snapshot| snapshot.index);
         sending
             .chain(self.catching_up.values().map(|catch_up| catch_up.index))
             .filter(|index| *index >= oldest)
@@ -144,7 +145,7 @@ impl SnapshotTracker {
 
     /// Records that the snapshot is installed.
     pub(crate) fn finish_install(&mut self) {
-        assert!(self.installing.is_some(), "a snapshot was installed without a request");
+        assert!(self.installing.is_some(), "`finish_install` must follow `begin_install`");
         self.installing = None;
     }
 

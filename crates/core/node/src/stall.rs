@@ -20,8 +20,8 @@ use units::{Index, NodeId, Term, Time};
 
 use crate::membership::is_quorum;
 
-/// The number of retained samples. Even at the highest sampling rate, they cover more than
-/// [`WORST_LAG_TIMEOUTS`].
+/// The number of retained samples. Even at the highest sampling rate, they span more than
+/// [`WORST_LAG_TIMEOUTS`] election timeouts.
 const SAMPLES_MAX: usize = 64;
 
 /// The maximum number of samples per election timeout, however short the heartbeat interval is.
@@ -39,15 +39,15 @@ const LAG_RATIO_MIN: u32 = 4;
 /// interval allows for a late response.
 const SILENT_HEARTBEATS_MAX: u32 = 2;
 
-/// After a transfer, a member ignores short stalls for this many election timeouts. If it is the
-/// leader again so soon, the transfer has probably not helped.
+/// After a transfer, a member ignores short stalls for this many election timeouts. If it becomes
+/// the leader again within that time, the transfer has probably not helped.
 const COOLDOWN_TIMEOUTS: u32 = 30;
 
 /// The lag that triggers a transfer during the cooldown, in election timeouts.
 const COOLDOWN_LAG_TIMEOUTS: u32 = 3;
 
-/// The backoff after a failed transfer, in election timeouts. A transfer blocks proposals for up to
-/// one election timeout, so they are accepted most of the time.
+/// The backoff after a failed transfer, in election timeouts. Each transfer blocks proposals for up
+/// to one election timeout, so this backoff keeps the leader available most of the time.
 const RETRY_TIMEOUTS: u32 = 3;
 
 /// Decides when a leader transfers its leadership because its log writes are stalled.
@@ -64,7 +64,7 @@ pub(crate) struct DiskStallDetector {
     /// healthy, because a peer that fails after the last write has no lag.
     heartbeat_ack_at: BTreeMap<NodeId, Option<Time>>,
     attempt: Option<TransferAttempt>,
-    /// Until this time, a transfer requires a lag of [`COOLDOWN_LAG_TIMEOUTS`].
+    /// Until this time, a transfer requires a lag of [`COOLDOWN_LAG_TIMEOUTS`] election timeouts.
     cooldown_until: Time,
 }
 
@@ -72,7 +72,7 @@ pub(crate) struct DiskStallDetector {
 struct LagSample {
     at: Time,
     /// The leader's last log index.
-    last: Index,
+    last_index: Index,
     /// The peers that were lagging at this time, with their lags.
     lags: Vec<(NodeId, Duration)>,
 }
@@ -114,8 +114,8 @@ impl DiskStallDetector {
             return None;
         }
         self.update_attempt(now, status);
-        self.record(now, status);
-        let failed = match self.attempt {
+        self.record_sample(now, status);
+        let failed_target = match self.attempt {
             Some(TransferAttempt::Failed { retry_at, .. }) if now < retry_at => return None,
             Some(TransferAttempt::Failed { to, .. }) => Some(to),
             _ => None,
@@ -137,12 +137,12 @@ impl DiskStallDetector {
         }
         // In a joint configuration, consensus transfers only to voters of the incoming half. Avoid
         // the target that has just failed, then prefer the lowest lag and the longest log.
-        let (successor, _) = healthy
-            .into_iter()
-            .filter(|(peer, _)| conf.voters.contains(&peer.id))
-            .min_by_key(|(peer, worst)| (Some(peer.id) == failed, *worst, Reverse(peer.matched)))?;
-        self.attempt = Some(TransferAttempt::Started { to: successor.id, at: now });
-        Some((successor.id, lag))
+        let (target, _) =
+            healthy.into_iter().filter(|(peer, _)| conf.voters.contains(&peer.id)).min_by_key(
+                |(peer, worst)| (Some(peer.id) == failed_target, *worst, Reverse(peer.matched)),
+            )?;
+        self.attempt = Some(TransferAttempt::Started { to: target.id, at: now });
+        Some((target.id, lag))
     }
 
     /// Returns whether the peer is replicating entries and responding to heartbeats.
@@ -161,19 +161,20 @@ impl DiskStallDetector {
     fn update_attempt(&mut self, now: Time, status: &Status) {
         if status.term != self.term {
             if let Some(TransferAttempt::Started { at, .. }) = self.attempt.take() {
-                self.cooldown_until = at + self.timeouts(COOLDOWN_TIMEOUTS);
+                self.cooldown_until = at + self.election_timeouts(COOLDOWN_TIMEOUTS);
             }
         } else if let Some(TransferAttempt::Started { to, .. }) = self.attempt
             && status.transferee.is_none()
         {
-            let retry_at = now + self.timeouts(RETRY_TIMEOUTS);
+            let retry_at = now + self.election_timeouts(RETRY_TIMEOUTS);
             self.attempt = Some(TransferAttempt::Failed { to, retry_at });
         }
     }
 
-    fn record(&mut self, now: Time, status: &Status) {
+    fn record_sample(&mut self, now: Time, status: &Status) {
         let FailoverTiming { heartbeat, election_timeout, .. } = self.timing;
-        // After a pause of the whole process, the age of the samples says nothing about the disk.
+        // If the whole process was paused, the samples are old even if the disk is healthy. Discard
+        // them.
         let gap_max = heartbeat.saturating_mul(2).max(election_timeout / 3);
         if status.term != self.term || now.since(self.sampled_at) > gap_max {
             self.samples.clear();
@@ -191,18 +192,18 @@ impl DiskStallDetector {
         if self.samples.len() == SAMPLES_MAX {
             self.samples.pop_front();
         }
-        self.samples.push_back(LagSample { at: now, last: status.last.index, lags });
+        self.samples.push_back(LagSample { at: now, last_index: status.last.index, lags });
     }
 
     /// Returns the lag of a member whose log is durable up to `durable`.
     fn lag(&self, now: Time, durable: Index) -> Duration {
-        let oldest = self.samples.iter().find(|sample| sample.last > durable);
+        let oldest = self.samples.iter().find(|sample| sample.last_index > durable);
         oldest.map_or(Duration::ZERO, |sample| now.since(sample.at))
     }
 
     fn worst_lag(&self, now: Time, peer: &PeerStatus) -> Duration {
-        let span = self.timeouts(WORST_LAG_TIMEOUTS);
-        let recent = self.samples.iter().filter(|sample| now.since(sample.at) <= span);
+        let window = self.election_timeouts(WORST_LAG_TIMEOUTS);
+        let recent = self.samples.iter().filter(|sample| now.since(sample.at) <= window);
         let lags = recent.flat_map(|sample| &sample.lags).filter(|(id, _)| *id == peer.id);
         lags.map(|(_, lag)| *lag).fold(self.lag(now, peer.matched), Duration::max)
     }
@@ -210,13 +211,13 @@ impl DiskStallDetector {
     /// Returns the lag at which the leader transfers its leadership.
     fn lag_threshold(&self, now: Time) -> Duration {
         if now < self.cooldown_until {
-            self.timeouts(COOLDOWN_LAG_TIMEOUTS)
+            self.election_timeouts(COOLDOWN_LAG_TIMEOUTS)
         } else {
             self.timing.election_timeout / 2
         }
     }
 
-    fn timeouts(&self, count: u32) -> Duration {
+    fn election_timeouts(&self, count: u32) -> Duration {
         self.timing.election_timeout.saturating_mul(count)
     }
 }

@@ -5,7 +5,9 @@
 //! further behind, as long as that is cheaper than a snapshot and there is enough disk space.
 //!
 //! A trim always ends at a *trim point*: a position for which the cluster configuration was
-//! recorded. The log stores both in the marker that replaces the trimmed entries.
+//! recorded. The log replaces the trimmed entries with a [`Marker`], Raft's snapshot metadata,
+//! which stores that position and configuration. A *step* is the minimum amount that a trim
+//! removes.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -19,16 +21,16 @@ use units::{ConfState, Index, Position};
 const POINTS_MAX: usize = 256;
 
 /// The maximum size of the retained log on a member without peers. A new peer needs the whole log
-/// or a snapshot anyway. These entries only help a file copy of the running member, whose engine
-/// may be older than its log.
+/// or a snapshot anyway. The retained entries matter only if the data directory is copied while the
+/// member runs, because the copied engine may then be older than the copied log.
 const SINGLE_MEMBER_BYTES_MAX: u64 = 2 << 20;
 
 /// The log may retain this many bytes even if disk space is low. Otherwise a peer that lags only
 /// briefly would need a snapshot, for which it may have no space.
 const LOW_SPACE_BYTES_MAX: u64 = 64 << 20;
 
-/// The size above which a log found at startup is accounted for. It is more than the default policy
-/// retains.
+/// The log's size at startup is ignored unless it exceeds this value, which is more than the
+/// default policy retains.
 const INITIAL_BYTES_MIN: u64 = 2 * LOW_SPACE_BYTES_MAX;
 
 /// The maximum number of entries retained for a lagging peer. The log's in-memory index takes 48
@@ -69,8 +71,8 @@ pub(crate) struct LogTrimmer {
     in_progress: Option<TrimPoint>,
     /// The free space at the last check, minus the reserve at which space counts as low.
     pub(crate) free_bytes: u64,
-    /// The last [`Event::CatchUpLimit`](crate::Event::CatchUpLimit), and `applied.bytes` at that
-    /// time.
+    /// The limit from the last [`Event::CatchUpLimit`](crate::Event::CatchUpLimit), which caps the
+    /// log that is retained for lagging peers, and the value of `applied.bytes` when it arrived.
     catch_up_limit: Option<(u64, u64)>,
     /// See [`set_initial_size`](Self::set_initial_size).
     initial_bytes: u64,
@@ -93,13 +95,13 @@ impl LogTrimmer {
     /// position before the log's first entry.
     pub(crate) fn new(policy: TrimPolicy, applied: Marker, log: Position) -> Self {
         let conf_state = Arc::new(applied.conf_state);
-        let head = TrimPoint { position: applied.position, conf_state, bytes: 0 };
-        let trimmed = TrimPoint { position: log, ..head.clone() };
-        let points = VecDeque::from([head.clone()]);
+        let applied_point = TrimPoint { position: applied.position, conf_state, bytes: 0 };
+        let trimmed = TrimPoint { position: log, ..applied_point.clone() };
+        let points = VecDeque::from([applied_point.clone()]);
         Self {
             policy,
             points,
-            applied: head,
+            applied: applied_point,
             durable: Index(0),
             trimmed,
             in_progress: None,
@@ -111,7 +113,7 @@ impl LogTrimmer {
     }
 
     /// Records the size of the log at startup. A small size is ignored, because it may consist of
-    /// preallocated, unused files. A large one means that the log was retained for a peer.
+    /// preallocated, unused files. A large size means that the log was retained for a lagging peer.
     pub(crate) fn set_initial_size(&mut self, bytes: u64) {
         if bytes > INITIAL_BYTES_MIN {
             (self.initial_bytes, self.applied.bytes) = (bytes, bytes);
@@ -142,10 +144,10 @@ impl LogTrimmer {
             self.points.push_back(self.applied.clone());
         }
         if self.points.len() > POINTS_MAX {
-            let mut place = 0_usize;
+            let mut count = 0_usize;
             self.points.retain(|_| {
-                place += 1;
-                place.is_multiple_of(2)
+                count += 1;
+                count.is_multiple_of(2)
             });
         }
     }
@@ -160,10 +162,10 @@ impl LogTrimmer {
         self.next_point(self.durable).is_some()
     }
 
-    /// Returns the lowest index after which the log may be retained for a peer. Those entries may
-    /// take at most half as much space as is free, so that one slow peer cannot block the cluster's
-    /// writes.
-    pub(crate) fn oldest_affordable(&self) -> Index {
+    /// Returns the oldest index from which the log may be retained for a peer. The entries after it
+    /// may take at most half as much space as is free, so that one slow peer cannot fill the disk
+    /// and block the cluster's writes.
+    pub(crate) fn oldest_retainable(&self) -> Index {
         let fits = |point: &&TrimPoint| self.applied.bytes - point.bytes <= self.free_bytes / 2;
         let oldest = iter::once(&self.trimmed).chain(&self.points).find(fits);
         oldest.unwrap_or(&self.applied).position.index
@@ -179,14 +181,16 @@ impl LogTrimmer {
             self.in_progress.as_ref().unwrap_or(&self.trimmed).position.index;
     }
 
-    /// Returns the index after which a leader retains its log, for the peers that can still catch
-    /// up from the log within the limits.
-    pub(crate) fn needed_by(&self, peers: &[PeerStatus]) -> Option<Index> {
+    /// Returns the lowest index that a lagging peer has matched; the leader retains the entries
+    /// after it. Peers that are too far behind to catch up from the log within the limits are
+    /// ignored.
+    pub(crate) fn lowest_needed_by(&self, peers: &[PeerStatus]) -> Option<Index> {
         // The limit estimates the size of a snapshot. The entries applied since it was reported may
         // have grown the store by their own size.
-        let (limit, reported_at) = self.catch_up_limit?;
-        let bytes_max =
-            limit.saturating_add(self.applied.bytes - reported_at).min(self.free_bytes / 2);
+        let (limit, applied_bytes_at_report) = self.catch_up_limit?;
+        let bytes_max = limit
+            .saturating_add(self.applied.bytes - applied_bytes_at_report)
+            .min(self.free_bytes / 2);
         let fits = |point: &&TrimPoint| {
             let entries = self.applied.position.index.0 - point.position.index.0;
             let bytes = self.applied.bytes - point.bytes + entries * ENTRY_OVERHEAD_BYTES;
@@ -206,7 +210,10 @@ impl LogTrimmer {
     pub(crate) fn start_trim(&mut self, limit: Option<Index>) -> Option<Marker> {
         let limit = limit.map_or(self.durable, |limit| self.durable.min(limit));
         let point = self.next_point(limit)?;
-        assert!(point.position.index <= self.durable, "a trim beyond the engine's durable index");
+        assert!(
+            point.position.index <= self.durable,
+            "a trim must not go beyond the engine's durable index"
+        );
         debug_assert!(
             point.position.index > self.trimmed.position.index,
             "a trim to {:?} does not advance beyond {:?}",
@@ -226,8 +233,8 @@ impl LogTrimmer {
         }
         let (policy, kept_bytes) = (self.policy, self.kept_bytes_max());
         let point = self.points.iter().rev().find(|point| {
-            // The log from before startup contains no points, so it is trimmed as a whole when its
-            // space is needed.
+            // There are no trim points within the log from before startup. So that log is trimmed
+            // as a whole when its disk space is needed.
             let must_reclaim = point.bytes == self.initial_bytes && point.bytes > self.free_bytes;
             point.position.index <= limit
                 && (must_reclaim
@@ -254,16 +261,18 @@ impl LogTrimmer {
         };
         assert_eq!(
             point.position, marker.position,
-            "the log was trimmed to another position than requested"
+            "the log must be trimmed to the requested position"
         );
-        while self.points.pop_front_if(|held| held.position.index <= point.position.index).is_some()
-        {
-        }
+        while self
+            .points
+            .pop_front_if(|stored| stored.position.index <= point.position.index)
+            .is_some()
+        {}
         self.trimmed = point;
     }
 
     /// Resets the state after a snapshot has replaced the contents of the engine and the log.
-    pub(crate) fn installed(&mut self, marker: &Marker) {
+    pub(crate) fn reset_to_snapshot(&mut self, marker: &Marker) {
         *self = Self::new(self.policy, marker.clone(), marker.position);
         self.durable(marker.position.index);
     }
@@ -272,9 +281,9 @@ impl LogTrimmer {
 impl TrimPoint {
     /// Returns whether this point is at least `entries` entries or `bytes` bytes after `other`.
     fn is_beyond(&self, other: &Self, entries: u64, bytes: u64) -> bool {
-        let gained = self.position.index.0.saturating_sub(other.position.index.0);
-        let grown = self.bytes.saturating_sub(other.bytes);
-        gained > 0 && (gained >= entries || grown >= bytes)
+        let entries_between = self.position.index.0.saturating_sub(other.position.index.0);
+        let bytes_between = self.bytes.saturating_sub(other.bytes);
+        entries_between > 0 && (entries_between >= entries || bytes_between >= bytes)
     }
 
     fn marker(&self) -> Marker {
@@ -292,7 +301,7 @@ mod tests {
     use super::*;
 
     /// Returns a trimmer for a log with 100 entries of 1 MiB.
-    fn filled_log(voters: Vec<NodeId>, learners: Vec<NodeId>) -> LogTrimmer {
+    fn trimmer_with_entries(voters: Vec<NodeId>, learners: Vec<NodeId>) -> LogTrimmer {
         let policy = TrimPolicy {
             kept_entries_max: 5000,
             kept_bytes_max: 64 << 20,
@@ -309,7 +318,7 @@ mod tests {
     }
 
     fn trimmed_to(voters: Vec<NodeId>, learners: Vec<NodeId>) -> Option<Index> {
-        filled_log(voters, learners).start_trim(None).map(|marker| marker.position.index)
+        trimmer_with_entries(voters, learners).start_trim(None).map(|marker| marker.position.index)
     }
 
     fn peer(matched: u64) -> PeerStatus {
@@ -319,11 +328,11 @@ mod tests {
 
     #[test]
     fn the_log_is_kept_for_the_slowest_peer_within_the_limit_and_the_free_space() {
-        let mut trim = filled_log(vec![NodeId(1), NodeId(2)], vec![]);
+        let mut trim = trimmer_with_entries(vec![NodeId(1), NodeId(2)], vec![]);
         let mut needed = |limit_mib: u64, free_mib: u64| {
             trim.set_catch_up_limit(limit_mib << 20);
             trim.free_bytes = free_mib << 20;
-            trim.needed_by(&[10, 20].map(peer)).map(|index| index.0)
+            trim.lowest_needed_by(&[10, 20].map(peer)).map(|index| index.0)
         };
         assert_eq!([95, 85, 75].map(|limit| needed(limit, 1_000)), [Some(10), Some(20), None]);
         assert_eq!([190, 170, 150].map(|free| needed(1_000, free)), [Some(10), Some(20), None]);
@@ -331,19 +340,19 @@ mod tests {
 
     #[test]
     fn the_log_is_retained_for_a_silent_peer_only_once_per_term() {
-        let mut trim = filled_log(vec![NodeId(1), NodeId(2)], vec![]);
+        let mut trim = trimmer_with_entries(vec![NodeId(1), NodeId(2)], vec![]);
         trim.set_catch_up_limit(u64::MAX);
-        assert_eq!(trim.needed_by(&[peer(0)]), Some(Index(0)));
+        assert_eq!(trim.lowest_needed_by(&[peer(0)]), Some(Index(0)));
         let marker = trim.start_trim(None).expect("the log exceeds the policy");
         trim.trimmed(&marker);
-        assert_eq!(trim.needed_by(&[peer(0)]), None);
+        assert_eq!(trim.lowest_needed_by(&[peer(0)]), None);
         trim.record_election();
-        assert_eq!(trim.needed_by(&[peer(0)]), Some(Index(36)));
+        assert_eq!(trim.lowest_needed_by(&[peer(0)]), Some(Index(36)));
     }
 
     #[test]
     fn a_large_log_from_before_startup_is_trimmed_without_further_writes() {
-        let before = filled_log(vec![NodeId(1), NodeId(2)], vec![]);
+        let before = trimmer_with_entries(vec![NodeId(1), NodeId(2)], vec![]);
         let mut trim = LogTrimmer::new(before.policy, before.applied.marker(), Position::default());
         trim.set_initial_size(1 << 30);
         trim.durable(Index(100));
@@ -354,7 +363,7 @@ mod tests {
 
     #[test]
     fn a_full_disk_overrides_a_policy_without_a_byte_limit() {
-        let mut trim = filled_log(vec![NodeId(1), NodeId(2)], vec![]);
+        let mut trim = trimmer_with_entries(vec![NodeId(1), NodeId(2)], vec![]);
         trim.policy.kept_bytes_max = u64::MAX;
         assert!(!trim.is_due());
         trim.free_bytes = 0;
@@ -362,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_member_with_peers_keeps_many_bytes() {
+    fn a_member_without_peers_retains_a_smaller_log() {
         let (one, two) = (NodeId(1), NodeId(2));
         assert_eq!(trimmed_to(vec![one], vec![]), Some(Index(98)));
         assert_eq!(trimmed_to(vec![one], vec![two]), Some(Index(36)));

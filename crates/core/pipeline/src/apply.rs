@@ -1,4 +1,12 @@
 //! The pipeline stage that owns the state machine, and applies committed entries to it.
+//!
+//! The *orderer* is the stage that runs the Raft node. It sends work to this stage, and receives
+//! the completion reports. At low load, it runs this stage *inline*, on its own thread. The state
+//! machine can classify a request as *urgent*. Such a request may overtake queued entries that
+//! cannot change its result.
+//!
+//! A [`Marker`] is Raft's snapshot metadata, and a [`SpoolTicket`] is the ID of a received
+//! snapshot. [`Verdicts`] lists which configuration changes the state machine has accepted.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -16,9 +24,10 @@ use crate::queue::{Owner, OwnerQueue, take_selected};
 /// takes a fraction of a millisecond.
 const INLINE_BYTES_MAX: usize = 64 << 10;
 
-/// The size at which a group of entries is split, so that urgent requests wait only a few
-/// milliseconds. It is more than 1,000 small puts, which should still be applied in large groups.
-const GROUP_BYTES_MAX: usize = 512 << 10;
+/// The size at which a batch of entries is split, so that urgent requests wait only a few
+/// milliseconds. It is more than 1,000 small puts, because those are still best applied in large
+/// batches.
+const BATCH_BYTES_MAX: usize = 512 << 10;
 
 /// While a slow entry is being applied, an urgent request is checked for conflicts with at most
 /// this many pending entries. That takes a fraction of a millisecond.
@@ -28,8 +37,9 @@ const CONFLICT_CHECKS_MAX: usize = 256;
 pub struct Applier<M> {
     /// Boxed, because the applier is moved whenever a thread takes it from its queue.
     machine: Box<M>,
-    /// The [replication floor](StateMachine::floor) that was last reported to the node.
-    floor: Option<Position>,
+    /// The [replication floor](StateMachine::floor) that was last reported to the node. Entries up
+    /// to the floor must not be replicated, so a peer that lacks them receives a snapshot.
+    reported_floor: Option<Position>,
 }
 
 /// Work for a state machine whose [requests](StateMachine::Request) have the type `R`.
@@ -62,9 +72,11 @@ pub enum StateWork<R> {
 
 impl<R> StateWork<R> {
     /// Returns whether all this work is short enough to run on the orderer's thread.
-    pub(crate) fn can_run_inline(all: &[Self]) -> bool {
-        let bytes = all.iter().map(|work| match work {
-            Self::Entries(entries) => Some(entries.iter().map(|one| one.data.len()).sum::<usize>()),
+    pub(crate) fn can_run_inline(items: &[Self]) -> bool {
+        let bytes = items.iter().map(|work| match work {
+            Self::Entries(entries) => {
+                Some(entries.iter().map(|entry| entry.data.len()).sum::<usize>())
+            }
             Self::TakeSnapshot { .. } => Some(0),
             _ => None,
         });
@@ -76,7 +88,7 @@ impl<M: StateMachine> Applier<M> {
     /// Creates the applier for a newly opened state machine.
     #[must_use]
     pub fn new(machine: M) -> Self {
-        Self { machine: Box::new(machine), floor: None }
+        Self { machine: Box::new(machine), reported_floor: None }
     }
 
     /// Returns the state machine.
@@ -99,11 +111,11 @@ impl<M: StateMachine> Applier<M> {
     ) -> Result<Vec<order::OrderWork>, E::StopReason> {
         let mut reports = Vec::new();
         let mut work: VecDeque<_> = work.into_iter().collect();
-        while let Some(one) = work.pop_front() {
-            reports.extend(self.floor_report());
-            reports.extend(self.process(environment, one, &mut work)?);
+        while let Some(item) = work.pop_front() {
+            reports.extend(self.report_floor_change());
+            reports.extend(self.process(environment, item, &mut work)?);
         }
-        reports.extend(self.floor_report());
+        reports.extend(self.report_floor_change());
         self.machine.end_batch(environment.machine_context()).map_err(E::machine_failed)?;
         Ok(reports)
     }
@@ -116,12 +128,12 @@ impl<M: StateMachine> Applier<M> {
         self.machine.handle_timeout(environment.machine_context()).map_err(E::machine_failed)
     }
 
-    /// Returns a report of the state machine's replication floor, if the floor has changed. The
-    /// report must directly follow that of the applied entries, because any other report could make
-    /// the node replicate entries below the new floor.
-    fn floor_report(&mut self) -> Option<order::OrderWork> {
-        let position = self.machine.floor().filter(|floor| self.floor != Some(*floor))?;
-        self.floor = Some(position);
+    /// Returns a report of the state machine's replication floor, if the floor has changed. It must
+    /// directly follow the `Applied` report. Any report in between could make the node replicate
+    /// entries below the new floor.
+    fn report_floor_change(&mut self) -> Option<order::OrderWork> {
+        let position = self.machine.floor().filter(|floor| self.reported_floor != Some(*floor))?;
+        self.reported_floor = Some(position);
         Some(order::OrderWork::Event(Event::ReplicationFloor { position }))
     }
 
@@ -132,10 +144,10 @@ impl<M: StateMachine> Applier<M> {
         pending: &mut VecDeque<StateWork<M::Request>>,
     ) -> Result<Option<order::OrderWork>, E::StopReason> {
         let context = environment.machine_context();
-        let done = match work {
+        let result = match work {
             StateWork::Entries(mut entries) => {
-                while let Some(StateWork::Entries(more)) = pending.front_mut() {
-                    entries.append(more);
+                while let Some(StateWork::Entries(next_entries)) = pending.front_mut() {
+                    entries.append(next_entries);
                     pending.pop_front();
                 }
                 return self.apply(environment, &entries, pending);
@@ -152,11 +164,12 @@ impl<M: StateMachine> Applier<M> {
                 return Ok(Some(order::OrderWork::SnapshotTaken { to, marker, records }));
             }
         };
-        done.map(|()| None).map_err(E::machine_failed)
+        result.map(|()| None).map_err(E::machine_failed)
     }
 
-    /// Applies entries, in as many groups as the state machine chooses. Returns a single report for
-    /// all of them, because consensus does not accept a report for only some entries of a batch.
+    /// Applies entries. The state machine may take them in several batches, but this returns a
+    /// single report for all of them, because consensus does not accept a report for only some of
+    /// the entries that it delivered together.
     fn apply<E: Environment<Machine = M>>(
         &mut self,
         environment: &E,
@@ -165,29 +178,37 @@ impl<M: StateMachine> Applier<M> {
     ) -> Result<Option<order::OrderWork>, E::StopReason> {
         let Some(index) = entries.last().map(|last| last.index) else { return Ok(None) };
         let (context, mut changes) = (environment.machine_context(), Verdicts::new());
-        let is_one_group = pending.is_empty() && first_group(entries).len() == entries.len();
+        let is_single_batch = pending.is_empty() && first_batch(entries).len() == entries.len();
         while let Some(first) = entries.first() {
-            // Split off a small group only if an urgent request could then overtake the remaining
+            // Split off a small batch only if an urgent request could then overtake the remaining
             // entries.
             let should_split =
-                !is_one_group && self.handle_urgent(environment, entries, pending)?;
-            let offered = if should_split { first_group(entries) } else { entries };
+                !is_single_batch && self.handle_urgent(environment, entries, pending)?;
+            let next_entries = if should_split { first_batch(entries) } else { entries };
             let urgent =
                 &mut || Self::take_urgent(environment, entries, pending, CONFLICT_CHECKS_MAX).0;
-            let group = self.machine.apply_with_urgent(context, offered, &mut changes, urgent);
-            let group = group.map_err(E::machine_failed)?;
-            self.machine.publish(context, group).map_err(E::machine_failed)?;
+            let batch = self.machine.apply_with_urgent(context, next_entries, &mut changes, urgent);
+            let batch = batch.map_err(E::machine_failed)?;
+            self.machine.publish(context, batch).map_err(E::machine_failed)?;
             let applied = self.machine.applied();
-            assert!(applied >= first.index, "the state machine has not applied {}", first.index);
+            assert!(
+                applied >= first.index,
+                "the state machine must make progress, but has not applied entry {}",
+                first.index
+            );
             entries = &entries[entries.partition_point(|entry| entry.index <= applied)..];
         }
-        assert_eq!(self.machine.applied(), index, "the state machine applies everything");
+        assert_eq!(
+            self.machine.applied(),
+            index,
+            "the state machine must have applied all entries"
+        );
         Ok(Some(order::OrderWork::Event(Event::Applied { index, changes })))
     }
 
-    /// Handles the urgent requests that can overtake all work ahead of them: `entries`, then
-    /// `pending`, then the queue. Returns whether an urgent request that arrives next could do so
-    /// too.
+    /// Handles the urgent requests that can overtake all work ahead of them. That work consists of
+    /// `entries`, followed by `pending`, followed by the applier's queue. Returns whether a newly
+    /// arriving urgent request could also overtake all of it.
     fn handle_urgent<E: Environment<Machine = M>>(
         &mut self,
         environment: &E,
@@ -202,33 +223,38 @@ impl<M: StateMachine> Applier<M> {
         Ok(is_unblocked)
     }
 
-    /// Removes and returns the urgent requests that can overtake all work ahead of them, and
-    /// whether a later request could too. Some entries can be overtaken only by certain requests.
-    /// Each request is checked against at most `conflicts_max` such entries, and is blocked if
-    /// there are more.
+    /// Removes and returns the urgent requests that can overtake all work ahead of them. Also
+    /// returns whether a newly arriving request could do so.
+    ///
+    /// Some entries may conflict with a request, and must be checked against each one. At most
+    /// `conflicts_max` such entries are checked. If more are ahead of a request, it has to wait.
     fn take_urgent<E: Environment<Machine = M>>(
         environment: &E,
         entries: &[Entry],
         pending: &mut VecDeque<StateWork<M::Request>>,
         conflicts_max: usize,
     ) -> (Vec<M::Request>, bool) {
-        let add = |conflicts: &mut Vec<Entry>, entries: &[Entry]| {
+        let collect_conflicts = |conflicts: &mut Vec<Entry>, entries: &[Entry]| {
             let mut blocking = entries.iter().filter(|entry| !M::can_be_overtaken(entry));
             conflicts.extend(blocking.by_ref().take(conflicts_max - conflicts.len()).cloned());
             blocking.next().is_none()
         };
         let mut conflicts = Vec::new();
-        let mut is_unblocked = add(&mut conflicts, entries);
+        let mut is_unblocked = collect_conflicts(&mut conflicts, entries);
         if !is_unblocked {
             return (Vec::new(), false);
         }
-        let mut overtakes = |work: &StateWork<M::Request>| {
+        let mut should_take = |work: &StateWork<M::Request>| {
             match work {
                 StateWork::Request(request) => {
-                    let passes = |entry: &Entry| M::can_overtake(request, entry);
-                    return is_unblocked && M::is_urgent(request) && conflicts.iter().all(passes);
+                    let can_overtake_entry = |entry: &Entry| M::can_overtake(request, entry);
+                    return is_unblocked
+                        && M::is_urgent(request)
+                        && conflicts.iter().all(can_overtake_entry);
                 }
-                StateWork::Entries(entries) => is_unblocked &= add(&mut conflicts, entries),
+                StateWork::Entries(entries) => {
+                    is_unblocked &= collect_conflicts(&mut conflicts, entries)
+                }
                 StateWork::StopLeading
                 | StateWork::Install { .. }
                 | StateWork::StartLeading { .. } => is_unblocked = false,
@@ -236,11 +262,11 @@ impl<M: StateMachine> Applier<M> {
             }
             false
         };
-        let mut urgent = take_selected(pending, &mut overtakes);
-        urgent.extend(environment.applier().take_selected(&mut overtakes));
+        let mut urgent = take_selected(pending, &mut should_take);
+        urgent.extend(environment.applier().take_selected(&mut should_take));
         let requests = urgent.into_iter().map(|work| match work {
             StateWork::Request(request) => request,
-            _ => unreachable!("only requests overtake"),
+            _ => unreachable!("only requests are selected to overtake other work"),
         });
         (requests.collect(), is_unblocked)
     }
@@ -254,12 +280,16 @@ impl<M: StateMachine> Applier<M> {
     ) -> Result<order::OrderWork, E::StopReason> {
         let context = environment.machine_context();
         let mut records = environment.open_snapshot(spool, &expected)?;
-        let group = self.machine.install(context, &mut *records).map_err(E::machine_failed)?;
+        let batch = self.machine.install(context, &mut *records).map_err(E::machine_failed)?;
         if self.machine.marker() != expected {
-            let what = "its last entry or its members differ from the leader's marker".into();
-            return Err(backend::Fault::Corrupt { file: "a received snapshot".into(), what }.into());
+            let problem = "its last entry or its members differ from the leader's marker".into();
+            return Err(backend::Fault::Corrupt {
+                file: "a received snapshot".into(),
+                what: problem,
+            }
+            .into());
         }
-        self.machine.publish(context, group).map_err(E::machine_failed)?;
+        self.machine.publish(context, batch).map_err(E::machine_failed)?;
         Ok(order::OrderWork::SnapshotInEngine { marker: expected })
     }
 }
@@ -272,12 +302,12 @@ impl<M: StateMachine> Owner for Applier<M> {
     }
 }
 
-/// Returns the leading entries, up to and including the one that reaches [`GROUP_BYTES_MAX`].
-fn first_group(entries: &[Entry]) -> &[Entry] {
+/// Returns the leading entries, up to and including the one that reaches [`BATCH_BYTES_MAX`].
+fn first_batch(entries: &[Entry]) -> &[Entry] {
     let mut bytes = 0;
     let last = entries.iter().position(|entry| {
         bytes += entry.data.len();
-        bytes >= GROUP_BYTES_MAX
+        bytes >= BATCH_BYTES_MAX
     });
     last.map_or(entries, |last| &entries[..=last])
 }

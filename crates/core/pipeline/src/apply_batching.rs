@@ -1,7 +1,7 @@
 //! Lets a follower apply a sustained stream of committed entries in batches, which is cheaper than
 //! applying them one by one.
 //!
-//! Batching makes the follower's serializable reads up to [`PERIOD`] more stale. A client that
+//! Batching makes the follower's serializable reads staler by up to [`BATCH_PERIOD`]. A client that
 //! writes a few keys and then reads from a follower must not notice that, so batching starts only
 //! after entries have been arriving for a while.
 
@@ -11,10 +11,11 @@ use units::Time;
 
 /// While batching, a follower applies entries at most once in this period. It is about the latency
 /// of a commit.
-const PERIOD: Duration = Duration::from_millis(2);
+const BATCH_PERIOD: Duration = Duration::from_millis(2);
 
-/// A longer gap between entries ends the stream. Even a slow fsync of the log takes less.
-const GAP_MAX: Duration = Duration::from_millis(50);
+/// A gap between entries that is longer than this ends the stream. Even a slow fsync of the log
+/// causes a shorter gap.
+const STREAM_GAP_MAX: Duration = Duration::from_millis(50);
 
 /// Decides whether to delay committed entries, in order to apply them in larger batches.
 #[derive(Debug)]
@@ -23,9 +24,9 @@ pub(crate) struct ApplyBatcher {
     warm_up: Option<Duration>,
     streaming_since: Time,
     applied_at: Time,
-    /// Whether entries are delayed now, or were in the previous period. The timer stays armed
-    /// between periods, because rearming it each time would cost an extra wakeup of the orderer's
-    /// thread.
+    /// Whether entries are being delayed, or were delayed in the previous period. The timer stays
+    /// armed between periods, because rearming it each time would cost an extra wakeup of the
+    /// thread that runs the Raft node.
     is_timer_armed: bool,
 }
 
@@ -37,12 +38,12 @@ impl ApplyBatcher {
     /// Returns whether to delay entries that no client is waiting for. If not, the caller must
     /// apply them now.
     pub(crate) fn should_delay(&mut self, now: Time) -> bool {
-        if now > self.applied_at + GAP_MAX {
+        if now > self.applied_at + STREAM_GAP_MAX {
             self.streaming_since = now;
         }
         let is_warmed_up =
             self.warm_up.is_some_and(|warm_up| now >= self.streaming_since + warm_up);
-        let should_delay = is_warmed_up && now < self.applied_at + PERIOD;
+        let should_delay = is_warmed_up && now < self.applied_at + BATCH_PERIOD;
         if should_delay {
             self.is_timer_armed = true;
         } else {
@@ -51,19 +52,20 @@ impl ApplyBatcher {
         should_delay
     }
 
-    /// Records that work was passed on immediately because it could not wait. This ends the stream.
+    /// Records that entries or other work had to be applied immediately. This ends the stream, so
+    /// the warm-up starts again.
     pub(crate) fn interrupt(&mut self, now: Time) {
         (self.streaming_since, self.applied_at, self.is_timer_armed) = (now, now, false);
     }
 
     /// Records that no entries are pending.
-    pub(crate) fn idle(&mut self, now: Time) {
-        self.is_timer_armed &= now < self.applied_at + PERIOD;
+    pub(crate) fn record_idle(&mut self, now: Time) {
+        self.is_timer_armed &= now < self.applied_at + BATCH_PERIOD;
     }
 
     /// Returns when to call [`should_delay`](Self::should_delay) again.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.is_timer_armed.then(|| self.applied_at + PERIOD)
+        self.is_timer_armed.then(|| self.applied_at + BATCH_PERIOD)
     }
 }
 
@@ -79,7 +81,7 @@ mod tests {
         assert!(batcher.should_delay(at(1100)));
         assert_eq!(batcher.deadline(), Some(at(1101)));
         assert!(!batcher.should_delay(at(1101)));
-        batcher.idle(at(1103));
+        batcher.record_idle(at(1103));
         assert_eq!(batcher.deadline(), None);
         assert!(!batcher.should_delay(at(1104)) && batcher.should_delay(at(1105)));
         batcher.interrupt(at(1105));

@@ -1,4 +1,8 @@
-//! The effects that the pipeline requests from its environment.
+//! The effects that the write pipeline requests from its environment, which is either the real
+//! server or the simulator.
+//!
+//! A [`Ticket`] is the ID of a client request, and a [`SpoolTicket`] is the ID of a received
+//! snapshot. A [`Marker`] is Raft's snapshot metadata.
 
 use alloc::boxed::Box;
 use core::time::Duration;
@@ -98,8 +102,8 @@ pub enum Effect<'a> {
         /// The snapshot's content.
         records: Snapshot,
     },
-    /// The received snapshot is durable in both the engine and the log. Delete the received copy,
-    /// and the record that its installation is in progress.
+    /// The received snapshot is durable in both the engine and the log. Delete the received copy.
+    /// Also delete the on-disk record that marks its installation as in progress.
     SnapshotInstalled {
         /// The snapshot's last position and configuration.
         marker: &'a Marker,

@@ -1,4 +1,12 @@
-//! The interface between the pipeline and its runtime: the real server (`host`) or the simulator.
+//! The interface between the write pipeline and its runtime: the real server (`host`) or the
+//! simulator.
+//!
+//! The pipeline has three stages, which are called *owners*: the orderer runs the Raft node, the
+//! log writer writes the Raft log, and the applier runs the state machine. At low load, the
+//! orderer's thread can run the other two *inline*.
+//!
+//! A [`Ticket`] is the ID of a client request, and a [`SpoolTicket`] is the ID of a received
+//! snapshot. A [`Marker`] is Raft's snapshot metadata.
 
 use machine::{Snapshot, StateMachine};
 use node::{Marker, SpoolTicket, Ticket};
@@ -40,9 +48,9 @@ pub trait Environment {
     /// Returns which work the orderer's thread may do inline.
     fn inline(&self) -> Inline;
 
-    /// Returns the number of in-flight requests from this member's own clients. Requests forwarded
-    /// by peers do not count, because a leader without clients handles them one at a time. Reads
-    /// that share a ticket count once.
+    /// Returns the number of in-flight requests from this member's own clients. Reads that share a
+    /// ticket count once. Requests that peers have forwarded are not counted, because a leader
+    /// without clients of its own handles them one at a time.
     fn requests_in_flight(&self) -> usize;
 
     /// Returns whether any client of this member is waiting for new entries, either for a response
@@ -52,8 +60,8 @@ pub trait Environment {
     }
 
     /// Returns whether the state machine applies this entry within microseconds, regardless of its
-    /// state. In a cluster with several voters, only such entries are applied inline, because peer
-    /// messages wait in the meantime.
+    /// state. In a cluster with several voters, only such entries are applied inline, because an
+    /// inline apply delays peer messages.
     fn is_quick_to_apply(&self, _entry: &Entry) -> bool {
         true
     }
@@ -103,8 +111,8 @@ pub trait Environment {
 pub struct Inline {
     /// Whether it may apply entries.
     pub apply: bool,
-    /// Whether it may write the log. This is ignored while the member leads other voters, because
-    /// they must not wait for the leader's disk.
+    /// Whether it may write the Raft log. This is ignored on a leader with other voters, because
+    /// messages to them must not wait for the leader's disk.
     pub keep: bool,
 }
 

@@ -1,4 +1,7 @@
 //! The pipeline stage that owns the Raft log, and writes it with group commit.
+//!
+//! The Raft node identifies each write by a [`WriteTicket`], an ascending number. A [`Marker`] is
+//! Raft's snapshot metadata, and a [`Fault`] is a disk error.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -48,8 +51,8 @@ pub enum LogWork {
 }
 
 impl LogWork {
-    /// Returns whether the node does not need this work soon, so that it can be deferred to a later
-    /// write.
+    /// Returns whether this work can be deferred to a later write, because the node is not waiting
+    /// for it.
     pub(crate) fn can_wait(&self) -> bool {
         matches!(self, Self::Append { entries, sync: false, .. } if entries.is_empty())
     }
@@ -71,8 +74,8 @@ impl LogWriter {
     /// the member must stop.
     pub fn write(&mut self, work: impl IntoIterator<Item = LogWork>) -> Result<Vec<Event>, Fault> {
         let mut events = Vec::new();
-        for one in work {
-            match one {
+        for item in work {
+            match item {
                 LogWork::Append { ticket, entries, hard_state, sync } => {
                     assert!(Some(ticket) > self.unsynced, "write tickets must ascend");
                     self.log.append(&entries, hard_state)?;

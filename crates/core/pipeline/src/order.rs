@@ -1,5 +1,9 @@
-//! The pipeline stage that owns the [`Node`]. It feeds events to the node, and routes the node's
-//! effects.
+//! The pipeline stage that owns the Raft [`Node`]. It feeds events to the node, and routes the
+//! node's effects.
+//!
+//! The other two stages are the log writer and the applier, which runs the state machine. If one of
+//! them is idle, this stage can run it *inline*, on its own thread. A [`Ticket`] is the ID of a
+//! client request, and a [`Marker`] is Raft's snapshot metadata.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -28,8 +32,9 @@ pub struct Orderer<M: StateMachine> {
     batcher: ApplyBatcher,
     /// Snapshots that were taken for peers but not sent yet. The node limits their number.
     snapshots: BTreeMap<NodeId, Snapshot>,
-    /// Set while a repair needs the log to stay untrimmed. Holds the engine's latest durable index,
-    /// which is withheld from the node so that it does not trim.
+    /// Set between `HoldLog` and `ReleaseLog`, while a data repair needs the log to stay untrimmed.
+    /// Holds the engine's latest durable index, which is withheld from the node so that it does not
+    /// trim.
     withheld_durable: Option<Index>,
 }
 
@@ -103,8 +108,8 @@ impl<M: StateMachine> Orderer<M> {
         work: impl IntoIterator<Item = OrderWork>,
         inline: Inline,
     ) -> Result<(), E::StopReason> {
-        for one in work {
-            self.process(environment, one)?;
+        for item in work {
+            self.process(environment, item)?;
         }
         // Handle timers after messages, so that a queued heartbeat prevents a needless election.
         let now = environment.now();
@@ -141,16 +146,16 @@ impl<M: StateMachine> Orderer<M> {
                 self.withheld_durable = Some(index)
             }
             OrderWork::Event(event @ Event::Applied { .. }) if self.withheld_durable.is_none() => {
-                self.handle(environment, event)?;
+                self.pass_to_node(environment, event)?;
                 self.node.trim_applied();
             }
-            OrderWork::Event(event) => self.handle(environment, event)?,
+            OrderWork::Event(event) => self.pass_to_node(environment, event)?,
             OrderWork::HoldLog => self.withheld_durable = Some(Index(0)),
             OrderWork::Journal(event) => self.node.handle_journal(environment.now(), event),
             OrderWork::ReleaseLog => {
                 if let Some(index) = self.withheld_durable.take().filter(|index| *index > Index(0))
                 {
-                    self.handle(environment, Event::Durable { index })?;
+                    self.pass_to_node(environment, Event::Durable { index })?;
                 }
             }
             OrderWork::ReportStatus(id) => {
@@ -162,7 +167,7 @@ impl<M: StateMachine> Orderer<M> {
             }
             OrderWork::SnapshotTaken { to, marker, records } => {
                 self.snapshots.insert(to, records);
-                self.handle(environment, Event::SnapshotTaken { to, marker })?;
+                self.pass_to_node(environment, Event::SnapshotTaken { to, marker })?;
             }
             OrderWork::Status { ticket } => {
                 let response = NodeResponse::Status(Box::new(self.node.status()));
@@ -172,7 +177,7 @@ impl<M: StateMachine> Orderer<M> {
         Ok(())
     }
 
-    fn handle<E: Environment<Machine = M>>(
+    fn pass_to_node<E: Environment<Machine = M>>(
         &mut self,
         environment: &E,
         event: Event,
@@ -189,7 +194,7 @@ impl<M: StateMachine> Orderer<M> {
         environment: &E,
         effect: NodeEffect,
     ) -> Result<(), E::StopReason> {
-        let external = match effect {
+        let environment_effect = match effect {
             NodeEffect::Append { ticket, entries, hard_state, sync } => {
                 self.log_work.push(log::LogWork::Append { ticket, entries, hard_state, sync });
                 return Ok(());
@@ -254,7 +259,7 @@ impl<M: StateMachine> Orderer<M> {
                 Effect::SendSnapshot { to, header, records }
             }
         };
-        environment.perform(external)
+        environment.perform(environment_effect)
     }
 
     /// Writes the log inline if `inline` allows it and the log writer is idle. Otherwise queues the
@@ -283,12 +288,12 @@ impl<M: StateMachine> Orderer<M> {
         };
         let mut events = writer.write(self.log_work.drain(..))?;
         events.extend(writer.sync()?);
-        // Another thread may take the writer from here on. Its reports go through the orderer's
-        // queue, so they cannot overtake these events.
+        // After this call, another thread may take the writer. That thread's reports go through the
+        // orderer's queue, so they cannot overtake these events.
         environment.log_writer().put_back(writer);
         let has_events = !events.is_empty();
         for event in events {
-            self.handle(environment, event)?;
+            self.pass_to_node(environment, event)?;
         }
         Ok(has_events)
     }
@@ -307,16 +312,16 @@ impl<M: StateMachine> Orderer<M> {
             && apply::StateWork::can_run_inline(&self.state_work)
     }
 
-    /// Returns whether the pending work for the state machine is quick enough to block the node
-    /// for.
+    /// Returns whether the pending work for the state machine is quick enough to run inline, where
+    /// it blocks the node.
     fn may_apply_inline<E: Environment<Machine = M>>(&self, environment: &E) -> bool {
-        let is_alone = self.node.conf_state().voters.len() <= 1;
+        let is_sole_voter = self.node.conf_state().voters.len() <= 1;
         let is_quick = |work: &apply::StateWork<M::Request>| match work {
-            apply::StateWork::Entries(entries) if is_alone => {
-                !entries.iter().any(|one| environment.may_take_long(one))
+            apply::StateWork::Entries(entries) if is_sole_voter => {
+                !entries.iter().any(|entry| environment.may_take_long(entry))
             }
             apply::StateWork::Entries(entries) => {
-                entries.iter().all(|one| environment.is_quick_to_apply(one))
+                entries.iter().all(|entry| environment.is_quick_to_apply(entry))
             }
             _ => true,
         };
@@ -332,7 +337,7 @@ impl<M: StateMachine> Orderer<M> {
     ) -> Result<bool, E::StopReason> {
         let now = environment.now();
         if self.state_work.is_empty() {
-            self.batcher.idle(now);
+            self.batcher.record_idle(now);
             return Ok(false);
         }
         if !self.can_delay_apply() || environment.has_waiting_clients() {

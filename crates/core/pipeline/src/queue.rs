@@ -23,7 +23,7 @@ pub trait Owner {
 /// A shared handle to an owner and its queue, as used by the other owners.
 pub trait OwnerQueue<O: Owner> {
     /// Adds work. This never applies backpressure, because each item results from a request that
-    /// has already passed a limit.
+    /// admission control has already accepted.
     fn push_all(&self, work: &mut Vec<O::Work>);
 
     /// Returns whether any work is queued.
@@ -39,12 +39,14 @@ pub trait OwnerQueue<O: Owner> {
     /// [`put_back`](Self::put_back).
     fn take_idle(&self) -> Option<O>;
 
-    /// Returns an owner that was taken to its queue.
+    /// Puts a taken owner back into its queue.
     fn put_back(&self, owner: O);
 
-    /// Takes the owner if it is idle and `reports`, the queue to which it reports, is empty. An
-    /// owner always reports before it is put back. So if `reports` is still empty after the owner
-    /// was taken, its next report cannot overtake an earlier one.
+    /// Takes the owner, but only if it is idle and all its earlier reports have been consumed.
+    /// `reports` is the queue to which it sends them.
+    ///
+    /// An owner always sends its reports before it is put back. So if `reports` is empty after the
+    /// owner was taken, the owner's next report cannot overtake an earlier one.
     fn take_idle_after<R: Owner>(&self, reports: &impl OwnerQueue<R>) -> Option<O> {
         // This first check is only an optimization: under load, it avoids taking the owner.
         if reports.has_work() {
@@ -70,7 +72,8 @@ pub struct WorkQueue<O: Owner> {
     owner: Option<O>,
     work: VecDeque<O::Work>,
     is_closed: bool,
-    /// Whether the member has failed, in which case a taken owner is never used again.
+    /// Whether the member has failed. If so, an owner that a thread has taken is dropped instead of
+    /// being put back.
     is_aborted: bool,
 }
 
@@ -227,7 +230,7 @@ pub(crate) fn take_selected<W>(
     let mut selected = Vec::new();
     for _ in 0..work.len() {
         match work.pop_front() {
-            Some(one) if select(&one) => selected.push(one),
+            Some(item) if select(&item) => selected.push(item),
             other => work.extend(other),
         }
     }

@@ -1,10 +1,12 @@
-//! The entry points for the threads of the three pipeline stages (orderer, log writer and applier),
-//! and the rules for running a stage inline on another thread.
+//! The entry points for the threads of the three pipeline stages, and the rules for running a stage
+//! inline on another thread. The *orderer* drives the Raft node, the *log writer* writes and syncs
+//! the Raft log, and the *applier* applies committed entries to the state machine.
 //!
-//! A single request passes through the node, the log and the state machine on several members, and
-//! waking a thread takes longer than each of these steps. So a thread that has work for an idle
-//! stage does that work inline. With many requests in flight, queueing is faster because it batches
-//! the work, so all work is then left to the stages' own threads.
+//! A single request passes through all three stages on several members, and waking a thread takes
+//! longer than each of these steps. So a thread that has work for an idle stage takes that stage
+//! out of its queue, does the work inline, and puts the stage back. With many requests in flight,
+//! queueing is faster because it batches the work, so all work is then left to the stages' own
+//! threads.
 //!
 //! Work that waits for a disk never runs on a thread that serves sockets. That would save one more
 //! context switch, but needed 60 threads and twice the memory in an experiment. And if the thread
@@ -35,7 +37,7 @@ pub fn submit<E: Environment>(
     environment: &E,
     work: OrderWork,
 ) -> Result<Option<OrderWork>, E::StopReason> {
-    let Some(mut orderer) = idle_orderer(environment) else { return Ok(Some(work)) };
+    let Some(mut orderer) = take_idle_orderer(environment) else { return Ok(Some(work)) };
     // After an error, the orderer is not put back, because the member must stop.
     orderer.run(environment, [work], Inline::NOTHING)?;
     environment.orderer().put_back(orderer);
@@ -80,9 +82,9 @@ pub fn report_written<E: Environment>(
     environment: &E,
     events: Vec<Event>,
 ) -> Result<(), E::StopReason> {
-    // This thread still holds the log writer, so nothing can be written inline.
+    // This thread still holds the log writer, so clear `keep`, which allows inline log writes.
     let inline = Inline { keep: false, ..environment.inline() };
-    report(environment, events.into_iter().map(OrderWork::Event).collect(), inline)
+    deliver_reports(environment, events.into_iter().map(OrderWork::Event).collect(), inline)
 }
 
 /// Reports the result of a call to the journal (the log in an external database) to the node. Runs
@@ -95,7 +97,7 @@ pub fn report_journal<E: Environment>(
     environment: &E,
     event: JournalEvent,
 ) -> Result<(), E::StopReason> {
-    report(environment, Vec::from([OrderWork::Journal(event)]), environment.inline())
+    deliver_reports(environment, Vec::from([OrderWork::Journal(event)]), environment.inline())
 }
 
 /// Does the applier's queued work, and then one step of the state machine's background work. Runs
@@ -111,13 +113,13 @@ pub fn run_applier<E: Environment>(
 ) -> Result<(), E::StopReason> {
     let reports = applier.run(environment, work)?;
     // Linearizable reads wait for this report, so it precedes the background work.
-    report(environment, reports, Inline::NOTHING)?;
+    deliver_reports(environment, reports, Inline::NOTHING)?;
     applier.run_background_step(environment)
 }
 
-/// Delivers another stage's reports to the node, inline if possible. That stage must not be put
-/// back until this returns.
-fn report<E: Environment>(
+/// Delivers another stage's reports to the node, inline if possible. The caller must not put the
+/// reporting stage back until this function returns.
+fn deliver_reports<E: Environment>(
     environment: &E,
     mut reports: Vec<OrderWork>,
     inline: Inline,
@@ -125,7 +127,7 @@ fn report<E: Environment>(
     if reports.is_empty() {
         return Ok(());
     }
-    let Some(mut orderer) = idle_orderer(environment) else {
+    let Some(mut orderer) = take_idle_orderer(environment) else {
         environment.orderer().push_all(&mut reports);
         return Ok(());
     };
@@ -135,7 +137,7 @@ fn report<E: Environment>(
 }
 
 /// Takes the orderer, if it is idle and few enough requests are in flight to run it inline.
-fn idle_orderer<E: Environment>(environment: &E) -> Option<Orderer<E::Machine>> {
+fn take_idle_orderer<E: Environment>(environment: &E) -> Option<Orderer<E::Machine>> {
     let is_low_load = environment.requests_in_flight() <= INLINE_REQUESTS_MAX;
     is_low_load.then(|| environment.orderer().take_idle()).flatten()
 }

@@ -1,5 +1,9 @@
 //! Prepares the Raft log at startup: bootstraps a new cluster, reconciles the log with the storage
-//! engine, or resets it after a repair has replaced the engine with a copy from a peer.
+//! engine, or resets the log after a repair has replaced the engine's data with a copy from a peer.
+//!
+//! [`Opened`] is an open log with a summary of its contents, in which `runs` lists the first index
+//! of each term. A [`Marker`] is Raft's snapshot metadata, which includes the index and term of the
+//! last applied entry. A [`Fault`] is a disk or data error.
 
 use alloc::format;
 use alloc::string::String;
@@ -18,8 +22,8 @@ use units::{Entry, HardState, Index, Position, Term};
 pub fn bootstrap(opened: &mut Opened, entries: &[Entry]) -> Result<(), Fault> {
     let Some(last) = entries.last() else { return Ok(()) };
     let hard_state = HardState { term: Term(1), vote: None, commit: last.index };
-    let written = entries.partition_point(|entry| entry.index <= opened.last.index);
-    opened.log.append(&entries[written..], Some(hard_state))?;
+    let already_written = entries.partition_point(|entry| entry.index <= opened.last.index);
+    opened.log.append(&entries[already_written..], Some(hard_state))?;
     opened.log.sync()?;
     // The member starts from these fields and does not read the log again, so they must include the
     // new entries.
@@ -33,10 +37,10 @@ pub fn bootstrap(opened: &mut Opened, entries: &[Entry]) -> Result<(), Fault> {
 /// reason why the two do not match.
 ///
 /// The engine applies only entries that are durable in the log, and the log is trimmed only up to
-/// the engine's durable state. So the engine can be ahead of the log only after a crash during a
-/// snapshot installation, between the engine's step and the log's. `installing` is the index of
-/// that snapshot, which was persisted before the installation began. In that case, this function
-/// completes the installation in the log.
+/// the engine's durable state. So the engine can be ahead of the log in only one case: the member
+/// crashed after it installed a snapshot in the engine, but before it installed it in the log. This
+/// function then completes the installation. `installing` is the index of that snapshot, which was
+/// persisted before the installation began.
 ///
 /// # Errors
 ///
@@ -65,12 +69,12 @@ pub fn reconcile(
 #[must_use]
 pub fn find_history_conflict(log: &Opened, copy: &Marker) -> Option<String> {
     let commit = log.hard_state.commit;
-    let runs = log.runs.iter().filter(|run| run.first <= commit);
-    let committed = runs.map(|run| run.term).fold(log.marker.position.term, Ord::max);
+    let committed_runs = log.runs.iter().filter(|run| run.first <= commit);
+    let commit_term = committed_runs.map(|run| run.term).fold(log.marker.position.term, Ord::max);
     let Position { index, term } = copy.position;
-    (index <= commit || term < committed).then(|| {
+    (index <= commit || term < commit_term).then(|| {
         format!(
-            "this log has committed index {commit} of term {committed}, the cluster index {index} \
+            "this log has committed index {commit} of term {commit_term}, the cluster index {index} \
              of term {term}"
         )
     })

@@ -31,7 +31,8 @@ impl TimelineGate {
     /// Creates the gate for a member on this timeline.
     #[must_use]
     pub fn new(timeline: &Timeline) -> Self {
-        // The parent and the root are enough to show whether timelines differ or are related.
+        // To keep the tag short, it lists only the first and last ancestor: the parent and the
+        // root. They are enough to show whether two timelines differ or are related.
         let mut abridged = timeline.clone();
         if let [parent, .., root] = abridged.ancestors[..] {
             abridged.ancestors = [parent, root].into();
@@ -80,18 +81,21 @@ mod tests {
 
     #[test]
     fn only_the_tag_of_another_timeline_is_rejected() {
-        let message = |timeline| [&[1, 8, 3], gate(timeline).tag()].concat();
-        let senders = ["a", "", "b", "d,c@3,b@2,a@1"].map(message);
-        assert_eq!(senders.each_ref().map(|it| gate("a").accepts(it)), [true, true, false, false]);
-        assert!(senders.iter().all(|it| gate("").accepts(it)));
+        let tagged_message = |timeline| [&[1, 8, 3], gate(timeline).tag()].concat();
+        let messages = ["a", "", "b", "d,c@3,b@2,a@1"].map(tagged_message);
         assert_eq!(
-            senders.map(|it| gate("a").is_other_bootstrap(&it)),
+            messages.each_ref().map(|message| gate("a").accepts(message)),
+            [true, true, false, false]
+        );
+        assert!(messages.iter().all(|message| gate("").accepts(message)));
+        assert_eq!(
+            messages.map(|message| gate("a").is_other_bootstrap(&message)),
             [false, false, true, false]
         );
     }
 
     #[test]
-    fn a_value_that_looks_like_a_tag_is_not_one() {
+    fn tag_bytes_inside_another_field_are_not_read_as_a_tag() {
         let value = gate("b").tag;
         assert!(gate("a").accepts(&[&[1, 0x3a, value.len() as u8], &value[..]].concat()));
     }

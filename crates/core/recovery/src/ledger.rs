@@ -1,22 +1,23 @@
-//! The replicated record of a cluster's own backups, with which it detects another cluster that
-//! writes to the same backup target.
+//! The replicated record of a cluster's own backups. It lets the cluster detect that another
+//! cluster writes to the same backup target (a directory or a bucket).
 //!
-//! Before a member writes the manifest of a scheduled backup, it commits a random ID for it, the
-//! backup's *identity*. A clone of the cluster, or a disk that was rolled back, lacks the later
-//! identities. So it can tell that another writer saved those backups, without relying on clocks or
-//! addresses.
+//! Before a member writes the manifest of a scheduled backup, it commits a random ID for that
+//! backup, called its *identity*. A clone of the cluster, or a cluster whose disks were rolled
+//! back, lacks the identities that were committed later. So it can detect that another writer saved
+//! those backups, without relying on clocks or addresses.
 
 use alloc::vec::Vec;
 
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
-/// How many identities a cluster retains, which takes 8 kB. The latest one is usually enough, but
-/// writing a manifest can fail after its identity is committed, and a cluster can switch back to an
-/// earlier target.
+/// The maximum number of identities that a cluster retains (8 kB in total). The latest one is
+/// usually enough. Older ones are needed if writing a manifest fails after its identity is
+/// committed, or if the cluster switches back to an earlier target.
 const IDENTITIES_MAX: usize = 1_024;
 
-/// For how many members the last corruption is retained. Every manifest contains this list.
+/// The maximum number of members whose last corruption is retained. It is small because every
+/// backup manifest contains this list.
 const CORRUPTIONS_MAX: usize = 16;
 
 /// The replicated record of a cluster's backups. Snapshot files do not contain it.

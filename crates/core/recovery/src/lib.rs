@@ -29,7 +29,7 @@
 //! - An unknown timeline never blocks a peer.
 //! - A backup extends a chain only if the cluster's data is known to continue that chain.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
 //! This crate uses no clocks, randomness, sockets or files. `sim` exercises its rules in
 //! `disasters.rs`.

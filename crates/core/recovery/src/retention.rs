@@ -1,10 +1,12 @@
 //! Expiry rules for backups and credentials that tolerate a wrong wall clock.
 //!
-//! A wall clock can be wrong by years, so a record expires only if monotonic time agrees. Members
-//! accumulate monotonic time in the records that they write. Downtime is not counted, so a record
-//! can expire late, but never early.
+//! A wall clock can be wrong by years, so a backup or credential expires only if enough monotonic
+//! time has passed as well. A monotonic clock does not survive a restart, so members keep a running
+//! total in the backups and credential records that they write. Downtime is not counted, so expiry
+//! can be late, but never early.
 //!
-//! A *chain* is a full backup and the incremental backups that follow it.
+//! Backups are numbered, and saved to a *target* (a directory or a bucket). A *chain* is a full
+//! backup and the incremental backups that follow it.
 
 use alloc::collections::BTreeSet;
 use core::ops::Range;
@@ -13,11 +15,12 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 use units::injected_bug;
 
-/// Measures how long ago a member first saw the latest version of a record.
+/// Measures how long ago a member first saw the latest version of a record. Contains that version,
+/// and the uptime at which it was first seen.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct VersionTimer(Option<(u64, Duration)>);
 
-/// The monotonic time that members have accumulated in a backup target, as of one backup.
+/// The running total of monotonic time in a backup target, as recorded in one backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct BackupClock {
@@ -47,11 +50,12 @@ impl VersionTimer {
 }
 
 impl BackupClock {
-    /// Returns the clock of a backup that is saved `waited` later in the same chain.
+    /// Returns the clock for the next backup of the same chain, which is saved `elapsed` after this
+    /// one.
     #[must_use]
-    pub fn advanced_by(self, waited: Duration) -> Self {
-        let waited_ms = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);
-        Self { elapsed_ms: self.elapsed_ms.saturating_add(waited_ms), ..self }
+    pub fn advanced_by(self, elapsed: Duration) -> Self {
+        let added_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+        Self { elapsed_ms: self.elapsed_ms.saturating_add(added_ms), ..self }
     }
 
     /// Returns the clock of a full backup that starts a new chain at this time.
@@ -77,12 +81,12 @@ impl ChainAge {
     }
 }
 
-/// Returns the numbers of the backups to delete, if those from `kept_from` on are still needed. A
-/// hold marks a backup that may belong to a different history than its predecessors, and protects
-/// all earlier backups from deletion.
+/// Returns the numbers of the backups to delete. `first_retained` is the oldest backup that is
+/// still needed. `last_hold` is the newest *hold*: a backup that may belong to a different history
+/// than its predecessors, and so protects all earlier backups from deletion.
 #[must_use]
-pub fn expired_backups(kept_from: u64, last_hold: Option<u64>) -> Range<u64> {
-    last_hold.map_or(0, |hold| kept_from.min(hold))..kept_from
+pub fn expired_backups(first_retained: u64, last_hold: Option<u64>) -> Range<u64> {
+    last_hold.map_or(0, |hold| first_retained.min(hold))..first_retained
 }
 
 /// Returns the index of the last backup at or before `time`, given the times of the backups in the
@@ -90,26 +94,36 @@ pub fn expired_backups(kept_from: u64, last_hold: Option<u64>) -> Range<u64> {
 ///
 /// # Errors
 ///
-/// If `times` is not sorted, returns the indexes of the candidates.
+/// If `times` is not sorted, the clock was set back and the choice is ambiguous. The error lists
+/// the indexes of all backups that match, and of those on both sides of each clock jump.
 pub fn select_by_time<T: Ord>(times: &[T], time: &T) -> Result<Option<usize>, BTreeSet<usize>> {
-    let is_last = |at: &usize| times[*at] <= *time && times.get(at + 1).is_none_or(|it| it > time);
-    let mut matches = (0..times.len()).filter(is_last);
+    let is_match = |index: &usize| {
+        times[*index] <= *time && times.get(index + 1).is_none_or(|next| next > time)
+    };
+    let mut matches = (0..times.len()).filter(is_match);
     if times.is_sorted() {
         return Ok(matches.next());
     }
-    let jumps = (1..times.len()).filter(|at| times[at - 1] > times[*at]);
-    Err(jumps.flat_map(|at| [at - 1, at]).chain(matches).collect())
+    let jumps = (1..times.len()).filter(|index| times[index - 1] > times[*index]);
+    Err(jumps.flat_map(|index| [index - 1, index]).chain(matches).collect())
 }
 
-/// Counts down the lifetime of a token or certificate by `waited`, and returns whether its record
-/// must be kept. `left_s` is the remaining monotonic time; `None` starts the countdown.
-pub fn tick_credential(left_s: &mut Option<u64>, waited: Duration, expires_in_s: i64) -> bool {
+/// Counts down the lifetime of a token's or certificate's record by `elapsed`, and returns whether
+/// the record must be retained. `remaining_s` is the record's remaining lifetime in monotonic time;
+/// `None` starts the countdown. `expires_in_s` is the time until the credential expires by the wall
+/// clock, and is negative after that.
+pub fn tick_credential(
+    remaining_s: &mut Option<u64>,
+    elapsed: Duration,
+    expires_in_s: i64,
+) -> bool {
     /// How long a record outlives its credential, so that a member whose clock is behind still
     /// finds a revocation.
     const GRACE_S: u64 = 24 * 3_600;
-    let full_s = expires_in_s.unsigned_abs().saturating_add(GRACE_S);
-    let left = left_s.map_or(full_s, |left| left.saturating_sub(waited.as_secs()));
-    *left_s.insert(left) > 0 || expires_in_s.saturating_add_unsigned(GRACE_S) > 0
+    let initial_s = expires_in_s.unsigned_abs().saturating_add(GRACE_S);
+    let remaining =
+        remaining_s.map_or(initial_s, |remaining| remaining.saturating_sub(elapsed.as_secs()));
+    *remaining_s.insert(remaining) > 0 || expires_in_s.saturating_add_unsigned(GRACE_S) > 0
 }
 
 #[cfg(test)]
@@ -125,9 +139,13 @@ mod tests {
 
     #[test]
     fn a_credential_record_expires_only_when_both_clocks_agree() {
-        let mut left_s = None;
-        let mut tick = |waited: u64, expires_in: i64| {
-            tick_credential(&mut left_s, Duration::from_hours(24 * waited), expires_in * 86_400)
+        let mut remaining_s = None;
+        let mut tick = |elapsed: u64, expires_in: i64| {
+            tick_credential(
+                &mut remaining_s,
+                Duration::from_hours(24 * elapsed),
+                expires_in * 86_400,
+            )
         };
         assert_eq!(
             [tick(99, 10), tick(1, -900), tick(10, 5), tick(0, -1)],

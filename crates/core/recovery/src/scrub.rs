@@ -1,9 +1,9 @@
 //! Backup scrubbing: chooses the backups that a member reads back, so that damage is detected
 //! before a restore needs them.
 //!
-//! The member cycles through the newest chain (a full backup and its incremental backups). Each
-//! save adds the bytes that it wrote to the read budget, plus a small allowance for the elapsed
-//! time.
+//! The member cycles through the newest chain (a full backup and its incremental backups), within a
+//! read budget. Each time the member saves a backup, the budget grows by the size of that backup,
+//! plus a small allowance for the elapsed time.
 
 use core::ops::RangeInclusive;
 use core::time::Duration;
@@ -17,8 +17,8 @@ const BACKUPS_MAX: u64 = 8;
 /// The scrub's position in the newest chain, and its remaining read budget in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ScrubBudget {
-    next: u64,
-    bytes: u64,
+    next_backup: u64,
+    remaining_bytes: u64,
     /// The allowance that each save adds to the budget, on top of the bytes that it wrote.
     extra_bytes: u64,
 }
@@ -29,22 +29,26 @@ impl ScrubBudget {
         self.extra_bytes = interval.as_secs().saturating_mul(EXTRA_BYTES_PER_S);
     }
 
-    /// Records a save of `bytes`. Returns the numbers of the backups to scrub next. Call
+    /// Records that a backup of `bytes` was saved. `chain` is the range of backup numbers in the
+    /// newest chain. Returns the numbers of the backups to scrub next. Call
     /// [`try_take`](Self::try_take) for each of them, until it returns false.
     pub fn record_save(&mut self, chain: RangeInclusive<u64>, bytes: u64) -> RangeInclusive<u64> {
-        if !chain.contains(&self.next) {
-            *self = Self { next: *chain.start(), bytes: 0, ..*self };
+        if !chain.contains(&self.next_backup) {
+            *self = Self { next_backup: *chain.start(), remaining_bytes: 0, ..*self };
         }
-        self.bytes = self.bytes.saturating_add(bytes).saturating_add(self.extra_bytes);
-        self.next..=(self.next + BACKUPS_MAX - 1).min(*chain.end())
+        self.remaining_bytes =
+            self.remaining_bytes.saturating_add(bytes).saturating_add(self.extra_bytes);
+        self.next_backup..=(self.next_backup + BACKUPS_MAX - 1).min(*chain.end())
     }
 
     /// Deducts the next backup's size from the budget and advances, or returns false if the budget
     /// is too small. `newest` is the number of the chain's last backup.
     pub fn try_take(&mut self, bytes: u64, newest: u64) -> bool {
-        let Some(left) = self.bytes.checked_sub(bytes) else { return false };
-        // Backups are numbered from 1, so 0 starts the next cycle.
-        (self.next, self.bytes) = (if self.next == newest { 0 } else { self.next + 1 }, left);
+        let Some(left) = self.remaining_bytes.checked_sub(bytes) else { return false };
+        // Backups are numbered from 1, so 0 is in no chain, and makes `record_save` start the next
+        // cycle.
+        (self.next_backup, self.remaining_bytes) =
+            (if self.next_backup == newest { 0 } else { self.next_backup + 1 }, left);
         true
     }
 }
@@ -67,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_interval_does_not_repeat_the_download_of_a_snapshot() {
+    fn frequent_saves_do_not_scrub_the_full_backup_more_often() {
         let size = |number| if number == 1 { 16 << 20 } else { 12_000 };
         let (mut budget, mut snapshot_reads) = (ScrubBudget::default(), 0);
         for newest in 1..=600 {

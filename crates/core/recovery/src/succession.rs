@@ -3,16 +3,20 @@
 //!
 //! The decision compares the cluster with the newest backup in the target: their timelines, which
 //! identify one history of a cluster, and their data. In case of doubt, the result is a *hold*: a
-//! full backup that protects all earlier ones from [retention](crate::retention::expired_backups).
+//! full backup that protects all earlier ones from [deletion](crate::retention::expired_backups).
 //! An unnecessary hold only costs space.
 //!
-//! | the cluster's timeline is | its data continues the backup | cannot be compared | differs |
+//! A *writer* is a cluster that saves backups to the target. For each scheduled backup, the writer
+//! commits a random ID, the backup's *identity*, to its replicated [`BackupLedger`]. Identities
+//! distinguish a cluster from its clones, which have the same timeline.
+//!
+//! | the cluster's timeline is | its data continues the backup | its data cannot be compared | its data differs |
 //! |---|---|---|---|
-//! | the same, and the cluster saved the backup | continues | new chain | hold |
+//! | the same, and the cluster saved the backup | same chain | new chain | hold |
 //! | the same, but another writer saved it | hold | hold | hold |
 //! | an ancestor, or a fork at a known address | hold | hold | hold |
 //! | a fork at other addresses | refused | refused | refused |
-//! | unknown, as with etcd | continues | new chain | refused |
+//! | unknown, as with etcd | same chain | new chain | refused |
 //! | unrelated | hold | refused | refused |
 //!
 //! A cluster whose target was chosen by `etcdd init --restore` gets a hold instead of a refusal.
@@ -33,7 +37,8 @@ use crate::timeline::{Timeline, TimelineRelation};
 pub struct Provenance {
     /// The cluster's timeline.
     pub timeline: Timeline,
-    /// A random ID that changes whenever the source member restarts or has its data replaced.
+    /// A random ID for one run of the source member. It changes whenever that member restarts or
+    /// has its data replaced.
     pub run: String,
     /// The sorted peer URLs of the cluster.
     pub peer_urls: Vec<String>,
@@ -45,11 +50,11 @@ pub struct Provenance {
     pub corruptions: Vec<Corruption>,
 }
 
-/// The latest backup identity on a timeline, as of one backup. An identity is a random ID that a
-/// cluster commits to its [`BackupLedger`] for each scheduled backup.
+/// The identity that a backup records.
 ///
-/// A backup without its own identity carries the previous one forward, so that a manual backup
-/// hides neither its own writer nor the previous one.
+/// A manual backup has no identity of its own. It copies the identity from the previous backup, and
+/// records whether its own writer's ledger contains that identity. So a change of writer can still
+/// be detected, both before and after a manual backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupIdentity {
@@ -112,13 +117,14 @@ pub enum BackupDecision {
     Refuse(BackupRefusal),
 }
 
-/// Why a cluster may not add a backup.
+/// The reason why a cluster may not add a backup. In the messages, "it" is that cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackupRefusal {
-    /// The cluster does not have the history that the target's backups record.
+    /// The cluster's history differs from the one in the target's backups.
     #[error("it has another history")]
     OtherHistory,
-    /// The cluster is a fork at other addresses.
+    /// The cluster is a fork that runs at other addresses than the earlier writers, so it may be a
+    /// copy of a cluster that is still running.
     #[error("the backup lists none of its addresses, so it may be a copy")]
     Elsewhere,
 }
@@ -137,8 +143,8 @@ pub enum BackupProblemKind {
 }
 
 impl BackupIdentity {
-    /// Returns the value that a cluster with this ledger records in a later backup that has no
-    /// identity of its own.
+    /// Returns the value to record in a later backup that has no identity of its own. `ledger`
+    /// belongs to the cluster that saves the later backup.
     #[must_use]
     pub fn carried_forward(self, ledger: &BackupLedger) -> Self {
         let (Self::Committed(identity) | Self::Shared(identity) | Self::Missing(identity)) = self;
@@ -208,14 +214,20 @@ impl Provenance {
         }
     }
 
-    /// Determines this cluster's placement. `tips` is as for [`has_second_writer`], and `newest` is
-    /// the number of the newest backup. `reserved` lists the backups that were the newest whenever
-    /// one of the cluster's machines chose the target in a restore.
+    /// Determines how this cluster's location relates to the target's earlier writers. `tips`
+    /// contains the last backup before each hold, and the newest backup, whose number is `newest`.
+    /// `restore_points` has an element for each time that `etcdd init --restore` chose the target
+    /// on one of the cluster's machines: the number of the backup that was then the newest.
     #[must_use]
-    pub fn placement(&self, tips: &[&Self], newest: u64, reserved: &[u64]) -> ClusterPlacement {
-        if reserved.contains(&newest) {
+    pub fn placement(
+        &self,
+        tips: &[&Self],
+        newest: u64,
+        restore_points: &[u64],
+    ) -> ClusterPlacement {
+        if restore_points.contains(&newest) {
             ClusterPlacement::RestoreTarget
-        } else if !reserved.is_empty() || tips.iter().any(|tip| self.shares_address(tip)) {
+        } else if !restore_points.is_empty() || tips.iter().any(|tip| self.shares_address(tip)) {
             ClusterPlacement::KnownWriter
         } else {
             ClusterPlacement::Elsewhere
@@ -231,7 +243,7 @@ impl Provenance {
     /// Returns whether this cluster found the backup's source member to be corrupt after Raft index
     /// `index`.
     #[must_use]
-    pub fn distrusts(&self, backup: &Self, index: u64) -> bool {
+    pub fn found_source_corrupt(&self, backup: &Self, index: u64) -> bool {
         let is_later_corruption = |corruption: &Corruption| {
             corruption.member == backup.member && corruption.index > index
         };
@@ -240,17 +252,21 @@ impl Provenance {
             && self.corruptions.iter().any(is_later_corruption)
     }
 
-    /// Returns whether this backup was saved by a different cluster than the one with `ledger`,
-    /// that is, whether only one of the two knows the backup's identity. A backup without an
-    /// identity is attributed to its timeline, and is never foreign.
+    /// Returns whether this backup was saved by a different cluster than the one that owns
+    /// `ledger`. That is the case if the backup's identity is in the writer's ledger but not in
+    /// `ledger`, or the other way around. A backup without an identity is never foreign, so only
+    /// its timeline is compared.
     #[must_use]
     pub fn is_foreign_to(&self, ledger: &BackupLedger) -> bool {
         let is_missing = |identity| matches!(identity, BackupIdentity::Missing(_));
-        self.identity.is_some_and(|it| is_missing(it) != is_missing(it.carried_forward(ledger)))
+        self.identity.is_some_and(|recorded| {
+            is_missing(recorded) != is_missing(recorded.carried_forward(ledger))
+        })
     }
 
-    /// Returns whether `backup` has no identity of its own, and shares no address with this
-    /// cluster. Only its hash can then distinguish a cluster that has moved from a clone.
+    /// Returns whether this cluster may be a clone of the one that saved `backup`: the backup has
+    /// no identity of its own, and shares no address with this cluster. Only a hash comparison can
+    /// then distinguish a cluster that has moved from a clone.
     #[must_use]
     pub fn may_be_copy_of(&self, backup: &Self) -> bool {
         !matches!(backup.identity, Some(BackupIdentity::Committed(_)))
@@ -263,8 +279,8 @@ impl Provenance {
         self.peer_urls.iter().any(|url| other.peer_urls.contains(url))
     }
 
-    /// Returns whether both come from the same member, with no restart or data replacement in
-    /// between.
+    /// Returns whether both provenances describe the same run of one member, with no restart or
+    /// data replacement in between.
     #[must_use]
     pub fn shares_run(&self, other: &Self) -> bool {
         !self.run.is_empty() && self.run == other.run
@@ -274,18 +290,19 @@ impl Provenance {
 /// Returns whether two clusters have been writing to a target alternately. `tips` contains the last
 /// backup before each hold, and the newest backup, oldest first.
 ///
-/// A restore, a forced start and a rolled-back disk each replace one writer with another. But a
-/// timeline or a process that reappears shows that the earlier writer is still running.
+/// A restore, a forced start and a rolled-back disk each replace one writer with another for good.
+/// But if an earlier timeline or member run reappears after such a change, the earlier writer is
+/// still running.
 #[must_use]
 pub fn has_second_writer(tips: &[&Provenance]) -> bool {
     tips.iter().enumerate().any(|(position, earlier)| {
-        tips[position + 1..].iter().enumerate().any(|(between, later)| {
+        tips[position + 1..].iter().enumerate().any(|(tips_between, later)| {
             match later.timeline.compare(&earlier.timeline) {
                 TimelineRelation::Same => {
-                    let is_interrupted = |tip: &&Provenance| {
+                    let is_other_writer = |tip: &&Provenance| {
                         later.shares_run(earlier) || tip.timeline.compare(&later.timeline).differs()
                     };
-                    tips[position + 1..][..between].iter().any(is_interrupted)
+                    tips[position + 1..][..tips_between].iter().any(is_other_writer)
                 }
                 relation => relation == TimelineRelation::Ancestor,
             }
@@ -309,16 +326,16 @@ mod tests {
 
     #[test]
     fn backup_attempts_follow_the_decision_table() {
-        let (other, copy) = (Refuse(OtherHistory), Refuse(BackupRefusal::Elsewhere));
+        let (other_history, elsewhere) = (Refuse(OtherHistory), Refuse(BackupRefusal::Elsewhere));
         for (relation, is_foreign, placement, expected) in [
             (Same, false, ClusterPlacement::Elsewhere, [Continue, NewChain, Hold]),
             (Same, true, ClusterPlacement::KnownWriter, [Hold; 3]),
             (Ancestor, true, ClusterPlacement::Elsewhere, [Hold; 3]),
             (Descendant, false, ClusterPlacement::KnownWriter, [Hold; 3]),
             (Diverged, true, ClusterPlacement::RestoreTarget, [Hold; 3]),
-            (Descendant, false, ClusterPlacement::Elsewhere, [copy; 3]),
-            (Unknown, true, ClusterPlacement::KnownWriter, [Continue, NewChain, other]),
-            (Unrelated, true, ClusterPlacement::KnownWriter, [Hold, other, other]),
+            (Descendant, false, ClusterPlacement::Elsewhere, [elsewhere; 3]),
+            (Unknown, true, ClusterPlacement::KnownWriter, [Continue, NewChain, other_history]),
+            (Unrelated, true, ClusterPlacement::KnownWriter, [Hold, other_history, other_history]),
             (Unrelated, true, ClusterPlacement::RestoreTarget, [Hold; 3]),
         ] {
             let decided = [Continuity::Continues, Continuity::Unknown, Continuity::Differs]
@@ -347,8 +364,11 @@ mod tests {
         ] {
             assert_eq!(cluster.continuity(&backup, index, hashes), expected);
         }
-        assert_eq!([9, 10].map(|index| repaired.distrusts(&backup, index)), [true, false]);
-        assert!(!repaired.distrusts(&Provenance { member: 8, ..backup }, 9));
+        assert_eq!(
+            [9, 10].map(|index| repaired.found_source_corrupt(&backup, index)),
+            [true, false]
+        );
+        assert!(!repaired.found_source_corrupt(&Provenance { member: 8, ..backup }, 9));
     }
 
     #[test]
@@ -363,24 +383,25 @@ mod tests {
             (Some(scheduled.carried_forward(&copy)), [true, false]),
         ] {
             let backup = Provenance { identity, ..Provenance::default() };
-            assert_eq!([&production, &copy].map(|it| backup.is_foreign_to(it)), expected);
+            assert_eq!([&production, &copy].map(|ledger| backup.is_foreign_to(ledger)), expected);
         }
     }
 
     #[test]
     fn a_restore_or_restart_is_not_a_second_writer() {
         let [original, moved] = [provenance("here", "a"), provenance("there", "a")];
-        let [restored, again] = [provenance("there", "b,a@5+0"), provenance("here", "c,a@4+0")];
+        let [restored, restored_again] =
+            [provenance("there", "b,a@5+0"), provenance("here", "c,a@4+0")];
         let [first, second, third] =
             ["1", "2", "3"].map(|run| Provenance { run: run.into(), ..original.clone() });
         for (tips, expected) in [
             (&[&original, &original][..], false),
-            (&[&original, &restored, &again], false),
+            (&[&original, &restored, &restored_again], false),
             (&[&original, &moved], false),
             (&[&first, &second, &third], false),
             (&[&first, &second, &first], true),
             (&[&restored, &original], true),
-            (&[&restored, &again, &restored], true),
+            (&[&restored, &restored_again, &restored], true),
         ] {
             assert_eq!(has_second_writer(tips), expected, "{tips:?}");
         }

@@ -82,7 +82,9 @@ impl Timeline {
     #[must_use]
     pub fn compare(&self, other: &Self) -> TimelineRelation {
         let lacks_id = self.id.is_none() || other.id.is_none();
-        // Members restored from the same snapshot get their ID from the same leader.
+        // Members that were restored from the same snapshot have no ID until their first leader
+        // commits one for all of them. Until then, their equal forks must not count as a
+        // difference.
         let is_same_restore = lacks_id && self.ancestors.first() == other.ancestors.first();
         if self.is_unknown() || other.is_unknown() || is_same_restore {
             return TimelineRelation::Unknown;
@@ -132,16 +134,16 @@ impl Timeline {
         forks.filter(|fork| fork.parent == common).map(|fork| fork.revision).min()
     }
 
-    /// Returns how many of this timeline's writes up to `revision` are missing from `other`.
-    /// Revision bumps do not count as writes.
+    /// Returns how many of this timeline's writes up to `revision` are missing from `other`. The
+    /// revisions that a restore skipped with its revision bump do not count as writes.
     #[must_use]
     pub fn writes_since_fork(&self, other: &Self, revision: i64) -> u64 {
         let common = self.common_ancestor(other);
         // Every history begins with revision 1, which is not a write.
-        let shared = self.fork_point(other).unwrap_or(1);
+        let last_shared = self.fork_point(other).unwrap_or(1);
         let forks = self.ids().zip(&self.ancestors);
         let forks = forks.take_while(|(child, _)| common.is_none() || *child != common);
-        let revisions = u64::try_from(revision.saturating_sub(shared)).unwrap_or(0);
+        let revisions = u64::try_from(revision.saturating_sub(last_shared)).unwrap_or(0);
         forks.fold(revisions, |writes, (_, fork)| match fork.cause {
             ForkCause::Restored(bump) => writes.saturating_sub(bump),
             ForkCause::Forced => writes,
@@ -153,6 +155,7 @@ impl Timeline {
         self.ids().flatten().find(|id| other.ids().any(|theirs| theirs == Some(*id)))
     }
 
+    /// Returns this timeline's ID, followed by the IDs of its ancestors, newest first.
     fn ids(&self) -> impl Iterator<Item = Option<TimelineId>> {
         [self.id].into_iter().chain(self.ancestors.iter().map(|fork| Some(fork.parent)))
     }
@@ -244,7 +247,7 @@ mod tests {
 
     #[test]
     fn timelines_are_compared_in_both_directions() {
-        for (one, other, relation) in [
+        for (first, second, relation) in [
             ("a", "a", Same),
             ("a", "b,a@5", Ancestor),
             ("a", "c,b@9+0,a@5", Ancestor),
@@ -258,16 +261,20 @@ mod tests {
             ("", "a", Unknown),
             ("", "", Unknown),
         ] {
-            let [one, other] = [one, other].map(|text| text.parse::<Timeline>().unwrap());
+            let [first, second] = [first, second].map(|text| text.parse::<Timeline>().unwrap());
             let reverse = if relation == Ancestor { Descendant } else { relation };
-            assert_eq!([one.compare(&other), other.compare(&one)], [relation, reverse], "{other}");
+            assert_eq!(
+                [first.compare(&second), second.compare(&first)],
+                [relation, reverse],
+                "{second}"
+            );
         }
     }
 
     #[test]
     fn a_bumped_revision_is_not_counted_as_writes() {
         let [old, new] =
-            ["b,a@2+10", "c,b@20+1000,a@2+10"].map(|it| Timeline::from_str(it).unwrap());
+            ["b,a@2+10", "c,b@20+1000,a@2+10"].map(|text| Timeline::from_str(text).unwrap());
         assert_eq!(old.fork_point(&new), Some(20));
         assert_eq!([old.writes_since_fork(&new, 27), new.writes_since_fork(&old, 1023)], [7, 3]);
     }

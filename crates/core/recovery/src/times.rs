@@ -18,7 +18,8 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The size limit of a map. It fits one day with writes in every second. Idle time takes no space.
 pub const BYTES_MAX: usize = 512 << 10;
 
-/// Samples that are more seconds apart than this leave a gap. This tolerates one missed sample.
+/// If two consecutive samples are more than this many seconds apart, the time between them is a gap
+/// in the map. The value tolerates one missed sample.
 pub const TOLERANCE_S: i64 = 2;
 
 /// The valid Unix times. They end before the year 9999, so every date library can print them.
@@ -72,7 +73,8 @@ pub enum AmbiguityCause {
 pub struct RevisionTimes(Vec<TimeSample>);
 
 impl AmbiguityCause {
-    /// Returns a description that completes a sentence whose subject is the time.
+    /// Returns a phrase for an error message, to be printed after the time: "12:00 is before the
+    /// first recorded time".
     #[must_use]
     pub fn description(self) -> &'static str {
         match self {
@@ -99,11 +101,14 @@ impl TimeSample {
     /// Decodes the sample after this one. After a clock jump, the time is absolute instead of a
     /// delta.
     fn decode_next(self, bytes: &mut &[u8]) -> Option<Self> {
-        let (time, writes) = (decode_varint(bytes).ok()?, decode_varint(bytes).ok()?);
+        let (time, revision_delta) = (decode_varint(bytes).ok()?, decode_varint(bytes).ok()?);
         let follows_jump = time & 1 == 1;
         let second = if follows_jump { 0 } else { self.second }.checked_add_unsigned(time >> 1)?;
-        let next =
-            Self { second, revision: self.revision.checked_add_unsigned(writes)?, follows_jump };
+        let next = Self {
+            second,
+            revision: self.revision.checked_add_unsigned(revision_delta)?,
+            follows_jump,
+        };
         (bytes.split_off(..2)? == next.checksum() && SECONDS.contains(&second)).then_some(next)
     }
 }
@@ -116,8 +121,8 @@ impl TimeMap {
     }
 
     /// Returns the encoded map. It omits the end of the current idle period until
-    /// [`flush`](Self::flush) is called. As long as the first sample stays the same, bytes are only
-    /// appended.
+    /// [`flush`](Self::flush) is called. Later calls return the same bytes with more appended,
+    /// unless the first sample has changed in between.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.encoded
@@ -134,8 +139,8 @@ impl TimeMap {
         self.idle.or(self.last_encoded)
     }
 
-    /// Adds a sample. A lower revision than the last one means a different history, so it resets
-    /// the map.
+    /// Adds a sample. If its revision is lower than the previous sample's, the member has a
+    /// different history, and the map is reset. A full map drops the oldest eighth of its samples.
     pub fn record(&mut self, sample: TimeSample) {
         self.append(sample);
         if self.encoded.len() > BYTES_MAX {
@@ -153,22 +158,29 @@ impl TimeMap {
     /// Returns the samples in this revision range, plus one sample on each side.
     #[must_use]
     pub fn slice(&self, revisions: RangeInclusive<i64>) -> Self {
-        let before = self.samples().take_while(|it| it.revision < *revisions.start()).count();
-        let end = self.samples().take_while(|it| it.revision <= *revisions.end()).count();
-        self.samples().take(end + 1).skip(before.saturating_sub(1)).collect()
+        let before_count =
+            self.samples().take_while(|sample| sample.revision < *revisions.start()).count();
+        let through_end_count =
+            self.samples().take_while(|sample| sample.revision <= *revisions.end()).count();
+        self.samples().take(through_end_count + 1).skip(before_count.saturating_sub(1)).collect()
     }
 
     /// Joins consecutive slices of one history. They may overlap. The size limit does not apply.
     #[must_use]
     pub fn join(slices: &[Self]) -> Self {
         let mut map = Self::default();
-        for (at, slice) in slices.iter().enumerate() {
+        for (index, slice) in slices.iter().enumerate() {
             // A slice can end in the middle of a second. The next slice then has the final sample.
-            let mut next = slices.get(at + 1).into_iter().flat_map(Self::samples);
-            let superseded = slice.last().filter(|last| next.any(|it| it.second == last.second));
-            let end = map.last().map(|last| (last.revision, last.second));
-            let added = slice.samples().skip_while(|it| Some((it.revision, it.second)) <= end);
-            added.filter(|it| Some(*it) != superseded).for_each(|sample| map.append(sample));
+            let mut next_samples = slices.get(index + 1).into_iter().flat_map(Self::samples);
+            let superseded =
+                slice.last().filter(|last| next_samples.any(|sample| sample.second == last.second));
+            let joined_end = map.last().map(|last| (last.revision, last.second));
+            let added = slice
+                .samples()
+                .skip_while(|sample| Some((sample.revision, sample.second)) <= joined_end);
+            added
+                .filter(|sample| Some(*sample) != superseded)
+                .for_each(|added_sample| map.append(added_sample));
         }
         map
     }
@@ -179,13 +191,15 @@ impl TimeMap {
     ///
     /// Fails if the map does not have exactly one revision for that time.
     pub fn revision_at(&self, second: i64) -> Result<i64, AmbiguousTime> {
-        let (mut nearest, mut skipped, mut matches) = (Vec::new(), Vec::new(), 0);
+        let (mut nearest, mut around_jump, mut matches) = (Vec::new(), Vec::new(), 0);
+        // Find each pair of consecutive samples that encloses `second`. There can be several if the
+        // clock was set back. If a pair spans a gap, both of its revisions are candidates.
         for (before, after) in self.samples().zip(self.samples().skip(1)) {
             if !(before.second..after.second).contains(&second) && second != before.second {
                 continue;
             }
             if after.follows_jump && second != before.second {
-                skipped.extend([before, after]);
+                around_jump.extend([before, after]);
                 continue;
             }
             matches += 1;
@@ -199,7 +213,7 @@ impl TimeMap {
             ([only], _) => return Ok(only.revision),
             ([_, _], _) if matches == 1 => (AmbiguityCause::Gap, nearest),
             ([_, ..], _) => (AmbiguityCause::ClockJump, nearest),
-            _ if !skipped.is_empty() => (AmbiguityCause::ClockJump, skipped),
+            _ if !around_jump.is_empty() => (AmbiguityCause::ClockJump, around_jump),
             (_, Some(last)) if second >= last.second => (AmbiguityCause::AfterEnd, [last].into()),
             _ => (AmbiguityCause::BeforeStart, self.samples().take(1).collect()),
         };
@@ -211,14 +225,16 @@ impl TimeMap {
     ///
     /// # Errors
     ///
-    /// Also fails if the time is before the last jump, because the clock may have been wrong then.
+    /// Fails in the same cases as `revision_at`, and also if the time is before the last jump,
+    /// because the clock may have been wrong then.
     pub fn revision_by_current_clock(&self, second: i64) -> Result<i64, AmbiguousTime> {
-        let Some((at, jump)) = self.samples().enumerate().filter(|it| it.1.follows_jump).last()
+        let Some((index, jump)) =
+            self.samples().enumerate().filter(|sample| sample.1.follows_jump).last()
         else {
             return self.revision_at(second);
         };
         if second >= jump.second {
-            return Self::from_iter(self.samples().skip(at)).revision_at(second);
+            return Self::from_iter(self.samples().skip(index)).revision_at(second);
         }
         let mut nearest = match self.revision_at(second) {
             Ok(revision) => [TimeSample::new(second, revision)].into(),
@@ -247,6 +263,7 @@ impl TimeMap {
             *self = Self::default();
             return self.encode(sample);
         };
+        // A time well before the previous sample's means that the clock was set back.
         sample.follows_jump |= last.second - sample.second > TOLERANCE_S;
         if !sample.follows_jump && sample.second <= last.second {
             return;
@@ -287,8 +304,8 @@ impl RevisionTimes {
     /// Returns the second in which a revision was written, if that is known.
     #[must_use]
     pub fn second_of(&self, revision: i64) -> Option<i64> {
-        let at = self.0.partition_point(|sample| sample.revision < revision);
-        let (before, after) = (self.0.get(at.checked_sub(1)?)?, self.0.get(at)?);
+        let index = self.0.partition_point(|sample| sample.revision < revision);
+        let (before, after) = (self.0.get(index.checked_sub(1)?)?, self.0.get(index)?);
         (!after.follows_jump && after.second - before.second <= TOLERANCE_S)
             .then_some(before.second)
     }

@@ -1,4 +1,5 @@
-//! Decides how long background jobs run, and how long they pause in between.
+//! Decides how long background jobs run, and how long they pause in between. When requests slow
+//! down, the scheduler raises its *backoff level*, which lengthens the pauses.
 //!
 //! A thread that never pauses delays requests, however low its priority is. On some virtual
 //! machines, a busy CPU handles disk interrupts only at its next timer tick, so an fsync of the log
@@ -23,7 +24,7 @@ const IDLE_AFTER: Duration = Duration::from_secs(1);
 const WINDOW: Duration = Duration::from_millis(20);
 
 /// The backoff decreases by one level after this many windows without slowed requests. It increases
-/// after a single bad window, so that few requests are late.
+/// after a single window with slowed requests, so that few requests are affected.
 const GOOD_WINDOWS: u32 = 6;
 
 /// The pause at each backoff level, in eighths of the preceding time slice. Even at the last level,
@@ -40,8 +41,9 @@ const AWAITED_DIVISOR: u32 = 8;
 /// The shortest pause. Any pause lets the CPU handle interrupts.
 const PAUSE_MIN: Duration = Duration::from_micros(50);
 
-/// The longest pause. A time slice may have overrun only because the machine is busy, and a pause
-/// does not end early when a caller starts waiting for the job.
+/// The longest pause. A pause is proportional to the preceding time slice, which may have overrun
+/// only because the machine is busy. Also, a pause does not end early when a caller starts waiting
+/// for the job.
 const PAUSE_MAX: Duration = Duration::from_millis(6);
 
 /// A job counts as running for this long after it has requested a time slice. This is longer than
@@ -84,12 +86,12 @@ pub enum Priority {
     Background,
     /// A client or a peer is waiting for the job.
     Awaited,
-    /// The job is falling behind the writes, so longer pauses would stall them. It takes only the
-    /// shortest pauses.
+    /// The job cannot keep up with incoming writes, so longer pauses would eventually stall those
+    /// writes. It takes only the shortest pauses.
     Urgent,
 }
 
-/// A job's permission to continue: a pause, followed by a time slice.
+/// The scheduler's instruction to a job: pause, and then run for one time slice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Turn {
@@ -107,6 +109,7 @@ impl Turn {
 /// Gives background jobs the time that a member's requests do not need.
 #[derive(Clone, Debug)]
 pub struct Scheduler {
+    /// The factor by which background work may increase request latency.
     slowdown: u32,
     trackers: [LatencyTracker; LatencySignal::COUNT],
     /// The current backoff level: an index into [`PAUSE_EIGHTHS`].

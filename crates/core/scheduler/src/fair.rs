@@ -1,18 +1,19 @@
 //! A queue that is fair among clients, and among the connections of each client.
 //!
 //! Each client has an account that accumulates the cost of its requests. The client with the lowest
-//! total is served next, and within that client, the connection with the lowest total. A client
-//! that was idle resumes at the queue's virtual time, so it cannot build up credit. This is
-//! start-time fair queueing (Goyal, Vin and Cheng, 1996) on two levels.
+//! total is served next, and within that client, the connection with the lowest total. The total of
+//! a client that was idle is raised to the queue's *virtual time*, the total that a continuously
+//! busy client would have, so idling earns no credit. This is start-time fair queueing (Goyal, Vin
+//! and Cheng, 1996) on two levels.
 //!
 //! A request is charged its estimated cost when it starts. The charge is corrected to the measured
 //! cost when it finishes.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Idle accounts are swept only when a level has this many accounts, or twice as many as were
-/// active at the last sweep. So a client that sends expensive requests one at a time keeps its
-/// account between them.
+/// Idle accounts are removed only when there are at least this many accounts, and at least twice as
+/// many as remained after the last sweep. So a client that sends expensive requests one at a time
+/// keeps its account between them.
 const ACCOUNTS_MIN: usize = 64;
 
 /// The search for a client without a running request stops after this many clients, because it can
@@ -93,8 +94,8 @@ impl<T> FairQueue<T> {
     /// clients in line are considered.
     pub fn pop_from_idle_client(&mut self) -> Option<(RunningRequest, T)> {
         let CostAccounts { ready, by_key, .. } = &self.clients;
-        let mut first = ready.iter().take(SEARCHED_MAX);
-        let &(_, client) = first.find(|(_, client)| by_key[client].running == 0)?;
+        let mut candidates = ready.iter().take(SEARCHED_MAX);
+        let &(_, client) = candidates.find(|(_, client)| by_key[client].running == 0)?;
         self.start(client)
     }
 
@@ -135,6 +136,7 @@ struct CostAccount<V> {
     cost: u64,
     waiting: usize,
     running: usize,
+    /// For a client, the accounts of its connections. For a connection, its queued requests.
     content: V,
 }
 
@@ -154,11 +156,12 @@ impl<V: Default> CostAccounts<V> {
     }
 
     fn start(&mut self, key: u64, estimate: u64) {
-        let account = self.by_key.get_mut(&key).expect("an account that waits is kept");
+        let account =
+            self.by_key.get_mut(&key).expect("an account with queued requests is never swept");
         // Virtual time also advances by each account's share of the cost. Otherwise a stream of new
-        // accounts would hold it back, and starve the older ones. It is clamped near the lowest
-        // account, because estimates may be too high, and a new account would then wait behind all
-        // others.
+        // accounts would keep it low, and starve the older accounts. It is clamped close to the
+        // lowest total, because estimates may be too high, and a new account would then wait behind
+        // all others.
         let share = estimate.div_ceil(self.ready.len() as u64);
         self.virtual_time =
             (self.virtual_time + share).clamp(account.cost, account.cost + estimate);

@@ -1,13 +1,15 @@
 //! Estimates the baseline latency of one kind of request, which is its latency without background
-//! work, and detects when background work makes too many requests late.
+//! work, and detects when background work makes too many requests late. A request is *late* if it
+//! takes more than a configured multiple of the baseline. The scheduler evaluates the result at the
+//! end of each short time *window*.
 
 use core::time::Duration;
 
-/// After a sample above the baseline, the baseline rises by itself divided by this.
+/// After a sample above the baseline, the baseline rises by `baseline / RISE_DIVISOR`.
 const RISE_DIVISOR: u32 = 8;
 
-/// After a sample below the baseline, the baseline falls by itself divided by this. Together with
-/// [`RISE_DIVISOR`], it converges on about the 97th percentile.
+/// After a sample below the baseline, the baseline falls by `baseline / FALL_DIVISOR`. With these
+/// two step sizes, the baseline converges on about the 97th percentile.
 const FALL_DIVISOR: u32 = 256;
 
 /// The lower bound of the baseline. The time to wake a thread varies by this much.
@@ -17,11 +19,12 @@ const BASELINE_MIN: Duration = Duration::from_micros(200);
 /// quickly but falls slowly, so it is better to start too low.
 const FIRST_SAMPLE_MAX: Duration = Duration::from_millis(5);
 
-/// A sample taken during background work lowers the baseline only if it is this many times lower.
-/// The baseline then dates from a period of heavier load.
+/// A sample taken during background work lowers the baseline only if the sample is this many times
+/// lower. Such a gap means that the baseline was measured under a heavier load, and is stale.
 const STALE_FACTOR: u32 = 8;
 
-/// Requests count as slowed if more than one in this many is late.
+/// The score of one late request, where a request on time scores -1. So requests count as slowed if
+/// more than one in this many is late.
 const LATE_PENALTY: u32 = 50;
 
 /// The latency statistics of one kind of request.
@@ -71,9 +74,9 @@ impl LatencyTracker {
         is_slowed
     }
 
-    /// Raises the baseline slightly, because requests are late even with the longest pauses. That
-    /// means that the load has changed, and continuous background work would otherwise prevent
-    /// measuring the new baseline.
+    /// Raises the baseline slightly. Call this if requests are late even with the longest pauses,
+    /// which means that the load has changed. The new baseline cannot be measured directly while
+    /// background work runs continuously.
     pub(crate) fn raise_baseline(&mut self) {
         self.baseline =
             self.baseline.map(|baseline| baseline.saturating_add(baseline / FALL_DIVISOR));

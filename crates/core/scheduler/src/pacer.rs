@@ -1,5 +1,6 @@
 //! The interface through which background jobs are throttled. A job works for a time slice, and
-//! then gets a pause and its next slice from a [`Pacer`].
+//! then asks a [`Pacer`] for its next [`Turn`]: a pause (`rest`), followed by another time slice
+//! (`stretch`).
 
 use core::time::Duration;
 
@@ -7,8 +8,8 @@ use units::Time;
 
 use crate::background::{Priority, Turn};
 
-/// The clock is read once per this many bytes of records, which is on the order of ten microseconds
-/// of work.
+/// The clock is read only after this many bytes of records have been processed, which takes on the
+/// order of ten microseconds.
 const CLOCK_CHECK_BYTES: usize = 8 << 10;
 
 /// Each record counts as this many extra bytes, because small records take time too.
@@ -24,7 +25,7 @@ pub trait Pacer: Send + Sync {
     fn turn(&self, priority: Priority, worked: Duration) -> Turn;
 
     /// Pauses by blocking the calling thread. Only a job with its own thread calls this.
-    fn rest(&self, span: Duration);
+    fn rest(&self, pause: Duration);
 
     /// Returns the priority of the running compaction: [`Priority::Awaited`] while a caller is
     /// waiting for it to finish.
@@ -38,9 +39,9 @@ pub trait Pacer: Send + Sync {
 pub struct TimeSlicer {
     /// When the current slice started. `None` until the clock is first read.
     started_at: Option<Time>,
-    length: Duration,
+    slice_length: Duration,
     /// The size of the records processed since the clock was last read.
-    bytes: usize,
+    bytes_since_clock_check: usize,
 }
 
 impl TimeSlicer {
@@ -52,21 +53,21 @@ impl TimeSlicer {
         bytes: usize,
         priority: impl FnOnce() -> Priority,
     ) -> Option<Turn> {
-        self.bytes += bytes + RECORD_OVERHEAD_BYTES;
-        if self.bytes < CLOCK_CHECK_BYTES {
+        self.bytes_since_clock_check += bytes + RECORD_OVERHEAD_BYTES;
+        if self.bytes_since_clock_check < CLOCK_CHECK_BYTES {
             return None;
         }
-        self.bytes = 0;
+        self.bytes_since_clock_check = 0;
         let now = pacer.now();
         let worked = now.since(*self.started_at.get_or_insert(now));
-        if worked < self.length {
+        if worked < self.slice_length {
             return None;
         }
         let turn = pacer.turn(priority(), worked);
         if !turn.rest.is_zero() {
             pacer.rest(turn.rest);
         }
-        (self.started_at, self.length) = (Some(pacer.now()), turn.stretch);
+        (self.started_at, self.slice_length) = (Some(pacer.now()), turn.stretch);
         Some(turn)
     }
 }
@@ -89,8 +90,8 @@ mod tests {
             Turn { rest: worked, stretch: Duration::from_micros(100) }
         }
 
-        fn rest(&self, span: Duration) {
-            self.0.fetch_add(u64::try_from(span.as_micros()).unwrap(), Ordering::Relaxed);
+        fn rest(&self, pause: Duration) {
+            self.0.fetch_add(u64::try_from(pause.as_micros()).unwrap(), Ordering::Relaxed);
         }
     }
 

@@ -1,8 +1,9 @@
-//! Decides whether this member may propose a write.
+//! Decides whether this member may propose a write. The write must fit the storage quota and the
+//! disk. In a mixed cluster, which etcd can join, etcd must also be able to apply it.
 //!
-//! This is the only check of space and of a mixed cluster's restrictions before a proposal. Two
-//! later checks remain, because they see what the proposer cannot: the node rejects proposals when
-//! the leader's disk is full, and apply enforces alarms and the exact quota in log order.
+//! No other code checks these conditions before a proposal. Two later checks use information that
+//! the proposer lacks: the Raft node rejects proposals when the leader's disk is full, and the
+//! state machine enforces alarms and the exact quota when it applies the entry.
 
 use crate::open::Forbidden;
 use crate::{Command, MemberChange, Published, StorageQuota, cost};
@@ -19,15 +20,15 @@ pub enum ProposedWrite<'a> {
 /// The limits on the space that a command may use.
 #[derive(Clone, Copy, Debug)]
 pub struct AvailableSpace {
-    /// The member's `--quota-backend-bytes`, which the cluster's shared setting overrides. `None`
-    /// leaves the quota to apply.
+    /// The member's `--quota-backend-bytes`, which a cluster-wide setting can override. With
+    /// `None`, the quota is checked only when the command is applied.
     pub quota: Option<StorageQuota>,
     /// Whether the member's disk is nearly full.
     pub is_disk_low: bool,
 }
 
 impl AvailableSpace {
-    /// Leaves only the restrictions of a mixed cluster to check.
+    /// No space limits, so that only the restrictions of a mixed cluster are checked.
     pub const UNLIMITED: Self = Self { quota: None, is_disk_low: false };
 }
 
@@ -40,19 +41,20 @@ pub enum WriteRejection {
     /// The write would exceed the backend quota. As in etcd, the caller raises the NOSPACE alarm.
     #[error("the backend quota would be exceeded")]
     BackendQuota,
-    /// The member's disk is nearly full. This needs no alarm, because it ends when space is freed.
+    /// The member's disk is nearly full. No alarm is raised, because writes are accepted again as
+    /// soon as space is freed.
     #[error("the disk is nearly full")]
     DiskLow,
 }
 
-/// Checks a write against the member's published state, without reading the engine.
+/// Checks a write against the member's latest applied state, without reading the storage engine.
 ///
 /// Commands that add no data, such as deletions and compactions, need no space, so clients can
 /// always free some. Proposals in flight are not counted against the quota.
 ///
 /// # Errors
 ///
-/// Returns the first reason that applies, in the order of [`WriteRejection`].
+/// Returns the first reason that applies, in the order of the variants of [`WriteRejection`].
 #[inline]
 pub fn admit(state: &Published, write: ProposedWrite<'_>) -> Result<(), WriteRejection> {
     let forbidden = match write {

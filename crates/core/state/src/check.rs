@@ -46,9 +46,9 @@ pub fn range(request: &RangeRequest) -> Result<(), InvalidRequest> {
     if request.key.is_empty() {
         return Err(InvalidRequest::EmptyKey);
     }
-    let known = SortOrder::try_from(request.sort_order).is_ok()
+    let is_sort_known = SortOrder::try_from(request.sort_order).is_ok()
         && SortTarget::try_from(request.sort_target).is_ok();
-    if known { Ok(()) } else { Err(InvalidRequest::SortOption) }
+    if is_sort_known { Ok(()) } else { Err(InvalidRequest::SortOption) }
 }
 
 /// Validates a put request.
@@ -79,8 +79,8 @@ pub fn delete_range(request: &DeleteRangeRequest) -> Result<(), InvalidRequest> 
 }
 
 /// Validates both branches of a transaction, including nested transactions. `operations_max` limits
-/// the longest of its three lists: comparisons, success operations and failure operations. A nested
-/// transaction may use the remainder of that limit.
+/// the longest of its three lists: comparisons, success operations and failure operations. The
+/// limit for a nested transaction is `operations_max` minus the length of that list.
 ///
 /// # Errors
 ///

@@ -23,7 +23,7 @@ pub enum Outcome {
     /// The response to a login, with the token.
     Authenticate(AuthenticateResponse),
     /// The response to a compaction. At this point the compaction is only scheduled. It is complete
-    /// once the published store's `finished` revision reaches it.
+    /// once [`Published::is_compacting`](crate::Published::is_compacting) returns false.
     Compact(CompactionResponse),
     /// The response to a delete.
     DeleteRange(DeleteRangeResponse),

@@ -18,7 +18,7 @@ pub struct Config {
     /// The lease configuration.
     pub lease: lease::Config,
     /// The storage quota: the [size](crate::Published::size) above which commands that consume
-    /// space get a refusal. `None` means no limit.
+    /// space are refused. `None` means no limit.
     pub quota_bytes: Option<u64>,
     /// The maximum number of learners.
     pub learners_max: usize,
@@ -27,20 +27,20 @@ pub struct Config {
     /// How much history to retain while this member is the leader. `None` disables automatic
     /// compaction.
     pub retention: Option<Retention>,
-    /// The highest command [`Level`] that this release supports.
+    /// The highest command [`Level`] (set of replicated features) that this release supports.
     pub level: Level,
 }
 
 impl Config {
-    /// Returns this configuration, overridden by the cluster-wide settings that are stored in
-    /// `registry`.
+    /// Returns this configuration, overridden by any cluster-wide settings. They are stored in
+    /// `registry`, the replicated state for automatic cluster management.
     #[must_use]
     pub fn or_shared(self, registry: &Registry) -> Self {
         let retention = match (registry.retention_ns, registry.retention_revisions) {
             (None, None) => self.retention,
             (Some(0), _) | (_, Some(..=0)) => None,
             (Some(period_ns), _) => Some(Retention::Period(Duration::from_nanos(period_ns))),
-            (_, Some(kept)) => Some(Retention::revisions(kept)),
+            (_, Some(revisions)) => Some(Retention::revisions(revisions)),
         };
         let quota = StorageQuota { bytes_max: self.quota_bytes }.or_shared(registry);
         Self { retention, quota_bytes: quota.bytes_max, ..self }

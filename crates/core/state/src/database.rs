@@ -1,19 +1,22 @@
 //! Maps the state to the buckets of etcd's bbolt database file, which is also the format of
 //! snapshot files.
 //!
-//! [`dump`] lists the buckets and records of a state, and [`load()`] fills a storage engine from
-//! them. This module does not deal with bbolt's page layout.
+//! [`dump`] lists the buckets and records of a [`Published`] state (an immutable view of the
+//! applied state), and [`load()`] fills a storage engine from them. This module does not deal with
+//! bbolt's page layout.
 //!
 //! The same file must work with every etcd from 3.4 to 3.7, and etcd refuses data from a newer
 //! version. So a dump has no cluster version, which etcd then determines again. Its storage version
 //! is 3.6, which has the same buckets as 3.7.
 //!
-//! If the v2 store is in use, it goes into an extra bucket, which etcd ignores. The storage version
-//! then has a command [`Level`] as a suffix, `3.6.0+6`, which etcd also ignores. etcdd releases
-//! that would silently drop the bucket cannot parse that version, and refuse the file. The bucket
-//! for prefix quotas and per-user rate limits works the same way, with the version `3.6.0+8`.
+//! If the v2 store is in use, it goes into an extra bucket, which etcd ignores. Older etcdd
+//! releases would silently drop that bucket. To prevent that, the storage version gets a suffix
+//! with the command [`Level`] (the set of etcdd features) that the data needs: `3.6.0+6`. etcd
+//! ignores the suffix, but older etcdd releases cannot parse it, and refuse the file. The bucket
+//! for prefix quotas and per-user rate limits works the same way, with `3.6.0+8`.
 //!
-//! Members of a mixed cluster exchange files that do keep their versions: see `database/open.rs`.
+//! In a mixed cluster of etcd and etcdd, members exchange files that do include the cluster
+//! version: see `database/open.rs`.
 
 mod loading;
 mod open;
@@ -54,7 +57,7 @@ pub const KEY: &str = "key";
 pub const LIMITS: &str = proto::limits::BUCKET;
 /// The bucket that holds the applied index, the compaction revisions and the storage version.
 pub const META: &str = "meta";
-/// The bucket that holds the registry, which is the autopilot's replicated state.
+/// The bucket that holds the registry: the replicated state for automatic cluster management.
 pub const REGISTRY: &str = "etcdd_registry";
 /// The bucket that holds the timeline, which identifies the cluster's history. etcd and releases up
 /// to 0.1.3 ignore it.
@@ -89,7 +92,8 @@ enum BucketSource {
     V2,
     /// The prefix quotas and per-user rate limits. A dump omits the bucket if there are none.
     Limits,
-    /// The subset of the registry that survives a restore. A dump omits the bucket if nothing does.
+    /// The subset of the registry that survives a restore. A dump omits the bucket if that subset
+    /// is empty.
     Registry,
     /// A few records that describe the cluster and the file.
     Computed(fn(&Published) -> KeyValuePairs),
@@ -119,7 +123,7 @@ const BUCKETS: [(&str, BucketSource); 14] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DumpItem<'a> {
     /// The start of the bucket with this name.
-    BucketRecords(&'static str),
+    BucketStart(&'static str),
     /// The key and the value of a record in the current bucket.
     Record(&'a [u8], &'a [u8]),
 }
@@ -145,7 +149,7 @@ pub fn dump<E>(
         if is_unused {
             continue;
         }
-        let mut result = visit(DumpItem::BucketRecords(name));
+        let mut result = visit(DumpItem::BucketStart(name));
         if result.is_ok() {
             result = source.for_each_record(published, &mut |key, value| {
                 visit(DumpItem::Record(key, value))
@@ -191,7 +195,7 @@ impl BucketSource {
         visit: RecordVisitor<'_, E>,
     ) -> Result<Result<(), E>, Fault> {
         let mut result = Ok(());
-        let mut step = |key: &[u8], value: &[u8]| {
+        let mut visit_record = |key: &[u8], value: &[u8]| {
             result = visit(key, value);
             if result.is_ok() { Step::Next } else { Step::Stop }
         };
@@ -201,23 +205,27 @@ impl BucketSource {
             view.scan(table, unbounded, Direction::Ascending, Projection::Records, visit)
         };
         match self {
-            Self::Table(table) => scan(table, &mut step)?,
+            Self::Table(table) => scan(table, &mut visit_record)?,
             Self::V2 => {
                 let mut number = 0_u64;
                 scan(v2store::TABLE, &mut |key: &[u8], value: &[u8]| {
                     number += 1;
-                    let length = u32::try_from(key.len()).expect("the keys of engines are short");
-                    step(&number.to_be_bytes(), &[&length.to_be_bytes()[..], key, value].concat())
+                    let length = u32::try_from(key.len())
+                        .expect("the length of an engine key fits into a u32");
+                    visit_record(
+                        &number.to_be_bytes(),
+                        &[&length.to_be_bytes()[..], key, value].concat(),
+                    )
                 })?;
             }
             Self::Limits if published.limits.is_empty() => {}
-            Self::Limits => _ = step(RECORD_KEY, &published.limits.list().to_record()),
+            Self::Limits => _ = visit_record(RECORD_KEY, &published.limits.list().to_record()),
             Self::Registry => {
                 if let Some(retained) = published.registry.for_snapshot() {
-                    _ = step(crate::tables::REGISTRY, &retained.encode_to_vec());
+                    _ = visit_record(crate::tables::REGISTRY, &retained.encode_to_vec());
                 }
             }
-            Self::Versions => published.snapshot.each_stored(&mut step)?,
+            Self::Versions => published.snapshot.each_stored(&mut visit_record)?,
             Self::Computed(compute) => {
                 let mut pairs = compute(published);
                 pairs.sort_unstable();
@@ -235,7 +243,8 @@ fn member_key(id: NodeId) -> Vec<u8> {
 }
 
 fn members(published: &Published) -> KeyValuePairs {
-    let json = |member| serde_json::to_vec(member).expect("a member is plain data");
+    let json =
+        |member| serde_json::to_vec(member).expect("serializing a member to JSON cannot fail");
     published.members.current.iter().map(|(id, member)| (member_key(*id), json(member))).collect()
 }
 
@@ -249,10 +258,10 @@ fn timeline_record(published: &Published) -> KeyValuePairs {
 }
 
 fn meta(published: &Published) -> KeyValuePairs {
-    let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
+    let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
     let conf_state = json!({
-        "voters": numbers(&published.conf_state.voters),
-        "learners": numbers(&published.conf_state.learners),
+        "voters": ids(&published.conf_state.voters),
+        "learners": ids(&published.conf_state.learners),
         "auto_leave": false,
     });
     let level = level_for_data(&published.limits, published.v2);

@@ -17,12 +17,12 @@ use crate::codec::users::{UserChange, UserQuery};
 #[must_use]
 pub fn command(command: &Command) -> String {
     let id = command.header.as_ref().map_or(command.id, |header| header.id);
-    let what = match CommandOp::of(command) {
-        CommandOp::Alarm(request) | CommandOp::RememberOrigin(_, request) => {
+    let operation = match CommandOp::of(command) {
+        CommandOp::Alarm(request) | CommandOp::RecordOrigin(_, request) => {
             format!("alarm:{{memberID:{}}}", request.member_id)
         }
         CommandOp::RecordBackup(_) => "record_backup:{}".into(),
-        CommandOp::SetRegistry(next) => format!("set_registry:{{size:{}}}", next.len()),
+        CommandOp::SetRegistry(registry) => format!("set_registry:{{size:{}}}", registry.len()),
         CommandOp::ChangeLimits(change) => format!("change_limits:{{size:{}}}", change.len()),
         CommandOp::ChangeUsers(change) => user_change(change),
         CommandOp::Checkpoint(request) => {
@@ -54,14 +54,15 @@ pub fn command(command: &Command) -> String {
         }
         CommandOp::Txn(request) => format!("txn:<{}>", txn(request)),
         CommandOp::Unknown => String::from("unsupported command"),
-        CommandOp::V2(write) => format!("v2:{{size:{}}}", write.bytes()),
+        CommandOp::V2(write) => format!("v2:{{size:{}}}", write.encoded_len()),
     };
-    cut(format!("header:<ID:{id}> {what}"))
+    // `cut` truncates a description that is too long for a log message.
+    cut(format!("header:<ID:{id}> {operation}"))
 }
 
 /// Describes a change of users or roles, without passwords.
 fn user_change(change: UserChange<'_>) -> String {
-    let (what, field, name) = match change {
+    let (action, field, name) = match change {
         UserChange::AddRole(role) => ("role_add", "name", &role.name),
         UserChange::AddUser(user) => ("user_add", "name", &user.name),
         UserChange::ChangePassword(user) => ("user_change_password", "name", &user.name),
@@ -78,7 +79,7 @@ fn user_change(change: UserChange<'_>) -> String {
             return format!("auth_user_revoke_role:{{name:{:?} role:{:?}}}", user.name, user.role);
         }
     };
-    format!("auth_{what}:{{{field}:{name:?}}}")
+    format!("auth_{action}:{{{field}:{name:?}}}")
 }
 
 fn user_query(query: UserQuery<'_>) -> String {

@@ -6,11 +6,12 @@ use units::Index;
 
 /// An entry that may have had a different effect on an etcd member than on this one.
 ///
-/// Usually, this member refused the entry only because of `rule`, and an etcd release without that
-/// rule applied it. There are two exceptions:
-/// - With [`ApplyRule::PermissionOrder`], both applied the entry, but the effects can differ.
-/// - With [`ApplyRule::RangesInTransactions`], this member applied it, and an etcd member may not
-///   have.
+/// Usually, this member refused the entry only because of `rule`, a check that some etcd releases
+/// lack, so such a release applied the entry. There are two exceptions:
+/// - With [`ApplyRule::PermissionOrder`], both members applied the entry, but the effects can
+///   differ.
+/// - With [`ApplyRule::RangesInTransactions`], this member applied the entry, and an etcd member
+///   may have refused it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DivergenceRisk {
     /// The index of the entry.

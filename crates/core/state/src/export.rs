@@ -15,20 +15,20 @@ use crate::tables::{LEASE_KEYS, STATE_TABLES};
 /// All tables, sorted by ID. An export contains them in this order.
 pub const TABLES: [Table; KEY_TABLES.len() + STATE_TABLES.len()] = {
     let mut tables = [KEY_TABLES[0]; KEY_TABLES.len() + STATE_TABLES.len()];
-    let mut at = 0;
+    let mut sorted_len = 0;
     // An insertion sort, because `sort` is not available in a const context.
-    while at < tables.len() {
-        tables[at] = if at < KEY_TABLES.len() {
-            KEY_TABLES[at]
+    while sorted_len < tables.len() {
+        tables[sorted_len] = if sorted_len < KEY_TABLES.len() {
+            KEY_TABLES[sorted_len]
         } else {
-            STATE_TABLES[at - KEY_TABLES.len()]
+            STATE_TABLES[sorted_len - KEY_TABLES.len()]
         };
-        let mut to = at;
-        while to > 0 && tables[to - 1].id > tables[to].id {
-            (tables[to - 1], tables[to]) = (tables[to], tables[to - 1]);
-            to -= 1;
+        let mut index = sorted_len;
+        while index > 0 && tables[index - 1].id > tables[index].id {
+            (tables[index - 1], tables[index]) = (tables[index], tables[index - 1]);
+            index -= 1;
         }
-        at += 1;
+        sorted_len += 1;
     }
     tables
 };
@@ -36,8 +36,9 @@ pub const TABLES: [Table; KEY_TABLES.len() + STATE_TABLES.len()] = {
 /// Bytes to read ahead. This is small, so that several exports can run at once.
 const READ_AHEAD_BYTES: usize = 256 << 10;
 
-/// Yields every record of a published state, table by table and in key order. The receiver passes
-/// them to [`Backend::replace`](backend::Backend::replace).
+/// Yields every record of a [`Published`] state (an immutable view of the applied state), table by
+/// table and in key order. The receiver passes the records to
+/// [`Backend::replace`](backend::Backend::replace).
 pub struct StateExport {
     view: Arc<dyn View>,
     /// Records that have been read, but not yet returned.

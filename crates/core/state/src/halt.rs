@@ -13,7 +13,8 @@ pub enum Halt {
     /// The storage engine cannot be trusted, or a log entry is malformed.
     #[error(transparent)]
     Fault(#[from] Fault),
-    /// The cluster uses commands or rules that this release does not support.
+    /// The cluster has enabled commands or rules that this release does not support. A command
+    /// [`Level`] numbers each set of them.
     #[error(
         "this version of etcdd is too old for its cluster: the cluster uses command level \
          {level}, and this version knows levels up to {known}; install a newer version"
@@ -32,12 +33,12 @@ pub enum Halt {
     Incompatible {
         /// The index of the entry. It has not taken effect.
         index: Index,
-        /// A description of what the entry does that etcdd cannot.
+        /// The reason why etcdd cannot apply the entry as etcd does.
         why: String,
     },
 }
 
-/// Fails if `level` is above `known`, the highest level that this release supports.
-pub(crate) fn check_level(level: Level, known: Level) -> Result<(), Halt> {
-    if level > known { Err(Halt::TooOld { level, known }) } else { Ok(()) }
+/// Fails if `level` is above `supported`, the highest level that this release supports.
+pub(crate) fn check_level(level: Level, supported: Level) -> Result<(), Halt> {
+    if level > supported { Err(Halt::TooOld { level, known: supported }) } else { Ok(()) }
 }

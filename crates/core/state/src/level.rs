@@ -6,6 +6,9 @@
 //! belongs to a level. The level is raised through the Raft log once every member supports the new
 //! one: automatically in a [new](crate::Published::is_new) cluster, and otherwise by an operator.
 //!
+//! A *mixed* cluster is one that etcd can join. An etcdd-only cluster can be *reopened* for etcd,
+//! which makes it mixed again. The *autopilot* manages members, certificates and backups.
+//!
 //! ```text
 //!   0   the first release, which skips unknown commands and knows nothing about levels;
 //!       also every mixed cluster, in which etcd may be a member (`open.rs`)
@@ -53,7 +56,7 @@ impl Level {
     pub const NEWEST: Self = Self(13);
 
     /// The level from which data directories contain a placeholder file that makes etcd refuse
-    /// them. Releases without this level would mistake such a directory for etcd's.
+    /// them. Older etcdd releases would mistake a directory with that file for one of etcd's.
     pub const PLACEHOLDER: Self = Self(5);
 
     /// The level from which the v2 store can be written.
@@ -85,7 +88,7 @@ impl Level {
     /// The level from which a host that has missed a CA rotation is locked out until it presents a
     /// token.
     #[doc(hidden)]
-    pub const KEY_PROOFS: Self = Self(13);
+    pub const CA_ROTATION_LOCKOUT: Self = Self(13);
 
     /// The level of a state that was restored or converted from etcd. It is the lowest that
     /// supports users.
@@ -136,12 +139,13 @@ impl CommonVersion {
         command
     }
 
-    /// Like [`command`](Self::command), for the leader of a cluster whose level is `current`. If
-    /// the cluster is reopened for etcd before the command is applied, a level above
-    /// [`Level::MIGRATION`] is refused, so that it does not lock etcd out again.
+    /// Like [`command`](Self::command), for the leader of a cluster whose level is `current`. The
+    /// cluster may be reopened for etcd before the command is applied. A level above
+    /// [`Level::MIGRATION`] would then lock etcd out again, so such a command is marked to be
+    /// refused in that case.
     #[must_use]
     pub fn command_at(self, current: Level) -> Command {
-        // Members that support no level above `MIGRATION` would ignore the ID.
+        // Set the ID only for a level above `MIGRATION`, because older members ignore it.
         let is_etcdd_only = current >= Level::MIGRATION && self.level > Level::MIGRATION;
         Command { id: if is_etcdd_only { ETCDD_ONLY_ID } else { 0 }, ..self.command() }
     }
@@ -167,8 +171,9 @@ impl fmt::Display for CommonVersion {
 }
 
 /// The value of a command's `ID` field that marks it as valid only in an etcdd-only cluster. Such a
-/// command has no effect if the cluster is reopened for etcd before it is applied. It either raises
-/// the level, or stores lease checkpoints that every future leader must remove.
+/// command has no effect if the cluster is reopened for etcd before it is applied. Two kinds of
+/// command use it: those that raise the level, and those that store lease checkpoints, which an
+/// etcd leader would not remove when it renews the lease.
 pub(crate) const ETCDD_ONLY_ID: u64 = b'C' as u64;
 
 /// A version in etcd's format: `major.minor.patch`.

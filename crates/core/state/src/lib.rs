@@ -1,5 +1,5 @@
-//! etcd's replicated state machine. It applies committed log entries in groups, and writes each
-//! group to the storage engine as one atomic batch.
+//! etcd's replicated state machine. It applies committed log entries in batches, and writes each
+//! batch to the storage engine atomically.
 //!
 //! ```text
 //!   committed entries ──► Machine::apply ──► engine ──► Published ──► read::range, read::txn, …
@@ -15,6 +15,10 @@
 //! itself stores members, alarms, versions and [`Limits`]. It also decides when the leader compacts
 //! history.
 //!
+//! A command's result is a [`Verdict`], or a [`Refusal`] if it is rejected, which happens
+//! identically on every member. A [`Fault`] is a disk or data error, which stops the member. A
+//! command [`Level`] is the set of commands and rules that a cluster has enabled.
+//!
 //! # Invariants
 //!
 //! - The applied position is written in the same batch as the effects of the entries. It advances
@@ -29,9 +33,9 @@
 //! - At the first command [`Level`], an entry proposed by etcd has the same effect as in etcd, so
 //!   that etcd and etcdd can form a mixed cluster: see [`open`].
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! It knows nothing about peers, or about how the entries were ordered.
+//! This crate knows nothing about peers, or about how the entries were ordered.
 //!
 //! # Where to start
 //!
@@ -86,7 +90,7 @@ pub use config::Config;
 pub use export::{StateExport, TABLES};
 pub use halt::Halt;
 pub use level::{CommonVersion, Level, Version};
-pub use machine::{AppliedGroup, CompactionProgress, Machine, TimeToLive};
+pub use machine::{AppliedBatch, CompactionProgress, Machine, TimeToLive};
 pub use published::Published;
 pub use queries::remainder::{JoinParallel, RangeFragment, RangeRemainder};
 pub use queries::response::RESPONSE_BYTES_MAX;

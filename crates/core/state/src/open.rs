@@ -8,12 +8,13 @@
 //!                       reopen
 //! ```
 //!
-//! **Applying** an entry depends on the command level, the cluster version and the entry's bytes.
-//! At [`Level::FIRST`](crate::Level::FIRST), every entry has the effect that it has in etcd of the
-//! cluster version (`rules.rs`). If etcdd cannot reproduce that effect, a running member goes
-//! [`OutOfService`], and the conversion of a data directory [halts](crate::Halt::Incompatible)
-//! before the entry. A cluster of the first etcdd release is at this level too, but its log has no
-//! entries that these rules affect.
+//! **Applying** an entry depends on the command level (the set of features that the cluster has
+//! enabled), the cluster version and the entry's bytes. At [`Level::FIRST`](crate::Level::FIRST),
+//! every entry has the same effect as in the etcd release that matches the cluster version
+//! (`rules.rs`). If etcdd cannot reproduce that effect, a running member goes [`OutOfService`], and
+//! the conversion of a data directory [halts](crate::Halt::Incompatible) before the entry. A
+//! cluster of the first etcdd release is at this level too, but its log has no entries that these
+//! rules affect.
 //!
 //! **Proposing** depends on a record in the engine, the [open
 //! version](crate::Published::open_version): the etcd version that the cluster is open for. While

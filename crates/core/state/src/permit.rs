@@ -1,9 +1,9 @@
 //! Permission checks for reads and commands. They run in etcd's order, because the order determines
 //! which error a caller gets.
 //!
-//! Commands are checked when they are applied, so that all members make the same decision. Reads
-//! are checked against the same published state that they read. If that state permits a read, the
-//! caller was allowed to read those keys at that point in time.
+//! Commands are checked when they are applied, so that all members make the same decision. A read
+//! is checked against the same immutable [`Published`] state that it reads from, so the permissions
+//! and the keys are from the same point in time.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -22,8 +22,8 @@ use crate::published::Published;
 use crate::refusal::Refusal;
 use crate::tables::for_each_attached_key;
 
-/// The result of a permission check. The outer error is a storage fault, and the inner error is a
-/// denial.
+/// The result of a permission check. The outer error is a disk or data error, and the inner error
+/// is a denial.
 type PermissionResult = Result<Result<(), Refusal>, Fault>;
 
 /// Checks that the caller may read a range.
@@ -49,7 +49,7 @@ pub fn range(
 /// comparison or an operation.
 pub fn txn(published: &Published, caller: Caller<'_>, request: &TxnRequest) -> PermissionResult {
     let (view, mut writers) = (published.snapshot.view(), LeaseWriterCache::default());
-    split_failure(
+    into_permission_result(
         PermissionChecker::new(&published.auth, caller, &**view, &mut writers).check_txn(request),
     )
 }
@@ -68,20 +68,24 @@ pub fn lease(
 ) -> Result<Result<LeasePermit, Refusal>, Fault> {
     let (auth, view, mut writers) =
         (&published.auth, published.snapshot.view(), LeaseWriterCache::default());
-    let checked = split_failure(
+    let result = into_permission_result(
         PermissionChecker::new(auth, caller, &**view, &mut writers).check_lease(access, id),
     )?;
     let revision = auth.is_enabled().then(|| auth.revision());
-    Ok(checked.map(|()| LeasePermit { id, revision, applied: published.applied.index }))
+    Ok(result.map(|()| LeasePermit {
+        id,
+        auth_revision: revision,
+        applied: published.applied.index,
+    }))
 }
 
-/// Proof that a user may access all keys of a lease. It saves checking each key again, until the
+/// Proof that a user may access all keys of a lease. It avoids checking each key again, until the
 /// lease gains a key, or users or roles change.
 #[derive(Clone, Copy, Debug)]
 pub struct LeasePermit {
     id: LeaseId,
     /// The auth revision at the time of the check; `None` if authentication was disabled.
-    revision: Option<u64>,
+    auth_revision: Option<u64>,
     /// The applied index at the time of the check.
     applied: Index,
 }
@@ -94,7 +98,7 @@ impl LeasePermit {
         // Enabling authentication does not always change the auth revision. So a permit that was
         // issued while it was disabled has no revision, and never matches.
         let revision = published.auth.revision();
-        self.revision == Some(revision)
+        self.auth_revision == Some(revision)
             && caller.revision >= revision
             && !published.last_attached.has_new_keys_since(self.id, self.applied)
     }
@@ -107,7 +111,7 @@ pub(crate) struct LeaseWriterCache(BTreeMap<LeaseId, LeaseWriter>);
 
 impl LeaseWriterCache {
     /// Invalidates the entry of a lease that gains a key without a permission check.
-    pub(crate) fn forget(&mut self, id: LeaseId) {
+    pub(crate) fn invalidate(&mut self, id: LeaseId) {
         self.0.remove(&id);
     }
 }
@@ -116,28 +120,30 @@ impl LeaseWriterCache {
 struct LeaseWriter {
     user: String,
     /// The auth revision at which the user was checked.
-    revision: u64,
+    auth_revision: u64,
 }
 
 /// The maximum number of cached leases, which take less than 10 MB. When the cache is full it is
 /// cleared, and the keys of every lease are checked again.
 const LEASE_WRITERS_MAX: usize = 1 << 16;
 
-/// The variant of the permission rules in use. It depends on the command level, because all members
-/// must make the same decisions as the oldest release among them.
+/// The variant of the permission rules in use. It depends on the command [`Level`] (the features
+/// that the cluster has enabled), because all members must make the same decisions as the oldest
+/// release among them.
 #[derive(Clone, Copy)]
 pub(crate) enum PermissionRules {
     /// An older etcdd rule: a permission with an empty key starts at the lowest key.
     FromEmptyKey,
     /// An older etcdd rule: a range whose end precedes its key needs permission only for that key.
     KeyOfReversedRange,
-    /// etcd's rules.
+    /// etcd's rules. They depend on how etcd sorts its interval tree of permissions, which changed
+    /// in 3.7.
     Etcd(TreeOrder),
 }
 
 impl PermissionRules {
-    /// Returns the rules for a cluster at this level. `open_version` is the etcd version of a mixed
-    /// cluster.
+    /// Returns the rules for a cluster at this level. `open_version` is the etcd version that may
+    /// join the cluster, or `None` if only etcdd may.
     pub(crate) fn of(level: Level, open_version: Option<Version>) -> Self {
         match open_version {
             Some(version) if version < Version::etcd(7) => Self::Etcd(TreeOrder::ByKey),
@@ -160,8 +166,8 @@ pub(crate) fn command(
         Some(header) => (header.username.as_str(), header.auth_revision),
         None => ("", 0),
     };
-    let check = PermissionChecker::new(auth, Caller { user, revision }, view, writers);
-    split_failure(PermissionChecker { rules, ..check }.check_command(command))
+    let checker = PermissionChecker::new(auth, Caller { user, revision }, view, writers);
+    into_permission_result(PermissionChecker { rules, ..checker }.check_command(command))
 }
 
 /// Why a check did not pass. One error type lets the checks use `?`.
@@ -182,8 +188,8 @@ impl From<auth::AuthRefusal> for CheckFailure {
     }
 }
 
-fn split_failure(checked: Result<(), CheckFailure>) -> PermissionResult {
-    match checked {
+fn into_permission_result(result: Result<(), CheckFailure>) -> PermissionResult {
+    match result {
         Ok(()) => Ok(Ok(())),
         Err(CheckFailure::Refused(refusal)) => Ok(Err(refusal)),
         Err(CheckFailure::Fault(fault)) => Err(fault),
@@ -282,16 +288,18 @@ impl<'a> PermissionChecker<'a> {
         let (user, revision) = (self.caller.user, self.auth.revision());
         let mut writers = self.writers.borrow_mut();
         let LeaseWriterCache(writers) = &mut **writers;
-        let is_same = |writer: &LeaseWriter| writer.user == user && writer.revision == revision;
-        if writers.get(&id).is_some_and(is_same) {
+        let is_cached_caller =
+            |writer: &LeaseWriter| writer.user == user && writer.auth_revision == revision;
+        if writers.get(&id).is_some_and(is_cached_caller) {
             return Ok(());
         }
         self.check_lease(Access::Write, id)?;
         if writers.len() >= LEASE_WRITERS_MAX {
             writers.clear();
         }
-        // Replace the previous user, because the lease may now gain keys that it cannot write.
-        writers.insert(id, LeaseWriter { user: user.into(), revision });
+        // Replace the cached user, because the lease may now gain keys that the previous user
+        // cannot write.
+        writers.insert(id, LeaseWriter { user: user.into(), auth_revision: revision });
         Ok(())
     }
 
@@ -309,12 +317,12 @@ impl<'a> PermissionChecker<'a> {
         if id == LeaseId::NONE || self.auth.check_root(self.caller.user).is_ok() {
             return Ok(());
         }
-        let mut checked = Ok(());
+        let mut result = Ok(());
         for_each_attached_key(self.view, id, &[], &mut |key| {
-            checked = self.check_keys(access, key, &[]);
-            if checked.is_ok() { Step::Next } else { Step::Stop }
+            result = self.check_keys(access, key, &[]);
+            if result.is_ok() { Step::Next } else { Step::Stop }
         })?;
-        checked
+        result
     }
 
     fn check_keys(&self, access: Access, key: &[u8], range_end: &[u8]) -> Result<(), CheckFailure> {

@@ -1,4 +1,9 @@
-//! The immutable state that the state machine publishes to readers after each group of entries.
+//! The immutable state that the state machine publishes to readers after each batch of entries.
+//!
+//! A command [`Level`] is the set of commands and rules that a cluster has enabled. A *mixed*
+//! cluster is one that etcd can join. A [`Timeline`] identifies one history of a cluster, and forks
+//! at each restore or forced start. Below [`Level::TIMELINES`], a timeline is *provisional*, and
+//! may be dropped again.
 
 use alloc::format;
 use alloc::string::String;
@@ -25,7 +30,7 @@ use crate::records::members::{Member, Members};
 use crate::records::out_of_service::OutOfService;
 use crate::records::{backups, quota};
 
-/// The state after a group of entries. Any number of readers can use it, on any thread, and it
+/// The state after a batch of entries. Any number of readers can use it, on any thread, and it
 /// never changes.
 #[derive(Clone, Debug)]
 pub struct Published {
@@ -77,8 +82,10 @@ impl Published {
     }
 
     /// Returns whether the cluster was just bootstrapped, restored, converted or migrated from
-    /// etcd. Its leader may then raise the level without an operator. The levels of such clusters
-    /// identify them, because no release has one of them as its highest.
+    /// etcd. Its leader may then raise the level without an operator.
+    ///
+    /// Such a cluster has no cluster version yet, or is at one of three starting levels. No release
+    /// has one of those as its highest level, so an upgrade never leaves a cluster at one of them.
     ///
     /// A restored cluster that has prefix quotas or rate limits is not recognized as new.
     #[must_use]
@@ -88,8 +95,8 @@ impl Published {
     }
 
     /// Returns whether the cluster is so new that one of its bootstrap members could still turn out
-    /// to run etcd. It is not marked as mixed, and no leader has seen the versions of all members
-    /// yet, so no entry has needed a level.
+    /// to run etcd. That is the case if it is not marked as mixed, is at the first level, and no
+    /// leader has seen the versions of all members yet.
     #[must_use]
     pub fn is_undecided(&self) -> bool {
         self.open_version.is_none()
@@ -107,33 +114,34 @@ impl Published {
             || !self.limits.is_empty()
     }
 
-    /// Returns whether the keyspace is hashed as in releases up to 0.1.2, because they may be
-    /// members. At the first level, matching etcd's hash takes priority.
+    /// Returns whether the keyspace must be hashed as in releases up to 0.1.2, because such a
+    /// release may be a member. This is false at the first level, where the hash must match etcd's.
     pub(crate) fn uses_legacy_hash(&self) -> bool {
         (Level(1)..Level::CORRECTED).contains(&self.level) && !self.is_new()
     }
 
-    /// Computes the version and level that the cluster should have. `known` lists what each member
-    /// supports, with `None` for a member that did not respond. Returns `None` if nothing has to
-    /// change, which is always so in a mixed cluster. Only a downgrade lowers the version, and the
-    /// level is never lowered.
+    /// Computes the version and level that the cluster should have. `supported` lists what each
+    /// member supports, with `None` for a member that did not respond. Returns `None` if nothing
+    /// has to change, which is always so in a mixed cluster. Only a downgrade lowers the version,
+    /// and the level is never lowered.
     #[must_use]
-    pub fn agreed(&self, known: &[Option<CommonVersion>]) -> Option<CommonVersion> {
+    pub fn agreed(&self, supported: &[Option<CommonVersion>]) -> Option<CommonVersion> {
         if self.open_version.is_some() {
             return None;
         }
-        // A member that did not respond may support only the current level, so nothing is raised
-        // then.
-        let all_responded = known.iter().all(Option::is_some) || injected_bug!(LevelUnasked);
-        let known = || known.iter().flatten().filter(|_| all_responded);
-        let lowest = known().map(|one| one.version).min();
-        let lowest = lowest.map(Version::without_patch);
+        // Raise nothing unless all members have responded, because a missing member may support
+        // only the current level.
+        let all_responded = supported.iter().all(Option::is_some) || injected_bug!(LevelUnasked);
+        let supported = || supported.iter().flatten().filter(|_| all_responded);
+        let lowest_version = supported().map(|member| member.version).min();
+        let lowest_version = lowest_version.map(Version::without_patch);
         let version = match self.downgrade {
-            Some(target) if lowest.and_then(Version::previous) == Some(target) => target,
+            Some(target) if lowest_version.and_then(Version::previous) == Some(target) => target,
             Some(_) => self.cluster_version.unwrap_or(INITIAL_VERSION),
-            None => self.cluster_version.max(lowest).unwrap_or(INITIAL_VERSION),
+            None => self.cluster_version.max(lowest_version).unwrap_or(INITIAL_VERSION),
         };
-        let level = known().map(|one| one.level).min().unwrap_or_default().max(self.level);
+        let level =
+            supported().map(|member| member.level).min().unwrap_or_default().max(self.level);
         let has_changed = self.cluster_version != Some(version) || self.level != level;
         let lacks_timeline = level >= Level::TIMELINES && self.timeline.id.is_none();
         (has_changed || lacks_timeline).then_some(CommonVersion { version, level })
@@ -159,8 +167,9 @@ impl Published {
     pub fn out_of_service_notice(&self, node: NodeId) -> Option<String> {
         let reason = self.out_of_service()?;
         let is_other_voter = |member: &&Member| member.id != node.0 && !member.is_learner;
-        let others = self.members.current.values().filter(is_other_voter);
-        let urls: Vec<&str> = others.filter_map(|one| Some(&**one.client_urls.first()?)).collect();
+        let other_voters = self.members.current.values().filter(is_other_voter);
+        let urls: Vec<&str> =
+            other_voters.filter_map(|voter| Some(&**voter.client_urls.first()?)).collect();
         Some(format!(
             "{OUT_OF_SERVICE} {reason}; it still votes, so keep it running until you replace it: \
              run `etcdctl --endpoints={} member remove {node}`, and add a member that runs etcd",
@@ -217,13 +226,14 @@ impl Published {
         is_saved.then_some(&self.timeline)
     }
 
-    /// Returns the timeline that the peers of `node` must be on. A member that is still replaying
-    /// entries from before it was added enforces none, because the cluster may have dropped that
-    /// timeline since.
+    /// Returns the timeline that the peers of `node` must be on. Returns `None` if the timeline is
+    /// provisional and `node` is still replaying entries from before it was added, because a later
+    /// entry may drop that timeline.
     #[must_use]
     pub fn enforced_timeline(&self, node: NodeId) -> Option<&Arc<Timeline>> {
-        let is_binding = self.level >= Level::TIMELINES || self.members.current.contains_key(&node);
-        is_binding.then_some(&self.timeline)
+        let is_enforced =
+            self.level >= Level::TIMELINES || self.members.current.contains_key(&node);
+        is_enforced.then_some(&self.timeline)
     }
 
     /// Returns the prefix quotas with their usage, and the per-user rate limits. This does not read

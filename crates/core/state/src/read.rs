@@ -1,4 +1,8 @@
-//! Read operations on the published state. They can run on any thread.
+//! Read operations on a [`Published`] state, which is an immutable view of the state machine. They
+//! can run on any thread.
+//!
+//! In the nested results, the outer error ([`Fault`]) is a disk or data error, and the inner error
+//! ([`Refusal`]) is returned to the client.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -48,10 +52,12 @@ pub fn usage(
     let reader = published.snapshot.reader();
     let interval = Interval::new(request.key.clone(), request.range_end.clone());
     let Usage { keys, bytes, estimated } = match reader.resolve(Revision(request.revision)) {
-        Ok(at) => match published.limits().usage(&interval).filter(|_| at == reader.newest()) {
-            Some(usage) => usage,
-            None => reader.usage(&interval, at)?,
-        },
+        Ok(revision) => {
+            match published.limits().usage(&interval).filter(|_| revision == reader.newest()) {
+                Some(usage) => usage,
+                None => reader.usage(&interval, revision)?,
+            }
+        }
         Err(refused) => return Ok(Err(refused.into())),
     };
     Ok(Ok(UsageResponse { header: header(reader.newest()), keys, bytes, estimated }))
@@ -131,8 +137,9 @@ fn visited_keys(reader: &Reader<'_>, txn: &TxnRequest, threshold: u64) -> Result
         }
         reader.count(&Interval::new(key.clone(), range_end.clone()), reader.newest())
     };
-    let compared = txn.compare.iter().map(|compare| count_keys(&compare.key, &compare.range_end));
-    let read = txn.success.iter().chain(&txn.failure).map(|op| match &op.request {
+    let comparison_keys =
+        txn.compare.iter().map(|compare| count_keys(&compare.key, &compare.range_end));
+    let operation_keys = txn.success.iter().chain(&txn.failure).map(|op| match &op.request {
         Some(Request::RequestDeleteRange(delete)) => count_keys(&delete.key, &delete.range_end),
         Some(Request::RequestRange(range)) => {
             RangeQuery::new(range).visited_keys(reader, threshold)
@@ -140,7 +147,7 @@ fn visited_keys(reader: &Reader<'_>, txn: &TxnRequest, threshold: u64) -> Result
         Some(Request::RequestTxn(txn)) => visited_keys(reader, txn, threshold),
         Some(Request::RequestPut(_)) | None => Ok(1),
     });
-    compared.chain(read).sum()
+    comparison_keys.chain(operation_keys).sum()
 }
 
 /// Returns whether [`is_response_too_large`] could be true for this transaction. This does not read
@@ -203,9 +210,9 @@ pub fn cached_hash_kv(
     }
 }
 
-/// Like [`hash_kv`], but always uses the algorithm of releases up to 0.1.2. Members use it for
-/// their own consistency checks, so that the result depends neither on their releases nor on the
-/// command level.
+/// Like [`hash_kv`], but always uses the algorithm of etcdd releases up to 0.1.2. Members use it
+/// for their own consistency checks, so that the result depends neither on their releases nor on
+/// the features that the cluster has enabled.
 ///
 /// # Errors
 ///
@@ -241,8 +248,9 @@ fn hash_response(
 /// the same hash.
 ///
 /// The applied position is excluded, as in etcd, because even an entry that changes nothing
-/// advances it. The log floor, the open version and etcd's v2 index are excluded because they
-/// depend on how a member joined.
+/// advances it. The [log floor](Published::floor), the [etcd version of a mixed
+/// cluster](Published::open_version) and etcd's v2 index are excluded because they depend on how a
+/// member joined.
 ///
 /// # Errors
 ///
@@ -257,8 +265,8 @@ pub fn hash_all(published: &Published) -> Result<Result<u32, Refusal>, Fault> {
     crc.update(&keyspace.hash.to_be_bytes());
     crc.update(&published.snapshot.compacted().0.to_be_bytes());
     for table in STATE_TABLES {
-        // Older releases lack the later tables, and must get the same hash while those are empty.
-        // So the name of such a table is hashed only with its first record.
+        // Older releases lack the tables that were added later, and must get the same hash while
+        // those tables are empty. So the name of such a table is hashed only if it has a record.
         let mut is_name_pending = TABLES_AFTER_FIRST_RELEASE.contains(&table);
         if !is_name_pending {
             crc.update(table.name.as_bytes());
@@ -267,8 +275,9 @@ pub fn hash_all(published: &Published) -> Result<Result<u32, Refusal>, Fault> {
             if mem::take(&mut is_name_pending) {
                 crc.update(table.name.as_bytes());
             }
-            let local = [(META, APPLIED), (CLUSTER, FLOOR), (CLUSTER, OPEN), (CLUSTER, V2_INDEX)];
-            if !local.contains(&(table, key)) {
+            let excluded =
+                [(META, APPLIED), (CLUSTER, FLOOR), (CLUSTER, OPEN), (CLUSTER, V2_INDEX)];
+            if !excluded.contains(&(table, key)) {
                 crc.update(key);
                 crc.update(value);
             }
@@ -281,10 +290,11 @@ pub fn hash_all(published: &Published) -> Result<Result<u32, Refusal>, Fault> {
 /// Hashes the keyspace up to the revision of a new compaction, as it was before that compaction.
 /// Members can compare this hash, because they all compact at the same log position.
 ///
-/// `published` must be the state that came with
-/// [`AppliedGroup::compacted`](crate::AppliedGroup::compacted); it can be hashed at any later time.
-/// `previous` is [`AppliedGroup::compacted_before`](crate::AppliedGroup::compacted_before): the
-/// result is meaningless if that compaction had not finished. This reads the whole keyspace.
+/// `published` must be the state from the batch that set
+/// [`AppliedBatch::compacted`](crate::AppliedBatch::compacted). It can be hashed at any later time.
+/// `previous` is the revision of the previous compaction, from
+/// [`AppliedBatch::compacted_before`](crate::AppliedBatch::compacted_before). The result is
+/// meaningless if that compaction had not finished. This reads the whole keyspace.
 ///
 /// # Errors
 ///

@@ -60,7 +60,8 @@ pub enum Refusal {
     /// The cluster would have too many learners.
     #[error("the cluster would have too many learners")]
     TooManyLearners,
-    /// The command is unknown, or the cluster's command level does not include it yet.
+    /// The command is unknown, or the cluster has not yet enabled it by raising its command
+    /// [`Level`](crate::Level).
     #[error("the command is not supported")]
     Unsupported,
 }

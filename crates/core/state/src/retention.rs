@@ -30,8 +30,8 @@ const COMPACT_EVERY_MAX: Duration = Duration::from_secs(3_600);
 /// How often the current revision is sampled between two compactions, as in etcd.
 const SAMPLES_PER_COMPACTION: u32 = 10;
 
-/// The shortest time between two checks. Only periods below 0.1 s would need a shorter one, and
-/// that would keep the state machine busy.
+/// The shortest time between two checks, so that checks do not keep the state machine busy. This
+/// affects only retention periods below 0.1 s.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 impl Retention {
@@ -62,55 +62,61 @@ impl Retention {
 pub(crate) struct AutoCompactor {
     pub(crate) retention: Retention,
     /// How long to wait before a proposed compaction counts as lost.
-    retry: Duration,
+    retry_after: Duration,
     /// The time of the next check.
-    due: Time,
+    next_check_at: Time,
     /// The current revision at each recent check, oldest first. Used only in periodic mode.
     revisions: VecDeque<Revision>,
     /// The time of the last successful compaction, or else of the first check. `None` before the
     /// first check.
-    since: Option<Time>,
-    /// The minimum time between `since` and the next compaction.
-    wait: Duration,
+    last_compaction_at: Option<Time>,
+    /// The minimum time between `last_compaction_at` and the next compaction.
+    min_gap: Duration,
     /// The proposal time and revision of the compaction that is in flight.
-    proposed: Option<(Time, Revision)>,
+    in_flight: Option<(Time, Revision)>,
     /// The revision of the last successful compaction.
-    last: Revision,
+    last_compacted: Revision,
 }
 
 impl AutoCompactor {
-    pub(crate) fn new(retention: Retention, retry: Duration) -> Self {
-        let wait = match retention {
+    pub(crate) fn new(retention: Retention, retry_after: Duration) -> Self {
+        let min_gap = match retention {
             Retention::Period(period) => period,
             Retention::Revisions { .. } => Duration::ZERO,
         };
         Self {
             retention,
-            retry,
-            due: Time::ZERO,
+            retry_after,
+            next_check_at: Time::ZERO,
             revisions: VecDeque::new(),
-            since: None,
-            wait,
-            proposed: None,
-            last: Revision(0),
+            last_compaction_at: None,
+            min_gap,
+            in_flight: None,
+            last_compacted: Revision(0),
         }
     }
 
     /// Returns the time of the next check.
     pub(crate) fn deadline(&self) -> Time {
-        self.due
+        self.next_check_at
     }
 
-    /// Returns the automatic compaction that this member must propose at `now`, if any. Only the
-    /// leader gets one.
-    pub(crate) fn due(&mut self, now: Time, keys: &Snapshot, is_leader: bool) -> Option<Command> {
-        if now < self.due {
+    /// Returns the automatic compaction that this member must propose at `now`, if any. Always
+    /// returns `None` on a follower, but still samples the revision.
+    pub(crate) fn poll_compaction(
+        &mut self,
+        now: Time,
+        keyspace: &Snapshot,
+        is_leader: bool,
+    ) -> Option<Command> {
+        if now < self.next_check_at {
             return None;
         }
-        let newest = keys.revision();
-        let to = if is_leader { self.target_revision(now, newest, keys.compacted()) } else { None };
+        let newest = keyspace.revision();
+        let target =
+            if is_leader { self.target_revision(now, newest, keyspace.compacted()) } else { None };
         self.sample(now, newest);
-        let compaction = Some(CompactionRequest { revision: to?.0, physical: false });
+        let compaction = Some(CompactionRequest { revision: target?.0, physical: false });
         Some(Command { compaction, ..Command::default() })
     }
 
@@ -121,30 +127,30 @@ impl AutoCompactor {
         newest: Revision,
         compacted: Revision,
     ) -> Option<Revision> {
-        let mut since = self.since?;
-        if let Some((at, to)) = self.proposed {
-            if compacted >= to {
-                (since, self.last) = (at, to);
-            } else if now.since(at) < self.retry {
+        let mut last_compaction_at = self.last_compaction_at?;
+        if let Some((proposed_at, target)) = self.in_flight {
+            if compacted >= target {
+                (last_compaction_at, self.last_compacted) = (proposed_at, target);
+            } else if now.since(proposed_at) < self.retry_after {
                 return None;
             }
-            (self.since, self.proposed) = (Some(since), None);
+            (self.last_compaction_at, self.in_flight) = (Some(last_compaction_at), None);
         }
-        let to = match self.retention {
-            Retention::Period(_) if now.since(since) < self.wait => return None,
+        let target = match self.retention {
+            Retention::Period(_) if now.since(last_compaction_at) < self.min_gap => return None,
             Retention::Period(_) if injected_bug!(YoungHistoryCompacted) => {
                 *self.revisions.back()?
             }
             Retention::Period(_) => *self.revisions.front()?,
             Retention::Revisions { kept, .. } => Revision(newest.0.saturating_sub(kept)),
         };
-        if to <= Revision(0) || to == self.last {
+        if target <= Revision(0) || target == self.last_compacted {
             return None;
         }
         // Only the first compaction waits for a whole retention period.
-        self.wait = self.wait.min(COMPACT_EVERY_MAX);
-        self.proposed = Some((now, to));
-        Some(to)
+        self.min_gap = self.min_gap.min(COMPACT_EVERY_MAX);
+        self.in_flight = Some((now, target));
+        Some(target)
     }
 
     /// Samples the current revision, and schedules the next check.
@@ -158,7 +164,7 @@ impl AutoCompactor {
                 self.revisions.pop_front();
             }
         }
-        self.since.get_or_insert(now);
-        self.due = now + interval;
+        self.last_compaction_at.get_or_insert(now);
+        self.next_check_at = now + interval;
     }
 }

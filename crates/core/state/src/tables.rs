@@ -1,5 +1,6 @@
 //! The engine tables other than those of the keyspace, and the format of their keys and values.
-//! `BE` means big-endian, and `·` concatenation.
+//! `BE` means big-endian, and `·` concatenation. A *mixed* cluster is one that etcd can join. A
+//! *continuation* is a command that finishes a partly written one after a crash.
 //!
 //! ```text
 //!   meta             "applied"      → term u64 BE · index u64 BE; while a command is partly
@@ -90,9 +91,9 @@ pub(crate) fn is_first_auth_revision(table: Table, key: &[u8], value: &[u8]) -> 
     table == AUTH && key == AUTH_REVISION && value == 1_u64.to_be_bytes()
 }
 
-/// Builds the fault for a malformed record.
-pub(crate) fn damaged(table: Table, what: impl core::fmt::Display) -> Fault {
-    Fault::Corrupt { file: format!("table {}", table.name), what: format!("{what}") }
+/// Builds the data corruption error for a malformed record.
+pub(crate) fn damaged(table: Table, problem: impl core::fmt::Display) -> Fault {
+    Fault::Corrupt { file: format!("table {}", table.name), what: format!("{problem}") }
 }
 
 /// Called with the key and the value of each record.
@@ -109,8 +110,8 @@ pub(crate) fn for_each_record(
     view.scan(table, unbounded, Direction::Ascending, Projection::Records, &mut |key, value| {
         match visit(key, value) {
             Ok(()) => Step::Next,
-            Err(what) => {
-                fault = Some(what);
+            Err(error) => {
+                fault = Some(error);
                 Step::Stop
             }
         }
@@ -156,12 +157,12 @@ fn decode_position(bytes: &[u8]) -> Option<Position> {
 }
 
 pub(crate) fn encode_conf_state(state: &ConfState) -> Vec<u8> {
-    let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
+    let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
     let state = raftpb::ConfState {
-        voters: numbers(&state.voters),
-        learners: numbers(&state.learners),
-        voters_outgoing: numbers(&state.voters_outgoing),
-        learners_next: numbers(&state.learners_next),
+        voters: ids(&state.voters),
+        learners: ids(&state.learners),
+        voters_outgoing: ids(&state.voters_outgoing),
+        learners_next: ids(&state.learners_next),
         auto_leave: Some(state.auto_leave),
     };
     state.encode_to_vec()
@@ -174,7 +175,7 @@ pub(crate) fn read_conf_state(view: &dyn View) -> Result<ConfState, Fault> {
     };
     let state = raftpb::ConfState::decode(bytes)
         .map_err(|_| damaged(META, "the raft configuration is malformed"))?;
-    let nodes = |numbers: Vec<u64>| numbers.into_iter().map(NodeId).collect();
+    let nodes = |ids: Vec<u64>| ids.into_iter().map(NodeId).collect();
     Ok(ConfState {
         auto_leave: state.auto_leave(),
         voters: nodes(state.voters),
@@ -201,7 +202,7 @@ pub(crate) fn attachment_key(id: LeaseId, key: &[u8]) -> Vec<u8> {
 
 /// Extracts the lease ID from a `lease-keys` key.
 pub(crate) fn attachment_lease_id(key: &[u8]) -> LeaseId {
-    let id = key.first_chunk().expect("the table's keys begin with a lease");
+    let id = key.first_chunk().expect("every key in lease-keys starts with a lease ID");
     LeaseId(i64::from_be_bytes(*id))
 }
 

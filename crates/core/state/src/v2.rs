@@ -16,7 +16,7 @@ use auth::Auth;
 use backend::{Fault, View};
 pub use v2store::{
     Action, Code, Counters, DEPTH_MAX, EVENTS_MAX, Event, Listing, Method, Node, Path, Rejection,
-    Request, Scope, Store, Summary, Watch,
+    Request, Scope, Store, Summary, WatchCursor,
 };
 
 pub use crate::codec::operation::{v2_command as command, v2_request as request};
@@ -26,8 +26,9 @@ use crate::refusal::Refusal;
 /// Checks that v3 authentication lets `user` access the v2 store. `user` is a v3 user, or empty.
 /// Writes are checked again when they are applied.
 ///
-/// While v3 authentication is enabled, only users with the `root` role can use the store, until one
-/// of them enables v2 authentication. The v2 front end then checks the v2 users.
+/// While v3 authentication is enabled, only v3 users with the `root` role can use the store, until
+/// one of them enables v2 authentication. From then on this check passes, and the v2 HTTP API
+/// checks its own v2 users.
 ///
 /// # Errors
 ///

@@ -1,4 +1,5 @@
-//! The results of applied commands.
+//! The results of applied commands. A [`Verdict`] is the response to a command that was executed,
+//! and a [`Refusal`] is the reason why one was rejected.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -36,7 +37,7 @@ pub enum Verdict {
     /// The response to a login, with the token.
     Authenticate(AuthenticateResponse),
     /// The response to a compaction. At this point the compaction is only scheduled. It is complete
-    /// once the published store's `finished` revision reaches it.
+    /// once [`Published::is_compacting`](crate::Published::is_compacting) returns false.
     Compact(CompactionResponse),
     /// The response to a delete.
     DeleteRange(DeleteRangeResponse),

@@ -101,13 +101,13 @@ pub enum ConfChangeKind {
 }
 
 impl ConfState {
-    /// Whether the configuration is joint, so that a decision needs two majorities.
+    /// Returns whether the configuration is joint, so that a decision needs two majorities.
     #[must_use]
     pub fn is_joint(&self) -> bool {
         !self.voters_outgoing.is_empty()
     }
 
-    /// Whether the member has any role in this configuration.
+    /// Returns whether the member has any role in this configuration.
     #[must_use]
     pub fn contains(&self, node: NodeId) -> bool {
         [&self.voters, &self.learners, &self.voters_outgoing, &self.learners_next]

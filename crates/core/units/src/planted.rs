@@ -1,6 +1,6 @@
-//! Deliberate ("planted") bugs that can be switched on, to check that the tests detect them. The
-//! simulator must find most of them. It does not run the code of those whose names begin with
-//! `Api`; `cargo xtask nemesis planted` finds those in a real cluster.
+//! Deliberate bugs that can be switched on at run time, to check that the tests detect them. The
+//! simulator must detect most of them. It does not run the API layer, so bugs whose names begin
+//! with `Api` are instead detected in a real cluster, by `cargo xtask nemesis planted`.
 //!
 //! Only those two test tools enable the `planted` feature. Without it, [`injected_bug!`] is the
 //! constant `false`, and the compiler removes the faulty code. With it, one bug at a time can be
@@ -28,7 +28,8 @@ macro_rules! planted {
     };
 }
 
-/// Defines the bugs, each with a description. Those before the semicolon are also in [`Bug`].
+/// Defines [`PlantedBug`] from a list of names and descriptions. The bugs before the semicolon also
+/// form the smaller enum [`Bug`].
 macro_rules! bugs {
     ($($bug:ident => $does:literal),*; $($later:ident => $later_does:literal,)*) => {
         bugs!(@enum
@@ -57,6 +58,17 @@ macro_rules! bugs {
     };
 }
 
+// Each description states the faulty behavior. The descriptions use these terms:
+// - The journal is a log in PostgreSQL that can replace Raft.
+// - The command level is the set of replicated features that a cluster has enabled.
+// - A timeline is one history of a cluster, from a bootstrap, restore or forced start. To fence a
+//   member is to stop it because its cluster continues on another timeline.
+// - A repair replaces a corrupt member's data with a copy that a majority confirms.
+// - A founder is a bootstrap member, and to found a cluster is to bootstrap it.
+// - A key's head is the record of its latest version. An owner is the thread that runs one state
+//   machine.
+// - A reign is a term and its leader. A witness is the term and leader of the newest journal entry
+//   that a member has accepted.
 bugs! {
     AckBeforeSync => "A follower acknowledges entries before they are durable.",
     AnswerBeforePublish => "A command is completed before its result is readable.",

@@ -14,8 +14,9 @@ use crate::io::TaskIo;
 use crate::peer_rpc::{PeerRequest, PeerResponse};
 use crate::request_error::{RequestError, TimeoutCause};
 
-/// How long a member may keep responding with [`PeerResponse::Pending`]. This is enough to hash
-/// tens of gigabytes, yet a member with a hung disk does not block all later checks.
+/// How long a member may keep responding with [`PeerResponse::Pending`]. The limit is long enough
+/// to hash tens of gigabytes. Without it, a member with a hung disk would block all later
+/// corruption checks.
 const PENDING_MAX: Duration = Duration::from_secs(1_800);
 
 /// The response or error of each member.
@@ -36,12 +37,11 @@ pub(crate) fn reported_version(responses: &PeerResponses, id: NodeId) -> Option<
 }
 
 /// Returns the highest command level (set of replicated features) that a member supports, or `None`
-/// if the request failed.
+/// if the request failed. A member that does not implement the request supports only the first
+/// level.
 pub(crate) fn reported_level(responses: &PeerResponses, id: NodeId) -> Option<Level> {
     match responses.get(&id)? {
-        Ok(PeerResponse::Level(reported_level)) => {
-            Some(Level(u16::try_from(*reported_level).unwrap_or(u16::MAX)))
-        }
+        Ok(PeerResponse::Level(level)) => Some(Level(u16::try_from(*level).unwrap_or(u16::MAX))),
         response => is_unsupported(response).then_some(Level::FIRST),
     }
 }
@@ -49,6 +49,7 @@ pub(crate) fn reported_level(responses: &PeerResponses, id: NodeId) -> Option<Le
 /// A request that is in flight to several members.
 pub(crate) struct Broadcast {
     request: PeerRequest,
+    /// After this time, a `Pending` response counts as a timeout.
     deadline: Time,
     in_flight: BTreeMap<NodeId, TaskId>,
     responses: PeerResponses,

@@ -2,20 +2,20 @@
 //! if they differ.
 //!
 //! The alarm stops all writes, so only a proven mismatch raises it. A member that does not respond,
-//! lags, or has compacted in the meantime is skipped. The majority decides which members are
-//! corrupt, so the leader can report itself. If a check cannot identify the corrupt member, it
-//! raises the alarm for member ID 0. A later comparison replaces that alarm with one for each
-//! corrupt member.
+//! lags, or has compacted in the meantime is skipped. A member is corrupt if its hash differs from
+//! the majority's, so the leader itself can be found corrupt. If a check cannot identify the
+//! corrupt member, it raises the alarm for member ID 0. A later comparison replaces that alarm with
+//! one for each corrupt member.
 //!
-//! `keyspace` and `compactions` are the leader's two checks. Both evaluate the hashes with
-//! `verdict`, and raise alarms with `alarms`. `hashing` runs on every member, and computes its
-//! hash.
+//! The modules `keyspace` and `compactions` are the leader's two checks. Both use `evaluation` to
+//! find the corrupt members, and `alarms` to raise the alarms. `hashing` runs on every member, and
+//! computes that member's hash.
 
 mod alarms;
 mod compactions;
+mod evaluation;
 mod hashing;
 mod keyspace;
-mod verdict;
 
 pub use compactions::COMPACTION_HASHES_MAX;
 pub(crate) use compactions::CompactionChecks;

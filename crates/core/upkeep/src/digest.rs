@@ -11,8 +11,8 @@ use prost::Message;
 use state::read::hash_all;
 use state::{Auth, Published};
 
-/// How many records a digest reads ahead. Even with the largest records, they take less than 100
-/// MB.
+/// How many records are read ahead while hashing. Even records of the maximum size then need less
+/// than 100 MB of memory.
 const READ_AHEAD: usize = 64;
 
 /// A fingerprint of the replicated state that does not depend on the storage engine.
@@ -27,21 +27,21 @@ pub struct Digest {
     /// The newest revision.
     #[prost(int64, tag = "3")]
     pub revision: i64,
-    /// The hash of the key history, leases, members, alarms, users and roles.
+    /// The hash of the stored data: the key history, leases, members, alarms, users and roles.
     #[prost(uint32, tag = "4")]
     pub stored: u32,
-    /// The hash of all keys as a range request returns them. It is separate from `stored`, because
-    /// range requests do not read the history.
+    /// The hash of the served data: all keys, as a range request returns them. It is separate from
+    /// `stored`, because range requests do not read the history.
     #[prost(uint32, tag = "5")]
     pub served: u32,
 }
 
 impl Digest {
-    /// Computes the digest by reading the whole state.
+    /// Computes the digest of a snapshot of the applied state, by reading all of it.
     ///
     /// # Errors
     ///
-    /// Fails if the storage engine cannot be read.
+    /// Returns a `Fault` (a disk or data error) if the storage engine cannot be read.
     pub fn of(state: &Published) -> Result<Self, Fault> {
         let stored = hash_all(state)?.map_err(|refusal| Fault::Corrupt {
             file: "the keyspace".into(),
@@ -74,6 +74,7 @@ pub(crate) fn auth_digest(auth: &Auth) -> u32 {
         fields.iter().fold(0, append)
     };
     let mut sum = hash(&[&auth.revision().to_be_bytes(), &[u8::from(auth.is_enabled())]]);
+    // Addition is commutative, so the order of the items does not affect the sum.
     let mut add = |fields: &[&[u8]]| sum = sum.wrapping_add(hash(fields));
     for user in auth.users() {
         add(&[b"user", user.as_bytes()]);

@@ -1,6 +1,11 @@
-//! The output of [`Upkeep`](crate::Upkeep), the state machine for background maintenance: the
-//! effects and tasks that its owner (`host` or the simulator) performs, and the results of those
-//! tasks.
+//! The output of [`Upkeep`](crate::Upkeep), the state machine for background maintenance. `Upkeep`
+//! does no I/O. Its *owner* (the `host` crate or the simulator) performs the effects and tasks
+//! defined here, and reports the results of the tasks.
+//!
+//! Many tasks belong to a *repair*, which replaces a corrupt member's data. The member downloads a
+//! *copy* of a peer's state into a second storage engine, replays its own log on the copy, and
+//! swaps the copy in. The *published* state ([`Published`]) is the immutable snapshot of the
+//! applied state that readers see.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -16,7 +21,7 @@ use units::{Index, NodeId, Revision, Term};
 use crate::digest::Digest;
 use crate::error::{RepairError, TaskError};
 use crate::incident::Incident;
-use crate::peer_rpc::{Hashed, PeerRequest, PeerResponse, VoterList};
+use crate::peer_rpc::{HashReport, PeerRequest, PeerResponse, VoterList};
 
 /// Identifies a task until its result arrives. IDs are reused after a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,10 +45,11 @@ pub enum Effect {
     /// Report [`Event::Applied`](crate::Event::Applied) once this index is applied. This supersedes
     /// any earlier `AwaitIndex`.
     AwaitIndex(Index),
-    /// Until [`UnpinLog`](Self::UnpinLog), do not trim log entries that become durable in the
-    /// engine after this effect.
+    /// Pin the log until [`UnpinLog`](Self::UnpinLog): retain the entries that are not yet durable
+    /// in the storage engine, even after they become durable.
     PinLog,
-    /// Record an incident that this member caused, and its reason, for operators to inspect.
+    /// Record a notable cluster event that this member caused, and its reason, for operators to
+    /// inspect.
     RecordIncident(Incident, String),
     /// Allow the log to be trimmed again.
     UnpinLog,
@@ -77,21 +83,23 @@ pub enum Task {
         /// The request.
         request: PeerRequest,
     },
-    /// Compute the [`TaskOutput::Digest`] of this state without throttling, because an alarm may
-    /// block all writes until the repair finishes.
+    /// Compute the [`TaskOutput::Digest`] of this state. The work is not throttled, because an
+    /// alarm may block all writes until the repair finishes.
     Digest(Arc<Published>),
     /// Cancel [`ReceiveCopy`](Self::ReceiveCopy) if it is running. Close and delete the second
     /// engine.
     DiscardCopy,
     /// Hash the published keyspace in the background, up to this revision or the latest one,
-    /// whichever is lower. The output is [`TaskOutput::Hashed`], computed as by
+    /// whichever is lower. The output is [`TaskOutput::HashReport`], computed as by
     /// [`legacy_hash_kv`](state::read::legacy_hash_kv).
     Hash(Revision),
     /// Like [`Hash`](Self::Hash), but compute the hash exactly as etcd does.
     HashAsEtcd(Revision),
-    /// Wait for the [`TaskOutput::Hashed`] that the compaction to this revision produces.
+    /// Wait for the hash that the compaction to this revision produces. The output is
+    /// [`TaskOutput::HashReport`].
     HashOfCompaction(Revision),
-    /// Take the state out of service for this reason. This runs on the state machine's owner.
+    /// Stop serving this member's data, and record the given reason. The task runs on the thread
+    /// that applies entries.
     LeaveService(String),
     /// Wait until the published state contains every completed write, as a linearizable read does.
     Linearize,
@@ -101,13 +109,14 @@ pub enum Task {
     Propose {
         /// The command.
         command: Box<Command>,
-        /// Determines how large a backlog of unapplied entries the proposal tolerates.
-        urgency: ProposalPriority,
-        /// If set, propose the command only while this member is the leader in that term.
-        by_leader_of: Option<Term>,
+        /// The proposal's priority. A higher priority is accepted despite a larger backlog of
+        /// unapplied entries.
+        priority: ProposalPriority,
+        /// If set, propose the command only while this member is the leader in this term.
+        leader_term: Option<Term>,
     },
     /// Create a second storage engine, and durably store a repair's copy of the state in it. The
-    /// data comes from the snapshot with this sender and header, or from
+    /// data arrives either as a snapshot with this sender and header, or through
     /// [`StoreChunk`](Self::StoreChunk). The output is [`TaskOutput::Copy`].
     ReceiveCopy {
         /// The member that sends the copy.
@@ -119,9 +128,10 @@ pub enum Task {
     /// term.
     Remove(NodeId, Term),
     /// Replay the log on the copy up to the applied index, and replace the engine's content with
-    /// the copy, atomically and durably. This runs on the state machine's owner.
+    /// the copy, atomically and durably. The task runs on the thread that applies entries.
     ReplaceData,
-    /// Replay the log on the copy up to the published index, without blocking the state machine.
+    /// Replay the log on the copy up to the index of the published state, without blocking the
+    /// state machine.
     ReplayOnCopy,
     /// Report the newest state as [`Event::Applied`](crate::Event::Applied).
     ReportState,
@@ -130,8 +140,8 @@ pub enum Task {
     SendCopy {
         /// The peer.
         to: NodeId,
-        /// The snapshot header. It is not a valid Raft frame, so the receiver can tell the two
-        /// apart.
+        /// The snapshot header. It is not a valid Raft frame, so the receiver can distinguish a
+        /// copy from a Raft snapshot.
         header: Bytes,
         /// The state to send.
         state: Arc<Published>,
@@ -157,7 +167,7 @@ pub enum TaskOutput {
     /// The task succeeded, and has no result value.
     Done,
     /// The hash of a keyspace.
-    Hashed(Hashed),
+    HashReport(HashReport),
     /// The consensus status, including each peer's progress.
     ConsensusStatus(Box<consensus::Status>),
 }
@@ -180,8 +190,9 @@ pub struct ReceivedCopy {
     pub digest: Digest,
     /// The voters in the copy's membership.
     pub voters: Vec<NodeId>,
-    /// The position of the copy's last applied entry, and the configuration at that entry.
-    pub marker: Marker,
+    /// The copy's Raft snapshot metadata: the term and index of its last applied entry, and the
+    /// configuration at that entry.
+    pub snapshot_metadata: Marker,
 }
 
 impl ReceivedCopy {
@@ -189,9 +200,14 @@ impl ReceivedCopy {
     ///
     /// # Errors
     ///
-    /// Fails if the copy's engine cannot be read.
+    /// Returns a `Fault` (a disk or data error) if the copy's engine cannot be read.
     pub fn of(copy: &Published) -> Result<Self, Fault> {
-        let marker = Marker { position: copy.applied, conf_state: (*copy.conf_state).clone() };
-        Ok(Self { digest: Digest::of(copy)?, voters: VoterList::of(&copy.members).ids(), marker })
+        let snapshot_metadata =
+            Marker { position: copy.applied, conf_state: (*copy.conf_state).clone() };
+        Ok(Self {
+            digest: Digest::of(copy)?,
+            voters: VoterList::of(&copy.members).ids(),
+            snapshot_metadata,
+        })
     }
 }

@@ -1,5 +1,10 @@
-//! Errors of background maintenance tasks, and of repairs. A repair replaces a member's data with a
-//! copy that a majority of the voters confirms.
+//! Errors of background maintenance tasks, and of repairs.
+//!
+//! A repair replaces a member's data with a *copy* of a peer's state, which a majority of the
+//! voters must confirm by reporting the same digest. Each step of a repair is a peer RPC.
+//!
+//! An error is often displayed after a member's ID (`member 1a2b: ...`), so "it" in a message
+//! refers to that member.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -23,7 +28,7 @@ pub enum TaskError {
     /// A peer RPC got no response.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// A storage engine failed.
+    /// A storage engine reported a disk or data error.
     #[error(transparent)]
     Engine(#[from] backend::Fault),
     /// The state machine halted while it replayed the log on the copy.
@@ -38,13 +43,14 @@ pub enum TaskError {
     /// The disk has too little free space for a copy.
     #[error("the disk has no room for two copies of the data")]
     NoRoom,
-    /// The peer did not receive the whole copy.
+    /// The peer did not receive the whole copy at its registered peer URL.
     #[error("the copy has not arrived at the member's peer URL")]
     NotArrived,
     /// This member, or the peer that it called, rejected a request.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The log does not contain this entry, which must be replayed on the copy.
+    /// The entry at this index must be replayed on the copy, but a snapshot has removed it from the
+    /// log.
     #[error("a snapshot has replaced entry {0}; repeat the repair")]
     Trimmed(Index),
     /// A response cannot be decoded, or does not match its request.
@@ -56,7 +62,8 @@ pub enum TaskError {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum RepairError {
-    /// The data was replaced, but the proposal to clear the CORRUPT alarm failed.
+    /// The data was replaced, but the CORRUPT alarm is still active, because the proposal to clear
+    /// it failed.
     #[error("its data is repaired, but its alarm is not cleared: {0}")]
     AlarmStays(TaskError),
     /// The copy's digest differs from the majority's.
@@ -69,16 +76,18 @@ pub enum RepairError {
         /// The digest of the majority.
         confirmed: Digest,
     },
-    /// A member did not respond to the first step, so its release may not support repairs.
+    /// A member did not respond to the first step of the repair, so its release may not support
+    /// repairs.
     #[error("the peer gave no answer; if it runs a version of etcdd without repairs, upgrade it")]
     Ignored,
     /// A step failed on the given member.
     #[error("member {0}: {1}")]
     Member(NodeId, Box<Self>),
-    /// No peer has connected, so a member without an engine has no peer to query.
+    /// No peer has connected. A member without a usable storage engine does not know the
+    /// membership, so it cannot contact a peer itself.
     #[error("no other member has connected")]
     NoContact,
-    /// The queried member has no usable engine.
+    /// The queried member has no usable storage engine, and is itself being repaired.
     #[error("it has no usable engine, and is fetching a copy")]
     NoEngine,
     /// Too few voters have the same data.
@@ -96,20 +105,24 @@ pub enum RepairError {
         /// The errors of the voters that reported no digest.
         failures: Vec<Self>,
     },
-    /// The queried voter retains no state for this repair.
+    /// The queried voter has not retained the state that this repair compares, because it lags or
+    /// has restarted.
     #[error("it keeps no state for this repair, because it lags or has restarted")]
     NoState,
-    /// The member under repair runs an older release, and requested the copy in RPC responses. That
-    /// is insecure, because any caller could obtain the data that way.
+    /// The member under repair runs an older release, and requested the copy in RPC responses. The
+    /// voter rejects that, because any caller could obtain the data that way. It sends a copy only
+    /// to a member's registered peer URL.
     #[error("it sends a copy only to a peer URL; upgrade the member that is repaired")]
     OldProtocol,
-    /// The cluster is mixed, and etcd members can neither confirm nor send a copy.
+    /// The cluster is mixed ("open"): etcd members may belong to it, and they can neither confirm
+    /// nor send a copy.
     #[error(
         "a cluster that is open for etcd has no repairs; replace the member, or close the cluster \
          with `etcdctl migrate finish`"
     )]
     OpenCluster,
-    /// The voters changed during the repair.
+    /// The voters changed during the repair: the copy's membership lists different voters than
+    /// those whose digests were compared.
     #[error("the copy has other voters than those that were asked")]
     OtherVoters,
     /// A member rejected a step. The reason is sent as text, because members may run different

@@ -1,5 +1,8 @@
 //! The input of [`Upkeep`](crate::Upkeep), the state machine for background maintenance: the events
-//! that its owner (`host` or the simulator) reports to it.
+//! that its *owner* (the `host` crate or the simulator) reports to it.
+//!
+//! A state ([`Published`]) is an immutable snapshot of everything that this member has applied. A
+//! repair replaces a corrupt member's data with a copy that a majority of the voters confirms.
 
 use alloc::sync::Arc;
 
@@ -17,10 +20,12 @@ use crate::peer_rpc::PeerRequest;
 /// the order in which they happened.
 #[derive(Debug)]
 pub enum Event {
-    /// A new state was published. If the members, alarms, versions or command level changed, the
-    /// owner must report the state before it completes the command that changed them. It must also
-    /// report a state that has reached the index of
-    /// [`Effect::AwaitIndex`](crate::Effect::AwaitIndex).
+    /// Entries were applied, and this is the resulting state. The owner need not report every
+    /// state, but:
+    /// - If a command changes the members, alarms, versions or command level (the set of enabled
+    ///   replicated features), the owner must report the state before it completes that command.
+    /// - After [`Effect::AwaitIndex`](crate::Effect::AwaitIndex), the owner must report the state
+    ///   once that index is applied.
     Applied(Arc<Published>),
     /// A peer sent a request. [`Effect::Respond`](crate::Effect::Respond) follows exactly once.
     PeerRequest {
@@ -32,10 +37,10 @@ pub enum Event {
     /// The hash of the compaction to this revision is available to
     /// [`Task::HashOfCompaction`](crate::Task::HashOfCompaction).
     CompactionHashed(Revision),
-    /// The member is about to serve clients in a mixed cluster (one with etcd members), and first
-    /// waits for its data to be compared with its peers'.
+    /// Requests a comparison of this member's data with its peers'. In a mixed cluster (one with
+    /// etcd members), a member waits for that before it serves clients.
     /// [`Effect::Respond`](crate::Effect::Respond) follows exactly once.
-    Compare(PeerRequestId),
+    CompareWithPeers(PeerRequestId),
     /// A peer has connected or disconnected.
     Connection {
         /// The peer.
@@ -43,7 +48,8 @@ pub enum Event {
         /// When the peer connected; `None` if it is disconnected.
         since: Option<Time>,
     },
-    /// An entry was applied that some etcd release applies differently.
+    /// This member applied an entry that some etcd release applies differently, so their data may
+    /// have diverged.
     EtcdMayDiverge,
     /// A task has finished.
     TaskFinished {
@@ -56,7 +62,7 @@ pub enum Event {
     Configured(Introduction),
     /// Leadership changed. `Some(term)` means that this member is the leader in that term, and has
     /// applied all entries of earlier terms. Otherwise the value is `None`.
-    Leading(Option<Term>),
+    LeadershipChanged(Option<Term>),
     /// A repair mark, the log entry that starts or ends a repair, was applied. This is reported
     /// instead of [`Applied`](Self::Applied).
     MarkApplied {
@@ -89,11 +95,12 @@ pub enum Event {
         /// The requested action.
         action: UpgradeAction,
     },
-    /// The leader requests a corruption check, because its state is about to become the only source
-    /// of the data, as in a checkpoint. [`Effect::Respond`](crate::Effect::Respond) follows exactly
-    /// once, with `Done` if a majority has the same data and no member differs. Automatic learner
-    /// promotion must not run at the same time.
-    Verify(PeerRequestId),
+    /// Requests a corruption check. The leader needs one before its state becomes the only source
+    /// of the data, for example before it saves a checkpoint to PostgreSQL.
+    /// [`Effect::Respond`](crate::Effect::Respond) follows exactly once, with `Done` if a majority
+    /// has the same data and no member differs. Automatic learner promotion must not run at the
+    /// same time.
+    VerifyData(PeerRequestId),
 }
 
 /// An operator's request about a rolling upgrade.
@@ -101,7 +108,7 @@ pub enum Event {
 pub enum UpgradeAction {
     /// Only report the members' releases.
     Status,
-    /// Also raise the command level, which enables the new release's replicated features, unless
-    /// something blocks that.
+    /// Also raise the command level, which enables the new release's replicated features, if all
+    /// members are ready for that.
     Finish,
 }

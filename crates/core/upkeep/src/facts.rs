@@ -1,5 +1,7 @@
-//! A member's current knowledge of itself and its cluster, shared by all background maintenance
-//! jobs. Only events change it.
+//! [`UpkeepFacts`]: a member's current view of itself and its cluster, shared by all background maintenance jobs. Only events change it.
+//!
+//! A *mixed cluster* is one that etcd members may belong to. The *autopilot* is automatic
+//! membership management.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -20,28 +22,31 @@ use crate::policy::UpkeepPolicy;
 /// The information that events have delivered so far. Every maintenance state machine reads it.
 pub(crate) struct UpkeepFacts {
     pub(crate) config: Config,
-    /// The latest reported state, without its engine view, which would keep old files open.
+    /// The latest reported snapshot of the applied state. It cannot read the storage engine: its
+    /// engine view is dropped, because a view keeps old files open.
     pub(crate) state: Published,
-    /// False only in a mixed cluster (one with etcd members), when the state is known to have no
-    /// key that etcd's hash treats as live. etcd's hash then depends on the progress of its
-    /// compaction, and the hash of etcdd up to 0.1.2 can differ from it.
+    /// Whether the keyspace contains a live key, by the rules of etcd's hash. It is computed only
+    /// in a mixed cluster, and is true otherwise. Without a live key, a hash mismatch is
+    /// inconclusive: etcd's hash then depends on the progress of its compaction, and etcdd up to
+    /// 0.1.2 can compute a different hash.
     pub(crate) has_keys: bool,
-    /// The term in which this member is the leader, once it has applied all entries of earlier
-    /// terms.
-    pub(crate) leading: Option<Term>,
+    /// The current term, if this member is the leader and has applied all entries of earlier terms.
+    pub(crate) leader_term: Option<Term>,
     /// When this member last lost leadership.
     pub(crate) lost_leadership_at: Option<Time>,
     /// The connected peers, and when each one connected.
     pub(crate) connected: BTreeMap<NodeId, Time>,
-    /// How often this member's data was replaced, or another member announced its repair. A hash
-    /// computed before this counter changed is inconclusive.
+    /// A counter that increases when this member's data is replaced, and when any member announces
+    /// that it was repaired. A hash computed before the counter changed is inconclusive.
     pub(crate) replacements: u64,
     /// Whether this member is being repaired.
-    pub(crate) is_in_repair: bool,
-    /// Whether the log is a journal in PostgreSQL. Members then register themselves, and expire.
+    pub(crate) is_under_repair: bool,
+    /// Whether the log is stored in PostgreSQL (a *journal*) instead of being replicated by Raft.
+    /// Each member then adds itself to the membership, and is removed if it stops responding.
     pub(crate) has_journal: bool,
     /// The hash of the users and roles in `state`. It is set only in a mixed cluster.
     pub(crate) auth_digest: Option<u32>,
+    /// This member's release and role settings, as it reports them to its peers.
     pub(crate) member_info: Introduction,
 }
 
@@ -57,8 +62,8 @@ impl UpkeepFacts {
         self.connected.retain(|id, _| !state.members.removed.contains(id));
     }
 
-    /// Returns whether this member has yet to add itself to the membership. It can become the
-    /// leader before that.
+    /// Returns whether this member uses a journal, and has not yet added itself to the membership.
+    /// Such a member can already be the leader.
     pub(crate) fn is_unregistered(&self) -> bool {
         self.has_journal && !self.state.members.current.contains_key(&self.config.node)
     }
@@ -79,11 +84,13 @@ impl UpkeepFacts {
         self.state.alarms.of(AlarmType::Corrupt).iter().any(|alarm| alarm.member_id == id.0)
     }
 
+    /// Returns the maintenance rules for the current kind of cluster, mixed or etcdd-only.
     pub(crate) fn policy(&self) -> UpkeepPolicy {
         UpkeepPolicy::of(&self.state)
     }
 
-    /// Returns whether this member's data must not be used.
+    /// Returns whether this member is out of service: it still votes, but its data must not be
+    /// served.
     pub(crate) fn is_out_of_service(&self) -> bool {
         self.state.out_of_service().is_some()
     }
@@ -114,7 +121,7 @@ impl UpkeepFacts {
     pub(crate) fn successor_if_leading(&self) -> Option<NodeId> {
         let voters = self.state.conf_state.voters.iter().filter(|id| **id != self.config.node);
         let connected = voters.filter_map(|id| Some((self.connected.get(id)?, *id)));
-        self.leading.and(connected.min()).map(|(_, id)| id)
+        self.leader_term.and(connected.min()).map(|(_, id)| id)
     }
 }
 
@@ -130,9 +137,11 @@ fn has_keys(state: &Published) -> bool {
 pub(crate) struct LeaderTimer(Option<Time>);
 
 impl LeaderTimer {
-    /// Returns the current term if the timer has expired and this member is a leader that is in
-    /// service. Otherwise returns `None`, and restarts the timer if it has expired. The first call
-    /// starts the timer. With no `interval`, it never expires.
+    /// Waits for the next round. Returns the current term if the timer has expired, and this member
+    /// is the leader and in service. Otherwise returns `None`.
+    ///
+    /// The first call starts the timer. If it expires while this member cannot run the job, it
+    /// restarts. With no `interval`, it never expires.
     pub(crate) fn wait(
         &mut self,
         io: &mut TaskIo,
@@ -143,11 +152,11 @@ impl LeaderTimer {
         // forever.
         let interval = interval?.max(Duration::from_millis(1));
         loop {
-            let end = *self.0.get_or_insert(io.now + interval);
-            io.wait_until(end)?;
+            let expiry = *self.0.get_or_insert(io.now + interval);
+            io.wait_until(expiry)?;
             self.0 = None;
-            if facts.leading.is_some() && !facts.is_out_of_service() {
-                return facts.leading;
+            if facts.leader_term.is_some() && !facts.is_out_of_service() {
+                return facts.leader_term;
             }
         }
     }

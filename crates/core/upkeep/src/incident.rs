@@ -6,7 +6,8 @@ use core::fmt;
 
 use units::NodeId;
 
-/// A notable event in a cluster. All members format it with the same text.
+/// A notable event in a cluster, which is not necessarily a failure. All members format it with the
+/// same text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Incident {
@@ -18,7 +19,8 @@ pub enum Incident {
     Promoted(NodeId),
     /// The member was removed.
     Removed(NodeId),
-    /// The member was drained, in preparation for stopping it.
+    /// The member was drained: leadership and clients were moved away from it, so that it can be
+    /// stopped.
     Drained(NodeId),
     /// The member's data was replaced with a verified copy.
     Repaired(NodeId),

@@ -26,29 +26,30 @@ pub(crate) struct TaskIo {
     /// Peer requests that this member sends to itself. They bypass the transport.
     pub(crate) local_requests: VecDeque<(TaskId, PeerRequest)>,
     /// The task result that has just arrived. It is dropped if no state machine is waiting for it.
-    pub(crate) finished: Option<(TaskId, Result<TaskOutput, TaskError>)>,
+    pub(crate) finished_task: Option<(TaskId, Result<TaskOutput, TaskError>)>,
     /// The earliest time that a state machine is waiting for.
     pub(crate) deadline: Option<Time>,
     /// The lowest applied index that a state machine is waiting for.
     pub(crate) awaited_index: Option<Index>,
     last_task_id: u64,
-    random: u64,
+    /// The state of [`next_id`](Self::next_id), initialized with a random seed.
+    id_state: u64,
 }
 
 impl TaskIo {
     pub(crate) fn new(now: Time, node: NodeId, seed: u64) -> Self {
         let (effects, local_requests) = Default::default();
-        let (finished, deadline, awaited_index) = (None, None, None);
+        let (finished_task, deadline, awaited_index) = (None, None, None);
         Self {
             node,
             now,
             effects,
             local_requests,
-            finished,
+            finished_task,
             deadline,
             awaited_index,
             last_task_id: 0,
-            random: seed,
+            id_state: seed,
         }
     }
 
@@ -68,23 +69,24 @@ impl TaskIo {
     /// Proposes a command that is accepted even if the state machine lags.
     pub(crate) fn propose_urgently(&mut self, command: Command) -> TaskId {
         let command = Box::new(command);
-        self.run(Task::Propose { command, urgency: ProposalPriority::Urgent, by_leader_of: None })
+        self.run(Task::Propose { command, priority: ProposalPriority::Urgent, leader_term: None })
     }
 
-    /// Proposes a command. If `by_leader_of` is set, the command is proposed only while this member
+    /// Proposes a command. If `leader_term` is set, the command is proposed only while this member
     /// is the leader in that term.
-    pub(crate) fn propose(&mut self, command: Command, by_leader_of: Option<Term>) -> TaskId {
+    pub(crate) fn propose(&mut self, command: Command, leader_term: Option<Term>) -> TaskId {
         let command = Box::new(command);
-        self.run(Task::Propose { command, urgency: ProposalPriority::Normal, by_leader_of })
+        self.run(Task::Propose { command, priority: ProposalPriority::Normal, leader_term })
     }
 
+    /// Records a notable cluster event, and its reason, for operators to inspect.
     pub(crate) fn record_incident(&mut self, incident: Incident, reason: impl ToString) {
         self.effects.push_back(Effect::RecordIncident(incident, reason.to_string()));
     }
 
     /// Takes the result of a task, or returns `None` if it has not arrived.
     pub(crate) fn result(&mut self, task: TaskId) -> Option<Result<TaskOutput, TaskError>> {
-        self.finished.take_if(|(id, _)| *id == task).map(|(_, result)| result)
+        self.finished_task.take_if(|(id, _)| *id == task).map(|(_, result)| result)
     }
 
     /// Takes the response to a [`Task::Call`], or returns `None` if it has not arrived. A `Refused`
@@ -92,7 +94,7 @@ impl TaskIo {
     pub(crate) fn response(&mut self, task: TaskId) -> Option<Result<PeerResponse, TaskError>> {
         Some(self.result(task)?.and_then(|output| match output {
             TaskOutput::Response(response) => Ok(response.into_result()?),
-            output => unreachable!("expected an answer, got {output:?}"),
+            output => unreachable!("expected a peer response, got {output:?}"),
         }))
     }
 
@@ -114,10 +116,11 @@ impl TaskIo {
         applied >= index
     }
 
-    /// Returns a new ID for a repair or a check. The increment is derived from the golden ratio, so
-    /// the high bits of successive IDs are well distributed.
+    /// Returns a new pseudo-random ID, for example for a repair or a corruption check. The
+    /// increment is derived from the golden ratio, so the high bits of successive IDs are well
+    /// distributed.
     pub(crate) fn next_id(&mut self) -> u64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        self.random
+        self.id_state = self.id_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        self.id_state
     }
 }

@@ -7,10 +7,10 @@
 //!   task results ───────────────────────►└────────┘──► responses to peers
 //! ```
 //!
-//! [`Upkeep`] does no I/O. Its owner (`host` or the simulator) reports events to it, and runs the
-//! tasks that it requests. It consists of small state machines, one for each job. Below, a *mixed
-//! cluster* is one that etcd members may belong to, and the *command level* is the set of
-//! replicated features that a cluster has enabled.
+//! [`Upkeep`] does no I/O. Its owner, the `host` crate or the simulator, reports events to it, and
+//! runs the tasks that it requests. `Upkeep` consists of small state machines, one for each job.
+//! Below, a *mixed cluster* is one that etcd members may belong to, and the *command level* is the
+//! set of replicated features that a cluster has enabled.
 //!
 //! | module | job |
 //! |---|---|
@@ -30,14 +30,14 @@
 //!
 //! # The path of a repair
 //!
-//! 1. The other voters retain and hash their state at one agreed log entry. A member of the
-//!    majority sends that state as a snapshot. `repair.rs` lists the functions in order.
-//! 2. The member under repair stores the copy in a second engine, and hashes it again.
+//! 1. The other voters retain and hash their state at one agreed log entry. One of the voters whose
+//!    hash has a majority sends that state as a snapshot. `repair.rs` lists the functions in order.
+//! 2. The member under repair stores this copy in a second storage engine, and hashes it again.
 //! 3. A running member replays its log on the copy, and swaps the copy in at the same applied
 //!    index. A member with damaged files or lost entries fetches the copy before it opens its
 //!    engine.
-//! 4. This crate decides every step, so the simulator runs repairs too. `machine-etcd` and `host`
-//!    only execute its tasks.
+//! 4. This crate decides every step, so the simulator runs repairs too. The `machine-etcd` and
+//!    `host` crates only execute the tasks.
 //!
 //! # Invariants
 //!
@@ -49,7 +49,7 @@
 //! - Only an operator raises the command level, unless the cluster is new.
 //! - In a mixed cluster, the command level is fixed, and the cluster version is etcd's.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
 //! This crate uses no threads, clocks, sockets or files. It writes log messages, but no behavior
 //! depends on them.

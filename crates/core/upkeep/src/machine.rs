@@ -1,6 +1,12 @@
 //! [`Upkeep`], the top-level state machine for background maintenance. It passes events to the
 //! state machine of each job (corruption checks, repairs, promotions and so on), and routes peer
-//! requests to the one that serves them.
+//! requests to the job that serves them.
+//!
+//! `Upkeep` does no I/O. Its *owner* (the `host` crate or the simulator) reports events, and
+//! performs the effects that [`Upkeep::poll`] returns.
+//!
+//! A *repair* replaces a corrupt member's data with a copy that a majority confirms. A *mark* is a
+//! log entry that starts or ends a repair.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
@@ -33,9 +39,11 @@ use crate::versions::{AttributePublisher, DowngradeMonitor, VersionMonitor};
 
 /// The background maintenance of a running member.
 pub struct Upkeep {
+    /// The queued effects, and the conditions that the jobs are waiting for.
     io: TaskIo,
+    /// This member's view of itself and its cluster, which all jobs read.
     facts: UpkeepFacts,
-    publication: AttributePublisher,
+    publisher: AttributePublisher,
     version_monitor: VersionMonitor,
     downgrade: DowngradeMonitor,
     keyspace_checks: KeyspaceChecks,
@@ -51,7 +59,7 @@ pub struct Upkeep {
     repair_requests: RepairRequests,
     repair: OnlineRepair,
     retained_states: RetainedStates,
-    /// The [`Event::Verify`] request that is waiting for a corruption check.
+    /// The [`Event::VerifyData`] request that is waiting for a corruption check.
     verification: Option<PeerRequestId>,
     /// The peer requests whose responses are not ready. The owner limits their number.
     pending_requests: Vec<PendingPeerRequest>,
@@ -66,7 +74,7 @@ struct PendingPeerRequest {
     request: PeerRequest,
     /// When to respond with [`PeerResponse::Pending`] if there is no result yet. This is well
     /// before the caller's timeout.
-    pending_at: Option<Time>,
+    respond_by: Option<Time>,
 }
 
 #[derive(Clone, Copy)]
@@ -76,7 +84,7 @@ enum RequestOrigin {
 }
 
 impl Upkeep {
-    /// Creates the state machine for a member that starts with this state.
+    /// Creates the state machine for a member that starts with this applied state.
     #[must_use]
     pub fn new(now: Time, config: Config, state: &Published) -> Self {
         let mut upkeep = Self {
@@ -85,18 +93,18 @@ impl Upkeep {
                 has_keys: true,
                 config,
                 state: state.closed(),
-                leading: None,
+                leader_term: None,
                 lost_leadership_at: None,
                 connected: BTreeMap::new(),
                 replacements: 0,
-                is_in_repair: false,
+                is_under_repair: false,
                 has_journal: false,
                 auth_digest: UpkeepPolicy::of(state)
                     .compares_with_etcd
                     .then(|| auth_digest(&state.auth)),
                 member_info: Introduction::default(),
             },
-            publication: AttributePublisher::Waiting(now),
+            publisher: AttributePublisher::Waiting(now),
             version_monitor: VersionMonitor::new(state),
             downgrade: DowngradeMonitor::Pausing(LeaderTimer::default()),
             keyspace_checks: KeyspaceChecks::default(),
@@ -121,8 +129,8 @@ impl Upkeep {
         upkeep
     }
 
-    /// Configures the member for a cluster whose log is a journal in PostgreSQL, where each member
-    /// registers itself.
+    /// Configures the member for a cluster whose log is stored in PostgreSQL (a *journal*). Each
+    /// member of such a cluster adds itself to the membership.
     #[must_use]
     pub fn with_journal(mut self) -> Self {
         self.facts.has_journal = true;
@@ -141,16 +149,16 @@ impl Upkeep {
                 self.enqueue_request(RequestOrigin::Peer(id), request)
             }
             Event::CompactionHashed(revision) => self.compaction_checks.add(revision),
-            Event::Compare(id) => self.comparisons.request(id),
+            Event::CompareWithPeers(id) => self.comparisons.request(id),
             Event::EtcdMayDiverge => self.comparisons.speed_up(),
             Event::Configured(member_info) => self.facts.member_info = member_info,
             Event::Upgrade { id, action } => {
                 self.upgrades.request(&mut self.io, &self.facts, id, action);
             }
-            Event::Verify(id) if self.verification.is_some() => {
+            Event::VerifyData(id) if self.verification.is_some() => {
                 self.io.effects.push_back(Effect::Respond { id, response: None });
             }
-            Event::Verify(id) => {
+            Event::VerifyData(id) => {
                 self.verification = Some(id);
                 self.keyspace_checks.request();
             }
@@ -158,17 +166,17 @@ impl Upkeep {
                 self.facts.connected.insert(peer, since);
             }
             Event::Connection { peer, since: None } => _ = self.facts.connected.remove(&peer),
-            Event::TaskFinished { id, result } => self.io.finished = Some((id, result)),
-            Event::Leading(term) => {
-                if mem::replace(&mut self.facts.leading, term).is_some() {
+            Event::TaskFinished { id, result } => self.io.finished_task = Some((id, result)),
+            Event::LeadershipChanged(term) => {
+                if mem::replace(&mut self.facts.leader_term, term).is_some() {
                     self.facts.lost_leadership_at = Some(now);
                 }
             }
             Event::MarkApplied { mark, state } => {
                 self.facts.update(&state);
                 match mark {
-                    RepairMark::Compare(repair) => {
-                        self.retained_states.on_mark_applied(&mut self.io, repair, &state)
+                    RepairMark::Compare(repair_id) => {
+                        self.retained_states.on_mark_applied(&mut self.io, repair_id, &state)
                     }
                     RepairMark::Repaired(_) => self.facts.replacements += 1,
                 }
@@ -196,9 +204,9 @@ impl Upkeep {
         self.io.now = now;
         loop {
             while self.advance().is_some() {}
-            self.io.finished = None;
+            self.io.finished_task = None;
             if let Some((id, response)) = self.local_responses.pop_front() {
-                self.io.finished = Some((id, Ok(TaskOutput::Response(response))));
+                self.io.finished_task = Some((id, Ok(TaskOutput::Response(response))));
             } else if let Some((id, request)) = self.io.local_requests.pop_front() {
                 self.enqueue_request(RequestOrigin::Local(id), request);
             } else {
@@ -221,14 +229,14 @@ impl Upkeep {
         self.io.deadline
     }
 
-    /// Lets one state machine take a step. Returns `None` if all of them are waiting; `io` then
-    /// holds the deadline and the index that they are waiting for.
+    /// Lets one job take a step. Returns `None` if all jobs are waiting; `io` then holds the
+    /// deadline and the index that they are waiting for.
     fn advance(&mut self) -> Option<()> {
-        // Requests are served first, because a request can start work that the machines continue.
+        // Requests are served first, because a request can start work that the jobs continue.
         (self.io.deadline, self.io.awaited_index) = (None, None);
         self.serve_requests();
         self.complete_verification();
-        self.facts.is_in_repair = self.repair.outcome().is_none();
+        self.facts.is_under_repair = self.repair.outcome().is_none();
         let (io, facts) = (&mut self.io, &self.facts);
         (self.repair.advance(io, facts))
             .or_else(|| self.repair_requests.advance(io, facts))
@@ -240,6 +248,7 @@ impl Upkeep {
                 self.promotion.advance(io, facts, &mut self.keyspace_checks, &self.reconciler)
             })
             .or_else(|| {
+                // The reconciler must not start a change while a promotion is in flight.
                 (!self.promotion.is_promoting() || self.reconciler.is_waiting())
                     .then(|| self.reconciler.advance(io, facts))?
             })
@@ -248,38 +257,42 @@ impl Upkeep {
             .or_else(|| self.comparisons.advance(io, facts))
             .or_else(|| self.version_tracker.advance(io, facts))
             .or_else(|| self.step_down.advance(io, facts))
-            .or_else(|| self.publication.advance(io, facts))
+            .or_else(|| self.publisher.advance(io, facts))
             .or_else(|| self.version_monitor.advance(io, facts))
             .or_else(|| self.downgrade.advance(io, facts))
     }
 
+    /// Responds to the pending [`Event::VerifyData`] request, if its corruption check has finished.
     fn complete_verification(&mut self) {
         let Some(id) = self.verification else { return };
-        let Some(confirmed) = self.keyspace_checks.take_result() else { return };
-        let is_confirmed = confirmed.is_ok_and(|members| members.contains(&self.io.node));
-        let response = is_confirmed.then_some(PeerResponse::Done(()));
+        let Some(verified) = self.keyspace_checks.take_result() else { return };
+        let is_verified = verified.is_ok_and(|members| members.contains(&self.io.node));
+        let response = is_verified.then_some(PeerResponse::Done(()));
         self.io.effects.push_back(Effect::Respond { id, response });
         self.verification = None;
     }
 
     fn enqueue_request(&mut self, origin: RequestOrigin, request: PeerRequest) {
-        let pending_at = match request {
-            // A mark's proposal has its own timeout, and the caller does not resend this request.
+        let respond_by = match request {
+            // The caller does not resend a `Mark` step, so never respond with `Pending`. The
+            // proposal of the mark has its own timeout.
             PeerRequest::Repair(step) if step.action() == RepairAction::Mark => None,
             _ => Some(self.io.now + self.facts.config.request_timeout / 4),
         };
-        self.pending_requests.push(PendingPeerRequest { origin, request, pending_at });
+        self.pending_requests.push(PendingPeerRequest { origin, request, respond_by });
     }
 
+    /// Responds to each queued request that has a result. A request that has waited too long gets
+    /// [`PeerResponse::Pending`], which tells the caller to resend it.
     fn serve_requests(&mut self) {
         for queued in mem::take(&mut self.pending_requests) {
             let pending = |io: &mut TaskIo| {
-                io.wait_until(queued.pending_at?).map(|()| PeerResponse::Pending(()))
+                io.wait_until(queued.respond_by?).map(|()| PeerResponse::Pending(()))
             };
             let response = match self.try_respond(queued.request) {
-                ResponseTiming::Never => None,
-                ResponseTiming::Now(response) => Some(response),
-                ResponseTiming::Later => match pending(&mut self.io) {
+                ResponseReadiness::Never => None,
+                ResponseReadiness::Now(response) => Some(response),
+                ResponseReadiness::Later => match pending(&mut self.io) {
                     None => {
                         self.pending_requests.push(queued);
                         continue;
@@ -292,14 +305,17 @@ impl Upkeep {
                     self.io.effects.push_back(Effect::Respond { id, response })
                 }
                 RequestOrigin::Local(id) => {
-                    let response = response.expect("a member knows its own questions");
+                    let response = response
+                        .expect("a member must support every request that it sends to itself");
                     self.local_responses.push_back((id, response));
                 }
             }
         }
     }
 
-    fn try_respond(&mut self, request: PeerRequest) -> ResponseTiming {
+    fn try_respond(&mut self, request: PeerRequest) -> ResponseReadiness {
+        // In a cluster with etcd members, report the pinned version and level instead of this
+        // binary's.
         let supported = self.facts.policy().pinned.unwrap_or(self.facts.config.supported);
         let response = match request {
             PeerRequest::Version(()) => Some(PeerResponse::Version(supported.version.to_string())),
@@ -318,10 +334,10 @@ impl Upkeep {
             PeerRequest::CheckHash(_) if self.facts.is_out_of_service() => {
                 Some(RequestError::Unhealthy.into())
             }
-            PeerRequest::CheckHash(sample) => self.hasher.respond(&self.io, &self.facts, sample),
+            PeerRequest::CheckHash(check) => self.hasher.respond(&self.io, &self.facts, check),
             PeerRequest::Repair(step) => {
                 let Ok(action) = RepairAction::try_from(step.action) else {
-                    return ResponseTiming::Never;
+                    return ResponseReadiness::Never;
                 };
                 let failed = |error: RepairError| PeerResponse::RepairFailed(error.to_string());
                 self.serve_repair_step(action, step).map(|response| response.unwrap_or_else(failed))
@@ -334,9 +350,9 @@ impl Upkeep {
             | PeerRequest::Probe(())
             | PeerRequest::Events(())
             | PeerRequest::Features(())
-            | PeerRequest::JournalFull(()) => return ResponseTiming::Never,
+            | PeerRequest::JournalFull(()) => return ResponseReadiness::Never,
         };
-        response.map_or(ResponseTiming::Later, ResponseTiming::Now)
+        response.map_or(ResponseReadiness::Later, ResponseReadiness::Now)
     }
 
     /// Performs this member's side of a repair step. Returns `None` until the step is complete.
@@ -368,7 +384,7 @@ impl Upkeep {
 }
 
 /// Whether the response to a peer request is ready, comes later, or is not sent at all.
-enum ResponseTiming {
+enum ResponseReadiness {
     Now(PeerResponse),
     Later,
     Never,

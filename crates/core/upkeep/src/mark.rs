@@ -1,9 +1,10 @@
 //! Repair marks: the log entries that start and end a repair, which replaces a corrupt member's
 //! data with a verified copy.
 //!
-//! Both are ordinary alarm requests, which every release applies in the same way, so they work at
-//! any command level (the cluster's set of enabled features). A fixed value in the command's `ID`
-//! field identifies them. That field is otherwise unused when the command's header has an ID.
+//! Both marks are encoded as ordinary alarm requests, which every release applies in the same way.
+//! So they work no matter which replicated features the cluster has enabled. A fixed value in the
+//! command's `ID` field distinguishes a mark from other alarm requests. The field is free for this
+//! purpose, because it is ignored when the command's header has an ID.
 
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType};
@@ -19,8 +20,8 @@ const PREFIX: [u8; 2] = [1 << 3, MARK_ID];
 /// A log entry that starts or ends a repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RepairMark {
-    /// The voters compare their states after this entry, for the repair attempt with this ID. The
-    /// entry only lists alarms, so it changes nothing.
+    /// Starts the repair attempt with this ID: the voters compare their states as of this entry. It
+    /// is encoded as a request to list the alarms, so applying it changes nothing.
     Compare(u64),
     /// The given member has been repaired. The entry clears its CORRUPT alarm.
     Repaired(NodeId),
@@ -41,6 +42,7 @@ impl RepairMark {
         }
     }
 
+    /// Encodes the mark as a command. A repair ID is stored in the alarm request's member ID field.
     pub(crate) fn command(self) -> Command {
         let command = match self {
             Self::Compare(repair_id) => corrupt_alarm(AlarmAction::Get, NodeId(repair_id)),

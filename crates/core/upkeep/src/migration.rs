@@ -3,11 +3,15 @@
 //! reverse.
 //!
 //! Any member can serve these requests. It reads the current state, queries the status of all
-//! members, and proposes a command that identifies the members that it queried. The state machine
+//! members, and proposes a command that lists the queried members. The replicated state machine
 //! refuses that command if the membership has changed, so no member is overlooked.
 //!
 //! Both transitions change the command level, the set of replicated features that the cluster has
-//! enabled. A mixed cluster is always at the first level.
+//! enabled. A mixed cluster is always at the first level, and `finish` raises it to
+//! [`Level::MIGRATION`].
+//!
+//! Nothing here blocks. A function that has to wait returns `None`, and is called again after the
+//! next event, so `?` on an `Option` works like `.await`.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -26,15 +30,15 @@ use crate::effect::{Effect, PeerRequestId, Task, TaskId};
 use crate::error::TaskError;
 use crate::facts::UpkeepFacts;
 use crate::io::TaskIo;
-use crate::peer_rpc::{MigrationObstacles, PeerRequest, PeerResponse, PeerStatusReport};
+use crate::peer_rpc::{MigrationBlockers, PeerRequest, PeerResponse, PeerStatusReport};
 use crate::request_error::RequestError;
 
-/// The delay before lagging members are polled again. It is about one heartbeat interval, because a
-/// heartbeat tells them the commit index.
+/// The delay before lagging members are polled again. It is about one heartbeat interval, because
+/// followers learn the commit index from heartbeats.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long to wait for lagging members, before the proposal and again after it. The operator's
-/// request must not time out meanwhile.
+/// How long to wait for lagging members, before the proposal and again after it. It is short, so
+/// that the operator's request does not time out.
 const LAG_MAX: Duration = Duration::from_secs(2);
 
 /// The state machine that serves an operator's migration request. Only one request runs at a time.
@@ -45,26 +49,28 @@ struct MigrationRequest {
     id: PeerRequestId,
     transition: ClusterTransition,
     /// The etcd version of the mixed cluster when the request started.
-    origin: Option<Version>,
+    etcd_version: Option<Version>,
     phase: MigrationPhase,
 }
 
 /// The phases of a request, in order.
 enum MigrationPhase {
-    /// Waiting for a read index, so that a lagging member does not mistake a stale state for the
-    /// requested one.
+    /// Waiting for a read index. Otherwise, a lagging member could conclude from a stale state that
+    /// the transition is already complete.
     Linearizing(TaskId),
-    /// Waiting for the current state. Unlike the state in [`UpkeepFacts`], it can read the engine.
+    /// Waiting for the current applied state. Unlike the state in [`UpkeepFacts`], this one can
+    /// read the storage engine.
     ReadingState(TaskId, Option<Arc<Published>>),
-    /// Polling these members. The strings are the obstacles found so far.
+    /// Polling these members. The strings are the blockers found so far: the reasons why the
+    /// transition is not possible.
     CheckingMembers(Arc<Members>, Vec<String>, StatusPoll),
     Proposing(TaskId),
     /// The command is applied locally. Waiting for the other members to apply it.
     Confirming(StatusPoll),
     /// Waiting, until this deadline, for the leader to raise the command level after `finish`.
     AwaitingLevel(Time),
-    /// Storing the etcd version that the cluster had, which is the default for a later `reopen`.
-    StoringOrigin(TaskId),
+    /// Storing the mixed cluster's etcd version, which is the default for a later `reopen`.
+    StoringEtcdVersion(TaskId),
 }
 
 /// The result of a phase: the next phase, or the final response.
@@ -77,7 +83,7 @@ enum PhaseResult {
 struct StatusPoll {
     broadcast: Option<Broadcast>,
     /// When the next poll starts.
-    next: Time,
+    next_poll_at: Time,
     /// When to stop waiting for lagging members.
     deadline: Time,
 }
@@ -95,7 +101,7 @@ impl Migration {
             io.effects.push_back(Effect::Respond { id, response });
         } else {
             let phase = MigrationPhase::Linearizing(io.run(Task::Linearize));
-            self.0 = Some(MigrationRequest { id, transition, origin: None, phase });
+            self.0 = Some(MigrationRequest { id, transition, etcd_version: None, phase });
         }
     }
 
@@ -110,7 +116,10 @@ impl Migration {
 
     pub(crate) fn advance(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
         let request = self.0.as_mut()?;
-        match request.step(io, facts)?.unwrap_or_else(|error| PhaseResult::End(failure(error))) {
+        match request
+            .step(io, facts)?
+            .unwrap_or_else(|error| PhaseResult::End(error_response(error)))
+        {
             PhaseResult::Next(phase) => request.phase = phase,
             PhaseResult::End(response) => {
                 io.effects.push_back(Effect::Respond { id: request.id, response: Some(response) });
@@ -122,6 +131,7 @@ impl Migration {
 }
 
 impl MigrationRequest {
+    /// Completes the current phase, or returns `None` if it has to wait.
     fn step(
         &mut self,
         io: &mut TaskIo,
@@ -130,20 +140,20 @@ impl MigrationRequest {
         use MigrationPhase::*;
         let done = PhaseResult::End(PeerResponse::Done(()));
         let (transition, digest) = (&self.transition, facts.auth_digest);
-        let opens = matches!(transition, ClusterTransition::Reopen(_));
+        let reopens = matches!(transition, ClusterTransition::Reopen(_));
         Some(match &mut self.phase {
             Linearizing(task) => io
                 .result(*task)?
                 .map(|_| PhaseResult::Next(ReadingState(io.run(Task::ReportState), None))),
             ReadingState(task, state) => io.result(*task)?.and_then(|_| {
                 let state = state.take().expect("the task has reported a state");
-                self.origin = state.open_version();
+                self.etcd_version = state.open_version();
                 check_state(io.now, transition, &state)
             }),
-            CheckingMembers(members, obstacles, poll) => {
+            CheckingMembers(members, blockers, poll) => {
                 // After `finish`, a member may not have applied the new command level yet.
-                let may_lag = opens && obstacles.is_empty();
-                let lags = |peer: &PeerStatusReport| match opens {
+                let may_lag = reopens && blockers.is_empty();
+                let lags = |peer: &PeerStatusReport| match reopens {
                     true => may_lag && !is_migration_level(peer.level),
                     // The member may not have applied the latest auth change yet.
                     false => has_different_auth(peer, digest),
@@ -151,27 +161,29 @@ impl MigrationRequest {
                 let responses = poll.wait(io, members, lags)?;
                 let is_open = facts.state.open_version().is_some()
                     || statuses(&responses).any(|peer| peer.is_open);
-                obstacles.extend(members.current.keys().filter_map(|id| {
-                    let reason = response_obstacle(transition, responses.get(id), digest)?;
+                blockers.extend(members.current.keys().filter_map(|id| {
+                    let reason = blocker_in_response(transition, responses.get(id), digest)?;
                     Some(format!("{} {reason}", facts.describe(*id)))
                 }));
-                Ok(if !opens && !is_open {
-                    // The cluster is at the first level only because of members that run 0.1.0.
+                Ok(if !reopens && !is_open {
+                    // No member considers the cluster mixed, so there is nothing to finish. It is
+                    // at the first level only because some members run etcdd 0.1.0.
                     done
-                } else if obstacles.is_empty() {
+                } else if blockers.is_empty() {
                     let command = transition_command(transition, members);
                     PhaseResult::Next(Proposing(io.propose_urgently(command)))
                 } else {
-                    PhaseResult::End(blocked(obstacles.clone()))
+                    PhaseResult::End(blocked(blockers.clone()))
                 })
             }
             Proposing(task) => match io.result(*task)? {
-                // The command is refused if the same request on another member came first.
-                Err(error) if !is_reached(transition, &facts.state) => Err(error),
+                // If another member completed the same transition first, this command is refused.
+                // That counts as success.
+                Err(error) if !is_complete(transition, &facts.state) => Err(error),
                 _ => Ok(PhaseResult::Next(Confirming(StatusPoll::new(io.now)))),
             },
             Confirming(poll) => {
-                let has_applied = |peer: &PeerStatusReport| peer.is_open == opens;
+                let has_applied = |peer: &PeerStatusReport| peer.is_open == reopens;
                 let members = &facts.state.members;
                 let responses = poll.wait(io, members, |peer| !has_applied(peer));
                 if responses.is_none() {
@@ -182,24 +194,26 @@ impl MigrationRequest {
                     warn!("some members have not confirmed that the cluster is closed or reopened");
                 }
                 let awaiting = PhaseResult::Next(AwaitingLevel(io.now + LAG_MAX));
-                Ok(if opens { done } else { awaiting })
+                Ok(if reopens { done } else { awaiting })
             }
             AwaitingLevel(deadline) => {
+                // A newly migrated cluster counts as new until the leader has raised its level.
                 if facts.state.is_new() {
                     io.wait_until(*deadline)?;
                 }
-                let origin = self.origin.filter(|_| facts.state.level >= Level::CORRECTED);
-                let task = origin.map(|origin| io.propose_urgently(remember_origin(origin)));
-                Ok(task.map_or(done, |task| PhaseResult::Next(StoringOrigin(task))))
+                // Lower levels cannot store the version.
+                let version = self.etcd_version.filter(|_| facts.state.level >= Level::CORRECTED);
+                let task = version.map(|version| io.propose_urgently(remember_origin(version)));
+                Ok(task.map_or(done, |task| PhaseResult::Next(StoringEtcdVersion(task))))
             }
-            StoringOrigin(task) => Ok(finish_after_origin(io.result(*task)?.err())),
+            StoringEtcdVersion(task) => Ok(finish_after_storing_version(io.result(*task)?.err())),
         })
     }
 }
 
 impl StatusPoll {
     fn new(now: Time) -> Self {
-        Self { broadcast: None, next: now, deadline: now + LAG_MAX }
+        Self { broadcast: None, next_poll_at: now, deadline: now + LAG_MAX }
     }
 
     /// Returns the responses of the first poll in which no member lags, or of the last poll at the
@@ -212,7 +226,7 @@ impl StatusPoll {
     ) -> Option<PeerResponses> {
         loop {
             if self.broadcast.is_none() {
-                io.wait_until(self.next)?;
+                io.wait_until(self.next_poll_at)?;
             }
             let broadcast = self.broadcast.get_or_insert_with(|| {
                 Broadcast::start(io, members.current.keys().copied(), PeerRequest::Status(()))
@@ -221,7 +235,7 @@ impl StatusPoll {
             if io.now >= self.deadline || !statuses(&responses).any(|peer| lags(&peer)) {
                 return Some(responses);
             }
-            (self.broadcast, self.next) = (None, io.now + POLL_INTERVAL);
+            (self.broadcast, self.next_poll_at) = (None, io.now + POLL_INTERVAL);
         }
     }
 }
@@ -252,27 +266,28 @@ fn check_state(
     transition: &ClusterTransition,
     state: &Published,
 ) -> Result<PhaseResult, TaskError> {
-    if is_reached(transition, state) {
+    if is_complete(transition, state) {
         return Ok(PhaseResult::End(PeerResponse::Done(())));
     }
-    let obstacles = match transition {
+    let blockers = match transition {
         ClusterTransition::Finish => Vec::new(),
         ClusterTransition::Reopen(version) => state.obstacles_to_reopen(*version)?,
     };
     // The cluster is already mixed, with another etcd version, so polling cannot change the result.
-    if state.open_version().is_some() && !obstacles.is_empty() {
-        return Ok(PhaseResult::End(blocked(obstacles)));
+    if state.open_version().is_some() && !blockers.is_empty() {
+        return Ok(PhaseResult::End(blocked(blockers)));
     }
     Ok(PhaseResult::Next(MigrationPhase::CheckingMembers(
         Arc::clone(&state.members),
-        obstacles,
+        blockers,
         StatusPoll::new(now),
     )))
 }
 
-/// Returns whether the state already reflects the transition. The first level does not count as
-/// finished, because other members may consider the cluster mixed even if this one does not.
-fn is_reached(transition: &ClusterTransition, state: &Published) -> bool {
+/// Returns whether the state already reflects the transition. `Finish` is complete only above the
+/// first level. At the first level, other members may consider the cluster mixed even if this
+/// member does not.
+fn is_complete(transition: &ClusterTransition, state: &Published) -> bool {
     match transition {
         ClusterTransition::Finish => state.level > Level::FIRST,
         ClusterTransition::Reopen(version) => state.open_version() == Some(version.without_patch()),
@@ -281,36 +296,37 @@ fn is_reached(transition: &ClusterTransition, state: &Published) -> bool {
 
 /// Ends the request successfully, because the migration is finished even if storing the etcd
 /// version failed.
-fn finish_after_origin(failure: Option<TaskError>) -> PhaseResult {
-    if let Some(error) = failure {
+fn finish_after_storing_version(store_error: Option<TaskError>) -> PhaseResult {
+    if let Some(error) = store_error {
         warn!("error" = %error, "failed to store the former version of etcd");
     }
     PhaseResult::End(PeerResponse::Done(()))
 }
 
-fn has_different_auth(member: &PeerStatusReport, own: Option<u32>) -> bool {
-    member.auth_digest.is_some() && member.auth_digest != own
+/// Returns whether the member reports a different hash of the users and roles than the local one.
+fn has_different_auth(member: &PeerStatusReport, own_digest: Option<u32>) -> bool {
+    member.auth_digest.is_some() && member.auth_digest != own_digest
 }
 
 /// Returns the reason why a member with this response blocks the transition, if it does.
-/// `auth_digest` is the local member's.
-fn response_obstacle(
+/// `auth_digest` is the local member's hash of the users and roles.
+fn blocker_in_response(
     transition: &ClusterTransition,
     response: Option<&Result<PeerResponse, TaskError>>,
     auth_digest: Option<u32>,
 ) -> Option<&'static str> {
-    let status = response.and_then(status_in);
+    let status = response.and_then(extract_status);
     match (response, &status, transition) {
         (Some(Ok(PeerResponse::OutOfService(_))), ..) => Some("is out of service"),
         (_, Some(peer), ClusterTransition::Finish) if has_different_auth(peer, auth_digest) => {
             Some("has other users or roles: see `etcdctl migrate status`")
         }
-        _ => status_obstacle(transition, status),
+        _ => blocker_in_status(transition, status),
     }
 }
 
 /// Returns the reason why a member with this status blocks the transition, if it does.
-fn status_obstacle(
+fn blocker_in_status(
     transition: &ClusterTransition,
     status: Option<PeerStatusReport>,
 ) -> Option<&'static str> {
@@ -334,20 +350,20 @@ fn is_migration_level(level: u32) -> bool {
     level >= u32::from(Level::MIGRATION.0)
 }
 
-fn status_in(response: &Result<PeerResponse, TaskError>) -> Option<PeerStatusReport> {
+fn extract_status(response: &Result<PeerResponse, TaskError>) -> Option<PeerStatusReport> {
     if let Ok(PeerResponse::Status(status)) = response { Some(*status) } else { None }
 }
 
 fn statuses(responses: &PeerResponses) -> impl Iterator<Item = PeerStatusReport> {
-    responses.values().filter_map(status_in)
+    responses.values().filter_map(extract_status)
 }
 
 fn blocked(reasons: Vec<String>) -> PeerResponse {
-    PeerResponse::Blocked(MigrationObstacles { reasons })
+    PeerResponse::Blocked(MigrationBlockers { reasons })
 }
 
 /// Converts a task's error into the response to the operator.
-fn failure(error: TaskError) -> PeerResponse {
+fn error_response(error: TaskError) -> PeerResponse {
     match error {
         TaskError::Request(RequestError::Refused(Refusal::Unsupported)) => {
             blocked(vec!["the cluster has changed meanwhile; repeat the command".into()])
@@ -378,25 +394,26 @@ mod tests {
 
     #[test]
     fn finishing_only_needs_a_response_from_each_member() {
-        let silent = status_obstacle(&ClusterTransition::Finish, None);
-        assert_eq!(silent, Some("runs etcd, or is not reachable"));
+        let no_response = blocker_in_status(&ClusterTransition::Finish, None);
+        assert_eq!(no_response, Some("runs etcd, or is not reachable"));
         let open = PeerStatusReport { is_open: true, level: 0, ..READY };
-        assert_eq!(status_obstacle(&ClusterTransition::Finish, Some(open)), None);
+        assert_eq!(blocker_in_status(&ClusterTransition::Finish, Some(open)), None);
     }
 
     #[test]
     fn reopening_needs_the_level_and_the_protocol_on_each_member() {
         let transition = ClusterTransition::Reopen(VERSION);
-        assert_eq!(status_obstacle(&transition, Some(READY)), None);
-        for (status, words) in [
+        assert_eq!(blocker_in_status(&transition, Some(READY)), None);
+        for (status, expected) in [
             (None, "not reachable"),
             (Some(PeerStatusReport { supported_level: 6, ..READY }), "older etcdd"),
             (Some(PeerStatusReport { speaks_etcd: false, ..READY }), "transport-etcd"),
             (Some(PeerStatusReport { level: 0, ..READY }), "command level"),
         ] {
             assert!(
-                status_obstacle(&transition, status).is_some_and(|it| it.contains(words)),
-                "{words}"
+                blocker_in_status(&transition, status)
+                    .is_some_and(|reason| reason.contains(expected)),
+                "{expected}"
             );
         }
     }

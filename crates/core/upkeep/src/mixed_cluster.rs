@@ -1,10 +1,12 @@
 //! Background jobs that every member runs, leader or not, while it shares a cluster with etcd
 //! members (a mixed cluster).
 //!
-//! etcdd cannot match etcd's behavior in every case, so `comparison` looks for diverged data, and
-//! `mismatch` decides which members stop serving. `etcd_version` keeps the cluster version equal to
-//! that of the etcd members. `step_down` transfers leadership away from a member that is out of
-//! service, that is, one that still votes but does not serve its data.
+//! - `comparison` looks for diverged data, because etcdd cannot match etcd's behavior in every
+//!   case.
+//! - `mismatch` decides which members stop serving if the data has diverged.
+//! - `etcd_version` keeps the cluster version equal to that of the etcd members.
+//! - `step_down` transfers leadership away from a member that is out of service, that is, one that
+//!   still votes but does not serve its data.
 
 mod comparison;
 mod etcd_version;

@@ -5,6 +5,15 @@
 //!
 //! Unless peers use TLS, the caller might not be a member. So responses contain no keys, values or
 //! users.
+//!
+//! Terms used below:
+//! - A *release* is etcdd's own version number. A *version* is the etcd version that it implements.
+//! - A *mixed* (or *open*) cluster is one that etcd members may belong to. A *migration* turns it
+//!   into an etcdd-only cluster.
+//! - A *repair* replaces a corrupt member's data. The voters retain their state at one log entry,
+//!   compare digests of it, and one of them sends a copy.
+//! - The *reconciler* is the leader's loop that replaces dead members for the *autopilot*
+//!   (automatic membership management), and transfers leadership.
 
 use alloc::string::String;
 use alloc::vec;
@@ -101,7 +110,7 @@ pub enum PeerResponse {
     Version(String),
     /// The hash of the keyspace.
     #[prost(message, tag = "6")]
-    Hashed(Hashed),
+    HashReport(HashReport),
     /// The highest command level that the member supports.
     #[prost(uint32, tag = "7")]
     Level(u32),
@@ -128,12 +137,13 @@ pub enum PeerResponse {
     /// The migration cannot be finished, or the cluster cannot be reopened for etcd. Only an
     /// operator receives this response.
     #[prost(message, tag = "14")]
-    Blocked(MigrationObstacles),
+    Blocked(MigrationBlockers),
     /// Whether the journal's database is full.
     #[prost(bool, tag = "15")]
     JournalFull(bool),
-    /// The reason why the member is out of service. It is sent instead of [`Status`](Self::Status),
-    /// so that releases up to 0.1.2 also do not count the member as ready.
+    /// The reason why the member is out of service, that is, why it votes but does not serve its
+    /// data. This is sent instead of [`Status`](Self::Status), so that even releases up to 0.1.2 do
+    /// not treat the member as ready.
     #[prost(string, tag = "16")]
     OutOfService(String),
     /// The member's etcdd release.
@@ -161,7 +171,8 @@ pub enum PeerResponse {
 #[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct PeerFeatures {
-    /// The engine image format that the member accepts as a snapshot; empty if it accepts none.
+    /// The format in which the member accepts a snapshot as raw storage engine files; empty if it
+    /// accepts none.
     #[prost(string, tag = "1")]
     pub image_format: String,
     /// Whether the member compares compaction hashes while it is the leader.
@@ -196,14 +207,15 @@ pub struct ReconcilerSettings {
 pub enum ProbeReport {
     /// The member runs no probes.
     Unknown = 0,
-    /// The member serves all calls.
+    /// The last probe succeeded in time, and the member serves all calls.
     Timely = 1,
-    /// The member's reads finish in time, but it rejects writes that need disk space.
+    /// The last probe succeeded in time, but the member rejects writes that need disk space.
     LowOnSpace = 2,
-    /// The member's probe is overdue.
-    Late = 3,
-    /// The member's last probe succeeded late, and it has enough disk space.
-    Slow = 4,
+    /// The running probe has not finished in time, or the last one succeeded late while the member
+    /// was low on disk space.
+    Overdue = 3,
+    /// The last probe succeeded late, and the member has enough disk space.
+    SucceededLate = 4,
 }
 
 /// A member's migration status and capabilities. It is the response to [`PeerRequest::Status`].
@@ -231,10 +243,10 @@ pub struct PeerStatusReport {
     pub auth_digest: Option<u32>,
 }
 
-/// The obstacles to finishing a migration, or to reopening a cluster for etcd.
+/// The reasons why a migration cannot be finished, or a cluster cannot be reopened for etcd.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct MigrationObstacles {
-    /// A sentence for each obstacle.
+pub struct MigrationBlockers {
+    /// One message for each reason.
     #[prost(string, repeated, tag = "1")]
     pub reasons: Vec<String>,
 }
@@ -284,9 +296,9 @@ pub struct LeaseTtlReply {
     pub keys: Vec<Bytes>,
 }
 
-/// A hash of a keyspace.
+/// A member's keyspace hash, and the revisions that it refers to.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub struct Hashed {
+pub struct HashReport {
     /// The hash, by etcd's rules.
     #[prost(uint32, tag = "1")]
     pub hash: u32,
@@ -296,18 +308,18 @@ pub struct Hashed {
     /// The revision of the last compaction.
     #[prost(int64, tag = "3")]
     pub compacted: i64,
-    /// The newest revision of the member.
+    /// The member's latest revision, which may be higher than `revision`.
     #[prost(int64, tag = "4")]
     pub newest: i64,
 }
 
-impl From<HashKvResponse> for Hashed {
-    fn from(hashed: HashKvResponse) -> Self {
+impl From<HashKvResponse> for HashReport {
+    fn from(response: HashKvResponse) -> Self {
         Self {
-            hash: hashed.hash,
-            revision: hashed.hash_revision,
-            compacted: hashed.compact_revision,
-            newest: hashed.header.map_or(0, |header| header.revision),
+            hash: response.hash,
+            revision: response.hash_revision,
+            compacted: response.compact_revision,
+            newest: response.header.map_or(0, |header| header.revision),
         }
     }
 }
@@ -339,7 +351,8 @@ pub enum RepairAction {
     Mark = 2,
     /// Respond with the digest of the retained state.
     Digest = 3,
-    /// Respond with the next chunk of the retained state. Only releases without `Send` do so.
+    /// Respond with the next chunk of the retained state. Only releases that lack `Send` serve
+    /// this.
     Chunk = 4,
     /// Drop the retained state.
     Release = 5,
@@ -448,14 +461,14 @@ impl PeerResponse {
     /// request's outcome is unknown.
     pub fn into_result(self) -> Result<Self, RequestError> {
         let Self::Refused(code) = self else { return Ok(self) };
-        let known = ERROR_CODES.iter().find(|(one, _)| *one == code);
+        let known = ERROR_CODES.iter().find(|(known_code, _)| *known_code == code);
         Err(known.map_or(RequestError::TimedOut(TimeoutCause::Unknown), |(_, error)| *error))
     }
 }
 
 fn frame(message: &impl Message) -> Bytes {
     let mut bytes = vec![VERSION];
-    message.encode(&mut bytes).expect("a vector grows");
+    message.encode(&mut bytes).expect("encoding into a Vec cannot fail");
     bytes.into()
 }
 
@@ -486,7 +499,7 @@ const ERROR_CODES: [(u32, RequestError); 13] = [
 
 impl From<RequestError> for PeerResponse {
     fn from(error: RequestError) -> Self {
-        let known = ERROR_CODES.iter().find(|(_, one)| *one == error);
+        let known = ERROR_CODES.iter().find(|(_, known_error)| *known_error == error);
         Self::Refused(known.map_or(0, |(code, _)| *code))
     }
 }
@@ -519,7 +532,7 @@ mod tests {
     }
 
     #[test]
-    fn status_and_obstacle_responses_round_trip() {
+    fn status_and_blocked_responses_round_trip() {
         assert_eq!(PeerRequest::from_wire(b"\x01\x4a\x00"), Some(PeerRequest::Status(())));
         let status = PeerStatusReport {
             is_open: true,
@@ -527,8 +540,8 @@ mod tests {
             supported_level: 7,
             ..PeerStatusReport::default()
         };
-        let obstacles = MigrationObstacles { reasons: vec!["one".into(), "two".into()] };
-        for response in [PeerResponse::Status(status), PeerResponse::Blocked(obstacles)] {
+        let blockers = MigrationBlockers { reasons: vec!["one".into(), "two".into()] };
+        for response in [PeerResponse::Status(status), PeerResponse::Blocked(blockers)] {
             assert_eq!(PeerResponse::from_wire(&response.clone().into_wire()), Some(response));
         }
     }

@@ -3,16 +3,18 @@
 
 use state::{CommonVersion, Level, Published};
 
-/// The maintenance rules for the current state. They change when an operator finishes a migration
-/// or reopens the cluster for etcd.
+/// The maintenance rules for the current kind of cluster. They change when an operator finishes the
+/// migration from etcd, or admits etcd members again.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UpkeepPolicy {
-    /// In a mixed cluster, the cluster version and command level. etcd determines them, so an etcdd
+    /// In a mixed cluster, the fixed cluster version and command level (set of enabled replicated
+    /// features); `None` in an etcdd-only cluster. The etcd members determine both, so an etcdd
     /// leader must not raise them on its own.
     pub(crate) pinned: Option<CommonVersion>,
     /// Whether members compare their keys and users in a way that is compatible with etcd's RPCs.
     pub(crate) compares_with_etcd: bool,
-    /// Whether a peer that does not implement a request must be an older etcdd, rather than etcd.
+    /// Whether all members run etcdd. A peer that does not implement a request is then an older
+    /// etcdd release, rather than etcd.
     pub(crate) has_only_etcdd: bool,
     /// Whether a diverged learner raises the CORRUPT alarm. In a mixed cluster it does not, so that
     /// a learner cannot stop the etcd members' writes.
@@ -23,13 +25,15 @@ pub(crate) struct UpkeepPolicy {
 
 impl UpkeepPolicy {
     pub(crate) fn of(state: &Published) -> Self {
-        let open = state.open_version();
+        // `open_version` is the etcd version of a mixed cluster, and `None` in an etcdd-only
+        // cluster.
+        let mixed_version = state.open_version();
         Self {
-            pinned: open.map(|version| CommonVersion { version, level: Level::FIRST }),
-            compares_with_etcd: open.is_some(),
-            has_only_etcdd: open.is_none(),
-            alarms_for_learners: open.is_none(),
-            allows_repairs: open.is_none(),
+            pinned: mixed_version.map(|version| CommonVersion { version, level: Level::FIRST }),
+            compares_with_etcd: mixed_version.is_some(),
+            has_only_etcdd: mixed_version.is_none(),
+            alarms_for_learners: mixed_version.is_none(),
+            allows_repairs: mixed_version.is_none(),
         }
     }
 }

@@ -1,9 +1,12 @@
 //! Automatic learner promotion: the leader promotes learners that have caught up.
 //!
-//! A learner must be healthy, have the log up to the previous round's commit index (Raft thesis
-//! §4.2.1), and have the same keyspace hash as the voters. etcd's rule for a manual promotion, 90%
-//! of the leader's log, is not enough here: the last 10% of a long log can take hours to send, and
-//! a learner that has stopped still has the first 90%.
+//! A learner is promoted only if it is healthy, has the log up to the previous round's commit index
+//! (Raft thesis §4.2.1), and has the same keyspace hash as the voters. etcd's rule for a manual
+//! promotion, 90% of the leader's log, is not enough here: the last 10% of a long log can take
+//! hours to send, and a learner that has stopped still has the first 90%.
+//!
+//! If the cluster has a target number of voters, the [`Reconciler`] (the leader's membership
+//! management loop) must also allow each promotion.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -38,8 +41,10 @@ pub(crate) struct Promotion {
 
 #[derive(Clone, Copy, Default)]
 enum PromotionPhase {
+    /// Picking the next candidate, or waiting for the next round if none is left.
     #[default]
     Choosing,
+    /// Reading each peer's replication progress, to find this round's candidates.
     ReadingProgress(TaskId),
     /// Checking that the learner is not a read replica, which is never promoted.
     QueryingStatus(NodeId, TaskId),
@@ -60,6 +65,8 @@ impl Promotion {
         matches!(self.phase, PromotionPhase::Promoting(..))
     }
 
+    /// Moves to the next phase. Returns `None` if the current phase has to wait, so `?` works like
+    /// `.await`: the method is called again after the next event.
     pub(crate) fn advance(
         &mut self,
         io: &mut TaskIo,
@@ -78,6 +85,8 @@ impl Promotion {
                     let mut learners = facts.state.conf_state.learners.iter();
                     let has_vacancy = facts.has_voter_target()
                         && learners.any(|id| reconciler.may_promote(facts, *id));
+                    // Without a configured interval, rounds run only while a learner could fill a
+                    // vacant voter seat.
                     let interval =
                         facts.config.checks.learners.or(has_vacancy.then_some(ROUND_INTERVAL));
                     self.target = self.target.filter(|_| interval.is_some());
@@ -103,14 +112,14 @@ impl Promotion {
                 checks.request();
                 Comparing(id)
             })),
-            Comparing(id) => checks.take_result()?.map(|confirmed| {
-                if confirmed.contains(&id) || injected_bug!(LearnerUnchecked) {
+            Comparing(id) => checks.take_result()?.map(|verified| {
+                if verified.contains(&id) || injected_bug!(LearnerUnchecked) {
                     probe(io, facts, id, ProbingAgain)
                 } else {
                     Choosing
                 }
             }),
-            ProbingAgain(id, task) => Ok(match (io.response(task)?, facts.leading) {
+            ProbingAgain(id, task) => Ok(match (io.response(task)?, facts.leader_term) {
                 (Ok(_), Some(term)) if reconciler.may_promote(facts, id) => {
                     Promoting(id, io.run(Task::Promote(id, term)))
                 }
@@ -129,14 +138,16 @@ impl Promotion {
         Some(())
     }
 
+    /// Selects the peers that have reached the previous round's commit index, and records the
+    /// target for the next round.
     fn find_candidates(&mut self, facts: &UpkeepFacts, output: TaskOutput) {
         let TaskOutput::ConsensusStatus(status) = output else {
             unreachable!("expected a status: {output:?}")
         };
         let previous = self.target.replace((status.term, status.commit));
         let Some((_, target)) = previous.filter(|(term, _)| *term == status.term) else { return };
-        // During a CORRUPT alarm, a learner may have received bad data, and could outvote the good
-        // data.
+        // Promote no learner during a CORRUPT alarm. It may have received corrupt data, and as a
+        // voter it could give that data a majority.
         if !facts.state.alarms.any(AlarmType::Corrupt) {
             let caught_up = status.peers.iter().rev().filter(|peer| peer.matched >= target);
             self.candidates = caught_up.map(|peer| peer.id).collect();
@@ -153,8 +164,9 @@ fn record_promotion(io: &mut TaskIo, facts: &UpkeepFacts, id: NodeId) {
     io.record_incident(Incident::Promoted(id), reason);
 }
 
-/// Sends a liveness probe, and returns the phase `next`. Skips the member unless it is a learner
-/// that has started, and has been connected for [`HEALTHY_AFTER`].
+/// Sends a liveness probe to the member, and returns the phase that `next` builds. Returns
+/// `Choosing` instead, unless the member is a learner that has started, and has been connected for
+/// [`HEALTHY_AFTER`].
 fn probe(
     io: &mut TaskIo,
     facts: &UpkeepFacts,

@@ -1,6 +1,7 @@
 //! The leader's reconciliation loop. It removes dead and surplus members for the autopilot
-//! (automatic membership management), and transfers leadership away from a drained member or to a
-//! preferred one.
+//! (automatic membership management). It also transfers leadership, either to a voter with a higher
+//! priority, or away from a *drained* member, one that an operator is about to stop. The desired
+//! membership is stored in the *registry*, the autopilot's replicated state.
 //!
 //! In each round, the leader polls all members, and reads their replication progress. [`rules`]
 //! then picks at most one action. The next round starts when that action has finished, so only one
@@ -27,11 +28,12 @@ use crate::incident::Incident;
 use crate::io::TaskIo;
 use crate::peer_rpc::{PeerRequest, PeerResponse, ReconcilerSettings};
 
-/// The interval between two rounds. A healthy member lags by less than this.
+/// The interval between two rounds. A member counts as healthy if its log lags by less than one
+/// round.
 pub(crate) const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a member declines leadership after losing it. So a disk that keeps stalling causes at
-/// most one leadership transfer in this period.
+/// How long a member declines leadership after losing it. This limits a member whose disk keeps
+/// stalling to one leadership transfer per period.
 const LEADER_COOLDOWN: Duration = Duration::from_secs(60);
 
 /// The state machine of the reconciliation loop.
@@ -45,9 +47,9 @@ pub(crate) struct Reconciler {
     health: BTreeMap<NodeId, MemberHealth>,
     /// The membership at the start of this round.
     members: Arc<Members>,
-    /// The term and peer connection times of the last round. Without the autopilot, no action can
-    /// become necessary until they change.
-    stable_for: Option<(Term, Vec<Time>)>,
+    /// The term and the peers' connection times at the last round. Without the autopilot, no action
+    /// can become necessary until one of them changes. `None` forces another round.
+    last_connection_state: Option<(Term, Vec<Time>)>,
 }
 
 #[derive(Default)]
@@ -57,6 +59,7 @@ enum ReconcilerPhase {
     Polling(Broadcast),
     ReadingProgress(PeerResponses, TaskId),
     Deciding,
+    /// Running the chosen action. The incident is recorded for operators if the action succeeds.
     Acting(TaskId, Option<Incident>, ActionReason),
 }
 
@@ -67,8 +70,8 @@ pub(crate) fn local_settings(io: &TaskIo, facts: &UpkeepFacts) -> ReconcilerSett
         is_replica: facts.member_info.is_replica,
         priority: facts.member_info.steering.unwrap_or_default().priority,
         saves_backups: facts.member_info.steering.unwrap_or_default().saves_backups,
-        declines_leadership: facts.is_in_repair
-            || facts.lost_leadership_at.is_some_and(|end| io.now < end + LEADER_COOLDOWN),
+        declines_leadership: facts.is_under_repair
+            || facts.lost_leadership_at.is_some_and(|lost_at| io.now < lost_at + LEADER_COOLDOWN),
     }
 }
 
@@ -84,13 +87,15 @@ impl Reconciler {
         !facts.has_voter_target() || !is_acting && self.planner(facts).may_promote(id)
     }
 
+    /// Moves to the next phase. Returns `None` if the current phase has to wait, so `?` works like
+    /// `.await`: the method is called again after the next event.
     pub(crate) fn advance(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
         self.phase = match &mut self.phase {
             ReconcilerPhase::Idle => {
                 self.is_needed(facts).then_some(())?;
                 self.timer.wait(io, facts, Some(ROUND_INTERVAL))?;
                 self.members = Arc::clone(&facts.state.members);
-                self.stable_for = connection_state(facts);
+                self.last_connection_state = connection_state(facts);
                 ReconcilerPhase::Polling(Broadcast::start(
                     io,
                     facts.members(),
@@ -117,8 +122,8 @@ impl Reconciler {
                     (Ok(_), None) => {}
                     (Err(error), _) => {
                         warn!("reason" = %reason, "error" = %error, "failed to steer the cluster");
-                        // A member that refused leadership must again be healthy for several
-                        // rounds.
+                        // The target of a transfer may have refused leadership. Reset the counts,
+                        // so that it must be healthy for several rounds before the next attempt.
                         self.health.values_mut().for_each(|health| health.healthy_rounds = 0);
                     }
                 }
@@ -128,18 +133,19 @@ impl Reconciler {
         Some(())
     }
 
-    /// Returns whether a round should run. Without the autopilot or leader priorities, a round runs
-    /// only after a connection or the leader has changed.
+    /// Returns whether a round should run. Rounds run only on the leader of a Raft cluster without
+    /// etcd members. Without the autopilot or leader priorities, a round runs only if the leader is
+    /// drained, or after a connection or the leader has changed.
     fn is_needed(&self, facts: &UpkeepFacts) -> bool {
-        let Some(own) = facts.member_info.steering else { return false };
-        let is_preferred = |health: &MemberHealth| health.settings.priority > own.priority;
-        facts.leading.is_some()
+        let Some(own_config) = facts.member_info.steering else { return false };
+        let is_preferred = |health: &MemberHealth| health.settings.priority > own_config.priority;
+        facts.leader_term.is_some()
             && facts.policy().pinned.is_none()
             && !facts.has_journal
-            && (own.replace_after.is_some()
+            && (own_config.replace_after.is_some()
                 || facts.state.registry().drained.contains(&facts.config.node.0)
                 || self.health.values().any(is_preferred)
-                || self.stable_for != connection_state(facts))
+                || self.last_connection_state != connection_state(facts))
     }
 
     /// Updates each member's health from its response and its replication progress.
@@ -152,28 +158,31 @@ impl Reconciler {
     ) {
         let previous = self.target.replace((status.term, status.commit));
         let target = previous.filter(|(term, _)| *term == status.term).map(|(_, target)| target);
-        // Health resets with each term, because this member may have been the unreachable one.
+        // Discard the health records of earlier terms. A peer may have seemed dead only because
+        // this member was partitioned.
         self.health.retain(|id, _| target.is_some() && responses.contains_key(id));
         for (id, response) in responses {
             let health = self.health.entry(*id).or_default();
             let responded = response.is_ok() || is_unsupported(response);
             let peer = status.peers.iter().find(|peer| peer.id == *id);
             let matched = peer.map(|peer| peer.matched);
-            health.receives_snapshot =
+            health.is_receiving_snapshot =
                 responded && peer.is_some_and(|peer| peer.state == consensus::PeerState::Snapshot);
             let is_caught_up = *id == facts.config.node || target.is_some() && matched >= target;
             let is_healthy = responded && is_caught_up && !facts.has_alarm(*id);
             health.healthy_rounds =
                 if is_healthy { health.healthy_rounds.saturating_add(1) } else { 0 };
-            health.silent_since = health.silent_since.or(Some(now)).filter(|_| !responded);
-            let silence = health.silent_since.map(|since| now.since(since));
-            health.is_dead = silence.zip(facts.replace_after()).is_some_and(|(it, max)| it >= max);
+            health.unresponsive_since =
+                health.unresponsive_since.or(Some(now)).filter(|_| !responded);
+            let silence = health.unresponsive_since.map(|since| now.since(since));
+            health.is_dead =
+                silence.zip(facts.replace_after()).is_some_and(|(elapsed, max)| elapsed >= max);
             health.settings = match response {
                 Ok(PeerResponse::ReconcilerSettings(settings)) => *settings,
                 _ => ReconcilerSettings::default(),
             };
             if !responded && facts.connected.contains_key(id) {
-                self.stable_for = None;
+                self.last_connection_state = None;
             }
         }
     }
@@ -181,10 +190,12 @@ impl Reconciler {
     /// Starts the action that the rules pick, unless the term or the membership changed during the
     /// round.
     fn decide(&self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<ReconcilerPhase> {
-        let term = facts.leading.filter(|term| self.target.is_some_and(|(of, _)| of == *term))?;
+        let term = facts
+            .leader_term
+            .filter(|term| self.target.is_some_and(|(target_term, _)| target_term == *term))?;
         (self.members == facts.state.members).then_some(())?;
-        let (step, reason) = self.planner(facts).next_action()?;
-        let (task, incident) = match step {
+        let (action, reason) = self.planner(facts).next_action()?;
+        let (task, incident) = match action {
             ReconcileAction::SetRegistry(registry) => {
                 info!("reason" = %reason, "updating the registry");
                 (io.propose(state::set_registry(*registry), Some(term)), None)
@@ -193,7 +204,7 @@ impl Reconciler {
                 warn!("member" = facts.describe(id), "reason" = %reason, "removing a member");
                 (io.run(Task::Remove(id, term)), Some(Incident::Removed(id)))
             }
-            ReconcileAction::Transfer(id) => {
+            ReconcileAction::TransferLeader(id) => {
                 info!("to" = facts.describe(id), "reason" = %reason, "moving the leadership");
                 (io.run(Task::TransferLeader(id)), Some(Incident::Elected(id)))
             }
@@ -214,6 +225,8 @@ impl Reconciler {
     }
 }
 
+/// Returns the term and the time at which each peer connected, or `None` if this member is not the
+/// leader.
 fn connection_state(facts: &UpkeepFacts) -> Option<(Term, Vec<Time>)> {
-    Some((facts.leading?, facts.connected.values().copied().collect()))
+    Some((facts.leader_term?, facts.connected.values().copied().collect()))
 }

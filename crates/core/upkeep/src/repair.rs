@@ -18,24 +18,26 @@
 //!
 //! - A `?` on an `Option` works like `.await`: the function is called again after the next event.
 //! - `io.run(task)` starts a [`Task`](crate::Task), and `io.result` waits for its result.
-//! - `attempt.send` sends a step to one member, and a `Broadcast` sends it to several. On the
-//!   receiver, the method with the step's name serves it. If that takes long, the receiver responds
-//!   with `Pending`, and the step is resent.
-//! - Read `injected_bug!(…)` as `false`. It marks a bug that only the simulator enables.
+//! - A *step* is one request of the protocol above, such as `Prepare`. `attempt.send` sends a step
+//!   to one member, and a `Broadcast` sends it to several. The receiver serves each step in a
+//!   method of the same name. If that takes long, the receiver responds with `Pending`, and the
+//!   step is resent.
+//! - Read `planted!(…)` as `false`. It marks a bug that only the simulator enables.
 //!
 //! An operator's request arrives as [`Event::Repair`](crate::Event::Repair). The member that
 //! receives it sends the `Begin` step to the member under repair, and polls it with `Outcome`
 //! (`repair/request.rs`). The repair then runs through these functions, in the same directory:
 //!
-//! 1. `online.rs`: `start` pins the log, and `next` has one arm for each state of the member under
-//!    repair. The member fetches a copy, waits for the mark, replays later entries on the copy,
-//!    transfers leadership, and runs [`Task::ReplaceData`](crate::Task::ReplaceData).
+//! 1. `online.rs`: `start` pins the log, and `next_state` has one match arm for each state of the
+//!    member under repair. The member fetches a copy, waits for the mark, replays later entries on
+//!    the copy, transfers leadership, and runs [`Task::ReplaceData`](crate::Task::ReplaceData).
 //! 2. `fetch.rs`: `start` and `wait` send the steps above. `majority` counts the digests, and fails
 //!    once no majority is possible. The voters respond in `voter.rs`, where `on_mark_applied`
 //!    starts the hash.
-//! 3. `download.rs`: `start` sends `Send`. `verify` accepts the copy, which `host` has hashed.
-//! 4. `crates/server/host/src/disks/second_engine.rs`: `replace` makes the copy the engine's
-//!    content. The member then reopens its state machine on that content.
+//! 3. `download.rs`: `start` sends the `Send` step. The `host` crate stores the copy in a second
+//!    storage engine and hashes it, and `verify` checks that hash.
+//! 4. `crates/server/host/src/disks/second_engine.rs`: `replace` replaces the main engine's content
+//!    with the copy. The member then reopens its state machine on that content.
 //!
 //! A member that cannot run fetches and verifies its copy in the same way, from `offline.rs`.
 

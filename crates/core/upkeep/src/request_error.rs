@@ -19,8 +19,8 @@ pub enum RequestError {
     /// No leader was known while the request waited.
     #[error("no leader was known while the request waited")]
     NoLeader,
-    /// The request is not supported by this member's components, or by older members of the
-    /// cluster.
+    /// The request is not supported by this member's pluggable components ("parts" in the message),
+    /// or by older members of the cluster.
     #[error("this member's parts or older members do not support this")]
     NotCapable,
     /// Too few members have ever started for the change to be safe.
@@ -32,7 +32,7 @@ pub enum RequestError {
     /// This member cannot serve the lease request, because it may have lost leadership.
     #[error("this member may not be the leader any more")]
     NotPrimary,
-    /// The state machine refused the command.
+    /// The replicated state machine rejected the command, as it does on every member.
     #[error("{0}")]
     Refused(Refusal),
     /// This member has stopped.
@@ -69,6 +69,7 @@ pub enum TimeoutCause {
 }
 
 impl TimeoutCause {
+    /// Returns the text that follows "timed out" in the error message.
     fn explanation(self) -> &'static str {
         match self {
             Self::Applying => " waiting for the state machine",
@@ -81,8 +82,8 @@ impl TimeoutCause {
 }
 
 impl From<node::NodeRejection> for RequestError {
-    fn from(refusal: node::NodeRejection) -> Self {
-        match refusal {
+    fn from(rejection: node::NodeRejection) -> Self {
+        match rejection {
             node::NodeRejection::BadTransferee => Self::BadTransferee,
             node::NodeRejection::Behind => Self::TimedOut(TimeoutCause::Applying),
             node::NodeRejection::LeaderChanged => Self::LeaderChanged,
@@ -108,7 +109,7 @@ impl<W> From<RejectedWork<W>> for RequestError {
 }
 
 impl From<Refusal> for RequestError {
-    fn from(refusal: Refusal) -> Self {
-        Self::Refused(refusal)
+    fn from(rejection: Refusal) -> Self {
+        Self::Refused(rejection)
     }
 }

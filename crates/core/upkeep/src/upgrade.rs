@@ -3,6 +3,9 @@
 //!
 //! Until the level is raised, each member can be rolled back to its previous release. So the level
 //! is raised only if every member responds, and all support the same highest level.
+//!
+//! Nothing here blocks. A function that has to wait returns `None`, and is called again after the
+//! next event, so `?` on an `Option` works like `.await`.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -70,16 +73,18 @@ impl UpgradeRequests {
         self.0.push(UpgradeRequest { id, action, phase });
     }
 
+    /// Drives all requests, and responds to the first one that has finished.
     pub(crate) fn advance(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
         let mut requests = self.0.iter_mut().enumerate();
-        let (at, result) = requests.find_map(|(at, one)| Some((at, one.wait(io, facts)?)))?;
+        let (index, result) =
+            requests.find_map(|(index, request)| Some((index, request.wait(io, facts)?)))?;
         let response = Some(match result {
-            Ok(status) => PeerResponse::Releases(status),
+            Ok(build_status) => PeerResponse::Releases(build_status),
             Err(TaskError::Request(error)) => error.into(),
             // Any other error is an engine fault, which stops the member.
             Err(_) => RequestError::Stopped.into(),
         });
-        io.effects.push_back(Effect::Respond { id: self.0.remove(at).id, response });
+        io.effects.push_back(Effect::Respond { id: self.0.remove(index).id, response });
         Some(())
     }
 }
@@ -105,18 +110,22 @@ impl UpgradeRequest {
                     UpgradePhase::QueryingReleases(levels, broadcast)
                 }
                 UpgradePhase::QueryingReleases(levels, broadcast) => {
-                    let mut status = status(facts, levels, &broadcast.wait(io)?);
-                    let (level, current) = (facts.config.supported.level, facts.state.level);
-                    let is_due = self.action == UpgradeAction::Finish && level > current;
+                    let mut status = build_status(facts, levels, &broadcast.wait(io)?);
+                    let (target, current) = (facts.config.supported.level, facts.state.level);
+                    let should_raise = self.action == UpgradeAction::Finish && target > current;
                     let version = facts.state.cluster_version;
-                    let Some(version) = version.filter(|_| is_due && status.obstacles.is_empty())
+                    let Some(version) =
+                        version.filter(|_| should_raise && status.obstacles.is_empty())
                     else {
                         return Some(Ok(status));
                     };
-                    (status.level, status.waiting) = (level.0.into(), Vec::new());
-                    let id = (level >= Level::TIMELINES).then(|| TimelineId(io.next_id()));
+                    // Report the status as it will be once the command is applied.
+                    (status.level, status.waiting) = (target.0.into(), Vec::new());
+                    // From this level on, the cluster needs a timeline ID, which identifies its
+                    // history.
+                    let id = (target >= Level::TIMELINES).then(|| TimelineId(io.next_id()));
                     let command =
-                        version_command(&facts.state, CommonVersion { version, level }, id);
+                        version_command(&facts.state, CommonVersion { version, level: target }, id);
                     UpgradePhase::Proposing(io.propose_urgently(command), status)
                 }
                 UpgradePhase::Proposing(task, status) => {
@@ -131,24 +140,32 @@ fn query_levels(io: &mut TaskIo, facts: &UpkeepFacts) -> UpgradePhase {
     UpgradePhase::QueryingLevels(Broadcast::start(io, facts.members(), PeerRequest::Level(())))
 }
 
-fn status(facts: &UpkeepFacts, levels: &PeerResponses, releases: &PeerResponses) -> StatusResponse {
-    let (mut status, own) = (StatusResponse::default(), facts.config.supported.level);
+/// Builds the report for the operator: each member's release, the reasons why the level cannot be
+/// raised (`obstacles`), and the features that need a higher level (`waiting`).
+fn build_status(
+    facts: &UpkeepFacts,
+    levels: &PeerResponses,
+    releases: &PeerResponses,
+) -> StatusResponse {
+    let (mut status, own_level) = (StatusResponse::default(), facts.config.supported.level);
     status.level = facts.state.level.0.into();
     for (id, member) in &facts.state.members.current {
-        let mut row = MemberRelease::default();
-        (row.id, row.name) = (id.0, member.name.clone());
+        let mut member_release = MemberRelease::default();
+        (member_release.id, member_release.name) = (id.0, member.name.clone());
         let peer_level = reported_level(levels, *id);
-        row.known_level = peer_level.map_or(0, |level| level.0.into());
-        row.release = release(facts, peer_level, releases.get(id));
-        if facts.state.level < own && facts.policy().pinned.is_none() {
-            status.obstacles.extend(obstacle(facts, *id, peer_level));
+        member_release.known_level = peer_level.map_or(0, |level| level.0.into());
+        member_release.release = determine_release(facts, peer_level, releases.get(id));
+        if facts.state.level < own_level && facts.policy().pinned.is_none() {
+            status.obstacles.extend(upgrade_blocker(facts, *id, peer_level));
         }
-        status.members.push(row);
+        status.members.push(member_release);
     }
     if facts.policy().pinned.is_some() {
-        let open = "the cluster is open for etcd: `etcdctl migrate finish` raises its level";
-        status.obstacles.push(open.into());
+        // `pinned` is set in a mixed ("open") cluster, which etcd members may belong to.
+        let message = "the cluster is open for etcd: `etcdctl migrate finish` raises its level";
+        status.obstacles.push(message.into());
     } else if facts.state.cluster_version.is_none() {
+        // The cluster has just been bootstrapped, and its leader has not set a version yet.
         status.obstacles.push("the cluster has just been founded: repeat the command".into());
     } else {
         status.waiting = facts.state.level.later_features().map(String::from).collect();
@@ -158,7 +175,7 @@ fn status(facts: &UpkeepFacts, levels: &PeerResponses, releases: &PeerResponses)
 
 /// Returns a member's release from its response, or infers it from its highest level. The result is
 /// empty if neither is possible.
-fn release(
+fn determine_release(
     facts: &UpkeepFacts,
     peer_level: Option<Level>,
     response: Option<&Result<PeerResponse, TaskError>>,
@@ -167,8 +184,9 @@ fn release(
         Some(Ok(PeerResponse::Release(release))) => release.clone(),
         // In a mixed cluster the peer may be etcd, so its level does not identify a release.
         Some(response) if is_unsupported(response) && facts.policy().has_only_etcdd => {
-            let legacy = LEGACY_RELEASES.iter().find(|(level, _)| Some(*level) == peer_level);
-            legacy.map_or("unknown", |(_, release)| release).to_string()
+            let legacy_release =
+                LEGACY_RELEASES.iter().find(|(level, _)| Some(*level) == peer_level);
+            legacy_release.map_or("unknown", |(_, release)| release).to_string()
         }
         _ => String::new(),
     }
@@ -176,14 +194,14 @@ fn release(
 
 /// Returns the reason why a member blocks the upgrade, if it does. `peer_level` is the highest
 /// level that the member supports, or `None` if it did not respond.
-fn obstacle(facts: &UpkeepFacts, id: NodeId, peer_level: Option<Level>) -> Option<String> {
-    let (member, own) = (facts.describe(id), facts.config.supported.level);
+fn upgrade_blocker(facts: &UpkeepFacts, id: NodeId, peer_level: Option<Level>) -> Option<String> {
+    let (member, own_level) = (facts.describe(id), facts.config.supported.level);
     match peer_level {
         None => Some(format!("{member} does not answer: start it, or check its network")),
-        Some(peer_level) if peer_level < own => {
+        Some(peer_level) if peer_level < own_level => {
             Some(format!("{member} runs an older release: upgrade it"))
         }
-        Some(peer_level) if peer_level > own => Some(format!(
+        Some(peer_level) if peer_level > own_level => Some(format!(
             "{member} runs a newer release than {}: upgrade that member",
             facts.describe(facts.config.node)
         )),

@@ -3,7 +3,15 @@
 //! The leader keeps the cluster version at the highest one that all members support, and ends a
 //! downgrade once it is complete. In a new cluster, it also raises the command level (the set of
 //! enabled replicated features), and assigns a timeline (the ID of this history of the cluster). It
-//! does none of this in a mixed cluster, which etcd members may belong to.
+//! does none of this in a mixed cluster, which etcd members may belong to. There, the policy has a
+//! `pinned` version.
+//!
+//! Timelines need [`Level::TIMELINES`], which a new cluster reaches only once all members have
+//! started. Until then, the cluster has a *provisional* timeline, which is dropped if a member
+//! turns out not to support that level.
+//!
+//! Each state machine here has an `advance` method, which takes one step. It returns `None` if it
+//! has to wait, and is called again after the next event, so `?` works like `.await`.
 
 use alloc::format;
 use alloc::string::String;
@@ -12,7 +20,7 @@ use core::mem;
 use core::time::Duration;
 
 use recovery::TimelineId;
-use state::{Command, Common, Level, Published, Version, downgrade_to, with_timeline};
+use state::{Command, CommonVersion, Level, Published, Version, downgrade_to, with_timeline};
 use tracing::{info, warn};
 use units::{NodeId, Term, Time, injected_bug};
 
@@ -25,15 +33,16 @@ use crate::facts::{LeaderTimer, UpkeepFacts};
 use crate::io::TaskIo;
 use crate::peer_rpc::PeerRequest;
 
-/// How often the leader polls the members' versions, as in etcd. In a new term, the first rounds
-/// follow sooner, because the members of a new cluster do not start at the same time.
-const ASK_EVERY: Duration = Duration::from_secs(4);
+/// The longest delay between two polls of the members' versions, which is etcd's polling interval.
+/// In a new term, the first polls follow sooner, because the members of a new cluster do not start
+/// at the same time.
+const DELAY_MAX: Duration = Duration::from_secs(4);
 
 /// The delay before a failed attempt is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// How long a restored cluster counts as new after its last member has started. That is enough for
-/// a few polling rounds, and too short to upgrade a member.
+/// How long a restored cluster counts as new after its last member has started. That is long enough
+/// for a few polling rounds, but too short for an operator to upgrade a member.
 const RESTORE_GRACE: Duration = Duration::from_secs(10);
 
 /// Returns whether `state` contains the member with this name and these client URLs.
@@ -49,14 +58,14 @@ pub fn short_version(version: Version) -> String {
     format!("{}.{}", version.major, version.minor)
 }
 
-/// Builds the command that sets the cluster version and command level. If `id` is set, the cluster
-/// keeps its timeline, or gets one with that ID.
+/// Builds the command that sets the cluster version and command level. If `id` is set, the command
+/// also carries a timeline: the cluster's current one, or else a new one with that ID.
 pub(crate) fn version_command(
     state: &Published,
-    common: Common,
+    target: CommonVersion,
     id: Option<TimelineId>,
 ) -> Command {
-    let command = common.command_at(state.level);
+    let command = target.command_at(state.level);
     match id {
         Some(id) => with_timeline(command, &state.timeline().or_id(id)),
         None => command,
@@ -69,20 +78,20 @@ fn has_provisional_timeline(state: &Published) -> bool {
 }
 
 /// Returns the current version and level, if they must be proposed again to add or drop a
-/// provisional timeline. That never happens while etcd can be a member, because etcd counts such
-/// commands.
-fn timeline_update(state: &Published, wants_timeline: bool) -> Option<Common> {
+/// provisional timeline. That never happens at level 0, where etcd can be a member, because etcd
+/// counts such commands.
+fn timeline_update(state: &Published, wants_timeline: bool) -> Option<CommonVersion> {
     let is_needed = (Level(1)..Level::TIMELINES).contains(&state.level)
         && wants_timeline != state.timeline().id.is_some();
-    is_needed.then_some(Common { version: state.cluster_version?, level: state.level })
+    is_needed.then_some(CommonVersion { version: state.cluster_version?, level: state.level })
 }
 
 /// The state machine that proposes this member's name and client URLs until they are applied.
 pub(crate) enum AttributePublisher {
     Waiting(Time),
-    /// Waiting for a read index. A bootstrap member must have stored an entry from a leader before
-    /// its client URLs are published. Otherwise it would conclude after a crash that its data
-    /// directory had been wiped.
+    /// Waiting for a read index, which ensures that a bootstrap member has stored an entry from a
+    /// leader. If its client URLs were published earlier and it crashed, it would conclude at
+    /// restart that its data directory had been wiped.
     Linearizing(TaskId),
     Proposing(TaskId),
     Done,
@@ -120,9 +129,9 @@ impl AttributePublisher {
 
     fn propose(io: &mut TaskIo, config: &Config) -> Self {
         let mut command = Command::default();
-        let set = command.cluster_member_attr_set.get_or_insert_default();
-        set.member_id = config.node.0;
-        let attributes = set.member_attributes.get_or_insert_default();
+        let request = command.cluster_member_attr_set.get_or_insert_default();
+        request.member_id = config.node.0;
+        let attributes = request.member_attributes.get_or_insert_default();
         attributes.name.clone_from(&config.name);
         attributes.client_urls.clone_from(&config.client_urls);
         Self::Proposing(io.propose(command, None))
@@ -134,8 +143,8 @@ impl AttributePublisher {
 #[derive(Default)]
 pub(crate) struct VersionMonitor {
     restored: RestoreState,
-    /// The last timeline ID that this member has seen. It is reused if the cluster is reopened for
-    /// etcd and then migrated again, because a lagging member may still have it.
+    /// The last timeline ID that this member has seen. If the cluster becomes mixed and then
+    /// etcdd-only again, this ID is reused, because a lagging member may still have it.
     timeline: Option<TimelineId>,
     /// Whether any member did not report its level in the previous round.
     level_was_missing: bool,
@@ -148,8 +157,8 @@ pub(crate) struct VersionMonitor {
     phase: MonitorPhase,
 }
 
-/// Whether this member started from a restored snapshot. Such a cluster counts as new, even if its
-/// data has the command level of a release.
+/// Whether this member started from a restored snapshot. A restored cluster counts as new for a
+/// while, even if its command level is one that an established cluster would have.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum RestoreState {
     #[default]
@@ -157,7 +166,7 @@ enum RestoreState {
     /// Some members have not started yet.
     Starting,
     /// All members have started, and the cluster counts as new until this time.
-    Until(Time),
+    GraceUntil(Time),
 }
 
 #[derive(Default)]
@@ -186,8 +195,10 @@ impl VersionMonitor {
     /// Starts the grace period of a restored cluster once every member has published its URLs.
     fn start_restore_grace(&mut self, now: Time, facts: &UpkeepFacts) {
         let mut members = facts.state.members.current.values();
-        if self.restored == RestoreState::Starting && members.all(|it| !it.client_urls.is_empty()) {
-            self.restored = RestoreState::Until(now + RESTORE_GRACE);
+        if self.restored == RestoreState::Starting
+            && members.all(|member| !member.client_urls.is_empty())
+        {
+            self.restored = RestoreState::GraceUntil(now + RESTORE_GRACE);
         }
     }
 
@@ -195,7 +206,7 @@ impl VersionMonitor {
     fn may_raise(&self, now: Time, facts: &UpkeepFacts) -> bool {
         facts.state.is_new()
             || self.restored == RestoreState::Starting
-            || matches!(self.restored, RestoreState::Until(end) if now < end)
+            || matches!(self.restored, RestoreState::GraceUntil(end) if now < end)
     }
 
     pub(crate) fn advance(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
@@ -205,13 +216,14 @@ impl VersionMonitor {
         let may_raise = self.may_raise(io.now, facts);
         self.phase = match &mut self.phase {
             Idle => {
-                // Until `leading` is set, the leader may not have applied the version and level.
+                // Until `leader_term` is set, this leader may not have applied the latest version
+                // and level.
                 let term = facts
-                    .leading
+                    .leader_term
                     .filter(|_| facts.policy().pinned.is_none() && !facts.is_unregistered())?;
                 self.queried = facts.members().collect();
                 let is_new = mem::replace(&mut self.term, term) != term;
-                self.interval = if is_new { RETRY_DELAY } else { ASK_EVERY.min(self.interval * 2) };
+                self.interval = if is_new { RETRY_DELAY } else { DELAY_MAX.min(self.interval * 2) };
                 let broadcast = Broadcast::start(io, facts.members(), PeerRequest::Version(()));
                 QueryingVersions(broadcast)
             }
@@ -244,7 +256,7 @@ impl VersionMonitor {
                 // Poll again at once if a member expired: it may have been the only silent one.
                 let has_expired = facts.has_journal
                     && self.queried.iter().any(|id| facts.state.members.removed.contains(id));
-                if facts.leading == Some(self.term) && !has_expired {
+                if facts.leader_term == Some(self.term) && !has_expired {
                     io.wait_until(*until)?;
                 }
                 Idle
@@ -265,16 +277,18 @@ impl VersionMonitor {
         // Later leaders create no timeline ID while a member is down: it may have a dropped one.
         let is_first =
             facts.state.cluster_version.is_none() || may_raise && self.restored != RestoreState::No;
-        // A dropped connection looks like a release without levels, but rarely twice.
+        // A dropped connection is indistinguishable from a release without command levels. So a
+        // missing level is believed only if it is missing in two consecutive rounds.
         let is_missing = levels.values().any(is_unsupported);
         let is_certain = mem::replace(&mut self.level_was_missing, is_missing) || !is_missing;
         let supported = |id| {
             is_certain.then_some(())?;
             let was_queried = levels.contains_key(&id) && may_raise;
             let level = if was_queried { reported_level(levels, id)? } else { facts.state.level };
-            Some(Common { version: reported_version(versions, id)?, level })
+            Some(CommonVersion { version: reported_version(versions, id)?, level })
         };
-        // An older member ignores a timeline, and might propose another after its upgrade.
+        // A provisional timeline needs the support of every member that responded. An older release
+        // ignores the timeline, and might propose a different one after its upgrade.
         let known = levels.keys().filter_map(|id| reported_level(levels, *id));
         let wants_timeline = (is_first || has_provisional_timeline(&facts.state))
             && known.min() >= Some(Level::TIMELINES);
@@ -292,24 +306,24 @@ impl VersionMonitor {
         &self,
         io: &mut TaskIo,
         facts: &UpkeepFacts,
-        common: Common,
+        target: CommonVersion,
         wants_timeline: bool,
     ) -> MonitorPhase {
-        let (previous, to) = (facts.state.cluster_version, short_version(common.version));
-        let new = Some(common.version).filter(|version| Some(*version) != previous);
+        let (previous, to) = (facts.state.cluster_version, short_version(target.version));
+        let new_version = Some(target.version).filter(|version| Some(*version) != previous);
         match previous.map(short_version) {
             None => {
                 info!("cluster-version" = to, "setting up initial cluster version using v3 API")
             }
-            Some(from) if new.is_some() => {
+            Some(from) if new_version.is_some() => {
                 info!("from" = from, "to" = to, "updating cluster version using v3 API");
             }
             Some(_) => {}
         }
         let id = self.timeline.unwrap_or_else(|| TimelineId(io.next_id()));
-        let id = (wants_timeline || common.level >= Level::TIMELINES).then_some(id);
-        let command = version_command(&facts.state, common, id);
-        MonitorPhase::Proposing(io.propose(command, Some(self.term)), new)
+        let id = (wants_timeline || target.level >= Level::TIMELINES).then_some(id);
+        let command = version_command(&facts.state, target, id);
+        MonitorPhase::Proposing(io.propose(command, Some(self.term)), new_version)
     }
 }
 

@@ -1,13 +1,14 @@
 //! The store behind etcd's v2 API, with the behavior of etcd 3.4.
 //!
 //! ```text
-//!   Request ──► apply ──► one table of the engine ──► Store::get, Watch::poll
+//!   Request ──► apply ──► one table of the engine ──► Store::get, WatchCursor::poll
 //!                 └──► Event or Rejection                  (any thread)
 //! ```
 //!
-//! The store is a tree of directories and files. It has a single index, which every change
-//! increments, and it retains the last 1,000 events for watches. Client keys are in one subtree,
-//! and v2 users and roles in another.
+//! The store is a tree of directories and files. It has a single counter, the *index*, which every
+//! change increments, and it retains the last 1,000 events for watches. Client keys are in one
+//! subtree, and v2 users and roles in another. All of it is stored in one table of the storage
+//! engine.
 //!
 //! # Invariants
 //!
@@ -45,5 +46,5 @@ pub use message::{Action, Code, Counters, Event, Method, Node, Rejection, Reques
 pub use path::{DEPTH_MAX, ENABLED, Path, ROLES, USERS};
 pub use read::{Listing, Scope, Store};
 pub use table::{EVENTS_MAX, NoRecords, Summary, TABLE};
-pub use watch::Watch;
-pub use write::{Written, apply, forget_history, load};
+pub use watch::WatchCursor;
+pub use write::{WriteOutcome, apply, forget_history, load};

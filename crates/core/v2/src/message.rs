@@ -1,5 +1,7 @@
-//! The v2 store's requests, nodes, events and errors. They are encoded in Raft log entries and in
-//! the table, so field tags and variant numbers must not change.
+//! The requests, nodes, events and errors of the store behind etcd's v2 API. They are encoded in
+//! Raft log entries and in the storage engine, so field tags and variant numbers must not change.
+//!
+//! In this file, an *index* is a value of the v2 store's change counter, and not a Raft index.
 
 use alloc::format;
 use alloc::string::String;
@@ -16,11 +18,11 @@ const SECOND_NS: i64 = 1_000_000_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 #[repr(i32)]
 pub enum Method {
-    /// Removes expired nodes.
+    /// Removes expired nodes, like etcd's `SYNC` request.
     Sync = 0,
     /// Sets, creates, updates or swaps a node, depending on the conditions of the request.
     Put = 1,
-    /// Creates a node in a directory, named after the index of its creation.
+    /// Creates a node in a directory. The node's name is the index at which it is created.
     Post = 2,
     /// Deletes a node.
     Delete = 3,
@@ -61,8 +63,8 @@ pub struct Request {
     /// For [`Method::Sync`], the current time: nodes that expire at or before it are removed.
     #[prost(int64, tag = "11")]
     pub time_ns: i64,
-    /// For a request imported from etcd's Raft log, etcd's store index before the request. See
-    /// [`load`](crate::load).
+    /// Set only for a request that is imported from etcd's Raft log: the index of etcd's store
+    /// before the request. See [`load`](crate::load).
     #[prost(uint64, optional, tag = "12")]
     pub imported_after: Option<u64>,
 }
@@ -121,8 +123,8 @@ impl Request {
     /// nodes.
     #[must_use]
     pub fn stored_bytes(&self) -> Option<usize> {
-        let is_store = matches!(self.method(), Method::Put | Method::Post);
-        is_store.then_some(self.path.len() + self.value.len())
+        let stores_data = matches!(self.method(), Method::Put | Method::Post);
+        stores_data.then_some(self.path.len() + self.value.len())
     }
 }
 
@@ -317,7 +319,7 @@ impl Counters {
 }
 
 fn increment(counts: &mut Vec<u64>, action: Action) {
-    let at = action as usize;
-    counts.resize(counts.len().max(at + 1), 0);
-    counts[at] += 1;
+    let slot = action as usize;
+    counts.resize(counts.len().max(slot + 1), 0);
+    counts[slot] += 1;
 }

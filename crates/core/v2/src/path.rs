@@ -8,8 +8,9 @@ use bytes::Bytes;
 /// The maximum depth of a node. It bounds the recursion in building and encoding a listing.
 pub const DEPTH_MAX: usize = 100;
 
-/// The limit on a path's length multiplied by its depth. A single request can create every
-/// directory in its path, and each directory's record contains a prefix of that path.
+/// The limit on a path's length multiplied by its depth. That product bounds how much one request
+/// can write: the request can create every directory in its path, and each directory's record
+/// contains a prefix of the path.
 const PATH_BYTES_MAX: usize = 8 << 20;
 
 /// The root directory of client keys. It always exists, and has no record.
@@ -18,13 +19,14 @@ pub(crate) const KEYS: &[u8] = b"/1";
 /// The root directory of users and roles.
 const AUTH: &[u8] = b"/2";
 
-/// The [path](Path::auth) of the record that is `true` while v2 authentication is enabled.
+/// The path, in the [auth subtree](Path::auth), of the record that is `true` while v2
+/// authentication is enabled.
 pub const ENABLED: &str = "/enabled";
 
-/// The [directory](Path::auth) of users.
+/// The directory of users, in the [auth subtree](Path::auth).
 pub const USERS: &str = "/users";
 
-/// The [directory](Path::auth) of roles.
+/// The directory of roles, in the [auth subtree](Path::auth).
 pub const ROLES: &str = "/roles";
 
 /// A normalized path: it has no empty, `.` or `..` segments, so it cannot escape its subtree.
@@ -87,6 +89,7 @@ pub(crate) fn has_hidden_name(suffix: &[u8]) -> bool {
     suffix.windows(2).any(|pair| pair == b"/_")
 }
 
+/// Appends `path` to `root`, and normalizes it. A `..` segment never leaves `root`.
 fn clean(root: &[u8], path: &[u8]) -> Bytes {
     let mut cleaned = Vec::with_capacity(root.len() + path.len() + 1);
     cleaned.extend_from_slice(root);

@@ -1,4 +1,7 @@
-//! Read access to an immutable view of the v2 store.
+//! Read access to an immutable view of the v2 store, the tree of directories and files behind
+//! etcd's v2 API.
+//!
+//! Every method can fail with a [`Fault`], a disk or data error of the storage engine.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -9,8 +12,8 @@ use crate::message::{Code, Counters, Node, Rejection};
 use crate::path::{ENABLED, KEYS, Path, ROLES, USERS};
 use crate::table::{self, StoreHeader, Summary};
 
-/// The memory limit for a listing. Its JSON needs about as much again, and both must fit on a
-/// member with 1 GiB. Tests use a small limit, so that they can reach it.
+/// The memory limit for a listing. The JSON response needs about the same amount again, and both
+/// must fit on a member with 1 GiB of memory. Tests use a small limit, so that they can reach it.
 const LISTING_BYTES_MAX: usize = if cfg!(test) { 1 << 20 } else { 128 << 20 };
 
 /// The `recursive` parameter of a read or watch.
@@ -60,8 +63,8 @@ impl<'a> Store<'a> {
         &self.header.counters
     }
 
-    /// Reads a node, and lists it if it is a directory. Expired nodes exist until a
-    /// [sync](crate::Request::sync) removes them.
+    /// Reads a node, and lists it if it is a directory. An expired node stays visible until a [sync
+    /// request](crate::Request::sync) removes it.
     ///
     /// # Errors
     ///
@@ -71,8 +74,9 @@ impl<'a> Store<'a> {
         Ok(self.get_within(path, scope, usize::MAX)?.unwrap_or_else(|| Err(self.too_large())))
     }
 
-    /// Like [`get`](Self::get), but returns `None` if the listing needs more than about `bytes_max`
-    /// bytes of memory and might succeed with a higher limit.
+    /// Like [`get`](Self::get), but with a lower memory limit. Returns `None` if the listing needs
+    /// more than about `bytes_max` bytes, so that the caller can retry with a higher limit. If
+    /// `bytes_max` is already at least the fixed limit of `get`, the listing is rejected instead.
     ///
     /// # Errors
     ///
@@ -83,11 +87,12 @@ impl<'a> Store<'a> {
         scope: Scope,
         bytes_max: usize,
     ) -> Result<Option<Result<Listing, Rejection>>, Fault> {
-        let mut listing = match table::locate(self.view, path)?.existing(self.header.index) {
+        let mut listing = match table::locate(self.view, path)?.into_node(self.header.index) {
             Ok(node) => Listing { node, children: Vec::new() },
             Err(rejection) => return Ok(Some(Err(rejection))),
         };
-        // Start the count high enough that it exceeds the fixed limit after `bytes_max` bytes.
+        // `list` stops at the fixed limit. Start the count `bytes_max` below that limit, so that it
+        // stops after `bytes_max` bytes.
         let mut bytes = LISTING_BYTES_MAX.saturating_sub(bytes_max);
         self.list(&mut listing, scope, &mut bytes)?;
         if bytes > LISTING_BYTES_MAX {
@@ -169,7 +174,7 @@ impl<'a> Store<'a> {
             }
             if !name.starts_with(b"_") {
                 let node = table::scanned_node(key, record)?;
-                *bytes += size_of::<Listing>() + table::size(&node);
+                *bytes += size_of::<Listing>() + table::accounted_size(&node);
                 listing.children.push(Listing { node, children: Vec::new() });
             }
             Ok(if *bytes > LISTING_BYTES_MAX { Step::Stop } else { Step::Next })

@@ -4,11 +4,12 @@
 //! ```text
 //!   "e" · expiry i64 BE · path   → empty
 //!   "h" · index u64 BE           → Event
-//!   "m"                          → Header
+//!   "m"                          → StoreHeader
 //!   "n" · path                   → Node, without its path
 //! ```
 //!
-//! So a directory's descendants form one contiguous key range, sorted by name.
+//! With this layout, a directory's descendants form one contiguous key range, sorted by name. An
+//! *index* is a value of the store's change counter. A [`Fault`] is a disk or data error.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -29,8 +30,8 @@ pub const TABLE: Table = Table { id: 15, name: "v2" };
 /// The maximum number of events in the history, as in etcd.
 pub const EVENTS_MAX: u64 = 1000;
 
-/// The index of an unused store. etcd's store starts there too, after three writes for its first
-/// member.
+/// The index of an unused store. A new etcd store has the same index, because adding its first
+/// member takes three writes.
 const FIRST_INDEX: u64 = 3;
 
 pub(crate) const EXPIRIES: &[u8] = b"e";
@@ -78,7 +79,7 @@ pub(crate) struct StoreHeader {
     pub(crate) index: u64,
     /// The history holds only the events after this index.
     #[prost(uint64, tag = "2")]
-    pub(crate) cleared: u64,
+    pub(crate) cleared_through: u64,
     #[prost(uint64, tag = "3")]
     pub(crate) node_bytes: u64,
     #[prost(uint64, tag = "4")]
@@ -97,8 +98,8 @@ impl StoreHeader {
     }
 
     pub(crate) fn read(view: &dyn View) -> Result<Self, Fault> {
-        let stored = view.get(TABLE, HEADER)?;
-        stored
+        let record = view.get(TABLE, HEADER)?;
+        record
             .map_or_else(|| Ok(Self::unused()), |bytes| Self::decode(bytes).map_err(corrupt_record))
     }
 
@@ -113,20 +114,24 @@ pub(crate) enum PathLookup {
     /// The node does not exist. Holds the first missing path from the root down.
     Missing(Path),
     /// The ancestor at this path is a file.
-    Blocked(Path),
+    AncestorIsFile(Path),
 }
 
 impl PathLookup {
     /// Returns the node, or the rejection for a request that requires it to exist.
-    pub(crate) fn existing(self, index: u64) -> Result<Node, Rejection> {
+    pub(crate) fn into_node(self, index: u64) -> Result<Node, Rejection> {
         match self {
             Self::Found(node) => Ok(node),
             Self::Missing(path) => Err(Rejection::new(Code::KeyNotFound, path.relative(), index)),
-            Self::Blocked(path) => Err(Rejection::new(Code::NotADirectory, path.relative(), index)),
+            Self::AncestorIsFile(path) => {
+                Err(Rejection::new(Code::NotADirectory, path.relative(), index))
+            }
         }
     }
 }
 
+/// Looks up the node at `path`. If there is none, finds the ancestor at which the path stops
+/// resolving.
 pub(crate) fn locate(view: &dyn View, path: &Path) -> Result<PathLookup, Fault> {
     if let Some(node) = node(view, path)? {
         return Ok(PathLookup::Found(node));
@@ -134,13 +139,15 @@ pub(crate) fn locate(view: &dyn View, path: &Path) -> Result<PathLookup, Fault> 
     for ancestor in path.ancestors() {
         match node(view, &ancestor)? {
             Some(node) if node.is_directory => {}
-            Some(_) => return Ok(PathLookup::Blocked(ancestor)),
+            Some(_) => return Ok(PathLookup::AncestorIsFile(ancestor)),
             None => return Ok(PathLookup::Missing(ancestor)),
         }
     }
     Ok(PathLookup::Missing(path.clone()))
 }
 
+/// Reads the node at `path`. The root directory of client keys always exists, although it has no
+/// record.
 pub(crate) fn node(view: &dyn View, path: &Path) -> Result<Option<Node>, Fault> {
     if path.0 == KEYS {
         return Ok(Some(Node::directory(path, 0)));
@@ -210,7 +217,7 @@ pub(crate) fn scan(
 /// Returns the first key after all keys with `prefix`, which must end with an ASCII byte.
 pub(crate) fn after_prefix(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
-    *end.last_mut().expect("a prefix is not empty") += 1;
+    *end.last_mut().expect("a prefix must not be empty") += 1;
     end
 }
 
@@ -231,15 +238,15 @@ pub(crate) fn history_key(index: u64) -> Vec<u8> {
     [HISTORY, &index.to_be_bytes()[..]].concat()
 }
 
-/// Returns a node's accounted size. `OVERHEAD` covers its index fields and the storage engine's
-/// overhead.
-pub(crate) fn size(node: &Node) -> usize {
+/// Returns the size that a node adds to [`Summary::bytes`]. A node with an expiry has two records.
+/// `OVERHEAD` covers a record's index fields and the storage engine's overhead.
+pub(crate) fn accounted_size(node: &Node) -> usize {
     const OVERHEAD: usize = 64;
     let records = 1 + usize::from(node.expiry_ns > 0);
     records * (OVERHEAD + node.path.len()) + node.value.as_ref().map_or(0, Bytes::len)
 }
 
-/// Builds the fault for a malformed record.
-pub(crate) fn corrupt_record(what: impl Display) -> Fault {
-    Fault::Corrupt { file: format!("table {}", TABLE.name), what: format!("{what}") }
+/// Builds the error for a malformed record.
+pub(crate) fn corrupt_record(reason: impl Display) -> Fault {
+    Fault::Corrupt { file: format!("table {}", TABLE.name), what: format!("{reason}") }
 }

@@ -1,5 +1,5 @@
-//! Watches on the v2 store. A watch is only a cursor into the event history, so the write path does
-//! not track watches.
+//! Watches on the store behind etcd's v2 API. A watch is only a cursor into the event history, so
+//! the write path does not track watches. An *index* is a value of the store's change counter.
 
 use alloc::format;
 
@@ -13,7 +13,7 @@ use crate::table::{self, HISTORY};
 
 /// A watch on one path: a cursor over the events that a client has not received yet.
 #[derive(Clone, Debug)]
-pub struct Watch {
+pub struct WatchCursor {
     path: Path,
     scope: Scope,
     /// The store's index when the watch was created.
@@ -22,13 +22,13 @@ pub struct Watch {
     next: u64,
 }
 
-impl Watch {
-    /// Creates a watch that starts at `wait_index`, or after the store's current `index` if
+impl WatchCursor {
+    /// Creates a watch that starts at `wait_index`, or after the store's `current_index` if
     /// `wait_index` is 0.
     #[must_use]
-    pub fn new(path: Path, scope: Scope, wait_index: u64, index: u64) -> Self {
-        let next = if wait_index == 0 { index + 1 } else { wait_index };
-        Self { path, scope, start_index: index, next }
+    pub fn new(path: Path, scope: Scope, wait_index: u64, current_index: u64) -> Self {
+        let next = if wait_index == 0 { current_index + 1 } else { wait_index };
+        Self { path, scope, start_index: current_index, next }
     }
 
     /// Returns the index that the store must reach before [`poll`](Self::poll) can return an event.
@@ -42,10 +42,10 @@ impl Watch {
     ///
     /// # Errors
     ///
-    /// Fails if the storage engine reports a fault. The inner error means that the history has
-    /// dropped events that the watch had not examined.
+    /// Fails with a `Fault` (a disk or data error) if the storage engine cannot be read. The inner
+    /// error means that the history has dropped events that the watch had not examined.
     pub fn poll(&mut self, store: &Store<'_>) -> Result<Result<Option<Event>, Rejection>, Fault> {
-        let (index, cleared) = (store.header.index, store.header.cleared);
+        let (index, cleared) = (store.header.index, store.header.cleared_through);
         if self.next <= cleared {
             let (oldest, requested) = (cleared + 1, self.next);
             let cause = format!("the requested history has been cleared [{oldest}/{requested}]");
@@ -69,11 +69,12 @@ impl Watch {
         if event.is_refresh {
             return false;
         }
-        if let Some(rest) = strip_directory(watched, &node.path) {
+        if let Some(suffix) = strip_directory(watched, &node.path) {
             // etcd filters out hidden nodes only for live events, not when it replays the history.
-            let is_hidden = node.modified > self.start_index && has_hidden_name(rest);
+            let is_hidden = node.modified > self.start_index && has_hidden_name(suffix);
             return self.scope == Scope::Tree && !is_hidden;
         }
+        // Removing a directory also notifies the watches on its descendants.
         let removes_tree =
             node.is_directory && matches!(event.action(), Action::Delete | Action::Expire);
         node.path == watched || (removes_tree && strip_directory(&node.path, watched).is_some())

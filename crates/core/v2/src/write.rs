@@ -1,4 +1,8 @@
-//! The write path of the v2 store: applies requests, expires nodes, and imports a store from etcd.
+//! The write path of the store behind etcd's v2 API: applies requests, expires nodes, and imports a
+//! store from etcd.
+//!
+//! An *index* is a value of the store's change counter. Writes go to an [`Overlay`], which buffers
+//! them in memory on top of the storage engine. A [`Fault`] is a disk or data error.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -24,8 +28,9 @@ const IMPORT_STEP: u64 = 1_000_000;
 /// The result of [`apply`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct Written {
-    /// The result for the client. A sync has no event.
+pub struct WriteOutcome {
+    /// The result for the client. A [`Method::Sync`] request, which only expires nodes, has no
+    /// event.
     pub result: Result<Option<Event>, Rejection>,
     /// The store's index and size after the request.
     pub summary: Summary,
@@ -33,23 +38,26 @@ pub struct Written {
     pub events: u64,
     /// The memory that the changes use until they are written to the storage engine.
     pub memory_bytes: usize,
-    /// A continuation request that does the remaining work. It must be applied before any other
-    /// request.
-    pub rest: Option<Request>,
+    /// A request that does the remaining work, if any. It must be applied before any other request.
+    pub continuation: Option<Request>,
 }
 
 /// Applies a request. Bulk removals pause once the changes use `bytes_max` bytes of memory, and
-/// continue with [`Written::rest`]. Where they pause does not affect the final state.
+/// resume with [`WriteOutcome::continuation`]. Where they pause does not affect the final state.
 ///
 /// # Errors
 ///
 /// Fails if the storage engine reports a fault.
-pub fn apply(tables: &mut Overlay, request: &Request, bytes_max: usize) -> Result<Written, Fault> {
+pub fn apply(
+    tables: &mut Overlay,
+    request: &Request,
+    bytes_max: usize,
+) -> Result<WriteOutcome, Fault> {
     let before = StoreHeader::read(&*tables)?;
     let is_imported = request.imported_after.is_some();
     let mut writer = StoreWriter { tables, header: before.clone(), is_imported, memory_bytes: 0 };
-    let first = request.imported_after.unwrap_or(before.index);
-    writer.header.index = first;
+    let first_index = request.imported_after.unwrap_or(before.index);
+    writer.header.index = first_index;
     let (result, time_ns) = match request.method() {
         Method::Sync => (Ok(None), request.time_ns),
         Method::Put | Method::Post | Method::Delete => {
@@ -57,15 +65,21 @@ pub fn apply(tables: &mut Overlay, request: &Request, bytes_max: usize) -> Resul
         }
     };
     let is_done = writer.remove_pending(time_ns, bytes_max)?;
-    let last = writer.header.index;
-    let rest = (!is_done).then(|| {
-        let mut rest = Request::sync(time_ns);
-        rest.imported_after = is_imported.then_some(last);
-        rest
+    let last_index = writer.header.index;
+    let continuation = (!is_done).then(|| {
+        let mut continuation = Request::sync(time_ns);
+        continuation.imported_after = is_imported.then_some(last_index);
+        continuation
     });
     let memory_bytes = writer.memory_bytes;
     let summary = writer.finish(&before);
-    Ok(Written { result, summary, events: last - first, memory_bytes, rest })
+    Ok(WriteOutcome {
+        result,
+        summary,
+        events: last_index - first_index,
+        memory_bytes,
+        continuation,
+    })
 }
 
 /// Fills an empty table with the nodes of etcd's v2 store. `last_write` is the index of the last
@@ -75,14 +89,15 @@ pub fn apply(tables: &mut Overlay, request: &Request, bytes_max: usize) -> Resul
 /// identical tables. So this function and [imported requests](Request::imported_after) store only
 /// what all members agree on: no history, no counters, and nothing at all if there are no nodes.
 ///
-/// etcd's index also counts membership changes. So the store continues at a round number well after
-/// the last write, which is above every index that a client has seen. The rounding also hides the
-/// difference if a member has lost track of the last write, and passes a later index.
+/// etcd's index also counts membership changes, so clients may have seen an index above
+/// `last_write`. The imported store therefore continues at a round number well above `last_write`.
+/// The rounding also gives the same result on a member that has lost track of the last write, and
+/// passes a slightly later index.
 pub fn load(tables: &mut Overlay, nodes: &[Node], last_write: u64) {
     let header = StoreHeader { index: last_write, ..StoreHeader::unused() };
     let mut writer = StoreWriter { tables, header, is_imported: true, memory_bytes: 0 };
     for node in nodes {
-        writer.insert(node);
+        writer.insert_records(node);
     }
     writer.finish(&StoreHeader::unused());
 }
@@ -130,6 +145,7 @@ impl From<Rejection> for WriteAbort {
 /// The node after a change, and the node before it.
 type NodeChange = (Node, Option<Node>);
 
+/// Applies changes to the table, and keeps the store's header up to date.
 struct StoreWriter<'a> {
     tables: &'a mut Overlay,
     header: StoreHeader,
@@ -142,9 +158,9 @@ impl StoreWriter<'_> {
         let action = request.action();
         match self.apply_change(request, action) {
             Ok((node, previous)) => {
-                let refreshes =
+                let can_refresh =
                     matches!(action, Action::Set | Action::Update | Action::CompareAndSwap);
-                let is_refresh = request.is_refresh && refreshes;
+                let is_refresh = request.is_refresh && can_refresh;
                 let event = Event { action: action.into(), node, previous, is_refresh };
                 self.record_event(&event)?;
                 Ok(Ok(event))
@@ -169,11 +185,11 @@ impl StoreWriter<'_> {
         if path.0 == KEYS && action != Action::CompareAndDelete {
             return Err(self.reject(Code::RootReadOnly, b"/"));
         }
-        let located = table::locate(&*self.tables, &path)?;
+        let lookup = table::locate(&*self.tables, &path)?;
         if matches!(action, Action::Set | Action::Create) {
-            return self.create(request, &path, located);
+            return self.create(request, &path, lookup);
         }
-        let old_node = located.existing(self.header.index)?;
+        let old_node = lookup.into_node(self.header.index)?;
         if matches!(action, Action::CompareAndSwap | Action::CompareAndDelete) {
             self.compare(request, &old_node)?;
         }
@@ -187,29 +203,29 @@ impl StoreWriter<'_> {
         &mut self,
         request: &Request,
         path: &Path,
-        located: PathLookup,
+        lookup: PathLookup,
     ) -> Result<NodeChange, WriteAbort> {
         let (replaces, index) = (request.action() == Action::Set, self.header.index + 1);
         let keeps_value = replaces && request.is_refresh;
-        let (old_node, missing) = match located {
-            PathLookup::Missing(first) if !keeps_value => (None, Some(first)),
-            other => (Some(other.existing(self.header.index)?), None),
+        let (old_node, first_missing) = match lookup {
+            PathLookup::Missing(missing_path) if !keeps_value => (None, Some(missing_path)),
+            other => (Some(other.into_node(self.header.index)?), None),
         };
         match &old_node {
             Some(_) if !replaces => return Err(self.reject(Code::KeyExists, path.relative())),
             Some(old_node) if old_node.is_directory => {
                 return Err(self.reject(Code::NotAFile, path.relative()));
             }
-            Some(old_node) => self.erase(old_node),
+            Some(old_node) => self.delete_records(old_node),
             None if path.is_too_long() => {
                 let cause = format!("the key is too long, or has more than {DEPTH_MAX} levels");
                 return Err(self.reject(Code::InvalidField, cause.as_bytes()));
             }
             None => {}
         }
-        if let Some(first) = missing {
-            for parent in path.ancestors().filter(|parent| parent.0.len() >= first.0.len()) {
-                self.insert(&Node::directory(&parent, index));
+        if let Some(missing_path) = first_missing {
+            for parent in path.ancestors().filter(|parent| parent.0.len() >= missing_path.0.len()) {
+                self.insert_records(&Node::directory(&parent, index));
             }
         }
         let retained_value =
@@ -220,7 +236,7 @@ impl StoreWriter<'_> {
             Node::file(path, retained_value.unwrap_or_else(|| request.value.clone()), index)
         };
         node.expiry_ns = request.expiry_ns.max(0);
-        self.insert(&node);
+        self.insert_records(&node);
         Ok((node, old_node))
     }
 
@@ -253,8 +269,8 @@ impl StoreWriter<'_> {
                 node.value = Some(request.value.clone());
             }
         }
-        self.erase(&old_node);
-        self.insert(&node);
+        self.delete_records(&old_node);
+        self.insert_records(&node);
         Ok((Node { modified, ..node }, Some(old_node)))
     }
 
@@ -273,7 +289,7 @@ impl StoreWriter<'_> {
     /// Removes a node. A directory's descendants are left for
     /// [`remove_pending`](Self::remove_pending).
     fn remove(&mut self, old_node: Node) -> NodeChange {
-        self.erase(&old_node);
+        self.delete_records(&old_node);
         if old_node.is_directory {
             self.header.removing_directory = old_node.path.clone();
         }
@@ -323,7 +339,7 @@ impl StoreWriter<'_> {
             Ok(Step::Next)
         })?;
         for node in &nodes {
-            self.erase(node);
+            self.delete_records(node);
         }
         if is_complete {
             self.header.removing_directory = Bytes::new();
@@ -343,11 +359,12 @@ impl StoreWriter<'_> {
         header.history_bytes += record.len() as u64;
         self.memory_bytes += change_memory(0, record.len());
         self.tables.put(TABLE, table::history_key(header.index), record);
-        while header.index - header.cleared > EVENTS_MAX
-            || (header.history_bytes > HISTORY_BYTES_MAX && header.cleared + 1 < header.index)
+        while header.index - header.cleared_through > EVENTS_MAX
+            || (header.history_bytes > HISTORY_BYTES_MAX
+                && header.cleared_through + 1 < header.index)
         {
-            header.cleared += 1;
-            let key = table::history_key(header.cleared);
+            header.cleared_through += 1;
+            let key = table::history_key(header.cleared_through);
             if let Some(oldest) = self.tables.get(TABLE, &key)? {
                 header.history_bytes = header.history_bytes.saturating_sub(oldest.len() as u64);
                 self.tables.delete(TABLE, key);
@@ -356,23 +373,24 @@ impl StoreWriter<'_> {
         Ok(())
     }
 
-    fn insert(&mut self, node: &Node) {
+    fn insert_records(&mut self, node: &Node) {
         let record = Node { path: Bytes::new(), ..node.clone() }.encode_to_vec();
         self.memory_bytes += change_memory(node.path.len(), record.len());
         self.tables.put_folded(TABLE, table::node_key(&node.path).into(), record.into());
         if node.expiry_ns > 0 {
             self.tables.put_folded(TABLE, table::expiry_key(node).into(), Bytes::new());
         }
-        self.header.node_bytes += table::size(node) as u64;
+        self.header.node_bytes += table::accounted_size(node) as u64;
     }
 
-    fn erase(&mut self, node: &Node) {
+    fn delete_records(&mut self, node: &Node) {
         self.memory_bytes += change_memory(node.path.len(), 0);
         self.tables.delete_folded(TABLE, &table::node_key(&node.path));
         if node.expiry_ns > 0 {
             self.tables.delete_folded(TABLE, &table::expiry_key(node));
         }
-        self.header.node_bytes = self.header.node_bytes.saturating_sub(table::size(node) as u64);
+        self.header.node_bytes =
+            self.header.node_bytes.saturating_sub(table::accounted_size(node) as u64);
     }
 
     /// Writes the header if it has changed. After an import, first rounds up the index as [`load`]
@@ -383,8 +401,12 @@ impl StoreWriter<'_> {
             header = StoreHeader::unused();
         } else if is_imported {
             let index = (header.index / IMPORT_STEP + 2) * IMPORT_STEP;
-            header =
-                StoreHeader { index, cleared: index, counters: before.counters.clone(), ..header };
+            header = StoreHeader {
+                index,
+                cleared_through: index,
+                counters: before.counters.clone(),
+                ..header
+            };
         }
         let summary = header.summary();
         if header != *before {

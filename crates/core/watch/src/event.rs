@@ -1,4 +1,8 @@
-//! The inputs and outputs of the watch [`Hub`](crate::Hub).
+//! The inputs and outputs of the [`Hub`](crate::Hub), the state machine that owns all watch streams
+//! and watchers, and routes changes to them.
+//!
+//! The hub does no I/O. Its caller queues the responses for each stream, and reads old changes from
+//! the storage engine when a watcher has to catch up.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::{Arc, Weak};
@@ -29,9 +33,9 @@ pub enum Event {
         /// The watcher.
         id: WatchId,
     },
-    /// The state machine has applied these changes, which are in order and have no gaps. This event
-    /// must be handled before the new revision becomes visible to reads. Otherwise a client could
-    /// read a revision that a watcher can still miss.
+    /// These changes have been applied to the keyspace. They are in order and have no gaps. This
+    /// event must be handled before the new revision becomes visible to reads. Otherwise a client
+    /// could read a revision that a watcher can still miss.
     Changed {
         /// The changes, one element per revision.
         changes: Vec<Arc<Changes>>,
@@ -53,10 +57,10 @@ pub enum Event {
         /// The options of the watcher.
         create: Create,
     },
-    /// Sets the memory limit for the queued responses of all streams. Above the limit, each
-    /// stream's queue is kept short, so its watchers fall behind sooner. Initially there is no
+    /// Sets the memory limit for the queued responses of all streams. While the total exceeds the
+    /// limit, each stream may queue less, so its watchers fall behind sooner. Initially there is no
     /// limit.
-    Limit {
+    SetMemoryLimit {
         /// The limit on the sum of the responses' [costs](StreamItem::cost).
         bytes: usize,
     },
@@ -78,8 +82,9 @@ pub enum Event {
         /// The result.
         outcome: ReadOutcome,
     },
-    /// Requests a [receipt](StreamItem::Receipt), which confirms that the stream's earlier
-    /// requests have been handled. Some of those produce no response of their own.
+    /// Requests a [receipt](StreamItem::Receipt), which confirms that the stream's earlier requests
+    /// have been handled. The stream needs it because some requests produce no response of their
+    /// own.
     Receipt {
         /// The stream.
         stream: StreamId,
@@ -113,9 +118,9 @@ pub enum Event {
     /// Like [`Changed`](Self::Changed), for a revision that is too large for memory. Its events are
     /// only in the engine.
     ChangedLarge {
-        /// The revision and the range of keys that it changed.
+        /// The revision, and the range of keys that it changed.
         summary: LargeRevision,
-        /// The state at that revision.
+        /// A snapshot of the keyspace at that revision.
         snapshot: Snapshot,
     },
 }
@@ -183,8 +188,8 @@ pub struct ReadRequest {
     pub token: u64,
     /// The changes that each watcher needs, sorted by their first revision.
     pub wanted: Vec<WantedChanges>,
-    /// A snapshot that was pinned before a compaction. If it still exists, it is read instead of
-    /// the newest one.
+    /// A snapshot that the hub retains so that its revisions stay readable after a compaction. If
+    /// it still exists, it is read instead of the newest snapshot.
     pub pinned: Weak<Snapshot>,
     /// The first revision.
     pub from: Revision,
@@ -225,7 +230,8 @@ pub enum ReadOutcome {
         /// The lowest revision that can be read.
         revision: Revision,
     },
-    /// The first requested revision is too large for memory.
+    /// The first requested revision is too large for memory, so only the positions of its events
+    /// are returned.
     Large {
         /// The positions of each watcher's events, keyed by [`WantedChanges::token`]. Watchers
         /// without events are omitted.

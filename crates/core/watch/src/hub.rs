@@ -2,7 +2,11 @@
 //!
 //! A watcher is either *live* and receives each new revision directly, or *behind* and catches up
 //! in bounded steps. It catches up from a ring buffer of recent changes, or from the storage
-//! engine.
+//! engine. Each stream has a bounded response queue, and a live watcher falls behind when that
+//! queue is full.
+//!
+//! A *large revision* has too many events to hold in memory. The hub then *pins* (retains) a
+//! snapshot, from which watchers can read the events even after a compaction.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
@@ -27,12 +31,12 @@ use crate::{
     StoredEvents, StreamId, StreamItem, WatchId, WatchRejection,
 };
 
-/// The ring buffer's size while there are no watchers. It then only has to serve a first watcher
-/// that starts just after its client's read.
+/// The ring buffer's size while there are no watchers. A small ring is enough for the common case
+/// of a client that reads, and then watches from the revision of that read.
 const UNWATCHED_RING_BYTES: usize = 1 << 20;
 
-/// The maximum number of watchers and streams that one catch-up step skips or queues for an engine
-/// read. Each costs a few map lookups, so a step takes well under a millisecond.
+/// The maximum number of round-robin queue entries that one catch-up step examines. Each costs a
+/// few map lookups, so a step takes well under a millisecond.
 const STEP_VISITS_MAX: usize = 1_024;
 
 /// The options of a hub.
@@ -66,12 +70,14 @@ pub struct Hub {
     /// The round-robin queue of streams with watchers that are behind. A stream may have been
     /// closed or have filled its response queue since it was added.
     catch_up_queue: VecDeque<StreamId>,
+    /// The total size of all streams' response queues, and its limit.
     queued: QueuedBytes,
+    /// The engine reads, which the watchers that are behind share.
     scans: SharedScans,
     pinned: PinnedSnapshots,
     /// The deadline of each stream's next periodic progress notifications.
     progress_timers: BTreeSet<(Time, StreamId)>,
-    random: u64,
+    jitter_state: u64,
     effects: VecDeque<Effect>,
 }
 
@@ -105,22 +111,24 @@ impl Hub {
             pinned: PinnedSnapshots::default(),
             progress_timers: BTreeSet::new(),
             // The state of xorshift must not be 0.
-            random: config.seed | 1,
+            jitter_state: config.seed | 1,
             effects: VecDeque::new(),
         }
     }
 
-    /// Switches to a store with a different history, as after a repair. Its revisions can be lower,
-    /// so a client that simply resumed would miss events. All watchers are therefore ended as
-    /// compacted.
+    /// Switches to a store with a different history, for example after corrupt data was replaced.
+    /// The new store's revisions can be lower, so a client that simply resumed would miss events.
+    /// All watchers are therefore ended as compacted.
     pub fn reset(&mut self, revision: Revision, compacted: Revision) {
         // Clients recognize a compaction by a `compact_revision` above 0. Raising it to 1 hides no
         // event.
         (self.revision, self.compacted) = (revision, compacted.max(Revision(1)));
         self.ring.clear();
         self.pinned = PinnedSnapshots::default();
-        let active =
-            self.watchers.iter().filter(|(_, one)| !matches!(one.phase, WatcherPhase::Ended));
+        let active = self
+            .watchers
+            .iter()
+            .filter(|(_, watcher)| !matches!(watcher.phase, WatcherPhase::Ended));
         for key in active.map(|(key, _)| *key).collect::<Vec<_>>() {
             self.end_compacted(key);
         }
@@ -130,16 +138,16 @@ impl Hub {
     pub fn handle(&mut self, now: Time, event: Event) {
         match event {
             Event::Cancel { stream, id: watch_id } => self.cancel(stream, watch_id),
-            Event::Changed { changes } => {
-                changes.into_iter().for_each(|one| self.handle_changes(one))
-            }
+            Event::Changed { changes } => changes
+                .into_iter()
+                .for_each(|revision_changes| self.handle_changes(revision_changes)),
             Event::Close { stream } => self.close(stream),
             Event::Compacted { revision } => self.compact(revision),
             Event::Create { stream, create } => self.create(now, stream, create),
-            Event::Limit { bytes } => self.queued.limit = bytes,
+            Event::SetMemoryLimit { bytes } => self.queued.limit = bytes,
             Event::Open { stream } => {
                 let previous = self.streams.insert(stream, StreamState::default());
-                assert!(previous.is_none(), "a stream id must not be reused");
+                assert!(previous.is_none(), "a stream ID must not be reused");
             }
             Event::Progress { stream } => self.handle_progress_request(stream),
             Event::ReadDone { token, outcome } => self.handle_read_done(token, outcome),
@@ -161,7 +169,7 @@ impl Hub {
     pub fn deadline(&self) -> Option<Time> {
         self.progress_timers
             .first()
-            .map(|(at, _)| *at)
+            .map(|(deadline, _)| *deadline)
             .into_iter()
             .chain(self.pinned.deadline())
             .min()
@@ -172,7 +180,7 @@ impl Hub {
     pub fn handle_timeout(&mut self, now: Time) {
         self.pinned.release_expired(now);
         while let Some((_, stream_id)) =
-            self.progress_timers.first().copied().filter(|(at, _)| *at <= now)
+            self.progress_timers.first().copied().filter(|(deadline, _)| *deadline <= now)
         {
             self.progress_timers.pop_first();
             let watch_ids: Vec<WatchId> = match self.streams.get_mut(&stream_id) {
@@ -225,15 +233,15 @@ impl Hub {
         let Some(stream) = self.streams.get_mut(&stream_id) else {
             return;
         };
-        let refuse = |refusal| Body::Refused(refusal);
+        let rejected = |rejection| Body::Refused(rejection);
         if create.start < Revision(0) {
-            return self.deliver(stream_id, NO_WATCHER, refuse(WatchRejection::NegativeStart));
+            return self.deliver(stream_id, NO_WATCHER, rejected(WatchRejection::NegativeStart));
         }
-        let Some(interval) = interval(&create) else {
-            return self.deliver(stream_id, NO_WATCHER, refuse(WatchRejection::EmptyRange));
+        let Some(interval) = watched_interval(&create) else {
+            return self.deliver(stream_id, NO_WATCHER, rejected(WatchRejection::EmptyRange));
         };
         let Some(watch_id) = stream.allocate_id(create.id) else {
-            return self.deliver(stream_id, NO_WATCHER, refuse(WatchRejection::DuplicateId));
+            return self.deliver(stream_id, NO_WATCHER, rejected(WatchRejection::DuplicateId));
         };
         stream.watchers.insert(watch_id);
         self.index.insert(&interval, (stream_id, watch_id));
@@ -249,9 +257,9 @@ impl Hub {
         let watcher = WatcherState {
             interval,
             filters: create.filters,
-            previous: create.previous,
-            progress: create.progress,
-            fragment: create.fragment,
+            wants_prev_kv: create.previous,
+            wants_progress: create.progress,
+            allows_fragments: create.fragment,
             start: create.start,
             phase,
             is_idle: true,
@@ -274,8 +282,10 @@ impl Hub {
         if !stream.watchers.remove(&watch_id) {
             return;
         }
-        let watcher =
-            self.watchers.remove(&(stream_id, watch_id)).expect("a name in use has a watcher");
+        let watcher = self
+            .watchers
+            .remove(&(stream_id, watch_id))
+            .expect("every watch ID of a stream must have a watcher");
         stream.not_live -= usize::from(!watcher.phase.is_live());
         stream.future_starts.remove(&(watcher.start, watch_id));
         self.index.remove(&watcher.interval, (stream_id, watch_id));
@@ -288,17 +298,19 @@ impl Hub {
         };
         assert!(
             self.queued.total >= stream.bytes(),
-            "a stream has {} of {} queued bytes",
+            "a stream's {} queued bytes must not exceed the total of {}",
             stream.bytes(),
             self.queued.total
         );
         self.queued.total -= stream.bytes();
-        if let Some(at) = stream.progress_at {
-            self.progress_timers.remove(&(at, stream_id));
+        if let Some(deadline) = stream.progress_at {
+            self.progress_timers.remove(&(deadline, stream_id));
         }
         for watch_id in stream.watchers {
-            let watcher =
-                self.watchers.remove(&(stream_id, watch_id)).expect("a name in use has a watcher");
+            let watcher = self
+                .watchers
+                .remove(&(stream_id, watch_id))
+                .expect("every watch ID of a stream must have a watcher");
             self.index.remove(&watcher.interval, (stream_id, watch_id));
         }
     }
@@ -312,6 +324,7 @@ impl Hub {
         self.schedule_catch_up(stream_id);
     }
 
+    /// Tells the stream that all of its earlier requests have been handled.
     fn send_receipt(&mut self, stream_id: StreamId) {
         if self.streams.contains_key(&stream_id) {
             self.enqueue(stream_id, StreamItem::Receipt);
@@ -323,32 +336,41 @@ impl Hub {
             return;
         }
         self.compacted = revision;
-        let subscribed =
-            self.streams.iter().filter(|(_, it)| it.wants_resume_points && it.has_room());
+        let subscribed = self
+            .streams
+            .iter()
+            .filter(|(_, stream)| stream.wants_resume_points && stream.has_room());
         for stream_id in subscribed.map(|(stream_id, _)| *stream_id).collect::<Vec<_>>() {
             self.send_resume_point(stream_id);
         }
     }
 
+    /// Tells the stream after which revision all of its watchers could be recreated without missing
+    /// an event, if there is such a revision.
     fn send_resume_point(&mut self, stream_id: StreamId) {
         let Some(stream) = self.streams.get(&stream_id) else { return };
-        // Compare with the next revision, because a watcher that starts there can also resume after
-        // the current one.
-        let is_known = stream.is_synced(self.revision.next());
-        self.enqueue(stream_id, StreamItem::ResumePoint(is_known.then_some(self.revision)));
+        // Compare with the next revision, not the current one: a watcher that starts at the next
+        // revision can also resume after the current one.
+        let can_resume = stream.is_synced(self.revision.next());
+        self.enqueue(stream_id, StreamItem::ResumePoint(can_resume.then_some(self.revision)));
     }
 
     /// Marks a watcher as behind, and queues it to catch up from the revision `next`.
     fn fall_behind(&mut self, key: WatcherKey, next: Revision) {
         self.set_phase(key, WatcherPhase::Behind { next });
-        self.streams.get_mut(&key.0).expect("a watcher's stream is open").behind.push_back(key.1);
+        self.streams
+            .get_mut(&key.0)
+            .expect("a watcher's stream must be open")
+            .behind
+            .push_back(key.1);
         self.schedule_catch_up(key.0);
     }
 
     /// Appends a stream to the round-robin queue, if it has watchers that are behind and room for
     /// more responses.
     fn schedule_catch_up(&mut self, stream_id: StreamId) {
-        let stream = self.streams.get_mut(&stream_id).expect("turns are for open streams");
+        let stream =
+            self.streams.get_mut(&stream_id).expect("only an open stream can be scheduled");
         if !stream.is_scheduled
             && !stream.behind.is_empty()
             && stream.has_room_for_events(self.queued)
@@ -358,9 +380,9 @@ impl Hub {
         }
     }
 
-    /// Takes the next watcher that is behind from a stream that has reached the front of the
-    /// round-robin queue, and requeues the stream. Returns `None` if the stream's response queue is
-    /// full, or if the entry is stale.
+    /// Takes the next lagging watcher of a stream that was just popped from the round-robin queue,
+    /// and requeues the stream. Returns `None` if the stream's response queue is full, or if the
+    /// stream or the watcher does not need to catch up any more.
     fn next_lagging_watcher(&mut self, stream_id: StreamId) -> Option<(WatcherKey, Revision)> {
         let stream = self.streams.get_mut(&stream_id)?;
         stream.is_scheduled = false;
@@ -399,11 +421,11 @@ impl Hub {
     /// Delivers the newest revision to a watcher, if it is live and has reached its start revision.
     /// If its stream's queue is full, the watcher falls behind.
     fn notify_live(&mut self, key: WatcherKey, changes: &Arc<Changes>) {
-        let watcher = self.watchers.get_mut(&key).expect("a matched watcher exists");
+        let watcher = self.watchers.get_mut(&key).expect("every watcher in the index must exist");
         if !matches!(watcher.phase, WatcherPhase::Live { from } if from <= changes.revision) {
             return;
         }
-        let Some(picked) = watcher.select_events(changes) else {
+        let Some(events) = watcher.select_events(changes) else {
             return;
         };
         // If the queue is full, the events are dropped so that a slow client uses no more memory.
@@ -411,7 +433,7 @@ impl Hub {
         if self.streams[&key.0].has_room_for_live_events(self.queued)
             || self.has_room_or_fall_behind(key, changes.revision)
         {
-            self.deliver_events(key, [picked].to_vec());
+            self.deliver_events(key, [events].to_vec());
         }
     }
 
@@ -420,7 +442,7 @@ impl Hub {
     /// end them.
     fn handle_large_revision(&mut self, now: Time, summary: &LargeRevision, snapshot: Snapshot) {
         let LargeRevision { revision, lowest, highest } = summary;
-        assert_eq!(*revision, self.revision.next(), "changes must be without gaps");
+        assert_eq!(*revision, self.revision.next(), "revisions must be consecutive");
         self.revision = *revision;
         self.ring.clear();
         let snapshot = self.pinned.pin(now, snapshot);
@@ -433,8 +455,8 @@ impl Hub {
             } else if pinned.is_empty() {
                 continue;
             }
-            // Also reached for a watcher that is still behind because of an earlier large revision,
-            // which needs this snapshot too.
+            // This code also runs for a watcher that is still behind because of an earlier large
+            // revision. That watcher needs the new snapshot too.
             pinned.retain(|previous| previous.strong_count() > 0);
             pinned.push(snapshot.clone());
         }
@@ -456,8 +478,8 @@ impl Hub {
             } else if self.ring.covers(next) {
                 let (changes, bytes_max) =
                     (self.ring.changes_from(next), self.queued.step_bytes_max());
-                let (picked, stopped_at) = self.watchers[&key].select_step(changes, bytes_max);
-                self.deliver_and_advance(key, picked, stopped_at.unwrap_or(self.revision));
+                let (events, stopped_at) = self.watchers[&key].select_step(changes, bytes_max);
+                self.deliver_and_advance(key, events, stopped_at.unwrap_or(self.revision));
             } else {
                 let token = self.scans.push(key, next);
                 self.set_phase(key, WatcherPhase::Reading { token });
@@ -468,8 +490,8 @@ impl Hub {
         true
     }
 
-    /// Serves one step to the next watcher that is waiting for the last engine read's result.
-    /// Returns `false` if there is no such watcher.
+    /// Delivers one step's worth of the last engine read's result to the next watcher that is
+    /// waiting for it. Returns `false` if there is no such watcher.
     fn serve_scan_result(&mut self) -> bool {
         let Some(request) =
             self.scans.current_result().and_then(|result| result.requests.front().copied())
@@ -477,11 +499,14 @@ impl Hub {
             return false;
         };
         let ScanRequest { key, next, .. } = request;
-        let is_served = waiting_watcher(&self.watchers, &request).is_some()
+        let can_deliver = waiting_watcher(&self.watchers, &request).is_some()
             && self.has_room_or_fall_behind(key, next);
-        let result = self.scans.current_result().expect("the watcher still needs the result");
+        let result = self
+            .scans
+            .current_result()
+            .expect("the read result must exist while a watcher waits for it");
         result.requests.pop_front();
-        if !is_served {
+        if !can_deliver {
             return true;
         }
         if let Some(span) = result.spans.remove(&request.token) {
@@ -493,10 +518,10 @@ impl Hub {
         match self.watchers[&key]
             .select_step(result.changes[first..].iter(), self.queued.step_bytes_max())
         {
-            (picked, None) => self.deliver_and_advance(key, picked, through),
-            (picked, Some(stopped_at)) => {
+            (events, None) => self.deliver_and_advance(key, events, through),
+            (events, Some(stopped_at)) => {
                 result.requests.push_back(ScanRequest { next: stopped_at.next(), ..request });
-                self.deliver_events(key, picked);
+                self.deliver_events(key, events);
             }
         }
         true
@@ -509,13 +534,14 @@ impl Hub {
         if revision < self.compacted && watcher.pinned_snapshot_with(revision).is_none() {
             return self.end_compacted(key);
         }
-        self.send(key, Vec::new(), Some(Arc::new(watcher.stored_events(revision, span))));
+        self.enqueue_events(key, Vec::new(), Some(Arc::new(watcher.stored_events(revision, span))));
         self.deliver_and_advance(key, Vec::new(), revision);
     }
 
-    /// Returns whether compaction ends a watcher that needs the revision `next`. A watcher that is
-    /// behind only because of a large revision would still be live in etcd, so it continues if the
-    /// ring or a pinned snapshot has the revision.
+    /// Returns whether a watcher that needs the revision `next` must be ended because of a
+    /// compaction. There is one exception to the usual rule. A watcher that fell behind only
+    /// because of a large revision would still be live in etcd, so it continues if the ring or a
+    /// pinned snapshot has the revision.
     fn is_compacted_for(&self, key: WatcherKey, next: Revision) -> bool {
         let watcher = &self.watchers[&key];
         let is_in_ring = !watcher.pinned.is_empty() && self.ring.covers(next);
@@ -538,8 +564,8 @@ impl Hub {
             ReadOutcome::Changes { .. } | ReadOutcome::Large { .. } => self.compacted,
         };
         for request in self.scans.finish_read(token, outcome) {
-            // Skip watchers that have stopped waiting. After a reset that is all of them, so the
-            // old history's compacted revision is never applied to the new one.
+            // Skip watchers that have stopped waiting. After a `reset`, no watcher is waiting, so a
+            // read of the old history cannot change the new history's compacted revision.
             if waiting_watcher(&self.watchers, &request).is_none() {
                 continue;
             }
@@ -552,15 +578,15 @@ impl Hub {
         }
     }
 
-    /// Delivers `picked`, after which the watcher has received everything up to `through`. The
+    /// Delivers `events`, after which the watcher has received everything up to `through`. The
     /// watcher then becomes live, or is queued for another step.
     fn deliver_and_advance(
         &mut self,
         key: WatcherKey,
-        picked: Vec<RevisionEvents>,
+        events: Vec<RevisionEvents>,
         through: Revision,
     ) {
-        self.deliver_events(key, picked);
+        self.deliver_events(key, events);
         if through >= self.revision {
             let from = through.next();
             let from = if injected_bug!(LostWatchEvent) { from.next() } else { from };
@@ -582,8 +608,8 @@ impl Hub {
     /// Handles the replacement of the store by a snapshot. The ring is cleared, because it lacks
     /// the changes that the snapshot skipped.
     fn handle_restore(&mut self, revision: Revision, compacted: Revision) {
-        // The store can be ahead of a snapshot only if its data was wrong. Treat that as a change
-        // of history, like a repair.
+        // The store can be ahead of a snapshot only if its data was corrupt. Treat that as a change
+        // of history.
         if revision < self.revision || compacted.max(Revision(1)) < self.compacted {
             return self.reset(revision, compacted);
         }
@@ -620,9 +646,10 @@ impl Hub {
     /// had no events since the timer last fired.
     fn send_periodic_progress(&mut self, key: WatcherKey) {
         let revision = self.revision;
-        let watcher = self.watchers.get_mut(&key).expect("a name in use has a watcher");
-        let quiet = mem::replace(&mut watcher.is_idle, true);
-        let is_due = quiet && watcher.progress && watcher.is_synced(revision);
+        let watcher =
+            self.watchers.get_mut(&key).expect("every watch ID of a stream must have a watcher");
+        let was_idle = mem::replace(&mut watcher.is_idle, true);
+        let is_due = was_idle && watcher.wants_progress && watcher.is_synced(revision);
         if is_due && self.streams[&key.0].has_room() {
             self.deliver(key.0, key.1, Body::Progress);
         }
@@ -630,24 +657,28 @@ impl Hub {
 
     /// Starts the stream's progress timer, unless it is already running.
     fn arm_progress_timer(&mut self, now: Time, stream_id: StreamId) {
-        let every = self.config.progress_every;
+        let period = self.config.progress_every;
         // A xorshift generator is good enough for jitter.
-        self.random ^= self.random << 13;
-        self.random ^= self.random >> 7;
-        self.random ^= self.random << 17;
-        let stream = self.streams.get_mut(&stream_id).expect("progress is for open streams");
+        self.jitter_state ^= self.jitter_state << 13;
+        self.jitter_state ^= self.jitter_state >> 7;
+        self.jitter_state ^= self.jitter_state << 17;
+        let stream = self
+            .streams
+            .get_mut(&stream_id)
+            .expect("only an open stream can have a progress timer");
         if stream.progress_at.is_none() {
-            let permille = u32::try_from(self.random % 100).expect("a remainder below 100");
-            let at = now + every + every * permille / 1_000;
-            stream.progress_at = Some(at);
-            self.progress_timers.insert((at, stream_id));
+            let permille =
+                u32::try_from(self.jitter_state % 100).expect("a number below 100 must fit in u32");
+            let deadline = now + period + period * permille / 1_000;
+            stream.progress_at = Some(deadline);
+            self.progress_timers.insert((deadline, stream_id));
         }
     }
 
-    /// Changes a watcher's phase, and keeps its stream's `not_live` count in step.
+    /// Changes a watcher's phase, and updates its stream's `not_live` count.
     fn set_phase(&mut self, key: WatcherKey, phase: WatcherPhase) {
-        let watcher = self.watchers.get_mut(&key).expect("the watcher exists");
-        let stream = self.streams.get_mut(&key.0).expect("a watcher's stream is open");
+        let watcher = self.watchers.get_mut(&key).expect("the watcher must exist");
+        let stream = self.streams.get_mut(&key.0).expect("a watcher's stream must be open");
         stream.not_live += usize::from(!phase.is_live());
         stream.not_live -= usize::from(!watcher.phase.is_live());
         assert!(watcher.phase != WatcherPhase::Ended, "the ended watcher {key:?} became {phase:?}");
@@ -659,26 +690,29 @@ impl Hub {
 
     /// Delivers events, if there are any. The response header carries the store's revision, which
     /// for live events is also their own.
-    fn deliver_events(&mut self, key: WatcherKey, picked: Vec<RevisionEvents>) {
-        if !picked.is_empty() {
-            self.send(key, picked, None);
+    fn deliver_events(&mut self, key: WatcherKey, events: Vec<RevisionEvents>) {
+        if !events.is_empty() {
+            self.enqueue_events(key, events, None);
         }
     }
 
-    fn send(
+    /// Queues an events response. The events are either in `events`, or still in the engine
+    /// (`stored`).
+    fn enqueue_events(
         &mut self,
         key: WatcherKey,
-        picked: Vec<RevisionEvents>,
+        events: Vec<RevisionEvents>,
         stored: Option<Arc<StoredEvents>>,
     ) {
-        let watcher = self.watchers.get_mut(&key).expect("the watcher exists");
+        let watcher = self.watchers.get_mut(&key).expect("the watcher must exist");
         assert!(watcher.phase != WatcherPhase::Ended, "the ended watcher {key:?} was sent events");
         watcher.is_idle = false;
-        let body = Body::Events(watcher.delivery(picked));
+        let body = Body::Events(watcher.delivery(events));
         let response = Response { id: key.1, revision: self.revision, body };
         self.enqueue(key.0, StreamItem::Response(PendingResponse { response, stored }));
     }
 
+    /// Queues a response that has no events.
     fn deliver(&mut self, stream_id: StreamId, watch_id: WatchId, body: Body) {
         let revision = match body {
             // As in etcd, a compaction notice has no header revision.
@@ -692,7 +726,8 @@ impl Hub {
     }
 
     fn enqueue(&mut self, stream_id: StreamId, item: StreamItem) {
-        let stream = self.streams.get_mut(&stream_id).expect("responses are for open streams");
+        let stream =
+            self.streams.get_mut(&stream_id).expect("only an open stream can receive a response");
         let cost = item.cost();
         stream.record_enqueued(cost);
         self.queued.total += cost;
@@ -712,12 +747,12 @@ fn waiting_watcher<'a>(
 
 /// Returns the key interval of a create request, or `None` if it cannot contain a key. The rules
 /// are those of range requests, except that an empty key means the lowest possible key.
-fn interval(create: &Create) -> Option<Interval> {
+fn watched_interval(create: &Create) -> Option<Interval> {
     let lowest = || Bytes::from_static(b"\0");
     let key = if create.key.is_empty() { lowest() } else { create.key.clone() };
-    let interval = Interval::new(key, create.range_end.clone());
-    match interval.bounds() {
+    let watched_interval = Interval::new(key, create.range_end.clone());
+    match watched_interval.bounds() {
         (Bound::Included(start), Bound::Excluded(end)) if end <= start => None,
-        _ => Some(interval),
+        _ => Some(watched_interval),
     }
 }

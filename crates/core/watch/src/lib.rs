@@ -11,21 +11,22 @@
 //! individual streams, and requests to read old changes from the storage engine.
 //!
 //! A watcher that is up to date is *live* (etcd says synced). Each change is matched once against
-//! all watchers, and shared by the live ones that it matches. Any other watcher catches up in
-//! steps, from a ring buffer of recent changes or, if that does not go back far enough, from the
-//! engine. Only one engine read runs at a time, and it serves all watchers that need its revisions.
-//! The events of a very large revision stay in the engine until they are sent; see
-//! [`PendingResponse`].
+//! all watchers, and the live watchers that it matches share one copy of it. Any other watcher
+//! catches up in steps. It reads from a ring buffer of recent changes or, if the ring does not go
+//! back far enough, from the storage engine. Only one engine read runs at a time, and it serves all
+//! watchers that need its revisions. The events of a very large revision stay in the engine until
+//! they are sent; see [`PendingResponse`].
 //!
 //! # The path of a watch
 //!
-//! 1. `api` sends the request to the state machine, which owns the `Hub` of all watchers.
+//! 1. The `api` crate sends the request to the state machine, which owns the `Hub` of all watchers.
 //! 2. A watcher that starts in the past reads from a ring of recent changes, or from the engine.
 //!    Watchers that are behind share their engine reads (`scans.rs`), and streams are served
 //!    round-robin.
 //! 3. Each new change is matched once against all live watchers. `api` encodes it for each stream.
 //! 4. Each stream has a bounded queue (`stream.rs`), so a client that stops reading delays only its
-//!    own watchers. `host` reserves the memory of all queues from the budget.
+//!    own watchers. The `host` crate reserves the memory of all queues from the member's memory
+//!    budget.
 //!
 //! # Invariants
 //!
@@ -80,8 +81,8 @@ pub use mvcc::Event as KeyEvent;
 #[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::{RevisionEvents as Picked, WantedChanges as Wanted};
 
-// This type was released as `Refusal`. The API check sees only that name, and the documentation
-// only the current one.
+// This type was released as `Refusal`. The semver check sees only the old name, and the
+// documentation shows only the current one.
 #[cfg_attr(semver_check, doc(hidden))]
 pub use response::WatchRejection;
 #[cfg_attr(not(semver_check), doc(hidden))]

@@ -10,18 +10,19 @@ use mvcc::Interval;
 
 use crate::watcher::WatcherKey;
 
-/// Indexes watchers by the keys that they watch. Single-key watchers are in a map. Ranges are in
-/// static interval trees, each at most half as large as the previous one.
+/// Indexes watchers by the keys that they watch. Single-key watchers are in a map. Ranges are in a
+/// list of immutable interval trees, each at most half as large as the previous one.
 ///
-/// A lookup first builds a tree from the newly added ranges, merging in any trees that would break
-/// the size rule. So a client that constantly creates and cancels watchers rarely makes a write
-/// wait for a large tree to be rebuilt.
+/// A new range is added lazily: the next lookup builds a tree from all new ranges, and merges it
+/// with any tree that is less than twice its size. Large trees are thus rarely rebuilt, so a client
+/// that constantly creates and cancels watchers seldom delays a write.
 #[derive(Debug, Default)]
 pub(crate) struct WatcherIndex {
     keys: BTreeMap<Bytes, BTreeSet<WatcherKey>>,
     /// The watchers of each range. Every range is either in exactly one tree or in `unindexed`.
     ranges: BTreeMap<WatchedRange, BTreeSet<WatcherKey>>,
-    /// The number of ranges that have no watcher. They are removed once they are the majority.
+    /// The number of ranges that have no watcher. They are removed once they make up more than half
+    /// of all ranges.
     unused: usize,
     trees: Vec<Vec<IntervalNode>>,
     unindexed: Vec<WatchedRange>,
@@ -71,7 +72,7 @@ impl WatcherIndex {
         }
         debug_assert!(
             self.unused <= self.ranges.len(),
-            "{} of {} ranges are unused",
+            "the {} unused ranges must not exceed the total of {}",
             self.unused,
             self.ranges.len()
         );
@@ -106,7 +107,7 @@ impl WatcherIndex {
             tree.append(&mut last);
         }
         // The stable sort is fast here, because the merged trees are already sorted runs.
-        tree.sort_by(|one, other| one.range.0.cmp(&other.range.0));
+        tree.sort_by(|a, b| a.range.0.cmp(&b.range.0));
         compute_max_end(&mut tree);
         self.trees.push(tree);
     }
@@ -119,7 +120,7 @@ fn range(interval: &Interval) -> WatchedRange {
         Bound::Excluded(end) => Some(Bytes::copy_from_slice(end)),
         Bound::Included(_) | Bound::Unbounded => None,
     };
-    assert!(start != Bound::Unbounded, "an interval has a first key");
+    assert!(start != Bound::Unbounded, "an interval must have a lower bound");
     (interval.start().clone(), end)
 }
 
@@ -127,7 +128,7 @@ fn range(interval: &Interval) -> WatchedRange {
 fn compute_max_end(tree: &mut [IntervalNode]) -> Option<Bytes> {
     let middle = tree.len() / 2;
     let (left, rest) = tree.split_at_mut(middle);
-    let (node, right) = rest.split_first_mut().expect("the tree is not empty");
+    let (node, right) = rest.split_first_mut().expect("the tree must not be empty");
     let mut max_end = node.range.1.clone();
     for side in [left, right] {
         if !side.is_empty() {
@@ -139,8 +140,8 @@ fn compute_max_end(tree: &mut [IntervalNode]) -> Option<Bytes> {
 }
 
 /// Returns the higher of two range ends, where `None` is unbounded.
-fn later_end(one: Option<Bytes>, other: Option<Bytes>) -> Option<Bytes> {
-    Some(one?.max(other?))
+fn later_end(a: Option<Bytes>, b: Option<Bytes>) -> Option<Bytes> {
+    Some(a?.max(b?))
 }
 
 /// Calls `visit` for each range of the tree that contains the key, in order.
@@ -197,7 +198,7 @@ mod tests {
                 model.insert(watcher, interval);
             }
             let key = format!("{:04}", random.usize(..26));
-            let matched = model.iter().filter(|(_, one)| one.contains(key.as_bytes()));
+            let matched = model.iter().filter(|(_, watched)| watched.contains(key.as_bytes()));
             let expected: Vec<_> = matched.map(|(watcher, _)| *watcher).collect();
             assert_eq!(watchers_of(&mut index, key.as_bytes()), expected);
         }

@@ -1,4 +1,5 @@
-//! The responses that the hub sends on watch streams, before protobuf encoding.
+//! The responses that the [`Hub`](crate::Hub), which owns all watchers, sends on watch streams,
+//! before protobuf encoding.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -19,8 +20,9 @@ const ITEM_BYTES: usize = 256;
 pub enum StreamItem {
     /// A response for the client.
     Response(PendingResponse),
-    /// The hub has handled every request that preceded the [`Receipt`](crate::Event::Receipt)
-    /// event. The stream uses this for flow control, and does not send it to the client.
+    /// Confirms that the hub has handled every request that preceded the
+    /// [`Receipt`](crate::Event::Receipt) event. The stream uses this for flow control, and does
+    /// not send it to the client.
     Receipt,
     /// The revision after which every watcher of the stream can resume on another member. It is
     /// `None` if there is no such revision, for example because a watcher is catching up.
@@ -33,8 +35,8 @@ pub struct Response {
     /// The watcher that the response belongs to; −1 if it belongs to none, or to all watchers of
     /// the stream.
     pub id: WatchId,
-    /// The store's revision, for the response header. For live events, it is also their own
-    /// revision. It is 0 in a [`Body::Compacted`] response.
+    /// The store's revision, for the response header. For events that are delivered as they happen,
+    /// it is also their own revision. It is 0 in a [`Body::Compacted`] response.
     pub revision: Revision,
     /// The content.
     pub body: Body,
@@ -63,7 +65,7 @@ pub enum Body {
 /// Events for one watcher. A revision's changes are shared by all watchers that they match.
 #[derive(Clone, Debug)]
 pub struct Delivery {
-    /// The watcher's events, in revision order.
+    /// The events that were selected for the watcher, grouped by revision, in revision order.
     pub picked: Vec<RevisionEvents>,
     /// Whether to include the previous value of each key.
     pub previous: bool,
@@ -76,7 +78,8 @@ pub struct Delivery {
 pub struct RevisionEvents {
     /// The revision and its events. Events that do not match the watcher may be missing.
     pub changes: Arc<Changes>,
-    /// The ascending indexes of the events that match the watcher; `None` if all of them do.
+    /// The indexes in `changes.events` of the events that match the watcher, in ascending order;
+    /// `None` if all events match.
     pub places: Option<Vec<u32>>,
 }
 
@@ -92,7 +95,7 @@ pub enum WatchRejection {
 }
 
 impl StreamItem {
-    /// The number of events, whether in memory or in the engine.
+    /// Returns the number of events, whether they are in memory or still in the storage engine.
     #[must_use]
     pub fn events(&self) -> usize {
         match self {
@@ -101,7 +104,7 @@ impl StreamItem {
         }
     }
 
-    /// The bytes that the item counts against its stream's queue limit.
+    /// Returns the bytes that the item counts against its stream's queue limit.
     #[must_use]
     pub fn cost(&self) -> usize {
         match self {
@@ -112,7 +115,7 @@ impl StreamItem {
 }
 
 impl Response {
-    /// A progress response for all watchers of a stream.
+    /// Creates a progress response for all watchers of a stream.
     pub(crate) fn stream_progress(revision: Revision) -> Self {
         Self { id: NO_WATCHER, revision, body: Body::Progress }
     }
@@ -138,7 +141,7 @@ impl Response {
 }
 
 impl Delivery {
-    /// The number of events.
+    /// Returns the number of events.
     #[must_use]
     pub fn count(&self) -> usize {
         self.picked.iter().map(RevisionEvents::count).sum()
@@ -166,9 +169,9 @@ impl RevisionEvents {
     /// Like [`events`](Self::events), but starts at the index `first`.
     pub fn events_from(&self, first: usize) -> impl Iterator<Item = &mvcc::Event> {
         let all = &self.changes.events;
-        (first..self.count()).map(move |at| match &self.places {
-            Some(places) => &all[places[at] as usize],
-            None => &all[at],
+        (first..self.count()).map(move |index| match &self.places {
+            Some(indexes) => &all[indexes[index] as usize],
+            None => &all[index],
         })
     }
 }

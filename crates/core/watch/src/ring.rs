@@ -22,7 +22,7 @@ impl ChangeRing {
 
     pub(crate) fn push(&mut self, changes: Arc<Changes>) {
         if let Some(newest) = self.changes.back() {
-            assert_eq!(newest.revision.next(), changes.revision, "changes must be without gaps");
+            assert_eq!(newest.revision.next(), changes.revision, "revisions must be consecutive");
         }
         self.bytes += cost(&changes);
         self.changes.push_back(changes);
@@ -51,7 +51,7 @@ impl ChangeRing {
 
     /// Returns the changes from this revision on, which the ring must [cover](Self::covers).
     pub(crate) fn changes_from(&self, revision: Revision) -> impl Iterator<Item = &Arc<Changes>> {
-        assert!(self.covers(revision), "revision {revision} has left the ring");
+        assert!(self.covers(revision), "the ring must contain revision {revision}");
         let oldest = self.changes.front().map_or(revision, |oldest| oldest.revision);
         let skip = usize::try_from(revision.0 - oldest.0).unwrap_or(usize::MAX);
         self.changes.range(skip.min(self.changes.len())..)

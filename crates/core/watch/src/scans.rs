@@ -1,9 +1,9 @@
 //! Shares storage engine reads among the watchers that are catching up.
 //!
-//! Watchers wait in one queue. A read starts at the first watcher's next revision, and retains the
-//! changes that any queued watcher needs. Every watcher whose next revision the read covers is
-//! served from its result, and the others keep their position in the queue. Watchers at similar
-//! revisions therefore end up advancing together.
+//! Watchers wait in one queue. A read starts at the next revision that the first watcher needs, and
+//! collects the changes that any queued watcher needs. The result then serves every watcher whose
+//! next revision it covers. The other watchers keep their position in the queue. Watchers at
+//! similar revisions therefore end up advancing together.
 //!
 //! Every second read instead starts with a watcher of the next stream, round-robin, so that a
 //! stream with many watchers cannot starve the others.
@@ -19,8 +19,8 @@ use crate::matching::WatcherIndex;
 use crate::watcher::{WatcherKey, WatcherState};
 use crate::{EventSpan, ReadOutcome, ReadRequest, StreamId, WantedChanges, WatchId};
 
-/// The maximum number of watchers that share a read. This bounds the time that the hub spends
-/// preparing it.
+/// The maximum number of watchers that share a read. This bounds the time that preparing a read
+/// takes.
 const WATCHERS_PER_READ_MAX: usize = 4_096;
 
 /// The maximum number of queued watchers that are searched for the next stream. Comparing this many
@@ -50,7 +50,7 @@ pub(crate) struct ScanRequest {
 pub(crate) struct SharedScans {
     /// Some of these watchers may have been canceled since they were added.
     queue: VecDeque<ScanRequest>,
-    state: ScanStage,
+    stage: ScanStage,
     next_token: u64,
     /// Whether the next read starts with the stream after `last_promoted`, instead of with the
     /// first watcher in the queue.
@@ -73,7 +73,8 @@ enum ScanStage {
 #[derive(Debug)]
 pub(crate) struct ScanResult {
     pub(crate) changes: Vec<Arc<Changes>>,
-    /// The event positions from [`ReadOutcome::Large`]. If there are any, `changes` is empty.
+    /// For a revision that is too large for memory, the position of each watcher's events, keyed by
+    /// its token. `changes` is then empty.
     pub(crate) spans: BTreeMap<u64, EventSpan>,
     /// The changes are complete up to this revision.
     pub(crate) through: Revision,
@@ -90,7 +91,8 @@ impl SharedScans {
     }
 
     /// Starts a read up to the revision `to`, if a watcher is waiting and the previous result has
-    /// been consumed. `waiting` returns a request's watcher, or `None` if the request is stale.
+    /// been consumed. `find_watcher` returns a request's watcher, or `None` if the request is
+    /// stale.
     ///
     /// The read stops after `bytes_max` of events, because events that do not fit in a stream's
     /// queue would have to be read again.
@@ -98,31 +100,32 @@ impl SharedScans {
         &mut self,
         to: Revision,
         bytes_max: usize,
-        waiting: impl Fn(&ScanRequest) -> Option<&'a WatcherState>,
+        find_watcher: impl Fn(&ScanRequest) -> Option<&'a WatcherState>,
     ) -> Option<ReadRequest> {
-        if self.current_result().is_some() || matches!(self.state, ScanStage::Reading { .. }) {
+        if self.current_result().is_some() || matches!(self.stage, ScanStage::Reading { .. }) {
             return None;
         }
-        while waiting(self.queue.front()?).is_none() {
+        while find_watcher(self.queue.front()?).is_none() {
             self.queue.pop_front();
         }
         if self.is_rotating {
-            self.promote_next_stream(&|request| waiting(request).is_some());
+            self.promote_next_stream(&|request| find_watcher(request).is_some());
         }
         self.is_rotating = !self.is_rotating;
         let (from, batch_len) =
             (self.queue.front()?.next, self.queue.len().min(WATCHERS_PER_READ_MAX));
         let requests = self.queue.iter().take(batch_len).filter(|request| request.next >= from);
         let wanted = requests.filter_map(|request| {
-            let watcher = waiting(request)?;
+            let watcher = find_watcher(request)?;
             let (interval, filters) = (watcher.interval.clone(), watcher.filters);
             Some(WantedChanges { token: request.token, from: request.next, interval, filters })
         });
         let mut wanted: Vec<_> = wanted.collect();
         wanted.sort_by_key(|wanted| wanted.from);
-        let pinned = waiting(self.queue.front()?)?.pinned_snapshot_with(from).unwrap_or_default();
+        let pinned =
+            find_watcher(self.queue.front()?)?.pinned_snapshot_with(from).unwrap_or_default();
         let token = self.new_token();
-        self.state = ScanStage::Reading { token, from, batch_len };
+        self.stage = ScanStage::Reading { token, from, batch_len };
         let revision_bytes_max = REVISION_BYTES_MAX;
         Some(ReadRequest { token, wanted, pinned, from, to, bytes_max, revision_bytes_max })
     }
@@ -131,13 +134,13 @@ impl SharedScans {
     /// their next revision is compacted.
     pub(crate) fn finish_read(
         &mut self,
-        completed: u64,
+        completed_token: u64,
         outcome: ReadOutcome,
     ) -> VecDeque<ScanRequest> {
-        let ScanStage::Reading { token, from, batch_len } = core::mem::take(&mut self.state) else {
-            unreachable!("a result belongs to an open request");
+        let ScanStage::Reading { token, from, batch_len } = core::mem::take(&mut self.stage) else {
+            unreachable!("a read must be in flight when its result arrives");
         };
-        assert_eq!(completed, token, "a result belongs to the open request");
+        assert_eq!(completed_token, token, "the result must belong to the read in flight");
         let (requests, others): (VecDeque<_>, VecDeque<_>) =
             self.queue.drain(..batch_len).partition(|request| match &outcome {
                 ReadOutcome::Changes { through, .. } => (from..=*through).contains(&request.next),
@@ -150,16 +153,16 @@ impl SharedScans {
             ReadOutcome::Compacted { .. } => return requests,
             ReadOutcome::Large { spans } => (Vec::new(), spans, from),
         };
-        self.state = ScanStage::Serving(ScanResult { changes, spans, through, requests });
+        self.stage = ScanStage::Serving(ScanResult { changes, spans, through, requests });
         VecDeque::new()
     }
 
     /// Returns the last read's result, as long as any watcher still needs it.
     pub(crate) fn current_result(&mut self) -> Option<&mut ScanResult> {
-        if matches!(&self.state, ScanStage::Serving(result) if result.requests.is_empty()) {
-            self.state = ScanStage::Idle;
+        if matches!(&self.stage, ScanStage::Serving(result) if result.requests.is_empty()) {
+            self.stage = ScanStage::Idle;
         }
-        match &mut self.state {
+        match &mut self.stage {
             ScanStage::Serving(result) => Some(result),
             ScanStage::Idle | ScanStage::Reading { .. } => None,
         }
@@ -168,15 +171,17 @@ impl SharedScans {
     /// Moves the first watcher of the next stream, in cyclic ID order, to the front of the queue.
     fn promote_next_stream(&mut self, is_waiting: &dyn Fn(&ScanRequest) -> bool) {
         let last_promoted = self.last_promoted;
+        // `key.0` is the stream ID. Streams after `last_promoted` rank first, and then the IDs wrap
+        // around.
         let rank = |request: &ScanRequest| (Some(request.key.0) <= last_promoted, request.key.0);
         let mut best: Option<(usize, ScanRequest)> = None;
-        for (at, request) in self.queue.iter().enumerate().take(ROTATION_SEARCH_MAX) {
+        for (position, request) in self.queue.iter().enumerate().take(ROTATION_SEARCH_MAX) {
             if best.is_none_or(|(_, best)| rank(request) < rank(&best)) && is_waiting(request) {
-                best = Some((at, *request));
+                best = Some((position, *request));
             }
         }
-        if let Some((at, request)) = best {
-            self.queue.remove(at);
+        if let Some((position, request)) = best {
+            self.queue.remove(position);
             self.queue.push_front(request);
             self.last_promoted = Some(request.key.0);
         }
@@ -194,7 +199,7 @@ impl ReadRequest {
     ///
     /// # Errors
     ///
-    /// Fails if the engine reports a fault.
+    /// Returns a `Fault` (a disk or data error) if the engine cannot be read.
     pub fn read(&self, newest: &Snapshot) -> Result<ReadOutcome, Fault> {
         let pinned = self.pinned.upgrade();
         let snapshot = pinned.as_deref().unwrap_or(newest);
@@ -239,12 +244,15 @@ impl ReadRequest {
         let mut spans = BTreeMap::new();
         let positions = RevisionKey::first(self.from)..=RevisionKey::last(self.from);
         snapshot.each_change(positions, &mut |change| {
-            let at = change.at().sub;
+            let sub_revision = change.at().sub;
             index.visit(change.key(), &mut |(StreamId(token), _)| {
                 if filters[&token].allows(change.kind()) {
-                    let span =
-                        spans.entry(token).or_insert(EventSpan { first: at, last: at, count: 0 });
-                    (span.last, span.count) = (at, span.count + 1);
+                    let span = spans.entry(token).or_insert(EventSpan {
+                        first: sub_revision,
+                        last: sub_revision,
+                        count: 0,
+                    });
+                    (span.last, span.count) = (sub_revision, span.count + 1);
                 }
             });
             Step::Next

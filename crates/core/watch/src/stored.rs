@@ -1,8 +1,9 @@
 //! Watch events that stay in the storage engine until they are sent.
 //!
 //! One revision, such as a range deletion, can be as large as the keyspace. A watcher's response
-//! then holds only the positions of its events, and the stream reads the events as fast as the
-//! client consumes them.
+//! then holds only the positions (sub revisions) of its events, and the stream reads the events as
+//! fast as the client consumes them. To keep the events readable after a compaction, a snapshot
+//! that contains them is *pinned* (retained) for a limited time.
 
 use alloc::collections::VecDeque;
 use alloc::sync::{Arc, Weak};
@@ -48,18 +49,18 @@ impl PendingResponse {
     }
 
     /// Returns the response with all its events loaded into memory, or `None` if they are
-    /// compacted.
+    /// compacted. `newest` is the latest snapshot of the keyspace.
     ///
     /// # Errors
     ///
-    /// Fails if the engine reports a fault.
+    /// Returns a `Fault` (a disk or data error) if the engine cannot be read.
     pub fn load(&self, newest: &Snapshot) -> Result<Option<Response>, Fault> {
         let mut response = self.response.clone();
         if let (Some(stored), Body::Events(delivery)) = (&self.stored, &mut response.body) {
             let Some(source) = stored.source(newest) else { return Ok(None) };
             let mut changes = Changes { revision: stored.revision, events: Vec::new() };
-            for read in stored.read(&source, 0) {
-                let (_, mut event) = read?;
+            for item in stored.read(&source, 0) {
+                let (_, mut event) = item?;
                 source.resolve_previous(stored.revision, &mut event)?;
                 changes.events.push(event);
             }
@@ -77,7 +78,7 @@ pub struct StoredEvents {
     pub(crate) span: EventSpan,
     pub(crate) interval: Interval,
     pub(crate) filters: Filters,
-    /// A snapshot that contains the events even after a compaction, for as long as the hub pins it.
+    /// A snapshot that contains the events even after a compaction, for as long as it is pinned.
     pub(crate) pinned: Weak<Snapshot>,
 }
 
@@ -91,7 +92,8 @@ pub struct EventSpan {
 }
 
 impl StoredEvents {
-    /// Returns the snapshot to read the events from, or `None` if they are compacted.
+    /// Returns the snapshot to read the events from: the pinned one if it still exists, and
+    /// otherwise `newest`. Returns `None` if the events are compacted.
     #[must_use]
     pub fn source(&self, newest: &Snapshot) -> Option<Snapshot> {
         let pinned = self.pinned.upgrade();
@@ -105,9 +107,9 @@ impl StoredEvents {
         position <= self.span.last as usize
     }
 
-    /// Reads the events from the sub revision `position` on. Each comes with the position at which
-    /// to resume after it. Call [`Snapshot::resolve_previous`] on an event whose previous value is
-    /// needed.
+    /// Reads the events from the sub revision `position` on. Each event is paired with the position
+    /// at which to resume after it. Call [`Snapshot::resolve_previous`] on an event whose previous
+    /// value is needed.
     pub fn read(
         &self,
         source: &Snapshot,
@@ -117,11 +119,11 @@ impl StoredEvents {
         iter::from_fn(move || {
             if batch.is_empty() && self.reaches(next) {
                 match self.read_batch(source, next) {
-                    Ok(read) => batch = read,
+                    Ok(new_batch) => batch = new_batch,
                     Err(fault) => return Some(Err(fault)),
                 }
             }
-            batch.pop_front().inspect(|(after, _)| next = *after).map(Ok)
+            batch.pop_front().inspect(|(resume_at, _)| next = *resume_at).map(Ok)
         })
     }
 
@@ -130,10 +132,10 @@ impl StoredEvents {
         source: &Snapshot,
         position: usize,
     ) -> Result<VecDeque<(usize, Event)>, Fault> {
-        let at = |sub| RevisionKey { main: self.revision, sub };
-        let first = u32::try_from(position).expect("the span reaches the position");
+        let revision_key = |sub| RevisionKey { main: self.revision, sub };
+        let first = u32::try_from(position).expect("a position within the span must fit in u32");
         let (mut batch, mut bytes) = (VecDeque::new(), 0);
-        source.each_change(at(first)..=at(self.span.last), &mut |change| {
+        source.each_change(revision_key(first)..=revision_key(self.span.last), &mut |change| {
             if self.interval.contains(change.key()) && self.filters.allows(change.kind()) {
                 let event = change.event();
                 bytes += event.memory();
@@ -145,8 +147,9 @@ impl StoredEvents {
     }
 }
 
-/// Snapshots that protect watchers from compaction if they fell behind only because a revision was
-/// too large for memory. Watchers and responses hold weak references to them.
+/// The pinned snapshots, each with its expiry time. They protect a watcher from compaction if it
+/// fell behind only because a revision was too large for memory. Watchers and responses hold weak
+/// references to them.
 #[derive(Debug, Default)]
 pub(crate) struct PinnedSnapshots(VecDeque<(Time, Arc<Snapshot>)>);
 

@@ -1,5 +1,8 @@
-//! The hub's state for one watch stream: its watch IDs, and the backpressure accounting for its
-//! response queue.
+//! The state that the [`Hub`](crate::Hub) keeps for one watch stream: its watch IDs, and the
+//! backpressure accounting for its response queue.
+//!
+//! A *live* watcher receives new events as they happen. A watcher that is *behind* receives older
+//! events in *catch-up responses*.
 
 use alloc::collections::{BTreeSet, VecDeque};
 
@@ -7,8 +10,9 @@ use units::{Revision, Time, injected_bug};
 
 use crate::WatchId;
 
-/// A catch-up response ends with the revision that reaches this many bytes of events. This is large
-/// enough to be efficient, and small enough that several responses fit in a stream's queue.
+/// The size limit of a catch-up response. The revision that reaches the limit is still included.
+/// The limit is large enough to be efficient, and small enough that several responses fit in a
+/// stream's queue.
 pub(crate) const CATCH_UP_BYTES_MAX: usize = 1 << 20;
 
 /// The maximum number of responses in a stream's queue, as in etcd.
@@ -18,8 +22,9 @@ const RESPONSES_MAX: usize = 128;
 /// [`CATCH_UP_BYTES_MAX`]. A single response may exceed it, and so may live events.
 const BYTES_MAX: usize = 4 << 20;
 
-/// Replaces [`BYTES_MAX`] and [`CATCH_UP_BYTES_MAX`] under memory pressure. It is above 0, so that
-/// stalled clients cannot block the others. A thousand streams then use about 64 MiB.
+/// The limit that replaces [`BYTES_MAX`] and [`CATCH_UP_BYTES_MAX`] under memory pressure. It is
+/// not 0, so that stalled clients cannot block the others. A thousand streams then use about 64
+/// MiB.
 const LOW_MEMORY_BYTES_MAX: usize = 32 << 10;
 
 /// The total size of all streams' queues, and its limit.
@@ -54,10 +59,11 @@ pub(crate) struct StreamState {
     /// When the next periodic progress notifications are due; `None` if no watcher has requested
     /// them.
     pub(crate) progress_at: Option<Time>,
-    /// Whether the stream gets a resume point after each compaction.
+    /// Whether, after each compaction, the stream is told the revision from which its watchers
+    /// could resume.
     pub(crate) wants_resume_points: bool,
     /// The number of responses in the queue. `bytes` is their total cost.
-    responses: usize,
+    queued_responses: usize,
     bytes: usize,
     /// The next watch ID to assign.
     next_id: i64,
@@ -65,21 +71,22 @@ pub(crate) struct StreamState {
 
 impl StreamState {
     pub(crate) fn has_room(&self) -> bool {
-        self.responses < RESPONSES_MAX && self.bytes < BYTES_MAX
+        self.queued_responses < RESPONSES_MAX && self.bytes < BYTES_MAX
     }
 
-    /// Returns whether the queue has room for events. An empty queue always has room, so a full one
-    /// is always followed by an [`Event::Dequeued`](crate::Event::Dequeued), on which the hub
-    /// checks again.
+    /// Returns whether the queue has room for events. An empty queue always has room. So if this
+    /// returns `false`, an [`Event::Dequeued`](crate::Event::Dequeued) will follow, and the hub
+    /// then checks again.
     pub(crate) fn has_room_for_events(&self, queued: QueuedBytes) -> bool {
         self.has_room() && (queued.total < queued.limit || self.bytes < LOW_MEMORY_BYTES_MAX)
     }
 
-    /// Returns whether live events may be queued regardless of their size, as in etcd. Queued
-    /// events survive a compaction. They may use at most half of the global limit, so that one
-    /// stalled client does not slow down the others.
+    /// Returns whether live events may be queued even beyond [`BYTES_MAX`], as in etcd. That is
+    /// useful because queued events survive a compaction. It is allowed only while all queues
+    /// together use less than half of the global limit, so that one stalled client does not slow
+    /// down the others.
     pub(crate) fn has_room_for_live_events(&self, queued: QueuedBytes) -> bool {
-        self.responses < RESPONSES_MAX && queued.total < queued.limit / 2
+        self.queued_responses < RESPONSES_MAX && queued.total < queued.limit / 2
     }
 
     /// Returns the total cost of the queued responses.
@@ -92,7 +99,7 @@ impl StreamState {
     pub(crate) fn is_synced(&self, newest: Revision) -> bool {
         debug_assert!(
             self.not_live <= self.watchers.len(),
-            "{} of {} watchers are not live",
+            "the {} watchers that are not live must not exceed the total of {}",
             self.not_live,
             self.watchers.len()
         );
@@ -102,13 +109,16 @@ impl StreamState {
     }
 
     pub(crate) fn record_enqueued(&mut self, cost: usize) {
-        self.responses += 1;
+        self.queued_responses += 1;
         self.bytes += cost;
     }
 
     pub(crate) fn record_dequeued(&mut self, cost: usize) {
-        assert!(self.responses > 0 && self.bytes >= cost, "more was taken than delivered");
-        self.responses -= 1;
+        assert!(
+            self.queued_responses > 0 && self.bytes >= cost,
+            "a stream must not dequeue more than was queued"
+        );
+        self.queued_responses -= 1;
         self.bytes -= cost;
     }
 

@@ -29,7 +29,7 @@ struct World {
     hub: Hub,
     history: Vec<Arc<Changes>>,
     compacted: Revision,
-    take_responses: Vec<(StreamId, String)>,
+    responses: Vec<(StreamId, String)>,
     costs: Vec<(StreamId, usize)>,
     reads: Vec<ReadRequest>,
     revisions_read: i64,
@@ -88,7 +88,7 @@ impl World {
             hub: Hub::new(config, Revision(1), Revision(-1)),
             history: Vec::new(),
             compacted: Revision(-1),
-            take_responses: Vec::new(),
+            responses: Vec::new(),
             costs: Vec::new(),
             reads: Vec::new(),
             revisions_read: 0,
@@ -112,7 +112,7 @@ impl World {
                         StreamItem::ResumePoint(None) => "no resume point".into(),
                         StreamItem::ResumePoint(Some(after)) => format!("resume after {}", after.0),
                     };
-                    self.take_responses.push((stream, text));
+                    self.responses.push((stream, text));
                     self.costs.push((stream, item.cost()));
                 }
                 Effect::Read(request) => self.reads.push(request),
@@ -214,7 +214,7 @@ impl World {
 
     /// Returns the responses since the last call.
     fn take_responses(&mut self) -> Vec<String> {
-        core::mem::take(&mut self.take_responses).into_iter().map(|(_, text)| text).collect()
+        core::mem::take(&mut self.responses).into_iter().map(|(_, text)| text).collect()
     }
 }
 
@@ -379,11 +379,7 @@ fn a_stalled_stream_has_a_bounded_queue_and_misses_no_event() {
     world.create(create("a", "", 0));
     world.put_each(repeat_n("a", 5_000));
     world.catch_up();
-    assert_eq!(
-        world.take_responses.len(),
-        128,
-        "the creation and the events that fit into the queue"
-    );
+    assert_eq!(world.responses.len(), 128, "the creation and the events that fit into the queue");
     let mut received = 0;
     while !world.costs.is_empty() {
         received +=
@@ -414,7 +410,7 @@ fn a_stalled_stream_buffers_as_many_events_as_in_etcd_if_memory_allows() {
         [(30, 500_000, 100, true), (30, 500_000, 20, false), (200, 1, 100, false)]
     {
         let mut world = World::with_ring(0);
-        world.handle(Event::Limit { bytes: limit_mib << 20 });
+        world.handle(Event::SetMemoryLimit { bytes: limit_mib << 20 });
         world.create(create("a", "b", 0));
         (0..puts).for_each(|_| world.put(&"a".repeat(key_bytes)));
         world.compact(puts + 1);
@@ -444,7 +440,7 @@ fn a_stalled_stream_does_not_delay_other_streams() {
             world.handle(Event::Dequeued { stream, cost });
         }
     }
-    let received = world.take_responses.iter().filter(|(stream, _)| *stream == other).count();
+    let received = world.responses.iter().filter(|(stream, _)| *stream == other).count();
     assert_eq!(received, 301);
 }
 
@@ -612,7 +608,7 @@ fn random_watchers_receive_exactly_their_history() {
                 .collect();
             let prefix = format!("{} put ", id.0);
             let received: Vec<String> = world
-                .take_responses
+                .responses
                 .iter()
                 .filter(|(_, text)| text.starts_with(&prefix))
                 .flat_map(|(_, text)| text.split(' '))
@@ -741,8 +737,8 @@ fn streams_catch_up_round_robin() {
     world.handle(Event::Create { stream: other, create: create("a", "", 2) });
     world.take_responses();
     world.catch_up();
-    assert_eq!(world.take_responses.len(), 51);
-    assert_eq!(world.take_responses[1], (other, "0 put a@2 (2)".into()));
+    assert_eq!(world.responses.len(), 51);
+    assert_eq!(world.responses[1], (other, "0 put a@2 (2)".into()));
 }
 
 #[test]
@@ -771,7 +767,7 @@ fn engine_reads_rotate_among_streams() {
 fn under_memory_pressure_queues_are_short_and_no_event_is_lost() {
     let key: &'static str = "k".repeat(8 << 10).leak();
     let mut world = World::with_ring(0);
-    world.handle(Event::Limit { bytes: 1 });
+    world.handle(Event::SetMemoryLimit { bytes: 1 });
     world.create(create(key, "", 0));
     world.put_each(repeat_n(key, 100));
     let mut received = 0;

@@ -1,4 +1,6 @@
 //! A single watcher: its options, how far it has caught up, and which events it matches.
+//!
+//! A watcher that is behind catches up in bounded *steps*, between which writes can run.
 
 use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
@@ -12,8 +14,8 @@ use crate::{Delivery, EventSpan, Filters, RevisionEvents, StoredEvents, StreamId
 /// The maximum number of revisions in one catch-up response, as in etcd.
 const CATCH_UP_REVISIONS_MAX: usize = 1_000;
 
-/// A catch-up step ends with the revision in which it has examined this many events, matching or
-/// not. This bounds how long the step delays the next write.
+/// The maximum number of events, matching or not, that one catch-up step examines. The step still
+/// finishes the current revision. This bounds how long the step delays the next write.
 const STEP_EVENTS_MAX: usize = 4_096;
 
 /// Identifies a watcher across all streams.
@@ -23,16 +25,17 @@ pub(crate) type WatcherKey = (StreamId, WatchId);
 pub(crate) struct WatcherState {
     pub(crate) interval: Interval,
     pub(crate) filters: Filters,
-    pub(crate) previous: bool,
-    pub(crate) progress: bool,
-    pub(crate) fragment: bool,
+    pub(crate) wants_prev_kv: bool,
+    pub(crate) wants_progress: bool,
+    pub(crate) allows_fragments: bool,
     /// The requested start revision. Progress is not reported before it is reached.
     pub(crate) start: Revision,
     pub(crate) phase: WatcherPhase,
     /// Whether the watcher has received no events since its progress timer last fired.
     pub(crate) is_idle: bool,
-    /// If the watcher fell behind because a revision was too large for memory, the snapshots of
-    /// that and any later large revisions, which protect it from compaction. Otherwise empty.
+    /// Snapshots that protect the watcher from compaction. This is empty unless the watcher fell
+    /// behind because a revision was too large for memory. It then has a snapshot for that
+    /// revision, and for each later large one.
     pub(crate) pinned: Vec<Weak<Snapshot>>,
 }
 
@@ -82,8 +85,8 @@ impl WatcherState {
         }
         // Share the revision's events if at least half of their memory is for this watcher.
         if 2 * bytes >= changes.events.iter().map(mvcc::Event::memory).sum() {
-            let places = matching().map(|(index, _)| index).collect::<Vec<u32>>();
-            return Some(RevisionEvents { changes: changes.clone(), places: Some(places) });
+            let indexes = matching().map(|(index, _)| index).collect::<Vec<u32>>();
+            return Some(RevisionEvents { changes: changes.clone(), places: Some(indexes) });
         }
         // Copy the events instead of sharing the revision. A queued response must not retain much
         // more memory than it is charged for.
@@ -92,26 +95,26 @@ impl WatcherState {
         Some(RevisionEvents { changes, places: None })
     }
 
-    /// Selects the events for one catch-up step. If the step hits a limit before the end of `all`,
-    /// also returns the last revision that it covered.
+    /// Selects the events for one catch-up step. If the step hits a limit before the end of
+    /// `revisions`, also returns the last revision that it covered.
     pub(crate) fn select_step<'a>(
         &self,
-        all: impl Iterator<Item = &'a Arc<Changes>>,
+        revisions: impl Iterator<Item = &'a Arc<Changes>>,
         bytes_max: usize,
     ) -> (Vec<RevisionEvents>, Option<Revision>) {
-        let (mut picked, mut bytes, mut examined) = (Vec::new(), 0, 0);
-        for changes in all {
-            let is_full = picked.len() == CATCH_UP_REVISIONS_MAX || bytes >= bytes_max;
+        let (mut events, mut bytes, mut examined) = (Vec::new(), 0, 0);
+        for changes in revisions {
+            let is_full = events.len() == CATCH_UP_REVISIONS_MAX || bytes >= bytes_max;
             if is_full || examined >= STEP_EVENTS_MAX {
-                return (picked, Some(Revision(changes.revision.0 - 1)));
+                return (events, Some(Revision(changes.revision.0 - 1)));
             }
             examined += changes.events.len().max(1);
             if let Some(selected) = self.select_events(changes) {
                 bytes += selected.events().map(|event| event.encoded.len()).sum::<usize>();
-                picked.push(selected);
+                events.push(selected);
             }
         }
-        (picked, None)
+        (events, None)
     }
 
     /// Returns whether the watcher is live, and its start revision is at most `revision`.
@@ -121,7 +124,7 @@ impl WatcherState {
     }
 
     pub(crate) fn delivery(&self, picked: Vec<RevisionEvents>) -> Delivery {
-        Delivery { picked, previous: self.previous, fragment: self.fragment }
+        Delivery { picked, previous: self.wants_prev_kv, fragment: self.allows_fragments }
     }
 
     /// Creates a reference to the watcher's events in a large revision, which stay in the engine.
@@ -134,7 +137,7 @@ impl WatcherState {
     /// Returns one of the watcher's pinned snapshots that contains `revision`.
     pub(crate) fn pinned_snapshot_with(&self, revision: Revision) -> Option<Weak<Snapshot>> {
         let contains_revision = |pinned: &&Weak<Snapshot>| {
-            pinned.upgrade().is_some_and(|it| has_revision(&it, revision))
+            pinned.upgrade().is_some_and(|snapshot| has_revision(&snapshot, revision))
         };
         self.pinned.iter().find(contains_revision).cloned()
     }

@@ -1,4 +1,4 @@
-//! The SHA-256 that follows the database in a snapshot file.
+//! The SHA-256 digest that etcd appends to the database in a snapshot file.
 
 use std::{
     fmt,
@@ -17,9 +17,10 @@ use crate::{
 /// The length of a digest in bytes.
 pub const BYTES: usize = 32;
 
-/// A database's length is a multiple of this. etcd detects a trailing digest by the remainder.
+/// A database's length is always a multiple of this, so etcd detects a trailing digest from the
+/// remainder of the file length.
 const SECTOR_BYTES: u64 = 512;
-/// The read buffer size. It fits in the CPU cache, and needs few system calls.
+/// The read buffer size: small enough for the CPU cache, and large enough to need few system calls.
 const READ_BYTES: usize = 128 << 10;
 
 /// Computes the SHA-256 of a stream of bytes.
@@ -37,7 +38,7 @@ pub enum DigestCheck {
     Differs {
         /// The digest at the end of the file.
         stored: [u8; BYTES],
-        /// The digest of the bytes before them.
+        /// The digest computed from the rest of the file.
         computed: [u8; BYTES],
     },
 }
@@ -49,9 +50,9 @@ pub fn is_present(length: u64) -> bool {
 
 /// Reads a whole file, and compares it with its digest.
 pub fn verify(path: &Path) -> Result<DigestCheck, Error> {
-    let verdict =
+    let result =
         open_file(path).and_then(|(file, length)| compare(file, length).map_err(ReadProblem::Io));
-    verdict.map_err(|problem| Error::new(path, problem))
+    result.map_err(|problem| Error::new(path, problem))
 }
 
 impl Hasher {
@@ -67,7 +68,7 @@ impl Hasher {
 
     /// Returns the digest of all bytes.
     pub fn finish(self) -> [u8; BYTES] {
-        self.0.finish().as_ref().try_into().expect("a SHA-256 has 32 bytes")
+        self.0.finish().as_ref().try_into().expect("a SHA-256 digest must have 32 bytes")
     }
 }
 

@@ -15,6 +15,7 @@ pub struct Error {
     problem: ReadProblem,
 }
 
+/// The cause of an [`Error`].
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadProblem {
     #[error("{0}")]
@@ -24,14 +25,15 @@ pub(crate) enum ReadProblem {
     #[error("the file is empty")]
     Empty,
     #[error("not a bbolt database: page 0 lacks the magic number")]
-    Foreign,
+    NotBbolt,
     #[error(
         "this is the placeholder in a data directory of etcdd, and has no data; to get a \
          snapshot, run: etcdutl snapshot save --data-dir DIRECTORY FILE"
     )]
+    /// The file is the text file that an etcdd data directory has where etcd expects its database.
     Placeholder,
     #[error("page 0 has version {0} of bbolt's format; only version {VERSION} is supported")]
-    Version(u32),
+    UnsupportedVersion(u32),
     #[error(
         "the file is truncated at page {page}: it has {length} bytes, and needs at least \
          {expected}"
@@ -42,7 +44,7 @@ pub(crate) enum ReadProblem {
     #[error("page {page} is damaged: {reason}")]
     Damaged { page: u64, reason: String },
     #[error("not a database of etcd: page {page} contains a nested bucket")]
-    Nested { page: u64 },
+    NestedBucket { page: u64 },
 }
 
 impl Error {

@@ -1,4 +1,5 @@
-//! The layout of page headers, elements and meta pages. All integers are little-endian.
+//! The on-disk layout of a bbolt file's page headers, elements and meta pages. All integers are
+//! little-endian.
 
 use bytes::{Buf, BufMut};
 
@@ -68,8 +69,8 @@ impl PageHeader {
     }
 }
 
-/// Describes one key of a node. Only branches store `child`, and only leaves store `flags` and
-/// `value_bytes`.
+/// An entry in a node's element table, which describes one key. Only branches store `child`, and
+/// only leaves store `flags` and `value_bytes`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PageElement {
     pub(crate) flags: u32,
@@ -89,13 +90,13 @@ impl PageElement {
     }
 
     pub(crate) fn decode(kind: u16, mut bytes: &[u8]) -> Self {
-        let leaf = kind == LEAF;
+        let is_leaf = kind == LEAF;
         Self {
-            flags: if leaf { bytes.get_u32_le() } else { 0 },
+            flags: if is_leaf { bytes.get_u32_le() } else { 0 },
             key_offset: bytes.get_u32_le(),
             key_bytes: bytes.get_u32_le(),
-            value_bytes: if leaf { bytes.get_u32_le() } else { 0 },
-            child: if leaf { 0 } else { bytes.get_u64_le() },
+            value_bytes: if is_leaf { bytes.get_u32_le() } else { 0 },
+            child: if is_leaf { 0 } else { bytes.get_u64_le() },
         }
     }
 
@@ -141,7 +142,7 @@ impl MetaPage {
             return Err(if is_placeholder {
                 ReadProblem::Placeholder
             } else {
-                ReadProblem::Foreign
+                ReadProblem::NotBbolt
             });
         }
         if bytes.len() < Self::BYTES {
@@ -150,13 +151,13 @@ impl MetaPage {
         }
         let version = fields.get_u32_le();
         if version != VERSION {
-            return Err(ReadProblem::Version(version));
+            return Err(ReadProblem::UnsupportedVersion(version));
         }
         let [page_bytes, _flags] = [(); 2].map(|()| fields.get_u32_le());
-        let [root, _counter, freelist, pages, transaction, stored] =
+        let [root, _sequence, freelist, pages, transaction, stored_checksum] =
             [(); 6].map(|()| fields.get_u64_le());
         let damaged = |reason| Err(ReadProblem::Damaged { page, reason });
-        if stored != checksum(&bytes[PageHeader::BYTES..Self::BYTES - size_of::<u64>()]) {
+        if stored_checksum != checksum(&bytes[PageHeader::BYTES..Self::BYTES - size_of::<u64>()]) {
             return damaged("its checksum does not match".into());
         }
         if !page_bytes.checked_ilog2().is_some_and(|bits| PAGE_BITS.contains(&bits)) {
@@ -185,6 +186,7 @@ impl MetaPage {
         self.transaction % 2
     }
 
+    /// Returns the size of the database in bytes.
     pub(crate) fn size(self) -> u64 {
         self.pages.saturating_mul(self.page_bytes.into())
     }

@@ -18,8 +18,8 @@ use crate::{
     },
 };
 
-/// The read size while nodes are consecutive in the file. It fits in the CPU cache, and replaces up
-/// to 16 system calls.
+/// The read size when nodes are consecutive in the file. Such a read fits in the CPU cache, and
+/// replaces up to 16 single-page reads.
 const READ_AHEAD_BYTES: usize = 64 << 10;
 
 /// An open bbolt file, checked to contain all pages below its high-water mark.
@@ -60,7 +60,8 @@ impl PageFile {
         Ok(Self { file, path: path.to_owned(), meta })
     }
 
-    /// Reads the node at `page`, to which the page `parent` points.
+    /// Reads the node at `page`. `parent` is the page that points to it, which is reported as
+    /// damaged if the pointer is invalid.
     pub(crate) fn node(&self, parent: u64, page: u64) -> Result<TreeNode, Error> {
         self.next_node(parent, page, &mut ReadAhead::default())
     }
@@ -80,18 +81,19 @@ impl PageFile {
         } else {
             (Bytes::new(), 0)
         };
-        self.extend(page, &mut bytes, page_bytes, read_ahead)?;
+        self.fill_buffer(page, &mut bytes, page_bytes, read_ahead)?;
         let header = self.header(page, &bytes)?;
         let capacity = header.pages() * page_bytes as u64;
-        // Size the read by the elements, so that a damaged overflow count cannot exhaust memory.
+        // Compute the read size from the elements rather than from the overflow count, so that a
+        // damaged count cannot exhaust memory.
         let elements_end = PageElement::offset(header.count.into());
         if elements_end as u64 <= capacity {
-            self.extend(page, &mut bytes, elements_end, read_ahead)?;
+            self.fill_buffer(page, &mut bytes, elements_end, read_ahead)?;
         }
         let node_bytes = |bytes: &Bytes| capacity.min(bytes.len() as u64) as usize;
         let used = used_bytes(header, &bytes[..node_bytes(&bytes)], capacity)
-            .map_err(|why| self.damaged(page, why.to_string()))?;
-        self.extend(page, &mut bytes, used, read_ahead)?;
+            .map_err(|reason| self.damaged(page, reason.to_string()))?;
+        self.fill_buffer(page, &mut bytes, used, read_ahead)?;
         *ahead =
             ReadAhead { page: page + header.pages(), bytes: bytes.split_off(node_bytes(&bytes)) };
         self.check_key_order(TreeNode { header, page, bytes })
@@ -104,7 +106,7 @@ impl PageFile {
             return Err(self.damaged(page, "an inline bucket does not contain a leaf"));
         };
         let used = used_bytes(header, &bytes, bytes.len() as u64)
-            .map_err(|why| self.damaged(page, format!("in an inline bucket, {why}")))?;
+            .map_err(|reason| self.damaged(page, format!("in an inline bucket, {reason}")))?;
         if used != bytes.len() {
             return Err(self.damaged(page, "an inline bucket is longer than its records"));
         }
@@ -118,6 +120,7 @@ impl PageFile {
         Ok((self.header(page, &bytes)?, bytes))
     }
 
+    /// Checks that `page`, to which the page `parent` points, is a data page of the database.
     pub(crate) fn check_pointer(&self, parent: u64, page: u64) -> Result<(), Error> {
         let valid = FIRST_PAGE..self.meta.pages;
         if valid.contains(&page) {
@@ -128,10 +131,11 @@ impl PageFile {
 
     pub(crate) fn read(&self, page: u64) -> Result<Bytes, Error> {
         let mut bytes = Bytes::new();
-        self.extend(page, &mut bytes, self.meta.page_bytes as usize, 0)?;
+        self.fill_buffer(page, &mut bytes, self.meta.page_bytes as usize, 0)?;
         Ok(bytes)
     }
 
+    /// Builds the error "page N is damaged: `reason`". In the reasons, "it" is that page.
     pub(crate) fn damaged(&self, page: u64, reason: impl Into<String>) -> Error {
         self.error(ReadProblem::Damaged { page, reason: reason.into() })
     }
@@ -147,15 +151,15 @@ impl PageFile {
             return Err(self.damaged(page, format!("its header has the number {}", header.page)));
         }
         if header.pages() > self.meta.pages - page {
-            let why = format!("its {} overflow pages exceed the database", header.overflow);
-            return Err(self.damaged(page, why));
+            let reason = format!("its {} overflow pages exceed the database", header.overflow);
+            return Err(self.damaged(page, reason));
         }
         Ok(header)
     }
 
     /// Reads until `bytes` contains at least `length` bytes from the start of `page`. If a read is
     /// needed, it fills `bytes` up to `read_ahead` bytes, but not past the end of the database.
-    fn extend(
+    fn fill_buffer(
         &self,
         page: u64,
         bytes: &mut Bytes,
@@ -166,11 +170,11 @@ impl PageFile {
         if length > buffered {
             let start = page * u64::from(self.meta.page_bytes);
             let read_ahead = (self.meta.size() - start).min(read_ahead as u64) as usize;
-            let mut longer = vec![0; length.max(read_ahead)];
-            longer[..buffered].copy_from_slice(bytes);
-            let read = self.file.read_exact_at(&mut longer[buffered..], start + buffered as u64);
+            let mut extended = vec![0; length.max(read_ahead)];
+            extended[..buffered].copy_from_slice(bytes);
+            let read = self.file.read_exact_at(&mut extended[buffered..], start + buffered as u64);
             read.map_err(|cause| self.error(ReadProblem::Unreadable { page, cause }))?;
-            *bytes = longer.into();
+            *bytes = extended.into();
         }
         Ok(())
     }
@@ -272,6 +276,7 @@ enum MalformedPage {
 }
 
 /// Validates the elements at the start of `bytes`, and returns the length of the whole node.
+/// `capacity` is the size of the node's pages.
 fn used_bytes(header: PageHeader, bytes: &[u8], capacity: u64) -> Result<usize, MalformedPage> {
     let PageHeader { kind, count, .. } = header;
     if kind != LEAF && kind != BRANCH {

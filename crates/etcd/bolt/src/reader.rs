@@ -74,13 +74,13 @@ impl BoltReader {
     pub fn check(&self) -> Result<(), Error> {
         let mut usage = PageUsage { pages: &self.pages, bits: Vec::new() };
         let mut buckets = self.root()?;
-        while let Some(bucket) = buckets.advance(|header| usage.claim_node(header))? {
+        while let Some(bucket) = buckets.advance(|header| usage.mark_node(header))? {
             let mut records = self.open_bucket(&bucket)?;
-            while let Some(item) = records.advance(|header| usage.claim_node(header))? {
+            while let Some(item) = records.advance(|header| usage.mark_node(header))? {
                 item.into_record(&self.pages)?;
             }
         }
-        usage.claim_free_pages()
+        usage.mark_free_pages()
     }
 
     fn root(&self) -> Result<TreeCursor<'_>, Error> {
@@ -98,8 +98,8 @@ impl BoltReader {
     /// Opens the bucket that an item of the bucket tree describes.
     fn open_bucket(&self, item: &LeafItem) -> Result<TreeCursor<'_>, Error> {
         if item.flags != BUCKET || item.value.len() < BUCKET_BYTES {
-            let why = format!("\"{}\" is not a bucket", item.key.escape_ascii());
-            return Err(self.pages.damaged(item.page, why));
+            let reason = format!("\"{}\" is not a bucket", item.key.escape_ascii());
+            return Err(self.pages.damaged(item.page, reason));
         }
         let root = match (&item.value[..]).get_u64_le() {
             0 => self.pages.inline_node(item.page, item.value.slice(BUCKET_BYTES..))?,
@@ -133,7 +133,7 @@ struct LeafItem {
 impl LeafItem {
     fn into_record(self, pages: &PageFile) -> Result<(Bytes, Bytes), Error> {
         if self.flags == BUCKET {
-            return Err(pages.error(ReadProblem::Nested { page: self.page }));
+            return Err(pages.error(ReadProblem::NestedBucket { page: self.page }));
         }
         Ok((self.key, self.value))
     }
@@ -207,13 +207,14 @@ impl<'a> TreeCursor<'a> {
         let Some(last) = child.len().checked_sub(1) else {
             return Err(self.pages.damaged(child.page, "it has no elements"));
         };
-        // These bounds guarantee that keys also ascend from one leaf to the next.
-        let following = self.path.iter().rfind(|(node, next)| *next < node.len());
+        // Check that the child's keys lie between its own separator key and the next one. That
+        // guarantees that keys also ascend from one leaf to the next.
+        let next_subtree = self.path.iter().rfind(|(node, next)| *next < node.len());
         if child.key(0) < node.key(index)
-            || following.is_some_and(|(node, next)| child.key(last) >= node.key(*next))
+            || next_subtree.is_some_and(|(node, next)| child.key(last) >= node.key(*next))
         {
-            let why = format!("its keys exceed the range that page {} assigns to it", node.page);
-            return Err(self.pages.damaged(child.page, why));
+            let reason = format!("its keys exceed the range that page {} assigns to it", node.page);
+            return Err(self.pages.damaged(child.page, reason));
         }
         self.path.push((child, 0));
         Ok(None)
@@ -227,7 +228,8 @@ struct PageUsage<'a> {
 }
 
 impl PageUsage<'_> {
-    fn claim(&mut self, page: u64) -> Result<(), Error> {
+    /// Marks a page as seen. Fails if it was seen before.
+    fn mark(&mut self, page: u64) -> Result<(), Error> {
         let (index, bit) = ((page / 8) as usize, 1 << (page % 8));
         self.bits.resize(self.bits.len().max(index + 1), 0);
         if self.bits[index] & bit != 0 {
@@ -237,38 +239,39 @@ impl PageUsage<'_> {
         Ok(())
     }
 
-    fn claim_node(&mut self, header: PageHeader) -> Result<(), Error> {
+    fn mark_node(&mut self, header: PageHeader) -> Result<(), Error> {
         match header.page {
             // An inline leaf has no pages of its own.
             0 => Ok(()),
-            first => (first..first + header.pages()).try_for_each(|page| self.claim(page)),
+            first => (first..first + header.pages()).try_for_each(|page| self.mark(page)),
         }
     }
 
-    fn claim_free_pages(&mut self) -> Result<(), Error> {
-        let list = self.pages.meta.freelist;
-        if list == NO_FREELIST {
+    fn mark_free_pages(&mut self) -> Result<(), Error> {
+        let freelist_page = self.pages.meta.freelist;
+        if freelist_page == NO_FREELIST {
             return Ok(());
         }
         let pages = self.pages;
-        let (header, first) = pages.first_page(pages.meta.page(), list)?;
+        let (header, first) = pages.first_page(pages.meta.page(), freelist_page)?;
         if header.kind != FREELIST {
-            return Err(pages.damaged(list, "it is not a freelist"));
+            return Err(pages.damaged(freelist_page, "it is not a freelist"));
         }
-        self.claim_node(header)?;
+        self.mark_node(header)?;
         let mut unread = first.slice(PageHeader::BYTES..);
-        let mut overflow = list + 1..list + header.pages();
+        let mut overflow = freelist_page + 1..freelist_page + header.pages();
         // A count that is too large for the header is stored before the page numbers.
         let count =
             if header.count == u16::MAX { unread.get_u64_le() } else { header.count.into() };
         for _ in 0..count {
             if unread.len() < size_of::<u64>() {
-                let too_many = || pages.damaged(list, format!("it cannot list {count} pages"));
+                let too_many =
+                    || pages.damaged(freelist_page, format!("it cannot list {count} pages"));
                 unread = pages.read(overflow.next().ok_or_else(too_many)?)?;
             }
             let free = unread.get_u64_le();
-            pages.check_pointer(list, free)?;
-            self.claim(free)?;
+            pages.check_pointer(freelist_page, free)?;
+            self.mark(free)?;
         }
         Ok(())
     }

@@ -14,12 +14,14 @@ use crate::format::{
 const PAGE_BYTES: usize = 4096;
 /// bbolt stores buckets up to this size inline.
 const INLINE_BYTES_MAX: usize = PAGE_BYTES / 4;
-/// A leaf grows into overflow pages until at most one byte in this many is padding. etcd uses the
-/// same 90% fill factor. A leaf with this many pages always meets the condition.
+/// A leaf keeps growing into overflow pages until its padding is at most 1/`PADDING_DIVISOR` of its
+/// size. That gives the same 90% fill factor as in etcd. A leaf of `PADDING_DIVISOR` pages always
+/// meets the condition, which bounds its size.
 const PADDING_DIVISOR: usize = 10;
-/// bbolt panics when it deletes keys below a branch that has fewer children.
+/// The minimum number of children of a branch. bbolt panics when it deletes keys below a branch
+/// that has fewer.
 const CHILDREN_MIN: usize = 2;
-/// With writes of this size, the cost of system calls is negligible.
+/// The write buffer size. With writes of this size, the cost of system calls is negligible.
 const FILE_BUFFER_BYTES: usize = 256 << 10;
 /// Values are copied in chunks of this size. For longer copies, glibc can use `rep movsb`, which is
 /// many times slower on some AMD processors.
@@ -28,9 +30,9 @@ const COPY_BYTES_MAX: usize = 2 << 10;
 /// Writes the pages of a bbolt file sequentially, starting with page 2. The output is
 /// deterministic.
 ///
-/// The two meta pages depend on all others, so [`finish`](Self::finish) returns them separately. If
-/// the output cannot seek, get them from a first pass into [`io::sink`]. After an I/O error, the
-/// writer must be discarded.
+/// The two meta pages depend on all other pages, so [`finish`](Self::finish) returns them
+/// separately. If the output cannot seek, get the meta pages from a first pass that writes to
+/// [`io::sink`]. After an I/O error, the writer must be discarded.
 #[derive(Debug)]
 pub struct BoltWriter<W> {
     output: PageOutput<W>,
@@ -83,12 +85,14 @@ impl<W: Write> BoltWriter<W> {
     /// Adds a record to the current bucket. Its key must be greater than the previous one.
     pub fn put(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         let Some((_, records)) = &mut self.current else {
-            return Err(invalid("a record precedes the first bucket".into()));
+            return Err(invalid_input("a record precedes the first bucket".into()));
         };
         check_key("key", key, records.leaf.last_key())?;
         if value.len() > VALUE_BYTES_MAX {
             let length = value.len();
-            return Err(invalid(format!("a value has {length} bytes, over {VALUE_BYTES_MAX}")));
+            return Err(invalid_input(format!(
+                "a value has {length} bytes, over {VALUE_BYTES_MAX}"
+            )));
         }
         records.put(&mut self.output, RECORD, key, value)
     }
@@ -115,7 +119,7 @@ impl<W: Write> BoltWriter<W> {
 }
 
 impl FileHead {
-    /// The length of [`pages`](Self::pages).
+    /// The length in bytes of the encoded [`pages`](Self::pages).
     pub const BYTES: usize = FIRST_PAGE as usize * PAGE_BYTES;
 
     /// Encodes the two meta pages.
@@ -158,7 +162,7 @@ impl<W: Write> PageOutput<W> {
 /// The unwritten nodes of a tree: the rightmost one of each level.
 #[derive(Debug, Default)]
 struct TreeBuilder {
-    /// Empty only if the tree is empty.
+    /// The current leaf. It is empty only if the whole tree is empty.
     leaf: NodeBuilder,
     /// One branch per level, starting with the parent of the leaves.
     branches: Vec<NodeBuilder>,
@@ -194,7 +198,8 @@ impl TreeBuilder {
         let branch = &mut self.branches[level];
         branch.push(PageElement { child, ..PageElement::default() }, &key, &[]);
         if branch.pages() > 1 && branch.elements.len() >= 2 * CHILDREN_MIN {
-            // Carry enough children over to the next branch, in case no more are added.
+            // Move `CHILDREN_MIN` children to the next branch, so that it is valid even if no more
+            // are added.
             let next = branch.split_off(branch.elements.len() - CHILDREN_MIN);
             let written = output.write(BRANCH, branch)?;
             *branch = next;
@@ -272,18 +277,22 @@ impl NodeBuilder {
     }
 }
 
-fn check_key(what: &str, key: &[u8], previous: Option<&[u8]>) -> io::Result<()> {
+fn check_key(label: &str, key: &[u8], previous: Option<&[u8]>) -> io::Result<()> {
     let length = key.len();
     if !(1..=KEY_BYTES_MAX).contains(&length) {
-        return Err(invalid(format!("a {what} has {length} bytes, not 1 to {KEY_BYTES_MAX}")));
+        return Err(invalid_input(format!(
+            "a {label} has {length} bytes, not 1 to {KEY_BYTES_MAX}"
+        )));
     }
     if let Some(previous) = previous.filter(|previous| *previous >= key) {
         let (key, previous) = (key.escape_ascii(), previous.escape_ascii());
-        return Err(invalid(format!("the {what} \"{key}\" is not greater than \"{previous}\"")));
+        return Err(invalid_input(format!(
+            "the {label} \"{key}\" is not greater than \"{previous}\""
+        )));
     }
     Ok(())
 }
 
-fn invalid(reason: String) -> io::Error {
+fn invalid_input(reason: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, format!("cannot write a bbolt file: {reason}"))
 }

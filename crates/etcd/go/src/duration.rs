@@ -19,7 +19,8 @@ const UNITS: [(&str, u64); 8] = [
     ("h", 3_600_000_000_000),
 ];
 
-/// Why a text is not a duration. Each variant has the text, and Go's message.
+/// Why a string is not a valid duration. Each variant holds the input, and displays the same
+/// message as Go.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
     /// The text is malformed, or the duration is out of range.
@@ -28,7 +29,7 @@ pub enum DurationError {
     /// A number has no unit.
     #[error("time: missing unit in duration {}", quote(.0.as_bytes()))]
     MissingUnit(String),
-    /// A unit, which is the second field, is unknown.
+    /// The unit in the second field is unknown.
     #[error("time: unknown unit {} in duration {}", quote(.1.as_bytes()), quote(.0.as_bytes()))]
     UnknownUnit(String, String),
 }

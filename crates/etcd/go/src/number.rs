@@ -16,23 +16,23 @@ pub enum NumberBase {
 
 /// Why a string is not a valid number. The message matches Go's `strconv` error.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("strconv.{function}: parsing {}: {why}", quote(.text.as_bytes()))]
+#[error("strconv.{function}: parsing {}: {reason}", quote(.text.as_bytes()))]
 pub struct NumberError {
     function: &'static str,
     text: String,
-    why: &'static str,
+    reason: &'static str,
 }
 
 impl NumberError {
     /// Returns the message that Go's `flag` package reports for this error in a flag's value.
     #[must_use]
     pub fn flag_message(&self) -> &'static str {
-        if self.why == RANGE { RANGE } else { "parse error" }
+        if self.reason == RANGE_ERROR { RANGE_ERROR } else { "parse error" }
     }
 }
 
-const SYNTAX: &str = "invalid syntax";
-const RANGE: &str = "value out of range";
+const SYNTAX_ERROR: &str = "invalid syntax";
+const RANGE_ERROR: &str = "value out of range";
 
 /// Decimal size units. Each is 1,000 times the previous one.
 const SIZE_UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
@@ -43,7 +43,7 @@ const SIZE_UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
 ///
 /// Fails if the text is not a number, or the number is out of range.
 pub fn parse_int(text: &str, base: NumberBase) -> Result<i64, NumberError> {
-    let error = |why| NumberError { function: "ParseInt", text: text.to_owned(), why };
+    let error = |reason| NumberError { function: "ParseInt", text: text.to_owned(), reason };
     let (negative, digits) = match text.as_bytes().first() {
         Some(b'-') => (true, &text[1..]),
         Some(b'+') => (false, &text[1..]),
@@ -52,7 +52,7 @@ pub fn parse_int(text: &str, base: NumberBase) -> Result<i64, NumberError> {
     // The magnitude of the smallest `i64` does not fit into an `i64`.
     let magnitude = i128::from(parse_digits(digits, base, u64::MAX).map_err(error)?);
     let value = if negative { -magnitude } else { magnitude };
-    i64::try_from(value).map_err(|_| error(RANGE))
+    i64::try_from(value).map_err(|_| error(RANGE_ERROR))
 }
 
 /// Parses an unsigned 64-bit integer.
@@ -61,7 +61,7 @@ pub fn parse_int(text: &str, base: NumberBase) -> Result<i64, NumberError> {
 ///
 /// Fails if the text is not a number, or the number is out of range.
 pub fn parse_uint(text: &str, base: NumberBase) -> Result<u64, NumberError> {
-    let error = |why| NumberError { function: "ParseUint", text: text.to_owned(), why };
+    let error = |reason| NumberError { function: "ParseUint", text: text.to_owned(), reason };
     parse_digits(text, base, u64::MAX).map_err(error)
 }
 
@@ -71,9 +71,9 @@ pub fn parse_uint(text: &str, base: NumberBase) -> Result<u64, NumberError> {
 ///
 /// Fails if the text is not a number, or the number is out of range.
 pub fn parse_uint32(text: &str, base: NumberBase) -> Result<u32, NumberError> {
-    let error = |why| NumberError { function: "ParseUint", text: text.to_owned(), why };
+    let error = |reason| NumberError { function: "ParseUint", text: text.to_owned(), reason };
     let value = parse_digits(text, base, u32::MAX.into()).map_err(error)?;
-    u32::try_from(value).map_err(|_| error(RANGE))
+    u32::try_from(value).map_err(|_| error(RANGE_ERROR))
 }
 
 /// Parses a boolean, accepting the same spellings as Go's `strconv.ParseBool`.
@@ -85,7 +85,9 @@ pub fn parse_bool(text: &str) -> Result<bool, NumberError> {
     match text {
         "1" | "t" | "T" | "TRUE" | "true" | "True" => Ok(true),
         "0" | "f" | "F" | "FALSE" | "false" | "False" => Ok(false),
-        _ => Err(NumberError { function: "ParseBool", text: text.to_owned(), why: SYNTAX }),
+        _ => {
+            Err(NumberError { function: "ParseBool", text: text.to_owned(), reason: SYNTAX_ERROR })
+        }
     }
 }
 
@@ -112,7 +114,7 @@ pub fn format_size(bytes: u64) -> String {
 }
 
 fn parse_digits(text: &str, base: NumberBase, max: u64) -> Result<u64, &'static str> {
-    let (radix, digits, prefixed) = match base {
+    let (radix, digits, has_prefix) = match base {
         NumberBase::Ten => (10, text, false),
         NumberBase::Sixteen => (16, text, false),
         NumberBase::FromPrefix => split_prefix(text),
@@ -120,22 +122,23 @@ fn parse_digits(text: &str, base: NumberBase, max: u64) -> Result<u64, &'static 
     let mut value: u64 = 0;
     let mut bad_underscore = false;
     // An underscore may directly follow a prefix.
-    let mut digit_before = prefixed;
+    let mut digit_before = has_prefix;
     for character in digits.chars() {
         if character == '_' && base == NumberBase::FromPrefix {
             bad_underscore |= !digit_before;
             digit_before = false;
             continue;
         }
-        let digit = character.to_digit(radix).ok_or(SYNTAX)?;
+        let digit = character.to_digit(radix).ok_or(SYNTAX_ERROR)?;
         // As in Go, an overflow is reported even if a syntax error follows later in the text.
         let next = value.checked_mul(radix.into()).and_then(|v| v.checked_add(digit.into()));
-        value = next.filter(|next| *next <= max).ok_or(RANGE)?;
+        value = next.filter(|next| *next <= max).ok_or(RANGE_ERROR)?;
         digit_before = true;
     }
-    if digits.is_empty() || bad_underscore || !digit_before { Err(SYNTAX) } else { Ok(value) }
+    if digits.is_empty() || bad_underscore || !digit_before { Err(SYNTAX_ERROR) } else { Ok(value) }
 }
 
+/// Returns the radix, the digits after the base prefix, and whether there was a prefix.
 fn split_prefix(text: &str) -> (u32, &str, bool) {
     let lower = text.to_ascii_lowercase();
     for (prefix, radix) in [("0x", 16), ("0b", 2), ("0o", 8)] {

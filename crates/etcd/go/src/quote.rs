@@ -59,8 +59,9 @@ fn push_escaped(quoted: &mut String, character: char) {
 /// Returns whether a non-ASCII character is printable in Go: a letter, mark, number, punctuation or
 /// symbol.
 ///
-/// Rust's `escape_debug` escapes all other characters. It also escapes a combining mark at the
-/// start of a string, so this function puts a letter before the character.
+/// This relies on Rust's `escape_debug`, which escapes exactly the other characters. It also
+/// escapes a combining mark at the start of a string, so this function puts a letter before the
+/// character.
 fn is_printable(character: char) -> bool {
     let mut text = [b'x'; 5];
     let length = 1 + character.encode_utf8(&mut text[1..]).len();

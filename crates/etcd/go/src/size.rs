@@ -15,7 +15,8 @@ pub fn parse_size(text: &str) -> Option<u64> {
     let factor = match unit.strip_suffix('b').unwrap_or(&unit) {
         "" => 1,
         unit => {
-            let (prefix, base) = unit.strip_suffix('i').map_or((unit, 1000_u128), |it| (it, 1024));
+            let (prefix, base) =
+                unit.strip_suffix('i').map_or((unit, 1000_u128), |stripped| (stripped, 1024));
             base.pow(PREFIXES.into_iter().zip(1..).find(|(known, _)| *known == prefix)?.1)
         }
     };

@@ -8,7 +8,7 @@ use proto::mvccpb::Event;
 use crate::keyspace::Keyspace;
 
 /// A running watch. If the revisions that it needs have been compacted, its methods return `None`,
-/// and the caller reads the keys again.
+/// and the caller must read the keys again.
 pub(crate) struct WatchEvents<K: Keyspace> {
     watcher: K::Watcher,
     /// The header of the last response.
@@ -47,12 +47,13 @@ impl<K: Keyspace> WatchEvents<K> {
         request: WatchCreateRequest,
     ) -> Result<Option<(ResponseHeader, Event)>, K::Error> {
         match Self::start(keyspace, request).await? {
-            Some(mut changes) => changes.next().await,
+            Some(mut events) => events.next().await,
             None => Ok(None),
         }
     }
 }
 
+/// Converts a compaction error into `Ok(None)`.
 fn unless_compacted<K: Keyspace, T>(result: Result<T, K::Error>) -> Result<Option<T>, K::Error> {
     match result {
         Ok(value) => Ok(Some(value)),

@@ -1,5 +1,6 @@
 //! Creates a session's key in the queue of a lock or election, and waits until it is the oldest key
-//! or the session gives up.
+//! or the session gives up. A session is identified by its lease, and the session with the oldest
+//! key holds the lock, or is the leader.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -31,7 +32,7 @@ pub(crate) struct QueuedKey<K: Keyspace> {
 
 /// The result of creating a session's key.
 pub(crate) struct Enqueued<K: Keyspace> {
-    pub(crate) claim: QueuedKey<K>,
+    pub(crate) guard: QueuedKey<K>,
     pub(crate) header: ResponseHeader,
     /// Whether the key is the oldest one, so that the session need not wait.
     pub(crate) is_first: bool,
@@ -51,6 +52,7 @@ pub(crate) async fn enqueue<K: Keyspace>(
     value: Bytes,
 ) -> Result<Enqueued<K>, K::Error> {
     let key = queue.key(lease);
+    // A canceled earlier call may still be deleting this key, so wait for that first.
     keyspace.pending_requests().wait(&key).await;
     let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
     DetachOnDrop::new(keyspace, key, create_key(keyspace.clone(), put, queue.oldest_request()))
@@ -81,8 +83,8 @@ async fn create_key<K: Keyspace>(
     // If the key already existed and holds the lock, another caller with the same lease may rely on
     // it, so do not delete it on drop.
     let keep_on_drop = existing.is_some() && is_first;
-    let claim = QueuedKey { keyspace, ownership: Ownership { key, revision, lease }, keep_on_drop };
-    Ok(Enqueued { claim, header, is_first, existing_value: existing.map(|kv| kv.value) })
+    let guard = QueuedKey { keyspace, ownership: Ownership { key, revision, lease }, keep_on_drop };
+    Ok(Enqueued { guard, header, is_first, existing_value: existing.map(|kv| kv.value) })
 }
 
 fn first_key(response: ResponseOp) -> Option<KeyValue> {
@@ -103,8 +105,8 @@ impl<K: Keyspace> QueuedKey<K> {
         self.ownership.clone()
     }
 
-    /// Deletes the key, unless it is to be kept. If the deletion fails, the key remains until its
-    /// lease ends.
+    /// Deletes the key, unless `keep_on_drop` is set. If the deletion fails, the key remains until
+    /// its lease ends.
     pub(crate) async fn withdraw(self) -> Result<(), K::Error> {
         if !self.keep_on_drop {
             let keyspace = self.keyspace.clone();
@@ -160,26 +162,27 @@ async fn wait_for_predecessors<K: Keyspace>(
         {
             return Ok(None);
         }
-        let Some(previous) = keys.next() else { return Ok(Some(header)) };
+        let Some(predecessor) = keys.next() else { return Ok(Some(header)) };
         let deletion = |key| WatchCreateRequest {
             key,
             start_revision: header.revision + 1,
             filters: vec![FilterType::Noput.into()],
             ..WatchCreateRequest::default()
         };
-        let previous = WatchEvents::first_event(keyspace, deletion(previous.key));
+        let predecessor = WatchEvents::first_event(keyspace, deletion(predecessor.key));
         // If the watched revisions were compacted, there is no event, and the next read shows what
         // has changed.
-        race(previous, WatchEvents::first_event(keyspace, deletion(ownership.key.clone()))).await?;
+        race(predecessor, WatchEvents::first_event(keyspace, deletion(ownership.key.clone())))
+            .await?;
     }
 }
 
 /// Returns the output of the future that completes first.
-async fn race<T>(one: impl Future<Output = T>, other: impl Future<Output = T>) -> T {
-    let mut one = pin!(one);
-    let mut other = pin!(other);
-    poll_fn(|context| match one.as_mut().poll(context) {
-        Poll::Pending => other.as_mut().poll(context),
+async fn race<T>(first: impl Future<Output = T>, second: impl Future<Output = T>) -> T {
+    let mut first = pin!(first);
+    let mut second = pin!(second);
+    poll_fn(|context| match first.as_mut().poll(context) {
+        Poll::Pending => second.as_mut().poll(context),
         ready => ready,
     })
     .await

@@ -1,5 +1,6 @@
 //! Leader election: campaigning, proclaiming, resigning and observing, as in etcd's `concurrency`
-//! package.
+//! package. Each candidate is a session, identified by its lease, and the one with the oldest key
+//! is the leader.
 
 use std::mem;
 
@@ -37,19 +38,19 @@ pub async fn campaign<K: Keyspace>(
     let queue = KeyQueue::new(name);
     let enqueued =
         enqueue(keyspace, &queue, lease, value.clone()).await.map_err(Error::Keyspace)?;
-    let Enqueued { claim, header, is_first, existing_value: found } = enqueued;
-    if found.is_some_and(|found| found != value)
-        && let Err(error) = proclaim(keyspace, claim.ownership(), value).await
+    let Enqueued { guard, header, is_first, existing_value } = enqueued;
+    if existing_value.is_some_and(|existing_value| existing_value != value)
+        && let Err(error) = proclaim(keyspace, guard.ownership(), value).await
     {
         // Report why the update failed, even if deleting the key fails too.
-        drop(claim.withdraw().await);
+        drop(guard.withdraw().await);
         return Err(error);
     }
     if is_first {
-        return Ok((claim.keep(), header));
+        return Ok((guard.keep(), header));
     }
-    let won = claim.wait_for_predecessors(&queue).await.map_err(Error::Keyspace)?;
-    won.map(|(ownership, _)| (ownership, header)).ok_or(Error::NotLeader)
+    let elected = guard.wait_for_predecessors(&queue).await.map_err(Error::Keyspace)?;
+    elected.map(|(ownership, _)| (ownership, header)).ok_or(Error::NotLeader)
 }
 
 /// Changes the leader's value.
@@ -120,7 +121,7 @@ pub struct LeaderObserver<K: Keyspace> {
     step: ObserverStep<K>,
 }
 
-/// What an observer does next.
+/// The next step of an observer.
 enum ObserverStep<K: Keyspace> {
     /// Read the leader.
     Read,
@@ -139,8 +140,8 @@ impl<K: Keyspace> LeaderObserver<K> {
     /// Returns [`Error::Keyspace`] if a request or watch failed. The next call tries again.
     pub async fn next(&mut self) -> Result<LeaderResponse, Error<K::Error>> {
         loop {
-            let found = self.advance().await.map_err(Error::Keyspace)?;
-            if let Some((header, kv)) = found
+            let leader = self.advance().await.map_err(Error::Keyspace)?;
+            if let Some((header, kv)) = leader
                 && self.last_returned.as_ref() != Some(&kv)
             {
                 self.last_returned = Some(kv.clone());
@@ -165,17 +166,17 @@ impl<K: Keyspace> LeaderObserver<K> {
                 Ok(Some((header, kv)))
             }
             ObserverStep::Watch(request) => {
-                if let Some(changes) = WatchEvents::start(&self.keyspace, request).await? {
-                    self.step = ObserverStep::Wait(changes);
+                if let Some(events) = WatchEvents::start(&self.keyspace, request).await? {
+                    self.step = ObserverStep::Wait(events);
                 }
                 Ok(None)
             }
-            ObserverStep::Wait(mut changes) => {
-                let Some((header, event)) = changes.next().await? else { return Ok(None) };
+            ObserverStep::Wait(mut events) => {
+                let Some((header, event)) = events.next().await? else { return Ok(None) };
                 if event.r#type() == EventType::Delete {
                     return Ok(None);
                 }
-                self.step = ObserverStep::Wait(changes);
+                self.step = ObserverStep::Wait(events);
                 Ok(event.kv.map(|kv| (header, kv)))
             }
         }
@@ -202,8 +203,9 @@ impl<K: Keyspace> LeaderObserver<K> {
         let first = WatchEvents::first_event(&self.keyspace, candidates).await?;
         Ok(first.and_then(|(header, event)| {
             let kv = event.kv?;
-            // The response may contain later events. Report this event's revision, so that the next
-            // watch receives them again.
+            // The response may contain later events, which are dropped here. Return this event's
+            // revision in the header, so that the next watch starts right after it and receives
+            // them again.
             Some((ResponseHeader { revision: kv.mod_revision, ..header }, kv))
         }))
     }

@@ -58,6 +58,6 @@ pub trait Keyspace: Clone + Send + Sync + 'static {
     fn spawn(&self, work: impl Future<Output = ()> + Send + 'static);
 
     /// Returns the tracker of in-flight requests. All callers that may use the same lease must
-    /// share one tracker: a server has one, and a client has one for all its clones.
+    /// share one tracker. So a server has a single tracker, and all clones of a client share one.
     fn pending_requests(&self) -> &PendingLockRequests;
 }

@@ -8,9 +8,9 @@
 //! ```
 //!
 //! A session, identified by its lease, creates a key under the name of the lock or election, and
-//! attaches the key to that lease. The session with the oldest key holds the lock, or leads. Every
-//! other session waits for the key before its own to be deleted, so sessions are served in arrival
-//! order.
+//! attaches the key to that lease. The session with the oldest key holds the lock, or is the
+//! leader. Every other session waits until the key before its own is deleted, so sessions are
+//! served in arrival order.
 //!
 //! The functions take a name, a lease and a [`Keyspace`]. They return the [`Ownership`] of a lock
 //! or election, or the response of the corresponding etcd RPC.
@@ -25,8 +25,8 @@
 //! - Calls with the same name and lease share one key. If one of them stops waiting, all lose their
 //!   place in the queue, as in etcd.
 //!
-//! A lease can expire while its session is still working. To fence its writes, a session adds
-//! [`Ownership::compare`] to its transactions.
+//! A lease can expire while its session is still working. To prevent writes after that, a session
+//! adds [`Ownership::compare`] to its transactions.
 //!
 //! # Scope
 //!
@@ -35,8 +35,8 @@
 //!
 //! # Where to start
 //!
-//! [`lock`] and [`campaign`]; then `claim.rs`, which creates keys and waits, and `pending.rs`,
-//! which finishes requests whose futures were dropped.
+//! [`lock`] and [`campaign`]; then `claim.rs`, which creates a session's key and waits for the
+//! older ones, and `pending.rs`, which finishes requests whose futures were dropped.
 
 mod changes;
 mod claim;

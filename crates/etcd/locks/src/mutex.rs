@@ -28,11 +28,11 @@ pub async fn lock<K: Keyspace>(
 ) -> Result<(Ownership, ResponseHeader), Error<K::Error>> {
     let queue = KeyQueue::new(name);
     let enqueued = enqueue(keyspace, &queue, lease, Bytes::new()).await.map_err(Error::Keyspace)?;
-    let Enqueued { claim, header, is_first, .. } = enqueued;
+    let Enqueued { guard, header, is_first, .. } = enqueued;
     if is_first {
-        return Ok((claim.keep(), header));
+        return Ok((guard.keep(), header));
     }
-    let acquired = claim.wait_for_predecessors(&queue).await.map_err(Error::Keyspace)?;
+    let acquired = guard.wait_for_predecessors(&queue).await.map_err(Error::Keyspace)?;
     acquired.ok_or(Error::SessionExpired)
 }
 
@@ -50,11 +50,11 @@ pub async fn try_lock<K: Keyspace>(
 ) -> Result<(Ownership, ResponseHeader), Error<K::Error>> {
     let queue = KeyQueue::new(name);
     let enqueued = enqueue(keyspace, &queue, lease, Bytes::new()).await.map_err(Error::Keyspace)?;
-    let Enqueued { claim, header, is_first, .. } = enqueued;
+    let Enqueued { guard, header, is_first, .. } = enqueued;
     if is_first {
-        return Ok((claim.keep(), header));
+        return Ok((guard.keep(), header));
     }
-    claim.withdraw().await.map_err(Error::Keyspace)?;
+    guard.withdraw().await.map_err(Error::Keyspace)?;
     Err(Error::Locked)
 }
 

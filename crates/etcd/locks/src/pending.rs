@@ -82,7 +82,7 @@ type BoxedRequest<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 pub(crate) struct DetachOnDrop<'a, K: Keyspace, T: 'static> {
     keyspace: &'a K,
     /// `None` after the request has completed.
-    work: Option<(BoxedRequest<T>, InFlightGuard)>,
+    request: Option<(BoxedRequest<T>, InFlightGuard)>,
 }
 
 impl<'a, K: Keyspace, T: 'static> DetachOnDrop<'a, K, T> {
@@ -90,10 +90,10 @@ impl<'a, K: Keyspace, T: 'static> DetachOnDrop<'a, K, T> {
     pub(crate) fn new(
         keyspace: &'a K,
         key: Bytes,
-        work: impl Future<Output = T> + Send + 'static,
+        request: impl Future<Output = T> + Send + 'static,
     ) -> Self {
         let guard = keyspace.pending_requests().track(key);
-        Self { keyspace, work: Some((Box::pin(work), guard)) }
+        Self { keyspace, request: Some((Box::pin(request), guard)) }
     }
 }
 
@@ -101,10 +101,11 @@ impl<K: Keyspace, T: 'static> Future for DetachOnDrop<'_, K, T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        let (mut work, guard) = self.work.take().expect("a completed future is not polled again");
-        let polled = work.as_mut().poll(context);
+        let (mut request, guard) =
+            self.request.take().expect("a future must not be polled after it has completed");
+        let polled = request.as_mut().poll(context);
         if polled.is_pending() {
-            self.work = Some((work, guard));
+            self.request = Some((request, guard));
         }
         polled
     }
@@ -112,11 +113,12 @@ impl<K: Keyspace, T: 'static> Future for DetachOnDrop<'_, K, T> {
 
 impl<K: Keyspace, T: 'static> Drop for DetachOnDrop<'_, K, T> {
     fn drop(&mut self) {
-        if let Some((work, guard)) = self.work.take() {
+        if let Some((request, guard)) = self.request.take() {
             self.keyspace.spawn(async move {
-                // Dropping the output may start another request for the same key. Release the guard
-                // only afterwards, so that no waiting call runs between the two.
-                drop(work.await);
+                // Dropping the output may start another request for the same key, such as its
+                // deletion. Release the guard only afterwards, so that no waiting call can run
+                // between the two requests.
+                drop(request.await);
                 drop(guard);
             });
         }

@@ -1,4 +1,4 @@
-//! Parses and edits PEM bundles, which are texts with several certificates.
+//! Parses and edits PEM bundles: strings that contain several certificates.
 
 use pem::{EncodeConfig, LineEnding, Pem};
 use tls::ParsedCertificate;
@@ -12,7 +12,10 @@ pub fn parse(text: &str) -> Vec<ParsedCertificate> {
 
 /// Encodes certificates as PEM.
 pub fn encode<'a>(certificates: impl IntoIterator<Item = &'a ParsedCertificate>) -> String {
-    certificates.into_iter().map(|it| encode_block(&Pem::new("CERTIFICATE", it.der()))).collect()
+    certificates
+        .into_iter()
+        .map(|cert| encode_block(&Pem::new("CERTIFICATE", cert.der())))
+        .collect()
 }
 
 /// Returns the first certificate of a chain, in PEM.
@@ -21,25 +24,28 @@ pub fn first(chain: &str) -> String {
     encode(parse(chain).first())
 }
 
-/// Returns whether all intermediate CAs that follow the first certificate in `text` belong to
-/// `chain`.
+/// Returns whether `chain` contains every intermediate CA of `text`, that is, every certificate
+/// after the first.
 #[must_use]
 pub fn has_issuers_from(text: &str, chain: &str) -> bool {
     let chain = parse(chain);
     parse(text).iter().skip(1).all(|ca| chain.contains(ca))
 }
 
-/// Removes the `retired` CAs from a bundle, along with the issuers that only they needed. A client
-/// would otherwise still trust a retired intermediate CA through its issuer.
+/// Removes the `retired` CAs from a bundle, and also each of their issuers that has signed no
+/// remaining certificate. A client would otherwise still trust a retired intermediate CA through
+/// its issuer.
 #[must_use]
 pub fn without_chains(text: &str, retired: &str) -> String {
-    let (mut remaining, mut dropped) = (parse(text), parse(retired));
-    dropped.retain(|ca| remaining.contains(ca));
-    while let Some(ca) = dropped.pop() {
-        remaining.retain(|it| *it != ca);
-        let is_needed = |issuer| remaining.iter().any(|it| it != issuer && it.is_signed_by(issuer));
-        dropped
-            .extend(remaining.iter().filter(|it| ca.is_signed_by(it) && !is_needed(*it)).cloned());
+    let (mut remaining, mut to_remove) = (parse(text), parse(retired));
+    to_remove.retain(|ca| remaining.contains(ca));
+    while let Some(ca) = to_remove.pop() {
+        remaining.retain(|cert| *cert != ca);
+        let is_needed =
+            |issuer| remaining.iter().any(|cert| cert != issuer && cert.is_signed_by(issuer));
+        to_remove.extend(
+            remaining.iter().filter(|cert| ca.is_signed_by(cert) && !is_needed(*cert)).cloned(),
+        );
     }
     update(text, &encode(&remaining), text)
 }
@@ -49,13 +55,13 @@ pub fn without_chains(text: &str, retired: &str) -> String {
 #[must_use]
 pub fn update(current: &str, to_add: &str, to_remove: &str) -> String {
     let (before, to_remove, mut after) = (parse(current), parse(to_remove), Vec::new());
-    let others = before.iter().filter(|it| !to_remove.contains(it)).cloned();
+    let others = before.iter().filter(|cert| !to_remove.contains(cert)).cloned();
     for certificate in parse(to_add).into_iter().chain(others) {
         if !after.contains(&certificate) {
             after.push(certificate);
         }
     }
-    let is_same = after.len() == before.len() && after.iter().all(|it| before.contains(it));
+    let is_same = after.len() == before.len() && after.iter().all(|cert| before.contains(cert));
     if is_same { current.to_owned() } else { encode(&after) }
 }
 

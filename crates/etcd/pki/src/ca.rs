@@ -1,4 +1,5 @@
-//! Generates and imports CAs, and signs certificates with them.
+//! Generates and imports CAs, and signs certificates with them. Error messages call a CA "the
+//! authority".
 
 use std::cmp::Reverse;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -19,21 +20,21 @@ use x509_cert::{Certificate, TbsCertificate};
 
 use crate::bundle;
 use crate::error::Error;
-use crate::token::{hash, hex, new_secret, serial_of, unhex};
+use crate::token::{decode_hex, encode_hex, hash, new_secret, serial_of};
 
 /// The lifetime of a generated CA, and the limit for any certificate. It is meant to outlast the
 /// cluster.
-pub const LIFE_MAX: Duration = Duration::from_secs(50 * 365 * 24 * 3_600);
+pub const LIFETIME_MAX: Duration = Duration::from_secs(50 * 365 * 24 * 3_600);
 
 /// How far a certificate's `notBefore` is set before its signing time, to allow for clock skew.
-pub const BACKDATED: Duration = Duration::from_secs(3_600);
+pub const BACKDATE_BY: Duration = Duration::from_secs(3_600);
 
-/// The suffix of a user certificate's serial number. It distinguishes these certificates from those
-/// that another tool has signed with the same CA, which are not [backdated](BACKDATED).
+/// The suffix of the serial number of a user certificate that etcdd has signed. Another tool may
+/// sign certificates with the same CA. Those lack the suffix, and are not [backdated](BACKDATE_BY).
 pub const USER_SERIAL_SUFFIX: &str = "e7cdd015";
 
 /// The length of an uncompressed P-256 point.
-pub(crate) const POINT_BYTES: usize = 65;
+pub(crate) const P256_POINT_BYTES: usize = 65;
 
 /// A CA certificate with its private key.
 #[derive(Clone, Deserialize, Serialize)]
@@ -67,11 +68,11 @@ pub struct CertificateSpec<'a> {
     /// The SANs: host names and IP addresses.
     pub hosts: &'a [&'a str],
     /// The permitted use.
-    pub purpose: CertificateUsage,
+    pub usage: CertificateUsage,
     /// The serial number in hex, as [`serial_of`] returns it.
     pub serial: &'a str,
     /// The lifetime.
-    pub life: Duration,
+    pub lifetime: Duration,
 }
 
 struct P256PublicKey<'a>(&'a [u8]);
@@ -86,7 +87,7 @@ impl PrivateKey {
     #[must_use]
     pub fn for_certificate(certificate: &ParsedCertificate, keys: &str) -> Option<Self> {
         let mut keys = bundle::keys(keys).into_iter().flat_map(|key| KeyPair::from_pem(&key));
-        keys.find(|key| certificate.public_key().ends_with(&hex(key.der_bytes()))).map(Self)
+        keys.find(|key| certificate.public_key().ends_with(&encode_hex(key.der_bytes()))).map(Self)
     }
 
     /// Returns the public key, in the format that [`CertificateAuthority::sign`] takes.
@@ -106,10 +107,10 @@ impl CertificateAuthority {
     /// Generates a self-signed CA. Its name gets a random suffix, so that error messages
     /// distinguish clusters.
     pub fn generate(name: &str) -> Result<Self, Error> {
-        let mut params = params(&format!("{name} {:.8}", new_secret()), &[], LIFE_MAX)?;
+        let mut params = params(&format!("{name} {:.8}", new_secret()), &[], LIFETIME_MAX)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        // Start no later than a fixed date, so that a CA from a machine whose clock is ahead works
-        // on the others.
+        // Make the CA valid from a fixed date at the latest. If this host's clock is ahead, the CA
+        // is then still valid on the other hosts.
         params.not_before = params.not_before.min(date_time_ymd(2026, 1, 1));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = PrivateKey::generate()?;
@@ -120,39 +121,42 @@ impl CertificateAuthority {
     /// Fails unless the CA can sign.
     pub fn import(certificates: &str, key: &str) -> Result<Self, Error> {
         let reject = |reason: &str| Err(Error(reason.to_owned()));
-        let (mut others, Some(key)) =
+        let (mut remaining, Some(key)) =
             (bundle::parse(certificates), bundle::keys(key).into_iter().next())
         else {
             return reject("the authority has no PRIVATE KEY in PEM");
         };
-        if others.is_empty() {
+        if remaining.is_empty() {
             return reject("the authority has no CERTIFICATE in PEM");
         }
         let mut ca = Self { certificate: String::new(), key };
         ca.key()?;
         // If several certificates have the same key, use the one that expires last.
-        others.sort_by_key(|it| Reverse(it.validity()[1]));
+        remaining.sort_by_key(|cert| Reverse(cert.validity()[1]));
+        // Build the chain: start with the certificate of the key, and then follow the issuers.
         let mut next =
-            others.iter().position(|it| PrivateKey::for_certificate(it, &ca.key).is_some());
-        while let Some(certificate) = next.map(|at| others.remove(at)) {
+            remaining.iter().position(|cert| PrivateKey::for_certificate(cert, &ca.key).is_some());
+        while let Some(certificate) = next.map(|index| remaining.remove(index)) {
             ca.certificate += &bundle::encode([&certificate]);
-            others.retain(|it| it.public_key() != certificate.public_key());
-            next = others.iter().position(|it| certificate.is_signed_by(it));
+            remaining.retain(|cert| cert.public_key() != certificate.public_key());
+            next = remaining.iter().position(|cert| certificate.is_signed_by(cert));
         }
         if ca.certificate.is_empty() {
             return reject("the authority's key does not match its certificate");
         }
         let ca_certificate = parse_single(&bundle::first(&ca.certificate))?;
-        if !matches!(ca_certificate.get::<pkix::BasicConstraints>(), Ok(Some((_, it))) if it.ca) {
+        if !matches!(ca_certificate.get::<pkix::BasicConstraints>(), Ok(Some((_, cert))) if cert.ca)
+        {
             return reject("the authority's certificate may not sign others: it lacks CA:TRUE");
         }
         if ca_certificate.validity.not_after.to_system_time() < SystemTime::now() {
             return reject("the authority's certificate has expired");
         }
-        let (serial, purpose) = (&serial_of(&new_secret()), CertificateUsage::Client);
-        let subject =
-            CertificateSpec { name: "test", hosts: &[], purpose, serial, life: BACKDATED };
-        ca.sign(subject, &PrivateKey::generate()?.public())?;
+        // Sign a test certificate, to check that the CA is usable.
+        let (serial, usage) = (&serial_of(&new_secret()), CertificateUsage::Client);
+        let spec =
+            CertificateSpec { name: "test", hosts: &[], usage, serial, lifetime: BACKDATE_BY };
+        ca.sign(spec, &PrivateKey::generate()?.public())?;
         Ok(ca)
     }
 
@@ -166,25 +170,27 @@ impl CertificateAuthority {
     /// Signs a certificate for a [public key](PrivateKey::public), and returns it in PEM, followed
     /// by the intermediate CAs. Fails if the CA's constraints or validity period would make it
     /// unusable.
-    pub fn sign(&self, subject: CertificateSpec<'_>, public_key: &[u8]) -> Result<String, Error> {
-        if public_key.len() != POINT_BYTES {
+    pub fn sign(&self, spec: CertificateSpec<'_>, public_key: &[u8]) -> Result<String, Error> {
+        if public_key.len() != P256_POINT_BYTES {
             return Err(Error("the public key is not a point on the curve P-256".to_owned()));
         }
-        let mut params = params(subject.name, subject.hosts, subject.life)?;
-        let serial = unhex(subject.serial).ok_or_else(|| Error("bad serial number".to_owned()))?;
+        let mut params = params(spec.name, spec.hosts, spec.lifetime)?;
+        let serial =
+            decode_hex(spec.serial).ok_or_else(|| Error("bad serial number".to_owned()))?;
         params.serial_number = Some(serial.into());
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = match subject.purpose {
+        params.extended_key_usages = match spec.usage {
             CertificateUsage::Client | CertificateUsage::Anonymous => vec![ClientAuth],
             CertificateUsage::Server => vec![ServerAuth],
             CertificateUsage::Peer => vec![ServerAuth, ClientAuth],
         };
-        // Without a DNS name among the SANs, OpenSSL checks a dotted CN against name constraints.
-        let is_dotted =
-            matches!(subject.purpose, CertificateUsage::Server) && subject.name.contains('.');
-        if is_dotted || matches!(subject.purpose, CertificateUsage::Anonymous) {
+        // If the SANs contain no DNS name, OpenSSL checks a common name that contains a dot against
+        // the CA's name constraints. Avoid that by storing such a name as the organization.
+        let has_dotted_name =
+            matches!(spec.usage, CertificateUsage::Server) && spec.name.contains('.');
+        if has_dotted_name || matches!(spec.usage, CertificateUsage::Anonymous) {
             params.distinguished_name.remove(DnType::CommonName);
-            params.distinguished_name.push(DnType::OrganizationName, subject.name);
+            params.distinguished_name.push(DnType::OrganizationName, spec.name);
         }
         let (ca_certificate, mut issuer) =
             (parse_single(&bundle::first(&self.certificate))?, CertificateParams::default());
@@ -198,7 +204,7 @@ impl CertificateAuthority {
         let signed = with_issuer_name(draft.der(), ca_certificate.subject, issuer.key())?;
         let chain = bundle::parse(&self.certificate);
         let verified = ParsedCertificate::from_der(&signed)
-            .and_then(|it| it.verify(&chain, subject.hosts.first().copied()).map(|()| it))
+            .and_then(|cert| cert.verify(&chain, spec.hosts.first().copied()).map(|()| cert))
             .map_err(|reason| {
                 Error(format!("the CA cannot issue a valid certificate: {reason}"))
             })?;
@@ -225,6 +231,7 @@ impl PublicKeyData for P256PublicKey<'_> {
 /// Returns a random serial number for a user certificate.
 #[must_use]
 pub fn new_user_serial() -> String {
+    // The leading 4 keeps the number positive, and its length fixed.
     format!("4{:.23}{USER_SERIAL_SUFFIX}", new_secret())
 }
 
@@ -232,24 +239,26 @@ pub fn new_user_serial() -> String {
 #[must_use]
 pub fn issued_at(certificate: &ParsedCertificate) -> SystemTime {
     let is_backdated = certificate.serial().ends_with(USER_SERIAL_SUFFIX);
-    certificate.validity()[0] + if is_backdated { BACKDATED } else { Duration::ZERO }
+    certificate.validity()[0] + if is_backdated { BACKDATE_BY } else { Duration::ZERO }
 }
 
 /// Returns the lifetime with which a certificate was signed, without the backdating.
 #[must_use]
 pub fn lifetime_of(certificate: &ParsedCertificate) -> Duration {
     let [start, end] = certificate.validity();
-    end.duration_since(start + BACKDATED).unwrap_or_default()
+    end.duration_since(start + BACKDATE_BY).unwrap_or_default()
 }
 
-fn params(name: &str, hosts: &[&str], life: Duration) -> Result<CertificateParams, Error> {
-    if life > LIFE_MAX {
+/// Builds the parameters of a certificate that is valid for `lifetime` from now, and is backdated.
+fn params(name: &str, hosts: &[&str], lifetime: Duration) -> Result<CertificateParams, Error> {
+    if lifetime > LIFETIME_MAX {
         return Err(Error("a certificate can be valid for at most 50 years".to_owned()));
     }
-    let mut params = CertificateParams::new(Vec::from_iter(hosts.iter().map(|&it| it.to_owned())))?;
+    let mut params =
+        CertificateParams::new(Vec::from_iter(hosts.iter().map(|&host| host.to_owned())))?;
     params.distinguished_name.push(DnType::CommonName, name);
     let now = date_time_ymd(1970, 1, 1) + UNIX_EPOCH.elapsed().unwrap_or_default();
-    (params.not_before, params.not_after) = (now - BACKDATED, now + life);
+    (params.not_before, params.not_after) = (now - BACKDATE_BY, now + lifetime);
     Ok(params)
 }
 
@@ -280,22 +289,22 @@ mod tests {
 
     #[test]
     fn a_ca_is_imported_only_with_its_own_key() {
-        let [one, other] =
+        let [first, second] =
             ["one", "other"].map(|name| CertificateAuthority::generate(name).unwrap());
-        let both = format!("{}{}", one.key, one.certificate).replace('\n', "\r\n");
+        let both = format!("{}{}", first.key, first.certificate).replace('\n', "\r\n");
         assert!(!CertificateAuthority::import(&both, &both).unwrap().certificate.contains("KEY"));
-        let error = CertificateAuthority::import(&one.certificate, &other.key).err().unwrap();
+        let error = CertificateAuthority::import(&first.certificate, &second.key).err().unwrap();
         assert!(error.to_string().contains("does not match"));
     }
 
     #[test]
     fn a_pem_with_two_certificates_has_no_fingerprint() {
-        let [one, other] =
-            ["one", "other"].map(|it| CertificateAuthority::generate(it).unwrap().certificate);
+        let [first, second] =
+            ["one", "other"].map(|name| CertificateAuthority::generate(name).unwrap().certificate);
         assert_ne!(
-            CertificateAuthority::fingerprint(&one).unwrap(),
-            CertificateAuthority::fingerprint(&other).unwrap()
+            CertificateAuthority::fingerprint(&first).unwrap(),
+            CertificateAuthority::fingerprint(&second).unwrap()
         );
-        assert!(CertificateAuthority::fingerprint(&(one + &other)).is_err());
+        assert!(CertificateAuthority::fingerprint(&(first + &second)).is_err());
     }
 }

@@ -9,8 +9,9 @@
 //! | `Trusting` | both | next | current |
 //! | `Reissuing` | both | next | next |
 //!
-//! Users switch first, because a client receives the new CA together with its new certificate. Each
-//! client is therefore updated only once, and trusts the new CA before any server presents it.
+//! Users switch first, because a client receives the new CA together with its new certificate. So
+//! each client is updated only once, and trusts the new CA before any server presents a certificate
+//! from it.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -23,15 +24,15 @@ use crate::ca::CertificateAuthority;
 use crate::error::Error;
 use crate::token::serial_prefix;
 
-/// How many retired CA pairs are remembered. They must fit into the registry, the autopilot's
-/// replicated state.
+/// The maximum number of retired CA pairs that are recorded. They must fit into the *registry*, the
+/// replicated state in which the cluster stores its machines and certificates.
 const RETIRED_MAX: usize = 16;
 
 /// The certificate chains of the client CA and of the peer CA, in that order, in PEM.
 pub type CaPair = [String; 2];
 
 /// The certificates of a cluster's CAs, and the progress of their rotation. It contains no private
-/// keys, and is replicated from the first rotation on.
+/// keys. From the first rotation on, it is replicated in the registry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct CaState {
     /// Incremented by each rotation step.
@@ -45,19 +46,22 @@ pub struct CaState {
     /// The CAs that are no longer trusted, without their issuers.
     pub retired: Vec<CaPair>,
     /// The public keys of the members whose peer connections were open when their CA was retired.
-    /// Those connections stay open, because closing them would lose requests.
+    /// These keys are spared: their connections stay open, because closing them would lose
+    /// requests.
     pub spared_keys: BTreeSet<String>,
-    /// The [serial prefixes](serial_prefix) of the machines that were removed before the last step.
-    /// They are kept here so that they survive the restore of an older registry.
+    /// The [serial prefixes](serial_prefix) of the machines that were removed before the last
+    /// rotation step. They are stored here so that the machines stay removed if an older registry
+    /// is restored.
     pub removed_machines: BTreeSet<String>,
-    /// The backup recipients whose private keys have leaked. No CA key is encrypted to them.
+    /// The backup recipients (the public keys to which backups are encrypted) whose private keys
+    /// have leaked. No CA key is encrypted to them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub leaked_recipients: BTreeSet<String>,
     /// Whether a machine was removed during the last rotation, and so may have the new CA keys.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_lost_machine: bool,
-    /// Whether the reissue step was undone, so that machines may still have certificates from the
-    /// new CAs.
+    /// Whether the rotation went back from `Reissuing` to `Trusting`. Machines may then still have
+    /// certificates from the new CAs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_reissued: bool,
 }
@@ -78,32 +82,32 @@ pub enum RotationPhase {
 impl CaState {
     /// Returns the state that starts a rotation to the `next` CAs.
     #[must_use]
-    pub fn trusting(&self, next: CaPair) -> Self {
+    pub fn start_rotation(&self, next: CaPair) -> Self {
         Self { next: Some(next), ..self.next_version(RotationPhase::Trusting) }
     }
 
     /// Returns the state in which machines switch to the new CAs.
     #[must_use]
-    pub fn reissuing(&self) -> Self {
+    pub fn start_reissuing(&self) -> Self {
         self.next_version(RotationPhase::Reissuing)
     }
 
     /// Returns the state in which machines switch back to the old CAs. Both pairs stay trusted.
     #[must_use]
-    pub fn reverted(&self) -> Self {
+    pub fn revert_reissuing(&self) -> Self {
         Self { has_reissued: true, ..self.next_version(RotationPhase::Trusting) }
     }
 
-    /// Returns the state that ends the rotation. It retires the old CAs, or the new ones if
-    /// machines do not use them yet.
+    /// Returns the state that ends the rotation. In the `Reissuing` phase, that retires the old
+    /// CAs. In the `Trusting` phase, it abandons the rotation, and retires the new CAs.
     #[must_use]
-    pub fn concluded(&self, spared_keys: BTreeSet<String>) -> Self {
+    pub fn finish_rotation(&self, spared_keys: BTreeSet<String>) -> Self {
         let mut state = Self { spared_keys, ..self.next_version(RotationPhase::Idle) };
-        if let Some(mut dropped) = state.next.take() {
+        if let Some(mut retiring) = state.next.take() {
             if self.phase == RotationPhase::Reissuing {
-                mem::swap(&mut dropped, &mut state.current);
+                mem::swap(&mut retiring, &mut state.current);
             }
-            state.retired.push(dropped.map(|chain| bundle::first(&chain)));
+            state.retired.push(retiring.map(|chain| bundle::first(&chain)));
         }
         state.retired.drain(..state.retired.len().saturating_sub(RETIRED_MAX));
         state
@@ -111,7 +115,7 @@ impl CaState {
 
     /// Returns the CAs that sign machine certificates.
     #[must_use]
-    pub fn for_machines(&self) -> &CaPair {
+    pub fn machine_signers(&self) -> &CaPair {
         if self.phase == RotationPhase::Reissuing { self.newest() } else { &self.current }
     }
 
@@ -126,18 +130,23 @@ impl CaState {
         [&self.current].into_iter().chain(&self.next)
     }
 
-    /// Returns whether a rotation has retired a peer CA. To get certificates, a machine then needs
-    /// a [`KeyProof`](crate::KeyProof) or a token in addition to its credential.
+    /// Returns whether a rotation has retired a peer CA. From then on, a machine's credential alone
+    /// is not enough to get certificates. The machine also needs a join token, or a
+    /// [`KeyProof`](crate::KeyProof) that it took part in the rotation.
     #[must_use]
     pub fn has_rotated(&self) -> bool {
-        self.retired.iter().any(|[_, peers]| !peers.is_empty())
+        self.retired.iter().any(|[_, peer_ca]| !peer_ca.is_empty())
     }
 
     /// Returns the CA bundle with which a client verifies the members. It has the full chains,
     /// because OpenSSL needs their roots.
     #[must_use]
     pub fn client_bundle(&self) -> String {
-        bundle::update("", &String::from_iter(self.trusted().map(|[it, _]| &**it)), "")
+        bundle::update(
+            "",
+            &String::from_iter(self.trusted().map(|[client_ca, _]| &**client_ca)),
+            "",
+        )
     }
 
     /// Returns all retired CAs in PEM.
@@ -162,7 +171,7 @@ impl CaState {
 
     /// Returns the fingerprint of the peer CA, which join tokens pin.
     pub fn fingerprint(&self) -> Result<String, Error> {
-        CertificateAuthority::fingerprint(&self.for_machines()[1])
+        CertificateAuthority::fingerprint(&self.machine_signers()[1])
     }
 
     /// Returns the fingerprints of all trusted and retired peer CAs.
@@ -170,27 +179,31 @@ impl CaState {
     pub fn fingerprints(&self) -> Vec<String> {
         self.trusted()
             .chain(&self.retired)
-            .flat_map(|[_, it]| CertificateAuthority::fingerprint(it))
+            .flat_map(|[_, peer_ca]| CertificateAuthority::fingerprint(peer_ca))
             .collect()
     }
 
-    /// Returns whether this is a later state of the same cluster as `other`. Neither an old
-    /// snapshot nor one from another cluster may change a machine's CAs.
+    /// Returns whether this is a later state of the same cluster as `other`. This check keeps an
+    /// old snapshot, or a snapshot of another cluster, from changing a machine's CAs.
     #[must_use]
     pub fn is_successor_of(&self, other: &Self) -> bool {
         self.version > other.version
-            && other.fingerprint().is_ok_and(|it| self.fingerprints().contains(&it))
+            && other
+                .fingerprint()
+                .is_ok_and(|fingerprint| self.fingerprints().contains(&fingerprint))
     }
 
     /// Returns whether the client CA that signs for machines, or one of its issuers, has expired.
     #[must_use]
     pub fn has_expired(&self) -> bool {
-        bundle::parse(&self.for_machines()[0]).iter().any(|ca| ca.validity()[1] < SystemTime::now())
+        bundle::parse(&self.machine_signers()[0])
+            .iter()
+            .any(|ca| ca.validity()[1] < SystemTime::now())
     }
 
     /// Returns whether the machine with this credential hash is barred from getting certificates.
     #[must_use]
-    pub fn excludes(&self, machine_hash: &str) -> bool {
+    pub fn is_machine_removed(&self, machine_hash: &str) -> bool {
         self.removed_machines.contains(&serial_prefix(machine_hash))
     }
 

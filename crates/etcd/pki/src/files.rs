@@ -10,16 +10,18 @@ use std::path::Path;
 use crate::error::Error;
 
 /// The characters that must be escaped within double quotes.
-const SPECIAL: [char; 4] = ['\\', '"', '$', '`'];
+const ESCAPED_CHARS: [char; 4] = ['\\', '"', '$', '`'];
 
 /// Environment variables or settings, as a map from name to value.
 pub type Variables = BTreeMap<String, String>;
 
 /// Durably creates a directory with mode 0700, unless it exists. Missing parents are created with
-/// mode 0755, so that the directory stays accessible if it is given to another user.
+/// mode 0755, so that the directory stays accessible if its owner is later changed.
 pub fn make_directory(path: &Path) -> Result<(), Error> {
     let parents = path.ancestors().skip(1);
-    let missing = Vec::from_iter(parents.take_while(|it| *it != Path::new("") && !it.exists()));
+    let missing = Vec::from_iter(
+        parents.take_while(|ancestor| *ancestor != Path::new("") && !ancestor.exists()),
+    );
     let make_traversable =
         |parent: &Path| fs::set_permissions(parent, Permissions::from_mode(0o755));
     (path.parent().map_or(Ok(()), fs::create_dir_all))
@@ -34,8 +36,8 @@ pub fn read(path: &Path) -> Result<String, Error> {
     go::read_input_to_string(path).map_err(Error::file("read", path))
 }
 
-/// Reads a file that may be missing or damaged. A missing file is empty, and invalid UTF-8 is
-/// replaced.
+/// Reads a file that may be missing or damaged. Returns an empty string for a missing file, and
+/// replaces invalid UTF-8.
 pub(crate) fn read_if_present(path: &Path) -> Result<String, Error> {
     match fs::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
@@ -63,6 +65,8 @@ pub fn replace(path: &Path, text: &str) -> Result<(), Error> {
     write_atomically(&target, text, target.metadata().ok().as_ref())
 }
 
+/// Writes a temporary file, and renames it to `path`. The file gets the owner and mode of
+/// `template`, if there is one.
 fn write_atomically(path: &Path, text: &str, template: Option<&Metadata>) -> Result<(), Error> {
     if path.metadata().is_ok_and(|old| !old.is_file()) {
         return Err(Error(format!("{} is not a regular file", path.display())));
@@ -90,19 +94,20 @@ pub(crate) fn remove(path: &Path) -> Result<(), Error> {
     }
 }
 
-/// Writes an environment file: a comment, and then a `NAME="value"` line for each variable.
-/// Comments that an operator has added stay above the variable that followed them.
+/// Writes an environment file: `comment`, and then a `NAME="value"` line for each variable. If the
+/// file exists, the comments that an operator has added are preserved, each above the variable that
+/// followed it.
 pub fn write_variables(path: &Path, comment: &str, variables: &Variables) -> Result<(), Error> {
     let mut text = format!("# {comment}\n");
-    let (mut comments, mut pending) = (BTreeMap::<&str, String>::new(), String::new());
+    let (mut comments, mut pending_comments) = (BTreeMap::<&str, String>::new(), String::new());
     let existing = if path.exists() { read(path)? } else { String::new() };
     for line in existing.lines().map(str::trim).filter(|line| *line != text.trim()) {
         if line.starts_with(['#', ';']) {
-            pending += &format!("{line}\n");
+            pending_comments += &format!("{line}\n");
         } else if let Some((name, _)) = line.trim_start_matches("export ").split_once('=')
             && variables.contains_key(name.trim())
         {
-            *comments.entry(name.trim()).or_default() += &mem::take(&mut pending);
+            *comments.entry(name.trim()).or_default() += &mem::take(&mut pending_comments);
         }
     }
     for (name, value) in variables {
@@ -110,12 +115,12 @@ pub fn write_variables(path: &Path, comment: &str, variables: &Variables) -> Res
         if name.contains(char::is_control) || value.contains(char::is_control) {
             return Err(Error(format!("{name:?} must not contain control characters")));
         }
-        let value = SPECIAL
-            .iter()
-            .fold(value.clone(), |it, character| it.replace(*character, &format!("\\{character}")));
+        let value = ESCAPED_CHARS.iter().fold(value.clone(), |escaped, character| {
+            escaped.replace(*character, &format!("\\{character}"))
+        });
         text += &format!("{name}=\"{value}\"\n");
     }
-    write(path, &(text + &pending))
+    write(path, &(text + &pending_comments))
 }
 
 /// Reads an environment file of `NAME=value` lines, with or without quotes and `export`.
@@ -151,7 +156,8 @@ fn unquote(value: &str) -> Option<String> {
     let (mut rest, mut text) = (rest.strip_suffix('"')?.chars().peekable(), String::new());
     while let Some(character) = rest.next() {
         text.push(
-            rest.next_if(|next| character == '\\' && SPECIAL.contains(next)).unwrap_or(character),
+            rest.next_if(|next| character == '\\' && ESCAPED_CHARS.contains(next))
+                .unwrap_or(character),
         );
     }
     Some(text)
@@ -165,8 +171,9 @@ mod tests {
     fn variables_round_trip_and_hand_edits_are_preserved() {
         let dir = tempfile::tempdir().unwrap();
         let (path, mut random) = (dir.path().join("conf"), fastrand::Rng::with_seed(1));
-        let mut value =
-            || (0..6).filter_map(|_| random.choice(b"\\\"$`' #=a")).map(|it| *it as char).collect();
+        let mut value = || {
+            (0..6).filter_map(|_| random.choice(b"\\\"$`' #=a")).map(|byte| *byte as char).collect()
+        };
         let variables: Variables = (0..500).map(|number| (format!("V{number}"), value())).collect();
         write_variables(&path, "a=b", &variables).unwrap();
         assert_eq!(read_variables(&path).unwrap(), variables);

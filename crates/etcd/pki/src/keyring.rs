@@ -1,7 +1,11 @@
 //! A cluster's CAs with their private keys, and the certificates that they issue to machines.
 //!
 //! A machine is a host that runs a member. It gets three certificates: one for serving clients, one
-//! for peer connections, and one for the `root` user.
+//! for peer connections, and one for the `root` user. Arrays of three hold them, or their keys, in
+//! that order.
+//!
+//! A cluster has two CAs, the client CA and the peer CA, and arrays of two use that order. During a
+//! CA rotation, the cluster trusts both the old pair and the new pair.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,7 +25,8 @@ pub(crate) const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 /// The prefix of a generated client CA's name.
 const CLIENT_CA_NAME: &str = "etcdd clients";
 
-/// The CAs of a cluster with their private keys, as a voter holds them.
+/// The CAs of a cluster with their private keys. Only the machines of voting members store the
+/// keys.
 #[derive(Clone, Deserialize, Serialize)]
 pub struct Keyring {
     /// The CA certificates and the rotation state.
@@ -77,7 +82,7 @@ pub struct IssuedCertificates {
     pub(crate) certificates: [String; 3],
     authorities: [String; 2],
     pub(crate) keys: Option<[String; 2]>,
-    /// Release 0.1.3 does not send this.
+    /// The rotation state. It is `None` if release 0.1.3 issued the certificates.
     state: Option<CaState>,
 }
 
@@ -112,11 +117,11 @@ impl SigningCas {
 
 impl From<SigningCas> for Keyring {
     fn from(SigningCas { clients, peers }: SigningCas) -> Self {
-        // Extract each CA's own chain. A backup of release 0.1.3 has the whole `ca.crt`, which can
-        // contain unrelated CAs.
+        // Extract each CA's own chain. In a backup written by release 0.1.3, `certificate` is the
+        // whole `ca.crt` file, which can contain unrelated CAs.
         let chain = |ca: &CertificateAuthority| {
             CertificateAuthority::import(&ca.certificate, &ca.key)
-                .map_or_else(|_| ca.certificate.clone(), |it| it.certificate)
+                .map_or_else(|_| ca.certificate.clone(), |imported| imported.certificate)
         };
         let state = CaState { current: [&clients, &peers].map(chain), ..CaState::default() };
         Self { state, keys: [clients.key, peers.key] }
@@ -142,7 +147,7 @@ impl Keyring {
 
     /// Replaces the client CA immediately, without a rotation. This ends any rotation in progress.
     pub fn with_client_ca(self, clients: CertificateAuthority) -> Result<Self, Error> {
-        let peers = self.signers(self.state.for_machines())?.peers;
+        let peers = self.signers(self.state.machine_signers())?.peers;
         let mut replaced = Self::from(SigningCas { clients, peers });
         if self.state.retired_bundle().contains(&bundle::first(&replaced.state.current[0])) {
             return Err(Error("a rotation has retired this CA; omit --authority-cert".to_owned()));
@@ -165,8 +170,8 @@ impl Keyring {
     #[must_use]
     pub fn without_pending_keys(self) -> Self {
         let signers = Vec::from_iter(self.state.trusted().flat_map(|pair| self.signers(pair)));
-        let clients = signers.iter().map(|it| &*it.clients.key).collect();
-        Self { keys: [clients, signers.iter().map(|it| &*it.peers.key).collect()], ..self }
+        let clients = signers.iter().map(|signer| &*signer.clients.key).collect();
+        Self { keys: [clients, signers.iter().map(|signer| &*signer.peers.key).collect()], ..self }
     }
 
     /// Returns whether the keyring has a key for each trusted CA.
@@ -182,43 +187,45 @@ impl Keyring {
         MachinePublicKeys([server, peer, root]): &MachinePublicKeys,
         profile: &CertificateProfile,
     ) -> Result<IssuedCertificates, Error> {
-        let SigningCas { clients, peers } = self.signers(self.state.for_machines())?;
+        let SigningCas { clients, peers } = self.signers(self.state.machine_signers())?;
         let [peer_serial, root_serial] = [(); 2].map(|()| match profile.has_unique_serials {
             true => format!("{}{:.16}", serial_prefix(&hash(&machine.secret)), new_secret()),
             false => serial_of(&hash(&machine.secret)),
         });
-        let (host, name, life) = (machine.host()?, &machine.name, profile.life);
+        let (host, name, lifetime) = (machine.host()?, &machine.name, profile.life);
         let hosts = &[&[&*host], &LOOPBACK[..]].concat();
-        let member = CertificateSpec {
+        let peer_spec = CertificateSpec {
             name,
             hosts,
-            purpose: CertificateUsage::Peer,
+            usage: CertificateUsage::Peer,
             serial: &peer_serial,
-            life,
+            lifetime,
         };
-        let user = CertificateSpec {
+        let root_spec = CertificateSpec {
             name: "root",
             hosts: &[],
-            purpose: CertificateUsage::Client,
+            usage: CertificateUsage::Client,
             serial: &root_serial,
-            life,
+            lifetime,
         };
-        let sign_server = |optional: &[&str]| {
-            let hosts = profile.sans.iter().map(String::as_str).chain(optional.iter().copied());
+        let sign_server = |optional_sans: &[&str]| {
+            let hosts =
+                profile.sans.iter().map(String::as_str).chain(optional_sans.iter().copied());
             let hosts = &Vec::from_iter([&*host].into_iter().chain(hosts.filter(|it| *it != host)));
-            // Always use a new serial number. Browsers reject one that they have seen with another
-            // key.
+            // Always use a new serial number. Browsers reject a certificate whose serial number
+            // they have already seen with another key.
             let serial = &serial_of(&new_secret());
             clients.sign(
-                CertificateSpec { name, hosts, purpose: CertificateUsage::Server, serial, life },
+                CertificateSpec { name, hosts, usage: CertificateUsage::Server, serial, lifetime },
                 server,
             )
         };
         Ok(IssuedCertificates {
             certificates: [
+                // Retry without the loopback SANs, which a CA's name constraints may forbid.
                 sign_server(&LOOPBACK).or_else(|_| sign_server(&[]))?,
-                peers.sign(member, peer)?,
-                clients.sign(user, root)?,
+                peers.sign(peer_spec, peer)?,
+                clients.sign(root_spec, root)?,
             ],
             authorities: [&clients, &peers].map(|ca| bundle::first(&ca.certificate)),
             keys: Some(self.keys.clone()),
@@ -226,15 +233,15 @@ impl Keyring {
         })
     }
 
-    /// Checks that the CAs can issue certificates to this machine, including the new CAs of an
-    /// ongoing rotation.
+    /// Checks that the current CAs can issue certificates to this machine. During a rotation, also
+    /// checks the new CAs if the keyring has their keys.
     pub fn check_can_issue(
         &self,
         machine: &MachineCredential,
         profile: &CertificateProfile,
     ) -> Result<(), Error> {
         let keys = MachineKeys::generate()?.public();
-        let after_reissue = Self { state: self.state.reissuing(), keys: self.keys.clone() };
+        let after_reissue = Self { state: self.state.start_reissuing(), keys: self.keys.clone() };
         if after_reissue.is_complete() {
             after_reissue.issue(machine, &keys, profile)?;
         }
@@ -249,6 +256,8 @@ impl IssuedCertificates {
         Self { keys: None, ..self }
     }
 
+    /// Returns the CA state. If the issuer sent none, returns that of a cluster that has never
+    /// rotated its CAs.
     pub(crate) fn state(&self) -> CaState {
         let initial = || CaState { current: self.authorities.clone(), ..CaState::default() };
         self.state.clone().unwrap_or_else(initial)

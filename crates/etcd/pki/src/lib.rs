@@ -1,5 +1,6 @@
-//! The PKI of an autopilot cluster: its two CAs, its join tokens, and each machine's certificate
-//! files. A machine is a host that has run `etcdd init` or `etcdd join`.
+//! The PKI of a cluster that manages its own membership and certificates (an *autopilot* cluster):
+//! its two CAs, its join tokens, and each machine's certificate files. A machine is a host that has
+//! run `etcdd init` or `etcdd join`.
 //!
 //! ```text
 //!   client CA ──► each member's server certificate, `root`, and other users
@@ -10,9 +11,9 @@
 //!
 //! - A certificate's private key is generated where it is used, and is never sent.
 //! - Files are written atomically, and only their owner can read them.
-//! - A machine's peer and `root` certificates share a serial number prefix, so one revocation
-//!   covers them all.
-//! - A certificate is verified before it is handed out.
+//! - A machine's peer certificates, and its client certificates for the `root` user, share a serial
+//!   number prefix, so one revocation covers them all.
+//! - A newly signed certificate is verified before it is returned.
 //!
 //! # Scope
 //!
@@ -34,7 +35,7 @@ mod proof;
 mod token;
 
 pub use ca::{
-    BACKDATED, CertificateAuthority, CertificateSpec, CertificateUsage, LIFE_MAX, PrivateKey,
+    BACKDATE_BY, CertificateAuthority, CertificateSpec, CertificateUsage, LIFETIME_MAX, PrivateKey,
     USER_SERIAL_SUFFIX, issued_at, lifetime_of, new_user_serial,
 };
 pub use ca_state::{CaPair, CaState, RotationPhase};

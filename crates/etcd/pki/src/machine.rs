@@ -1,6 +1,9 @@
 //! The machine directory, in which a host keeps its credential, certificates and configuration. It
 //! is separate from the data directory, so it survives the replacement of the host's member.
 //! `docs/reference/data-directory.md` lists the files.
+//!
+//! A machine is a host that runs a member. Its credential is a long-lived secret with which it
+//! requests certificates from the cluster.
 
 use std::collections::BTreeSet;
 use std::env;
@@ -25,11 +28,11 @@ use crate::proof::KeyProof;
 
 mod ca_files;
 
-const CA_STATE: &str = "ca.json";
-const CACHE: &str = "cluster.json";
-const CHAIN: &str = "ca-chain.crt";
-const CREDENTIAL: &str = "credential.json";
-const PEERS: &str = "peers";
+const CA_STATE_FILE: &str = "ca.json";
+const CACHE_FILE: &str = "cluster.json";
+const CA_CHAIN_FILE: &str = "ca-chain.crt";
+const CREDENTIAL_FILE: &str = "credential.json";
+const PEERS_FILE: &str = "peers";
 const CA_KEY_FILES: [&str; 2] = ["ca.key", "peer-ca.key"];
 const CA_FILES: [&str; 2] = [MachineDir::CLIENT_CA, MachineDir::PEER_CA];
 
@@ -66,12 +69,14 @@ impl MachineDir {
     pub const CONFIGURATION: &str = "etcdd.conf";
     /// The environment file for `etcdctl`.
     pub const ETCDCTL: &str = "etcdctl.env";
-    /// Records the directory in which the cluster is known to have backups, and its mount point.
+    /// Records the directory to which the cluster has written backups, and the mount point that
+    /// contains it.
     pub const USED_TARGET: &str = "backup-target";
-    /// A marker that exists until `etcdd init` has finished, or its member has served. It contains
-    /// the restore source, if any.
+    /// A marker file that exists until `etcdd init` has finished, or until the member has started
+    /// serving. It contains the restore source, if any.
     pub const UNFINISHED: &str = "unfinished";
-    /// A marker that exists until the member has reported its new address to the cluster.
+    /// A marker file that exists after the machine's address has changed, until the member has
+    /// reported the new address to the cluster.
     pub const MOVING: &str = "moving";
     /// The machine directory that the packaged systemd unit uses.
     pub const SYSTEM_PATH: &str = "/etc/etcdd/machine";
@@ -94,35 +99,37 @@ impl MachineDir {
     /// Returns whether the machine has a credential.
     #[must_use]
     pub fn has_credential(&self) -> bool {
-        self.file(CREDENTIAL).exists()
+        self.file(CREDENTIAL_FILE).exists()
     }
 
     /// Reads the machine's credential.
     pub fn credential(&self) -> Result<MachineCredential, Error> {
-        self.read_json(CREDENTIAL)
+        self.read_json(CREDENTIAL_FILE)
     }
 
     /// Stores or removes the credential.
     pub fn set_credential(&self, credential: Option<&MachineCredential>) -> Result<(), Error> {
-        self.set_json(CREDENTIAL, credential)
+        self.set_json(CREDENTIAL_FILE, credential)
     }
 
     /// Reads the cached cluster state, or returns the default if the file is missing or damaged. A
     /// running member rewrites the file.
     #[must_use]
     pub fn cache(&self) -> ClusterCache {
-        self.read_json(CACHE).unwrap_or_default()
+        self.read_json(CACHE_FILE).unwrap_or_default()
     }
 
     /// Replaces the cached cluster state.
     pub fn set_cache(&self, cache: &ClusterCache) -> Result<(), Error> {
         let _lock = self.lock()?;
-        self.set_json(CACHE, Some(cache))
+        self.set_json(CACHE_FILE, Some(cache))
     }
 
-    /// Fails if a file that the member cannot regenerate exists, but is unreadable.
+    /// Checks that the credential and the CA files are readable if they exist. The member cannot
+    /// regenerate these files.
     pub fn check_readable(&self) -> Result<(), Error> {
-        let names = [CA_STATE, CREDENTIAL].into_iter().chain(CA_KEY_FILES).chain(CA_FILES);
+        let names =
+            [CA_STATE_FILE, CREDENTIAL_FILE].into_iter().chain(CA_KEY_FILES).chain(CA_FILES);
         let errors =
             Vec::from_iter(names.filter_map(|name| Some(self.read_or_empty(name).err()?.0)));
         errors.is_empty().then_some(()).ok_or_else(|| {
@@ -141,7 +148,8 @@ impl MachineDir {
         write_variables(&self.file(Self::ETCDCTL), comment, &variables.into())
     }
 
-    /// Returns a key proof for each of the machine's peer and `root` certificates that is intact.
+    /// Returns proofs that the machine has the private keys of its peer and `root` certificates.
+    /// Skips a certificate whose file is missing or damaged.
     #[must_use]
     pub fn proofs(&self, credential: &MachineCredential) -> Vec<KeyProof> {
         let texts = [Self::PEER, Self::ROOT].map(|name| self.read_best_effort(name));
@@ -153,7 +161,9 @@ impl MachineDir {
     pub fn install(&self, keys: &MachineKeys, issued: &IssuedCertificates) -> Result<(), Error> {
         let (_lock, state) = (self.lock()?, issued.state());
         self.check_readable()?;
-        if self.ca_state().is_ok_and(|own| own.is_successor_of(&state)) {
+        // Reject certificates whose issuer had an older CA state than this machine, because
+        // installing them would undo a step of a CA rotation.
+        if self.ca_state().is_ok_and(|stored| stored.is_successor_of(&state)) {
             return Err(Error(
                 "the certificates are from before a step of a CA rotation".to_owned(),
             ));
@@ -196,14 +206,15 @@ impl MachineDir {
     /// Returns the SANs of the server certificate, except the loopback ones.
     #[must_use]
     pub fn sans(&self) -> BTreeSet<String> {
-        let names = self.certificate(Self::SERVER).map(|it| it.names()).unwrap_or_default();
+        let names = self.certificate(Self::SERVER).map(|san| san.names()).unwrap_or_default();
         let addresses = names.addresses.iter().map(ToString::to_string);
         let hosts = names.hosts.iter().map(|host| host.to_lowercase());
-        hosts.chain(addresses).filter(|it| !LOOPBACK.contains(&&**it)).collect()
+        hosts.chain(addresses).filter(|san| !LOOPBACK.contains(&&**san)).collect()
     }
 
-    /// Returns the reason why the machine needs new certificates, or `None` if it does not. The
-    /// profile's SANs must include the machine's own host.
+    /// Returns the reason why the machine needs new certificates, or `None` if it does not. In the
+    /// reasons, "they" and "one" refer to the machine's certificates. The profile's SANs must
+    /// include the machine's own host.
     #[must_use]
     pub fn renewal_reason(
         &self,
@@ -216,40 +227,42 @@ impl MachineDir {
             let Some(certificate) = self.certificate(name).filter(has_key) else {
                 return Some("one is damaged");
             };
-            let ([start, end], life) = (certificate.validity(), lifetime_of(&certificate));
+            let ([start, end], lifetime) = (certificate.validity(), lifetime_of(&certificate));
             if now < start {
                 return Some("they are not valid yet, so a clock is or was wrong");
             }
-            if now >= end - life + life.min(profile.life) / 2 {
+            if now >= end - lifetime + lifetime.min(profile.life) / 2 {
                 return Some("half of their life is over");
             }
         }
         let Ok(state) = self.ca_state() else { return Some("the certificate of a CA is missing") };
-        if !self.is_certified_by(state.for_machines()) {
+        if !self.is_certified_by(state.machine_signers()) {
             return Some("they are from another CA");
         }
-        let required = profile.sans.iter().filter(|it| !LOOPBACK.contains(&it.as_str()));
-        // Check the peer certificate too. After a move, the server certificate may already have the
-        // new address as an extra SAN.
-        let lacks_address = || {
+        let required_sans = profile.sans.iter().filter(|it| !LOOPBACK.contains(&it.as_str()));
+        // Check the peer certificate too. After the machine's address has changed, the server
+        // certificate may already list the new address as an extra SAN, while the peer certificate
+        // does not.
+        let peer_address_error = || {
             let host = self.credential().ok()?.host().ok()?;
             self.certificate(Self::PEER)?
-                .verify(&bundle::parse(&state.for_machines()[1]), Some(&host))
+                .verify(&bundle::parse(&state.machine_signers()[1]), Some(&host))
                 .err()
         };
-        (required.ne(&self.sans()) || lacks_address().is_some()).then_some("they have other SANs")
+        (required_sans.ne(&self.sans()) || peer_address_error().is_some())
+            .then_some("they have other SANs")
     }
 
     /// Reads the last known peer URLs of the cluster.
     pub fn peers(&self) -> Result<Vec<Url>, Error> {
-        let path = self.file(PEERS);
+        let path = self.file(PEERS_FILE);
         let urls: Result<_, _> = read(&path)?.split_whitespace().map(str::parse::<Url>).collect();
         urls.map_err(|error| Error(format!("{}: {error}", path.display())))
     }
 
     /// Replaces the stored peer URLs.
     pub fn set_peers(&self, urls: &[String]) -> Result<(), Error> {
-        self.set(PEERS, Some(&(urls.join("\n") + "\n")))
+        self.set(PEERS_FILE, Some(&(urls.join("\n") + "\n")))
     }
 
     /// Writes `text` to a file if its content differs, or removes the file if `text` is `None`.
@@ -273,7 +286,8 @@ impl MachineDir {
         read_if_present(&self.file(name))
     }
 
-    /// Reads a file that a renewal can replace, so any read error yields an empty string.
+    /// Reads a file, and returns an empty string on any error. Use this only for files that a
+    /// certificate renewal can replace.
     fn read_best_effort(&self, name: &str) -> String {
         self.read_or_empty(name).unwrap_or_default()
     }
@@ -285,7 +299,8 @@ impl MachineDir {
     }
 
     fn set_json(&self, name: &str, value: Option<&impl Serialize>) -> Result<(), Error> {
-        let json = value.map(|it| serde_json::to_string(it).expect("it is plain data"));
+        let json = value
+            .map(|it| serde_json::to_string(it).expect("the value must be serializable as JSON"));
         self.set(name, json.as_deref())
     }
 }

@@ -1,18 +1,19 @@
 //! Key proofs, with which a machine (a host that runs a member) shows that it took part in the last
 //! CA rotation.
 //!
-//! A machine's credential never changes, so a copy of an old disk has it too. Only a machine that
-//! was present during the rotation has the private key of a certificate from the new CAs.
+//! A machine identifies itself with a secret credential. The credential never changes, so a copy of
+//! an old disk has it too. But only a machine that was present during the rotation has the private
+//! key of a certificate from the new CAs.
 
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use rcgen::SigningKey;
 use serde::{Deserialize, Serialize};
 
 use crate::bundle;
-use crate::ca::{POINT_BYTES, PrivateKey};
+use crate::ca::{P256_POINT_BYTES, PrivateKey};
 use crate::ca_state::CaState;
 use crate::keyring::MachineCredential;
-use crate::token::{hash, hex, serial_prefix, unhex};
+use crate::token::{decode_hex, encode_hex, hash, serial_prefix};
 
 /// A machine's certificate, and a signature made with its private key. The certificate may have
 /// expired.
@@ -25,13 +26,16 @@ pub struct KeyProof {
 impl KeyProof {
     /// Creates a proof from the certificate and key in a PEM text. Returns `None` if either is
     /// missing.
-    pub(crate) fn new(text: &str, machine: &MachineCredential) -> Option<Self> {
-        let certificate = bundle::parse(text).into_iter().next()?;
-        let signature = PrivateKey::for_certificate(&certificate, text)?
+    pub(crate) fn new(pem: &str, machine: &MachineCredential) -> Option<Self> {
+        let certificate = bundle::parse(pem).into_iter().next()?;
+        let signature = PrivateKey::for_certificate(&certificate, pem)?
             .0
             .sign(&signed_message(machine))
             .ok()?;
-        Some(Self { certificate: bundle::encode([&certificate]), signature: hex(&signature) })
+        Some(Self {
+            certificate: bundle::encode([&certificate]),
+            signature: encode_hex(&signature),
+        })
     }
 
     /// Returns whether a trusted CA issued the certificate to this machine, and the sender has its
@@ -39,10 +43,12 @@ impl KeyProof {
     #[must_use]
     pub fn is_valid(&self, machine: &MachineCredential, state: &CaState) -> bool {
         let Some(certificate) = bundle::parse(&self.certificate).pop() else { return false };
-        let mut cas = state.trusted().flatten().flat_map(|it| bundle::parse(&bundle::first(it)));
-        let key = unhex(&certificate.public_key()).unwrap_or_default();
-        let point = &key[key.len().saturating_sub(POINT_BYTES)..];
-        let signature = unhex(&self.signature).unwrap_or_default();
+        let mut cas =
+            state.trusted().flatten().flat_map(|chain| bundle::parse(&bundle::first(chain)));
+        let key = decode_hex(&certificate.public_key()).unwrap_or_default();
+        // The elliptic curve point is at the end of the encoded public key.
+        let point = &key[key.len().saturating_sub(P256_POINT_BYTES)..];
+        let signature = decode_hex(&self.signature).unwrap_or_default();
         certificate.serial().starts_with(&serial_prefix(&hash(&machine.secret)))
             && cas.any(|ca| certificate.is_signed_by(&ca))
             && UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, point)

@@ -40,13 +40,13 @@ impl FromStr for JoinToken {
             let text = text.trim_start_matches('\u{feff}').trim().trim_matches(['"', '\'']);
             let (secret, rest) = text.split_once('.')?;
             let (ca_fingerprint, addresses) = rest.split_once('@')?;
-            let has_bytes =
-                |text: &str, bytes: usize| unhex(text).is_some_and(|it| it.len() == bytes);
+            let is_hex_of_length =
+                |text: &str, bytes: usize| decode_hex(text).is_some_and(|it| it.len() == bytes);
             let peers =
                 addresses.split(',').map(|address| format!("https://{address}").parse().ok());
             let peers = peers.collect::<Option<_>>()?;
-            (has_bytes(secret, SECRET_BYTES)
-                && has_bytes(ca_fingerprint, digest::SHA256_OUTPUT_LEN))
+            (is_hex_of_length(secret, SECRET_BYTES)
+                && is_hex_of_length(ca_fingerprint, digest::SHA256_OUTPUT_LEN))
             .then(|| Self { secret: secret.into(), ca_fingerprint: ca_fingerprint.into(), peers })
         };
         let reason = "the token is malformed or cut off; `etcdctl token create` prints a new one";
@@ -62,32 +62,34 @@ impl FromStr for JoinToken {
 #[must_use]
 pub fn new_secret() -> String {
     let mut bytes = [0; SECRET_BYTES];
-    rand::fill(&mut bytes).expect("the system has entropy");
-    hex(&bytes)
+    rand::fill(&mut bytes).expect("the system's random number generator must work");
+    encode_hex(&bytes)
 }
 
 /// Returns the SHA-256 of a secret or a key, in hex.
 pub fn hash(bytes: impl AsRef<[u8]>) -> String {
-    hex(digest::digest(&digest::SHA256, bytes.as_ref()).as_ref())
+    encode_hex(digest::digest(&digest::SHA256, bytes.as_ref()).as_ref())
 }
 
-/// Builds a serial number from random hex digits. It is positive, and has no leading zero.
+/// Builds a serial number from random hex digits. The number starts with `4`, so that it is
+/// positive and has no leading zero.
 #[must_use]
 pub fn serial_of(digits: &str) -> String {
     format!("4{digits:.31}")
 }
 
-/// Returns the prefix of a machine's serial numbers, given the hash of its credential.
+/// Returns the prefix that the serial numbers of a machine's peer and `root` certificates share,
+/// given the hash of the machine's secret credential.
 #[must_use]
 pub fn serial_prefix(hash: &str) -> String {
     format!("4{hash:.23}")
 }
 
-pub(crate) fn hex(bytes: &[u8]) -> String {
+pub(crate) fn encode_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-pub(crate) fn unhex(text: &str) -> Option<Vec<u8>> {
+pub(crate) fn decode_hex(text: &str) -> Option<Vec<u8>> {
     (0..text.len())
         .step_by(2)
         .map(|index| u8::from_str_radix(text.get(index..index + 2)?, 16).ok())

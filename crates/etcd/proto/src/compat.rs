@@ -1,4 +1,6 @@
-//! The legacy encoding of the limits and migration RPCs, which releases up to 0.1.2 use.
+//! The legacy encoding of two groups of etcdd's own RPCs, which releases up to 0.1.2 use. One group
+//! manages limits (prefix quotas and per-user limits), and the other migrates a cluster between
+//! etcd and etcdd.
 //!
 //! These RPCs are sent as extra actions of `Maintenance.Downgrade`, with their arguments and
 //! results in the `version` field. The services in [`limitspb`](crate::limitspb) and
@@ -25,8 +27,8 @@ pub const UNSUPPORTED: &str = "etcdserver: unknown method";
 #[non_exhaustive]
 pub enum MigrationAction {
     /// Lists the software that each member runs. Learners also serve this action. The result looks
-    /// like `{"open":"3.5","members":[{"id":1,"program":"etcd 3.5.33"}]}`, where `open` is the etcd
-    /// version that may join, or `null` in an etcdd-only cluster.
+    /// like `{"open":"3.5","members":[{"id":1,"program":"etcd 3.5.33"}]}`. `open` is the version of
+    /// etcd whose members may join the cluster, or `null` in an etcdd-only cluster.
     Status = 0x6d00,
     /// Finishes the migration, after which etcd members cannot join.
     Finish = 0x6d01,

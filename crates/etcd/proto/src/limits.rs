@@ -1,5 +1,6 @@
-//! Tenant limits: prefix quotas and per-user limits. Their gRPC service is in
-//! [`limitspb`](crate::limitspb).
+//! Limits for the tenants of a shared cluster. A prefix quota limits the bytes and keys under a key
+//! prefix. A per-user limit caps a user's request rate and number of watchers. Their gRPC service
+//! is in [`limitspb`](crate::limitspb).
 //!
 //! A snapshot file stores the limits in [`BUCKET`], which etcd ignores. Quota usage is not stored,
 //! but recomputed when the file is loaded. The bucket therefore stays valid when a backup applies

@@ -1,4 +1,8 @@
 //! Enums of all gRPC methods, with conversions from and to their HTTP paths.
+//!
+//! `build.rs` generates the enums and the tables of paths. [`Method`] has etcd's methods and those
+//! of etcdd's `Inspect` and `Repair` services. [`OwnMethod`] has the methods of etcdd's other
+//! services.
 
 include!(concat!(env!("OUT_DIR"), "/methods.rs"));
 

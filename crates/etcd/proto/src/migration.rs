@@ -1,4 +1,7 @@
 //! Constants and conversions for migrating a cluster between etcd and etcdd.
+//!
+//! During a migration, members of both kinds run in one mixed cluster. A [`MemberProgram`] records
+//! which of the two a member runs.
 
 use alloc::borrow::ToOwned;
 use alloc::format;

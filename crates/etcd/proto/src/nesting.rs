@@ -14,9 +14,9 @@ use prost::{DecodeError, Message};
 use crate::etcdserverpb::request_op::Request;
 use crate::etcdserverpb::{Compare, RequestOp};
 
-/// The maximum nesting depth of transactions. Validating, applying and responding to one this deep
-/// uses at most a quarter of a 2 MiB stack, even in an unoptimized build. etcd allows deeper
-/// nesting, but by default only 128 operations in a transaction.
+/// The maximum nesting depth of transactions. A transaction of this depth needs at most a quarter
+/// of a 2 MiB stack to be validated, applied and responded to, even in an unoptimized build. etcd
+/// allows deeper nesting, but by default it limits a transaction to 128 operations.
 pub const NESTING_MAX: usize = 200;
 
 /// A transaction. If all comparisons hold, the operations in `success` are executed, otherwise
@@ -31,11 +31,11 @@ pub struct TxnRequest {
     pub failure: Vec<RequestOp>,
 }
 
-const COMPARE: u32 = 1;
-const SUCCESS: u32 = 2;
-const FAILURE: u32 = 3;
+const COMPARE_TAG: u32 = 1;
+const SUCCESS_TAG: u32 = 2;
+const FAILURE_TAG: u32 = 3;
 /// The tag of a transaction in a [`RequestOp`].
-const REQUEST_TXN: u32 = 4;
+const REQUEST_TXN_TAG: u32 = 4;
 
 /// The tag, wire type and decoding context of the field that is being decoded.
 struct FieldHeader {
@@ -47,9 +47,9 @@ struct FieldHeader {
 
 impl Message for TxnRequest {
     fn encode_raw(&self, buf: &mut impl BufMut) {
-        encoding::message::encode_repeated(COMPARE, &self.compare, buf);
-        encoding::message::encode_repeated(SUCCESS, &self.success, buf);
-        encoding::message::encode_repeated(FAILURE, &self.failure, buf);
+        encoding::message::encode_repeated(COMPARE_TAG, &self.compare, buf);
+        encoding::message::encode_repeated(SUCCESS_TAG, &self.success, buf);
+        encoding::message::encode_repeated(FAILURE_TAG, &self.failure, buf);
     }
 
     fn merge_field(
@@ -63,9 +63,9 @@ impl Message for TxnRequest {
     }
 
     fn encoded_len(&self) -> usize {
-        encoding::message::encoded_len_repeated(COMPARE, &self.compare)
-            + encoding::message::encoded_len_repeated(SUCCESS, &self.success)
-            + encoding::message::encoded_len_repeated(FAILURE, &self.failure)
+        encoding::message::encoded_len_repeated(COMPARE_TAG, &self.compare)
+            + encoding::message::encoded_len_repeated(SUCCESS_TAG, &self.success)
+            + encoding::message::encoded_len_repeated(FAILURE_TAG, &self.failure)
     }
 
     fn clear(&mut self) {
@@ -74,26 +74,26 @@ impl Message for TxnRequest {
 }
 
 impl TxnRequest {
-    /// Merges a field, which may contain up to `levels` levels of transactions.
+    /// Merges a field, which may contain up to `depth_left` levels of nested transactions.
     fn merge_with_depth(
         &mut self,
         field: FieldHeader,
         buf: &mut impl Buf,
-        levels: usize,
+        depth_left: usize,
     ) -> Result<(), DecodeError> {
         let FieldHeader { tag, wire_type, context } = field;
         let ops = match tag {
-            COMPARE => {
+            COMPARE_TAG => {
                 let compare = &mut self.compare;
                 return encoding::message::merge_repeated(wire_type, compare, buf, context);
             }
-            SUCCESS => &mut self.success,
-            FAILURE => &mut self.failure,
+            SUCCESS_TAG => &mut self.success,
+            FAILURE_TAG => &mut self.failure,
             _ => return encoding::skip_field(wire_type, tag, buf, context),
         };
         let mut op = RequestOp::default();
         for_each_field(wire_type, buf, &context, |field, buf| {
-            merge_op(&mut op, field, buf, levels)
+            merge_op(&mut op, field, buf, depth_left)
         })?;
         ops.push(op);
         Ok(())
@@ -104,19 +104,21 @@ fn merge_op(
     op: &mut RequestOp,
     field: FieldHeader,
     buf: &mut Bytes,
-    levels: usize,
+    depth_left: usize,
 ) -> Result<(), DecodeError> {
     let FieldHeader { tag, wire_type, context } = field;
-    if tag != REQUEST_TXN {
+    if tag != REQUEST_TXN_TAG {
         return op.merge_field(tag, wire_type, buf, context);
     }
-    let levels = levels.checked_sub(1).ok_or_else(too_deep)?;
+    let depth_left = depth_left.checked_sub(1).ok_or_else(too_deep_error)?;
     // If a message occurs twice, protobuf merges the second one into the first.
     if !matches!(op.request, Some(Request::RequestTxn(_))) {
         op.request = Some(Request::RequestTxn(TxnRequest::default()));
     }
     let Some(Request::RequestTxn(txn)) = &mut op.request else { return Ok(()) };
-    for_each_field(wire_type, buf, &context, |field, buf| txn.merge_with_depth(field, buf, levels))
+    for_each_field(wire_type, buf, &context, |field, buf| {
+        txn.merge_with_depth(field, buf, depth_left)
+    })
 }
 
 /// Passes each field of an embedded message to `merge`.
@@ -137,7 +139,7 @@ fn for_each_field(
 
 #[cold]
 #[expect(deprecated, reason = "a message has no other way to create an error with a text")]
-fn too_deep() -> DecodeError {
+fn too_deep_error() -> DecodeError {
     DecodeError::new("transactions are nested too deep")
 }
 

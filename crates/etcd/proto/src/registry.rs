@@ -17,33 +17,40 @@ impl Registry {
     /// because each change writes the whole registry to the Raft log.
     pub const BYTES_MAX: usize = 256 << 10;
 
-    /// Returns whether a member with this name belongs in the cluster. If no names are configured,
-    /// any name does.
+    /// Returns whether the cluster is configured to have a member with this name. If no names are
+    /// configured, every name is accepted.
     #[must_use]
     pub fn wants(&self, name: &str) -> bool {
         self.names.is_empty() || self.names.iter().any(|wanted| wanted == name)
     }
 
-    /// Returns the user certificates that are neither revoked nor replaced. They may have expired.
+    /// Returns the user certificates that are neither revoked nor replaced by a renewal. They may
+    /// have expired.
     pub fn certificates_in_use(&self) -> impl Iterator<Item = &Certificate> {
-        let is_confirmed = |it: &Certificate| !it.is_revoked && !it.is_unconfirmed;
-        // An unconfirmed renewal counts only if its file was written. A later renewal that replaces
-        // it proves that.
-        let written = BTreeSet::from_iter(self.certificates.iter().map(|it| &it.replaces));
-        let replacing =
-            self.certificates.iter().filter(|it| is_confirmed(it) || written.contains(&it.serial));
-        let replaced = BTreeSet::from_iter(replacing.map(|it| &it.replaces));
-        let valid = self
-            .certificates
-            .iter()
-            .filter(move |it| is_confirmed(it) || !it.is_revoked && written.contains(&it.serial));
-        valid.filter(move |it| !replaced.contains(&it.serial))
+        let is_confirmed =
+            |certificate: &Certificate| !certificate.is_revoked && !certificate.is_unconfirmed;
+        // A renewal is unconfirmed if the client may have failed to write the new certificate to
+        // its file. It counts only once a later renewal lists it in `replaces`, which proves that
+        // it was written.
+        let written_serials =
+            BTreeSet::from_iter(self.certificates.iter().map(|certificate| &certificate.replaces));
+        let effective_certificates = self.certificates.iter().filter(|certificate| {
+            is_confirmed(certificate) || written_serials.contains(&certificate.serial)
+        });
+        let replaced_serials =
+            BTreeSet::from_iter(effective_certificates.map(|certificate| &certificate.replaces));
+        let valid = self.certificates.iter().filter(move |certificate| {
+            is_confirmed(certificate)
+                || !certificate.is_revoked && written_serials.contains(&certificate.serial)
+        });
+        valid.filter(move |certificate| !replaced_serials.contains(&certificate.serial))
     }
 
     /// Revokes all certificates that were issued to `user` up to `now_s`.
     ///
     /// If the list of revocations is full, this evicts the oldest entry and returns its name. Names
-    /// that are not users are evicted first, because their certificates grant no access anyway.
+    /// for which `is_user` is false are evicted first, because a certificate for a user that does
+    /// not exist grants no access anyway.
     #[doc(hidden)]
     pub fn revoke_user(
         &mut self,
@@ -61,10 +68,12 @@ impl Registry {
         users.remove_entry(&evicted).map(|(name, _)| name)
     }
 
-    /// Returns the registry to store in a snapshot, for a cluster that is restored from this one.
-    /// Returns `None` if that registry would be empty.
+    /// Returns the registry to store in a snapshot, which is the one that a cluster restored from
+    /// the snapshot starts with. Returns `None` if that registry would be empty.
     #[must_use]
     pub fn for_snapshot(&self) -> Option<Self> {
+        // `history` is a random ID of this cluster's history, and is empty until a backup needs it.
+        // The restored cluster does not inherit the ID, but records it as its origin.
         let origin = if self.history.is_empty() { &self.restored_from } else { &self.history };
         let restored = Self {
             replaced: Vec::new(),
@@ -79,8 +88,9 @@ impl Registry {
 }
 
 impl CaRotateRequest {
-    /// Returns whether the request lists a lost machine, or a leaked or replacement backup
-    /// recipient.
+    /// Returns whether the rotation responds to a compromised key. That is the case if the request
+    /// lists a lost machine, or changes the recipients (public keys) to which backups are
+    /// encrypted.
     #[doc(hidden)]
     #[must_use]
     pub fn has_compromised_keys(&self) -> bool {

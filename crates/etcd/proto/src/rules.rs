@@ -1,14 +1,16 @@
-//! Changes that etcd patch releases have made to how a committed entry is applied.
+//! Changes that etcd patch releases have made to how a committed entry is applied. Each change is
+//! an [`ApplyRule`].
 //!
-//! etcdd follows all of these rules. An etcd release that lacks one applies some entries that etcdd
-//! refuses, so the two diverge if they are in the same cluster.
+//! etcdd follows all of these rules. An etcd release that lacks a rule applies some entries that
+//! etcdd rejects, so their data can diverge if they are members of the same cluster.
 
 use core::fmt;
 
 /// The placeholder patch number for a minor version in which no release has the rule.
 const NEVER: u16 = u16::MAX;
 
-/// A rule by which newer releases of etcd refuse a committed entry.
+/// A rule for applying committed entries that some etcd releases lack. Most rules make a member
+/// reject an entry that older releases apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum ApplyRule {
@@ -17,7 +19,7 @@ pub enum ApplyRule {
     /// Permissions are checked in nested transactions. A release without this rule also lacks
     /// [`PermissionsInTransactions`](Self::PermissionsInTransactions).
     NestedPermissions,
-    /// A put in a nested transaction is refused during the NOSPACE alarm.
+    /// A put in a nested transaction is rejected while the NOSPACE alarm is active.
     NestedPutsNeedSpace,
     /// A role's permissions for the same key stay in the order in which they were granted. Unlike
     /// the other rules, this one changes an entry's effect, and no etcd release has it.
@@ -30,7 +32,7 @@ pub enum ApplyRule {
     /// The NOSPACE and CORRUPT alarms each stay in effect when the other is raised or cleared.
     SeparateAlarms,
     /// A transaction writes nothing if one of its range requests fails. Without this rule, only the
-    /// member that received the request refuses it.
+    /// member that received the request rejects the transaction.
     RangesInTransactions,
 }
 

@@ -63,7 +63,7 @@ mod tests {
             simple_token: secret.into(),
         };
         let response = AuthenticateResponse { token: secret.into(), ..Default::default() };
-        let shown = [
+        let outputs = [
             format!("{user:?}"),
             format!("{add:?}"),
             format!("{change:?}"),
@@ -71,10 +71,10 @@ mod tests {
             format!("{internal:?}"),
             format!("{response:?}"),
         ];
-        for (number, shown) in shown.iter().enumerate() {
-            assert!(!shown.contains(secret), "{shown}");
-            // The response has no name.
-            assert!(shown.contains(name) || number == 5, "{shown}");
+        for (index, outputs) in outputs.iter().enumerate() {
+            assert!(!outputs.contains(secret), "{outputs}");
+            // The last output, `AuthenticateResponse`, has no user name.
+            assert!(outputs.contains(name) || index == 5, "{outputs}");
         }
     }
 }

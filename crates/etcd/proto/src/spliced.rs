@@ -4,8 +4,7 @@
 //! the bytes. The types here have `bytes` fields where those in
 //! [`etcdserverpb`](crate::etcdserverpb) have a `KeyValue` or an `Event`. This lets a server splice
 //! its stored records into a response without decoding and re-encoding them. The bytes are not
-//! validated: the caller must pass encoded messages of the type that the field's documentation
-//! names.
+//! validated, so the caller must pass encoded messages of the type that each field documents.
 //!
 //! A range response can be large. Its records are written in wire format as they are read (see
 //! [`Records`]), so that sending the response does not copy them again.

@@ -8,7 +8,7 @@ pub const ETCD_VERSION: &str = "3.7.5";
 /// as etcd's.
 pub const RELEASE_HEADER: &str = "etcdd-release";
 
-/// A sentinel revision for `HashKV` that probes whether a member has v2 data. If it does, it
-/// responds with the v2 store's index in `hash_revision`. Otherwise it rejects the revision as a
-/// future one, as do etcd and the etcdd releases without the v2 API.
+/// A sentinel revision for `HashKV` that probes whether a member has v2 data. A member that has v2
+/// data responds with the v2 store's index in `hash_revision`. Any other member rejects the request
+/// as one for a future revision. That includes etcd, and the etcdd releases without the v2 API.
 pub const V2_PROBE_REVISION: i64 = i64::MAX - 0x7632;

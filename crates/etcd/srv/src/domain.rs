@@ -35,12 +35,12 @@ pub struct WeightedUrl {
 }
 
 impl Domain {
-    /// Looks up the `https` URLs and the `http` URLs, and returns them in that order. Each list is
-    /// sorted by priority and is non-empty. Error messages match Go's.
+    /// Looks up the `https` URLs and the `http` URLs, and returns the two results in that order. A
+    /// successful result is a non-empty list, sorted by priority. Error messages match Go's.
     pub fn urls(&self, service: Service) -> [Result<Vec<String>, String>; 2] {
         let urls =
             |records: Vec<WeightedUrl>| records.into_iter().map(|record| record.url).collect();
-        self.records(service).map(|found| found.map(urls))
+        self.records(service).map(|result| result.map(urls))
     }
 
     /// Like [`urls`](Self::urls), but includes priorities and weights.
@@ -53,18 +53,18 @@ impl Domain {
         let dash = if self.suffix.is_empty() { "" } else { "-" };
         [("https", "-ssl"), ("http", "")].map(|(scheme, ssl)| {
             let label = format!("_{service_name}{ssl}{dash}{}", self.suffix);
-            let found = resolver
+            let result = resolver
                 .as_ref()
                 .map_err(ToString::to_string)?
                 .lookup(&format!("{label}._tcp.{}", self.name));
-            let records = found.map_err(|why| match service {
-                Service::Clients => why.to_string(),
-                Service::Peers => format!("error querying DNS SRV records for {label} {why}"),
+            let records = result.map_err(|error| match service {
+                Service::Clients => error.to_string(),
+                Service::Peers => format!("error querying DNS SRV records for {label} {error}"),
             })?;
             let urls = records.iter().map(|record| {
                 // etcd's clients keep the trailing dot of a host name, and its members drop it.
-                let is_name = record.host.parse::<Ipv4Addr>().is_err();
-                let dot = if is_name && service == Service::Clients { "." } else { "" };
+                let is_host_name = record.host.parse::<Ipv4Addr>().is_err();
+                let dot = if is_host_name && service == Service::Clients { "." } else { "" };
                 let url = format!("{scheme}://{}{dot}:{}", record.host, record.port);
                 WeightedUrl { url, priority: record.priority, weight: record.weight }
             });

@@ -44,7 +44,7 @@ type ExtractRecords<T> = fn(&Packet<'_>) -> io::Result<Vec<T>>;
 /// Why a DNS lookup failed. The messages are Go's.
 #[derive(Debug, thiserror::Error)]
 pub enum LookupError {
-    /// The environment variable that names the DNS server has this invalid value.
+    /// `ETCDD_DNS_SERVER` has this value, which is not a valid address.
     #[error("{DNS_SERVER_ENV}={0:?} is not an IP address")]
     InvalidServer(String),
     /// `/etc/resolv.conf` cannot be read.
@@ -116,11 +116,11 @@ impl DnsResolver {
             match self.query_any_server(&candidate, TYPE::SRV, srv_records) {
                 Ok(records) if records.is_empty() => {}
                 Ok(records) => return Ok(records),
-                Err(why) => last_error = Some(why),
+                Err(error) => last_error = Some(error),
             }
         }
         Err(match last_error {
-            Some(why) => LookupError::Failed(name.to_owned(), why),
+            Some(error) => LookupError::Failed(name.to_owned(), error),
             None => LookupError::NotFound(name.to_owned()),
         })
     }
@@ -180,7 +180,7 @@ impl DnsResolver {
         extract: ExtractRecords<T>,
     ) -> io::Result<Vec<T>> {
         // The query ID must be unpredictable, so that responses are hard to forge. `RandomState`
-        // has random keys, so its hash is.
+        // has random keys, so any hash that it computes is unpredictable.
         let mut query = Packet::new_query(RandomState::new().hash_one(server) as u16);
         query.set_flags(PacketFlag::RECURSION_DESIRED);
         query.questions.push(Question::new(
@@ -206,7 +206,7 @@ impl DnsResolver {
         if !response.has_flags(PacketFlag::RESPONSE)
             || !response.questions.iter().any(is_our_question)
         {
-            return Err(misbehaving());
+            return Err(server_misbehaving_error());
         }
         // Only an authoritative or recursive server can know that a name has no records.
         let is_conclusive = response.has_flags(PacketFlag::AUTHORITATIVE_ANSWER)
@@ -216,7 +216,7 @@ impl DnsResolver {
                 Err(io::Error::other("lame referral"))
             }
             RCODE::NoError | RCODE::NameError => extract(&response),
-            _ => Err(misbehaving()),
+            _ => Err(server_misbehaving_error()),
         }
     }
 
@@ -224,6 +224,7 @@ impl DnsResolver {
         // resolv.conf(5) caps `timeout` at 30 seconds.
         let timeout = Duration::from_secs(self.config.timeout.clamp(1, 30).into());
         let query = query.build_bytes_vec().map_err(io::Error::other)?;
+        // The `use-vc` option of `resolv.conf` forces TCP.
         if !self.config.use_vc {
             let response = exchange_udp(server, &query, timeout)?;
             if !header_buffer::has_flags(&response, PacketFlag::TRUNCATION)
@@ -274,7 +275,7 @@ fn exchange_udp(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Resu
             return Ok(response);
         }
     }
-    Err(misbehaving())
+    Err(server_misbehaving_error())
 }
 
 fn exchange_tcp(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<Vec<u8>> {
@@ -288,7 +289,7 @@ fn exchange_tcp(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Resu
     Ok(response)
 }
 
-fn misbehaving() -> io::Error {
+fn server_misbehaving_error() -> io::Error {
     io::Error::other("server misbehaving")
 }
 

@@ -60,8 +60,8 @@ impl Acceptor {
         let settings = settings.clone();
         let protocols: Vec<Vec<u8>> = protocols.iter().map(|name| name.to_vec()).collect();
         let revocations = Revocations::default();
-        let shared = revocations.clone();
-        let load = move || LoadedServerTls::load(&settings, &protocols, &shared);
+        let shared_revocations = revocations.clone();
+        let load = move || LoadedServerTls::load(&settings, &protocols, &shared_revocations);
         Self {
             loaded: Arc::new(Reloading::new(files, load)),
             checks_addresses,
@@ -78,8 +78,8 @@ impl Acceptor {
         Self { anonymous_protocol: Some(protocol), ..self }
     }
 
-    /// Returns the runtime revocations that this acceptor enforces in addition to the CRL file in
-    /// its settings.
+    /// Returns the revocations that can be added at runtime. This acceptor enforces them in
+    /// addition to the CRL file in its settings.
     #[must_use]
     pub fn revocations(&self) -> &Revocations {
         &self.revocations
@@ -105,14 +105,18 @@ impl Acceptor {
         Handshake::new(|slot| loaded.configure(slot))
     }
 
-    /// Performs the handshake with a client. `from` is the client's IP address, or `None` for a
-    /// Unix socket.
+    /// Performs the handshake with a client. `client_ip` is the client's IP address, or `None` for
+    /// a Unix socket.
     ///
     /// # Errors
     ///
     /// Returns an error if the client's certificate is rejected, or if the handshake fails or times
     /// out.
-    pub async fn accept<S>(&self, stream: S, from: Option<IpAddr>) -> Result<TlsStream<S>, Rejected>
+    pub async fn accept<S>(
+        &self,
+        stream: S,
+        client_ip: Option<IpAddr>,
+    ) -> Result<TlsStream<S>, Rejected>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
@@ -126,10 +130,13 @@ impl Acceptor {
             let sni = start.client_hello().server_name().unwrap_or_default().to_owned();
             // The name is stored outside of this future, because a timeout drops the future.
             server_name.clone_from(&sni);
-            let offers = |name: &&[u8]| {
-                start.client_hello().alpn().is_some_and(|mut all| all.any(|it| it == *name))
+            let is_offered = |name: &&[u8]| {
+                start
+                    .client_hello()
+                    .alpn()
+                    .is_some_and(|mut offered| offered.any(|protocol_name| protocol_name == *name))
             };
-            let handshake = match self.anonymous_protocol.filter(offers) {
+            let handshake = match self.anonymous_protocol.filter(is_offered) {
                 Some(protocol) => self.anonymous_handshake(protocol),
                 None => self.handshake(),
             };
@@ -137,14 +144,15 @@ impl Acceptor {
             let stream = start.into_stream(handshake.config()).await;
             let stream = stream
                 .map_err(|error| HandshakeFailure::from_io_error(&error, handshake.refused()))?;
-            self.check_client_address(&stream, from).await?;
+            self.check_client_address(&stream, client_ip).await?;
             Ok::<_, HandshakeFailure>(stream)
         });
-        let HandshakeFailure { why, names, was_silent } = match accepted.await {
-            Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(failure)) => failure,
-            Err(_) => HandshakeFailure::new("i/o timeout".to_owned()),
-        };
+        let HandshakeFailure { reason: why, names, was_closed_early: was_silent } =
+            match accepted.await {
+                Ok(Ok(stream)) => return Ok(stream),
+                Ok(Err(failure)) => failure,
+                Err(_) => HandshakeFailure::new("i/o timeout".to_owned()),
+            };
         Err(Rejected { server_name, names, why, was_silent })
     }
 
@@ -164,12 +172,12 @@ impl Acceptor {
     async fn check_client_address<S>(
         &self,
         stream: &TlsStream<S>,
-        from: Option<IpAddr>,
+        client_ip: Option<IpAddr>,
     ) -> Result<(), Refused> {
         let (_, connection) = stream.get_ref();
-        match (connection.peer_certificates().and_then(<[_]>::first), from) {
-            (Some(certificate), Some(from)) if self.checks_addresses => {
-                check_address(certificate, from).await
+        match (connection.peer_certificates().and_then(<[_]>::first), client_ip) {
+            (Some(certificate), Some(client_ip)) if self.checks_addresses => {
+                check_address(certificate, client_ip).await
             }
             _ => Ok(()),
         }
@@ -194,8 +202,8 @@ impl LoadedServerTls {
         revocations: &Revocations,
     ) -> Result<Self, Error> {
         let provider = settings.protocol.provider();
-        let own = settings.own.as_ref().ok_or(Error::NoCertificate)?;
-        let own = read::identity(own, &provider)?;
+        let own_identity = settings.own.as_ref().ok_or(Error::NoCertificate)?;
+        let own_identity = read::identity(own_identity, &provider)?;
         if let Some(pair) = &settings.client {
             // Report invalid client files at startup, instead of on the first outgoing connection.
             read::identity(pair, &provider)?;
@@ -203,14 +211,14 @@ impl LoadedServerTls {
         let algorithms = provider.signature_verification_algorithms;
         let rules = || {
             CertificateRules::load(settings, algorithms)
-                .map(|it| Arc::new(it.with_revocations(revocations)))
+                .map(|loaded_rules| Arc::new(loaded_rules.with_revocations(revocations)))
         };
         let loaded = Self {
             client_rules: settings.requires_client_certs().then(rules).transpose()?,
             provider,
             protocol: settings.protocol.clone(),
             application_protocols: application_protocols.to_vec(),
-            cert_resolver: own,
+            cert_resolver: own_identity,
         };
         // Build one configuration now, so that settings that `rustls` rejects are reported before
         // the first handshake.
@@ -218,6 +226,8 @@ impl LoadedServerTls {
         Ok(loaded)
     }
 
+    /// Builds the configuration for one handshake. If the verifier rejects the client's
+    /// certificate, it stores the reason in `slot`.
     fn configure(&self, slot: &RejectionSlot) -> Result<ServerConfig, Error> {
         let builder = ServerConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(self.protocol.versions())

@@ -16,22 +16,27 @@ use crate::{Names, Refused};
 /// # Errors
 ///
 /// Returns an error if the certificate is not valid for the address, or cannot be parsed.
-pub async fn check_address(certificate: &CertificateDer<'_>, from: IpAddr) -> Result<(), Refused> {
+pub async fn check_address(
+    certificate: &CertificateDer<'_>,
+    client_ip: IpAddr,
+) -> Result<(), Refused> {
     let parse_error = |why| Refused { why, names: Names::default() };
     let names = Names::of(certificate).map_err(parse_error)?;
-    let from = from.to_canonical();
+    let client_ip = client_ip.to_canonical();
     let has_no_sans = names.addresses.is_empty() && names.hosts.is_empty();
-    if has_no_sans || names.addresses.contains(&from) || matches_any_host(from, &names.hosts).await
+    if has_no_sans
+        || names.addresses.contains(&client_ip)
+        || matches_any_host(client_ip, &names.hosts).await
     {
         return Ok(());
     }
     let why = if names.hosts.is_empty() {
         let addresses: Vec<_> = names.addresses.iter().map(IpAddr::to_string).collect();
-        format!("x509: certificate is valid for {}, not {from}", addresses.join(", "))
+        format!("x509: certificate is valid for {}, not {client_ip}", addresses.join(", "))
     } else {
         let hosts: Vec<_> = names.hosts.iter().map(|host| format!("{host:?}")).collect();
-        let from = from.to_string();
-        format!("tls: {from:?} does not match any of DNSNames [{}]", hosts.join(" "))
+        let client_ip = client_ip.to_string();
+        format!("tls: {client_ip:?} does not match any of DNSNames [{}]", hosts.join(" "))
     };
     Err(Refused { why, names })
 }
@@ -48,7 +53,8 @@ async fn matches_any_host(address: IpAddr, hosts: &[String]) -> bool {
             return true;
         }
     }
-    // A wildcard cannot be resolved, so compare the names with the address's reverse DNS names.
+    // A wildcard cannot be resolved, so look up the address's reverse DNS names, and match them
+    // against `hosts`.
     let hosts = hosts.to_vec();
     let matches = move |name: &String| {
         let name = name.strip_suffix('.').unwrap_or(name);

@@ -82,7 +82,7 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate().expect("the system has entropy");
+        let key = KeyPair::generate().expect("the system's random number generator must work");
         let issuer = CertifiedIssuer::self_signed(params, key).expect("the parameters are valid");
         Self { issuer, next_serial: AtomicU64::new(1000) }
     }
@@ -124,7 +124,7 @@ impl Authority {
         let now = date_time_ymd(1970, 1, 1) + since_unix_epoch();
         params.not_before = now - 2 * DAY;
         params.not_after = if subject.is_expired { now - DAY } else { now + DAY };
-        let key = KeyPair::generate().expect("the system has entropy");
+        let key = KeyPair::generate().expect("the system's random number generator must work");
         let certificate = params.signed_by(&key, &self.issuer).expect("the parameters are valid");
         Certified { certificate: certificate.pem(), key: key.serialize_pem(), serial }
     }

@@ -102,7 +102,7 @@ impl Connector {
     }
 
     fn with_identity_reader(
-        identity: ReadIdentity,
+        read_identity: ReadIdentity,
         settings: &Settings,
         protocols: &[&[u8]],
     ) -> Self {
@@ -110,7 +110,7 @@ impl Connector {
         let server_name = settings.server_name.clone();
         let settings = settings.clone();
         let protocols: Vec<Vec<u8>> = protocols.iter().map(|name| name.to_vec()).collect();
-        let load = move || LoadedClientTls::load(identity, &settings, &protocols);
+        let load = move || LoadedClientTls::load(read_identity, &settings, &protocols);
         let loaded = Arc::new(Reloading::new(files, load));
         Self {
             loaded,
@@ -208,12 +208,12 @@ impl Connector {
             Err(error) => Err(error),
         };
         stream.map_err(|error| {
-            let why = match error.kind() {
+            let reason = match error.kind() {
                 io::ErrorKind::TimedOut => "i/o timeout".to_owned(),
                 _ => os_error_message(&error),
             };
             let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
-            ConnectError::dial(error.kind(), format!("dial tcp {host}:{port}: {why}"))
+            ConnectError::dial(error.kind(), format!("dial tcp {host}:{port}: {reason}"))
         })
     }
 
@@ -243,7 +243,7 @@ impl Connector {
         let uri = Uri::try_from(format!("http://server:{port}")).map_err(io::Error::other)?;
         match tcp.call(uri).await {
             Ok(stream) => Ok(stream.into_inner()),
-            Err(error) => Err(root_io_error(&error)),
+            Err(error) => Err(first_io_error(&error)),
         }
     }
 
@@ -266,17 +266,22 @@ impl Connector {
         let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
         let connector = TlsConnector::from(handshake.config());
         let secured = connector.connect(name, stream).await.map(Secured).map_err(|error| {
-            let refused = handshake.refused().map(Refused::with_subject);
-            let why = refused.unwrap_or_else(|| HandshakeFailure::from_io_error(&error, None).why);
+            let rejection = handshake.refused().map(Refused::with_subject);
+            let reason =
+                rejection.unwrap_or_else(|| HandshakeFailure::from_io_error(&error, None).reason);
             ConnectError::handshake(
                 &handshake,
                 &error,
-                format!("authentication handshake failed: {why}"),
+                format!("authentication handshake failed: {reason}"),
             )
         })?;
-        if self.revocations.as_ref().is_some_and(|it| it.rejects(secured.server_chain())) {
-            let why = "authentication handshake failed: the server's certificate is revoked";
-            return Err(io::Error::other(ConnectError::from(why.to_owned())));
+        if self
+            .revocations
+            .as_ref()
+            .is_some_and(|revocations| revocations.rejects(secured.server_chain()))
+        {
+            let reason = "authentication handshake failed: the server's certificate is revoked";
+            return Err(io::Error::other(ConnectError::from(reason.to_owned())));
         }
         Ok(secured)
     }
@@ -302,8 +307,8 @@ impl Connector {
         let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         if let DialTarget::UnixSocket(path) = &self.target {
             let stream = UnixStream::connect(path).await.map_err(|error| {
-                let why = os_error_message(&error);
-                ConnectError::dial(error.kind(), format!("dial unix {}: {why}", path.display()))
+                let reason = os_error_message(&error);
+                ConnectError::dial(error.kind(), format!("dial unix {}: {reason}", path.display()))
             })?;
             return if is_secure {
                 Ok(self.close_on_revocation(self.over(stream, host).await?))
@@ -381,7 +386,7 @@ impl Service<Name> for StaticResolver {
 }
 
 /// Returns a copy of the first `io::Error` in the source chain of `error`.
-fn root_io_error(error: &(dyn StdError + 'static)) -> io::Error {
+fn first_io_error(error: &(dyn StdError + 'static)) -> io::Error {
     let mut cause = Some(error);
     while let Some(error) = cause {
         if let Some(error) = error.downcast_ref::<io::Error>() {
@@ -405,19 +410,20 @@ struct LoadedClientTls {
 
 impl LoadedClientTls {
     fn load(
-        identity: ReadIdentity,
+        read_identity: ReadIdentity,
         settings: &Settings,
         application_protocols: &[Vec<u8>],
     ) -> Result<Self, Error> {
         let provider = settings.protocol.provider();
         let algorithms = provider.signature_verification_algorithms;
         let rules = || CertificateRules::load(settings, algorithms).map(Arc::new);
-        let servers = (!settings.trusts_any_server).then(rules).transpose()?;
+        let server_rules = (!settings.trusts_any_server).then(rules).transpose()?;
         let own = settings.client.as_ref().or(settings.own.as_ref());
-        let own = own.map(|pair| identity(pair, &provider)).transpose()?;
+        let own = own.map(|pair| read_identity(pair, &provider)).transpose()?;
         // This verifier is a placeholder. `configure` installs a new one for each handshake, so
         // that each handshake records its own rejection reason.
-        let verifier = ServerVerifier::new(servers.as_ref(), algorithms, &RejectionSlot::default());
+        let verifier =
+            ServerVerifier::new(server_rules.as_ref(), algorithms, &RejectionSlot::default());
         let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(settings.protocol.versions())
             .map_err(|error| Error::Tls(in_words(&error)))?
@@ -430,9 +436,11 @@ impl LoadedClientTls {
         config.alpn_protocols = application_protocols.to_vec();
         // A resumed session would skip the verification of the server's certificate.
         config.resumption = Resumption::disabled();
-        Ok(Self { config, server_rules: servers })
+        Ok(Self { config, server_rules })
     }
 
+    /// Builds the configuration for one handshake. If the verifier rejects the server's
+    /// certificate, it stores the reason in `slot`.
     fn configure(&self, slot: &RejectionSlot, host_check: HostCheck) -> ClientConfig {
         let mut config = self.config.clone();
         let algorithms = config.crypto_provider().signature_verification_algorithms;

@@ -27,7 +27,8 @@ pub enum Error {
         /// The operating system's error message.
         why: String,
     },
-    /// The files do not match each other, or use something that is not supported.
+    /// The certificate and key files are inconsistent with each other, or use an unsupported
+    /// feature.
     #[error("{0}")]
     Tls(String),
 }
@@ -37,12 +38,12 @@ impl Error {
         Self::Open { path: path.to_owned(), why: go::os_error_message(error) }
     }
 
-    pub(crate) fn content(path: &Path, why: impl ToString) -> Self {
-        Self::Content { path: path.to_owned(), why: why.to_string() }
+    pub(crate) fn content(path: &Path, reason: impl ToString) -> Self {
+        Self::Content { path: path.to_owned(), why: reason.to_string() }
     }
 
-    pub(crate) fn pem(path: &Path, what: &str, error: &pem::Error) -> Self {
-        Self::content(path, format!("failed to find {what}: {error}"))
+    pub(crate) fn pem(path: &Path, expected_content: &str, error: &pem::Error) -> Self {
+        Self::content(path, format!("failed to find {expected_content}: {error}"))
     }
 }
 

@@ -26,7 +26,7 @@ impl Expiry {
     ///
     /// Returns an error if the file cannot be read, or does not contain valid certificates.
     pub fn of_file(file: &Path) -> Result<Vec<Self>, Error> {
-        Self::from_chain(&read::certificates(file)?).map_err(|why| Error::content(file, why))
+        Self::from_chain(&read::certificates(file)?).map_err(|error| Error::content(file, error))
     }
 
     /// Connects to a server, and returns the expiry of each certificate that it presents. The

@@ -8,24 +8,27 @@ use rustls::pki_types::UnixTime;
 use crate::read;
 use crate::x509::{Certificate, CertificateRole, TrustStore};
 
-/// Verifies the first of the `sent` certificates, as a server certificate for `host`, or as a
+/// Verifies the first of the `presented` certificates, as a server certificate for `host`, or as a
 /// client certificate if `host` is empty. Returns its common name.
 pub fn verify(
-    sent: &[Vec<u8>],
+    presented: &[Vec<u8>],
     trusted: &[Vec<u8>],
     host: &str,
     now: UnixTime,
 ) -> Result<String, Box<dyn std::error::Error>> {
-    let read_all = |all: &[Vec<u8>]| {
-        all.iter().map(|der| Certificate::parse(der)).collect::<Result<Vec<_>, _>>()
+    let parse_all = |encoded: &[Vec<u8>]| {
+        encoded.iter().map(|der| Certificate::parse(der)).collect::<Result<Vec<_>, _>>()
     };
-    let (sent, trust_store) = (read_all(sent)?, TrustStore::new(read_all(trusted)?));
-    let (certificate, intermediates) = sent.split_first().ok_or("there is no certificate")?;
-    assert!(!certificate.display_name().is_empty(), "the log can name every certificate");
-    let usage =
+    let (presented, trust_store) = (parse_all(presented)?, TrustStore::new(parse_all(trusted)?));
+    let (certificate, intermediates) = presented.split_first().ok_or("there is no certificate")?;
+    assert!(
+        !certificate.display_name().is_empty(),
+        "every certificate must have a display name for log messages"
+    );
+    let role =
         if host.is_empty() { CertificateRole::Client } else { CertificateRole::Server(host) };
     let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
-    trust_store.verify(certificate, intermediates, usage, now, algorithms)?;
+    trust_store.verify(certificate, intermediates, role, now, algorithms)?;
     Ok(certificate.common_name().to_owned())
 }
 

@@ -10,40 +10,41 @@ use crate::{Names, Refused};
 /// Why a handshake failed.
 #[derive(Debug)]
 pub(crate) struct HandshakeFailure {
-    pub(crate) why: String,
+    pub(crate) reason: String,
     /// The names in the rejected certificate, if there is one.
     pub(crate) names: Option<Names>,
     /// Whether the remote side closed the connection before the handshake finished, as a TCP health
     /// check does.
-    pub(crate) was_silent: bool,
+    pub(crate) was_closed_early: bool,
 }
 
 impl From<Refused> for HandshakeFailure {
     fn from(Refused { why, names }: Refused) -> Self {
-        Self { why, names: Some(names), was_silent: false }
+        Self { reason: why, names: Some(names), was_closed_early: false }
     }
 }
 
 impl HandshakeFailure {
-    pub(crate) fn new(why: String) -> Self {
-        Self { why, names: None, was_silent: false }
+    pub(crate) fn new(reason: String) -> Self {
+        Self { reason, names: None, was_closed_early: false }
     }
 
     /// Converts the I/O error of a failed handshake. For a certificate error, the reason comes from
-    /// `refused`.
+    /// `refused`, which is the rejection that the certificate verifier recorded.
     pub(crate) fn from_io_error(error: &io::Error, refused: Option<&Refused>) -> Self {
         match (error.get_ref().and_then(|error| error.downcast_ref::<Error>()), refused) {
             (Some(Error::InvalidCertificate(_)), Some(refused)) => refused.clone().into(),
             (Some(error), _) => Self::new(in_words(error)),
             (None, _) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                Self { was_silent: true, ..Self::new("EOF".to_owned()) }
+                Self { was_closed_early: true, ..Self::new("EOF".to_owned()) }
             }
             (None, _) => Self::new(error.to_string()),
         }
     }
 }
 
-/// Returns the message for a `rustls` error, using Go's wording if Go has an equivalent error.
+/// Returns the error message for a `rustls` error, using Go's wording if Go has an equivalent
+/// error.
 #[must_use]
 pub fn in_words(error: &Error) -> String {
     match error {
@@ -138,7 +139,7 @@ mod tests {
 
     #[test]
     fn error_messages_match_go() {
-        for (error, words) in [
+        for (error, expected) in [
             (Error::NoCertificatesPresented, "tls: client didn't provide a certificate"),
             (CertificateError::BadSignature.into(), "tls: invalid signature by the certificate"),
             (
@@ -155,7 +156,7 @@ mod tests {
             ),
             (PeerMisbehaved::MissingKeyShare.into(), "tls: peer misbehaved: missing key share"),
         ] {
-            assert_eq!(in_words(&error), words);
+            assert_eq!(in_words(&error), expected);
         }
     }
 
@@ -169,21 +170,22 @@ mod tests {
         };
         let certificate_failure = failure(CertificateError::BadEncoding.into());
         assert_eq!(
-            (certificate_failure.why.as_str(), certificate_failure.names),
+            (certificate_failure.reason.as_str(), certificate_failure.names),
             ("because", Some(names))
         );
         let other = failure(Error::AlertReceived(AlertDescription::UnknownCA));
-        assert_eq!(other.why, "remote error: tls: unknown certificate authority");
+        assert_eq!(other.reason, "remote error: tls: unknown certificate authority");
     }
 
     #[test]
-    fn an_unexpected_eof_marks_the_client_as_silent() {
+    fn only_an_unexpected_eof_counts_as_a_close_during_the_handshake() {
         assert!(
-            HandshakeFailure::from_io_error(&io::ErrorKind::UnexpectedEof.into(), None).was_silent
+            HandshakeFailure::from_io_error(&io::ErrorKind::UnexpectedEof.into(), None)
+                .was_closed_early
         );
         assert!(
             !HandshakeFailure::from_io_error(&io::ErrorKind::ConnectionReset.into(), None)
-                .was_silent
+                .was_closed_early
         );
     }
 }

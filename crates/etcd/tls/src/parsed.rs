@@ -29,7 +29,7 @@ impl ParsedCertificate {
     ///
     /// Returns an error if the file cannot be read, has no certificate, or has a malformed one.
     pub fn from_file(file: &Path) -> Result<Vec<Self>, Error> {
-        let parse = |der: &[u8]| Self::from_der(der).map_err(|why| Error::content(file, why));
+        let parse = |der: &[u8]| Self::from_der(der).map_err(|error| Error::content(file, error));
         read::certificates(file)?.iter().map(|der| parse(der)).collect()
     }
 
@@ -79,11 +79,11 @@ impl ParsedCertificate {
     /// Returns an error if a handshake would reject the certificate.
     pub fn verify(&self, issuers: &[Self], host: Option<&str>) -> Result<(), String> {
         let mut intermediates = Vec::from_iter(issuers.iter().map(|issuer| issuer.0.clone()));
-        let trusted = TrustStore::new(intermediates.pop().into_iter().collect());
-        let usage = host.map_or(CertificateRole::Client, CertificateRole::Server);
+        let trust_store = TrustStore::new(intermediates.pop().into_iter().collect());
+        let role = host.map_or(CertificateRole::Client, CertificateRole::Server);
         let verified =
-            trusted.verify(&self.0, &intermediates, usage, UnixTime::now(), algorithms());
-        verified.map_err(|invalid| invalid.to_string())
+            trust_store.verify(&self.0, &intermediates, role, UnixTime::now(), algorithms());
+        verified.map_err(|error| error.to_string())
     }
 }
 

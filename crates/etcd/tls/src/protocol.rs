@@ -62,8 +62,8 @@ const GO_ONLY_SUITES: [&str; 16] = [
     "TLS_RSA_WITH_RC4_128_SHA",
 ];
 
-/// The TLS 1.2 suites without their confidentiality limit, which is the number of records after
-/// which `rustls` closes a connection.
+/// Copies of the TLS 1.2 suites with the confidentiality limit removed. That limit is the number of
+/// records after which `rustls` closes a connection.
 ///
 /// With AES-GCM the limit is 2^24 records, which a busy member sends within hours. TLS 1.3 updates
 /// its keys at that point, but TLS 1.2 cannot, so all RPCs on the connection would fail. Go has no
@@ -196,9 +196,9 @@ impl Protocol {
     /// Returns the names of the configured suites, or an empty list if none were configured.
     #[must_use]
     pub fn suites(&self) -> Vec<&'static str> {
-        let name = |chosen: &SupportedCipherSuite| {
-            // Some suites have two names. The last one is the official one.
-            SUITES.iter().rev().find(|(_, suite)| suite == chosen).map(|(name, _)| *name)
+        let name = |configured: &SupportedCipherSuite| {
+            // Some suites have two names in `SUITES`. The later entry has the official name.
+            SUITES.iter().rev().find(|(_, suite)| suite == configured).map(|(name, _)| *name)
         };
         self.suites.iter().flatten().filter_map(name).collect()
     }
@@ -211,9 +211,11 @@ impl Protocol {
     pub(crate) fn provider(&self) -> Arc<CryptoProvider> {
         let mut provider =
             CryptoProvider { key_provider: &SmallRsaKeyProvider, ..aws_lc_rs::default_provider() };
-        if let Some(chosen) = &self.suites {
+        if let Some(configured) = &self.suites {
             provider.cipher_suites.retain(|suite| suite.tls13().is_some());
-            provider.cipher_suites.extend(chosen.iter().filter(|suite| suite.tls13().is_none()));
+            provider
+                .cipher_suites
+                .extend(configured.iter().filter(|suite| suite.tls13().is_none()));
         }
         for suite in &mut provider.cipher_suites {
             let unlimited =

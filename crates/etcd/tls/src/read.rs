@@ -28,7 +28,7 @@ pub(crate) fn identity(
     pair: &Pair,
     provider: &CryptoProvider,
 ) -> Result<Arc<SingleCertAndKey>, Error> {
-    let text = bytes(&pair.certificate)?;
+    let text = read_file(&pair.certificate)?;
     attach_key(parse_certificates(&pair.certificate, &text)?, text, pair, provider)
 }
 
@@ -38,9 +38,10 @@ pub(crate) fn anonymous_identity(
     provider: &CryptoProvider,
 ) -> Result<Arc<SingleCertAndKey>, Error> {
     // The file is read once, so the certificate that is checked is the one that is presented.
-    let text = bytes(&pair.certificate)?;
+    let text = read_file(&pair.certificate)?;
     let certificates = parse_certificates(&pair.certificate, &text)?;
-    let names = Names::of(&certificates[0]).map_err(|why| Error::content(&pair.certificate, why));
+    let names =
+        Names::of(&certificates[0]).map_err(|error| Error::content(&pair.certificate, error));
     let (name, file) = (names?.common_name, pair.certificate.display());
     if !name.is_empty() {
         return Err(Error::Tls(format!("cert has non empty Common Name ({name}): {file}")));
@@ -57,12 +58,13 @@ fn attach_key(
     provider: &CryptoProvider,
 ) -> Result<Arc<SingleCertAndKey>, Error> {
     let leaf = Certificate::parse(&certificates[0])
-        .map_err(|why| Error::content(&pair.certificate, why))?;
+        .map_err(|error| Error::content(&pair.certificate, error))?;
     // If one file holds both the certificate and the key, read it only once, because a renewal can
     // replace it at any time.
-    let text = if pair.key == pair.certificate { text } else { bytes(&pair.key)? };
+    let text = if pair.key == pair.certificate { text } else { read_file(&pair.key)? };
     let key = private_key(&pair.key, &text, provider)?;
-    // `rustls` has the same check, but cannot parse X.509 v1 certificates.
+    // Check that the key belongs to the certificate. `rustls` has the same check, but it cannot
+    // parse X.509 v1 certificates.
     if key.public_key().is_some_and(|key| key.as_ref() != leaf.spki_der()) {
         return Err(Error::content(
             &pair.certificate,
@@ -78,7 +80,7 @@ fn private_key(
     text: &[u8],
     provider: &CryptoProvider,
 ) -> Result<Arc<dyn SigningKey>, Error> {
-    let unreadable = |why: String| match ENCRYPTED_KEY_MARKERS
+    let key_error = |reason: String| match ENCRYPTED_KEY_MARKERS
         .iter()
         .any(|marker| contains(text, marker))
     {
@@ -87,10 +89,10 @@ fn private_key(
             "tls: failed to parse private key: it is encrypted; remove its passphrase, for example \
              with `openssl pkey`",
         ),
-        false => Error::content(file, why),
+        false => Error::content(file, reason),
     };
     let key = PrivateKeyDer::from_pem_slice(text)
-        .map_err(|error| unreadable(format!("failed to find a private key: {error}")))?;
+        .map_err(|error| key_error(format!("failed to find a private key: {error}")))?;
     // The PEM label may not match the actual encoding. Like Go, try all encodings.
     let der = key.secret_der();
     let encodings = [
@@ -100,7 +102,7 @@ fn private_key(
     ];
     let mut loaded =
         encodings.into_iter().flat_map(|key| provider.key_provider.load_private_key(key));
-    loaded.next().ok_or_else(|| unreadable("tls: failed to parse private key".to_owned()))
+    loaded.next().ok_or_else(|| key_error("tls: failed to parse private key".to_owned()))
 }
 
 fn contains(text: &[u8], marker: &[u8]) -> bool {
@@ -112,19 +114,20 @@ pub(crate) fn trust_store(file: Option<&Path>) -> Result<TrustStore, Error> {
     let trusted = match file {
         Some(file) => {
             // As in etcd, every block must be a certificate. A file with a key is rejected.
-            if let Some(label) = pem_labels(&bytes(file)?).find(|label| *label != b"CERTIFICATE") {
-                let why = format!(
+            if let Some(label) =
+                pem_labels(&read_file(file)?).find(|label| *label != b"CERTIFICATE")
+            {
+                let reason = format!(
                     "x509: malformed certificate: it is a {}",
                     String::from_utf8_lossy(label)
                 );
-                return Err(Error::content(file, why));
+                return Err(Error::content(file, reason));
             }
-            let read = certificates(file)?.into_iter().map(|der| Certificate::parse(&der));
-            read.collect::<Result<_, _>>().map_err(|why| Error::content(file, why))?
+            let parsed = certificates(file)?.into_iter().map(|der| Certificate::parse(&der));
+            parsed.collect::<Result<_, _>>().map_err(|reason| Error::content(file, reason))?
         }
-        // The system trust store has many CAs, so skip any that cannot be parsed. If it is empty,
-        // every certificate is rejected. That is not an error here, because many connections need
-        // no CA.
+        // The system trust store has many CAs, so skip any that cannot be parsed. An empty store
+        // rejects every certificate. It is not an error here, because many connections need no CA.
         None => {
             let certificates = rustls_native_certs::load_native_certs().certs;
             certificates.iter().flat_map(|der| Certificate::parse(der)).collect()
@@ -141,7 +144,7 @@ fn pem_labels(text: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 /// Loads a CRL file, and returns the revoked serial numbers.
 pub(crate) fn revoked_serials(file: &Path) -> Result<BTreeSet<Vec<u8>>, Error> {
-    parse_crl(file, bytes(file)?)
+    parse_crl(file, read_file(file)?)
 }
 
 /// Parses a CRL in PEM or DER, and returns the revoked serial numbers. `file` is used for error
@@ -173,13 +176,14 @@ pub(crate) fn parse_crl(file: &Path, bytes: Vec<u8>) -> Result<BTreeSet<Vec<u8>>
 
 /// Returns whether a CRL has version 1, which omits the version field.
 fn is_v1_crl(list: &[u8]) -> bool {
-    let signed =
+    let tbs_cert_list =
         DerReader::new(list).read_nested(SEQUENCE).and_then(|mut list| list.read_nested(SEQUENCE));
-    signed.is_some_and(|signed| signed.peek_tag(SEQUENCE))
+    tbs_cert_list.is_some_and(|tbs_cert_list| tbs_cert_list.peek_tag(SEQUENCE))
 }
 
+/// Loads the certificates in a PEM file. Fails if there are none.
 pub(crate) fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
-    parse_certificates(file, &bytes(file)?)
+    parse_certificates(file, &read_file(file)?)
 }
 
 fn parse_certificates(file: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
@@ -191,6 +195,6 @@ fn parse_certificates(file: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'st
     Ok(certificates)
 }
 
-fn bytes(file: &Path) -> Result<Vec<u8>, Error> {
+fn read_file(file: &Path) -> Result<Vec<u8>, Error> {
     go::read_input(file).map_err(|error| Error::open(file, &error))
 }

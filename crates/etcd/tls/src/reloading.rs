@@ -80,7 +80,7 @@ impl<T> Reloading<T> {
         }
         // Store the metadata from before the load. If a file is written during the load, the next
         // call sees a difference.
-        let now_ns = nanoseconds(now);
+        let now_ns = unix_time_ns(now);
         state.are_stamps_reliable =
             stamps.iter().flatten().all(|stamp| stamp.ctime_ns + TIMESTAMP_RESOLUTION_NS < now_ns);
         state.stamps = stamps;
@@ -132,9 +132,9 @@ impl FileStamp {
     }
 }
 
-fn nanoseconds(time: SystemTime) -> i128 {
-    let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-    i128::try_from(since.as_nanos()).unwrap_or(i128::MAX)
+fn unix_time_ns(time: SystemTime) -> i128 {
+    let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    i128::try_from(since_epoch.as_nanos()).unwrap_or(i128::MAX)
 }
 
 #[cfg(test)]

@@ -31,17 +31,19 @@ pub struct RevocationRules {
     /// Maps a common name to a cutoff time. Certificates with that name are revoked if they were
     /// issued at or before the cutoff.
     pub common_names: BTreeMap<String, SystemTime>,
-    /// The CAs that backdate their certificates, each with the amount. The amount is added to a
-    /// certificate's `not_before` to find its issue time for `common_names`.
+    /// The CAs that backdate their certificates, each with the duration by which it does so. A
+    /// certificate's issue time, which is compared with the cutoff in `common_names`, is its
+    /// `not_before` plus this duration.
     pub backdating_cas: Vec<(ParsedCertificate, Duration)>,
-    /// Only certificates whose serial number has this suffix count as backdated, because other
-    /// tools can issue certificates from the same CAs.
+    /// The serial number suffix that identifies a backdated certificate. It is needed because other
+    /// tools can issue certificates from the same CAs without backdating them.
     pub backdated_suffix: String,
-    /// The serial numbers that are exempt from `common_names`.
+    /// The serial numbers that are exempt from the cutoffs in `common_names`.
     pub exempt_serials: BTreeSet<String>,
     /// Serial numbers that start with one of these prefixes are also exempt from `common_names`.
     pub exempt_prefixes: Vec<String>,
-    /// The CAs that are no longer trusted. A chain that one of them has signed is rejected.
+    /// The CAs that are no longer trusted. A chain is rejected if one of them has signed any of its
+    /// certificates.
     pub retired_cas: Vec<ParsedCertificate>,
     /// The [public keys](ParsedCertificate::public_key) that are exempt from `retired_cas`, so that
     /// their connections stay open.
@@ -81,7 +83,7 @@ struct CloseSignal {
     opened_at: SystemTime,
 }
 
-/// Removes a connection from its table when it is dropped.
+/// A guard that removes a connection from the table when the connection is dropped.
 #[derive(Debug)]
 struct Registration {
     revocations: Revocations,
@@ -119,19 +121,19 @@ impl Revocations {
         let encoded: Arc<[u8]> = presented.iter().flat_map(|der| der.iter().copied()).collect();
         let chain =
             Vec::from_iter(presented.iter().flat_map(|der| ParsedCertificate::from_der(der)));
-        let (is_set, reader, opened_at) = (false.into(), AtomicWaker::new(), SystemTime::now());
+        let (is_set, read_waker, opened_at) = (false.into(), AtomicWaker::new(), SystemTime::now());
         let (signal, mut table) =
-            (Arc::new(CloseSignal { is_set, read_waker: reader, opened_at }), self.0.lock());
+            (Arc::new(CloseSignal { is_set, read_waker, opened_at }), self.0.lock());
         // The rules may have changed during the handshake.
         if table.rules.rejects(&chain) {
             signal.set();
         }
         table.last_id += 1;
         let (id, entry) = (table.last_id, table.groups.entry(encoded));
-        let group = Arc::clone(entry.key());
+        let group_key = Arc::clone(entry.key());
         let connections = entry.or_insert(ConnectionGroup { chain, signals: BTreeMap::new() });
         connections.signals.insert(id, Arc::clone(&signal));
-        let registration = Registration { revocations: self.clone(), group_key: group, id, signal };
+        let registration = Registration { revocations: self.clone(), group_key, id, signal };
         Revocable { stream, registration }
     }
 
@@ -146,9 +148,14 @@ impl Revocations {
     #[must_use]
     pub fn connected_before(&self, time: SystemTime) -> Vec<Option<ParsedCertificate>> {
         let table = self.0.lock();
-        let is_earlier =
-            |group: &&ConnectionGroup| group.signals.values().any(|it| it.opened_at < time);
-        table.groups.values().filter(is_earlier).map(|group| group.chain.first().cloned()).collect()
+        let has_earlier_connection =
+            |group: &&ConnectionGroup| group.signals.values().any(|signal| signal.opened_at < time);
+        table
+            .groups
+            .values()
+            .filter(has_earlier_connection)
+            .map(|group| group.chain.first().cloned())
+            .collect()
     }
 
     pub(crate) fn rejects(&self, presented: &[CertificateDer<'_>]) -> bool {
@@ -157,7 +164,7 @@ impl Revocations {
         self.0.lock().rules.rejects(&chain)
     }
 
-    pub(crate) fn contains(&self, serial: &str) -> bool {
+    pub(crate) fn is_serial_revoked(&self, serial: &str) -> bool {
         self.0.lock().rules.revokes_serial(serial)
     }
 
@@ -169,24 +176,27 @@ impl Revocations {
 impl RevocationRules {
     fn revokes_serial(&self, serial: &str) -> bool {
         self.serials.contains(serial)
-            || self.serial_prefixes.iter().any(|it| serial.starts_with(it))
+            || self.serial_prefixes.iter().any(|prefix| serial.starts_with(prefix))
     }
 
     fn revokes_common_name(&self, leaf: &ParsedCertificate) -> bool {
         let Some(cutoff) = self.common_names.get(&leaf.names().common_name) else { return false };
         let serial = leaf.serial();
-        let backdated = (self.backdating_cas.iter())
+        let backdating_ca = (self.backdating_cas.iter())
             .find(|(ca, _)| serial.ends_with(&self.backdated_suffix) && leaf.is_signed_by(ca));
         *cutoff
-            >= leaf.validity()[0] + backdated.map_or(Duration::ZERO, |(_, backdating)| *backdating)
+            >= leaf.validity()[0]
+                + backdating_ca.map_or(Duration::ZERO, |(_, backdating)| *backdating)
             && !self.exempt_serials.contains(&serial)
-            && !self.exempt_prefixes.iter().any(|it| serial.starts_with(it))
+            && !self.exempt_prefixes.iter().any(|prefix| serial.starts_with(prefix))
     }
 
     fn rejects(&self, chain: &[ParsedCertificate]) -> bool {
         let Some(leaf) = chain.first() else { return self.admits_anonymous == Some(false) };
-        let is_retired =
-            self.retired_cas.iter().any(|ca| chain.iter().any(|it| it.is_signed_by(ca)));
+        let is_retired = self
+            .retired_cas
+            .iter()
+            .any(|ca| chain.iter().any(|certificate| certificate.is_signed_by(ca)));
         self.revokes_serial(&leaf.serial())
             || self.revokes_common_name(leaf)
             || is_retired && !self.spared_keys.contains(&leaf.public_key())

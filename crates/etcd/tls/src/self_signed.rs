@@ -104,19 +104,25 @@ mod tests {
 
     #[test]
     fn the_certificate_has_the_requested_sans_and_is_generated_only_once() {
-        let directory = TempDir::new().expect("a folder can be created");
+        let directory = TempDir::new().expect("a temporary directory must be creatable");
         let fixtures = directory.path().join("fixtures/peer");
         let hosts = ["example.com", "127.0.0.1", "::1"];
-        let pair = self_made(&fixtures, &hosts, 1).expect("it can be created");
+        let pair = self_made(&fixtures, &hosts, 1).expect("the certificate must be generated");
         assert_eq!(pair.certificate, fixtures.join("cert.pem"));
-        let mode = |path| fs::metadata(path).expect("it exists").permissions().mode() & 0o777;
+        let mode =
+            |path| fs::metadata(path).expect("the path must exist").permissions().mode() & 0o777;
         assert_eq!((mode(fixtures.as_path()), mode(&pair.key)), (0o700, 0o600));
         let text = fs::read(&pair.certificate).expect("the file exists");
-        let certificate = CertificateDer::from_pem_slice(&text).expect("it is a certificate");
-        let names = Names::of(&certificate).expect("it can be read");
+        let certificate =
+            CertificateDer::from_pem_slice(&text).expect("the file must contain a PEM certificate");
+        let names = Names::of(&certificate).expect("the certificate must be well-formed");
         assert_eq!(names.hosts, ["example.com"]);
         assert_eq!(names.addresses.len(), 2);
         assert_eq!(self_made(&fixtures, &["other"], 1).as_ref(), Ok(&pair));
-        assert_eq!(fs::read(&pair.certificate).expect("the file exists"), text, "it is kept");
+        assert_eq!(
+            fs::read(&pair.certificate).expect("the file exists"),
+            text,
+            "an existing certificate must be reused"
+        );
     }
 }

@@ -18,7 +18,7 @@ use crate::x509::{
 };
 use crate::{Allowed, Error, Names, Settings, read};
 
-/// Describes a rejected certificate.
+/// Describes a certificate that a verifier rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{why}")]
 pub struct Refused {
@@ -95,11 +95,11 @@ impl RejectionSlot {
     fn record(
         &self,
         kind: CertRejectionKind,
-        refused: Refused,
+        rejection: Refused,
         alert: CertificateError,
     ) -> rustls::Error {
         // The slot is still empty, because a handshake rejects at most one certificate.
-        self.0.get_or_init(|| (kind, refused));
+        self.0.get_or_init(|| (kind, rejection));
         alert.into()
     }
 }
@@ -122,11 +122,11 @@ pub(crate) struct CertificateRules {
 /// Why a certificate was rejected.
 #[derive(Debug)]
 enum CertRejectionKind {
-    /// It violates the rules of X.509.
+    /// The certificate violates the rules of X.509.
     Invalid(InvalidCertificateKind),
-    /// It is valid, but the settings do not allow its names.
+    /// The certificate is valid, but the settings do not allow its names.
     NotAllowed,
-    /// It is valid, but revoked.
+    /// The certificate is valid, but revoked.
     Revoked,
 }
 
@@ -153,15 +153,16 @@ impl CertificateRules {
         Self { revocations: revocations.clone(), ..self }
     }
 
+    /// Verifies the certificate's chain, and then checks the allowed names and the revocations.
     fn check(
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        usage: CertificateRole<'_>,
+        cert_role: CertificateRole<'_>,
         now: UnixTime,
     ) -> Result<(), (CertRejectionKind, Box<Refused>)> {
         let malformed = |why: CertificateSyntaxError| {
-            let role = match usage {
+            let role = match cert_role {
                 CertificateRole::Client => "client certificate",
                 CertificateRole::Server(_) | CertificateRole::AnyServer => {
                     "certificate from server"
@@ -174,12 +175,12 @@ impl CertificateRules {
             )
         };
         let certificate = Certificate::parse(certificate).map_err(malformed)?;
-        let intermediates = intermediates.iter().map(|other| Certificate::parse(other));
+        let intermediates = intermediates.iter().map(|der| Certificate::parse(der));
         let intermediates = intermediates.collect::<Result<Vec<_>, _>>().map_err(malformed)?;
         let reject =
             |kind, why| (kind, Box::new(Refused { why, names: Names::from(&certificate) }));
         let result =
-            self.trust_store.verify(&certificate, &intermediates, usage, now, self.algorithms);
+            self.trust_store.verify(&certificate, &intermediates, cert_role, now, self.algorithms);
         result.map_err(|invalid| {
             let why = format!("tls: failed to verify certificate: {invalid}");
             reject(CertRejectionKind::Invalid(invalid.kind), why)
@@ -191,9 +192,10 @@ impl CertificateRules {
         // Like etcd, check every certificate that the remote side sent for revocation, even if the
         // chain does not use it.
         let mut serials = [&certificate].into_iter().chain(&intermediates).map(Certificate::serial);
-        match serials
-            .find(|it| self.crl_serials.contains(*it) || self.revocations.contains(&hex(it)))
-        {
+        match serials.find(|candidate| {
+            self.crl_serials.contains(*candidate)
+                || self.revocations.is_serial_revoked(&hex(candidate))
+        }) {
             Some(serial) => {
                 let why = format!("transport: certificate serial {} revoked", hex(serial));
                 Err(reject(CertRejectionKind::Revoked, why))
@@ -237,7 +239,8 @@ impl ClientCertVerifier for ClientVerifier {
         &self.rules.ca_subjects
     }
 
-    /// Sends the same alerts as Go's `processCertsFromClient`.
+    /// Verifies a client's certificate. A rejection sends the same alert as Go's
+    /// `processCertsFromClient`.
     fn verify_client_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -266,18 +269,18 @@ impl ClientCertVerifier for ClientVerifier {
         &self,
         message: &[u8],
         certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
+        signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_handshake(self.rules.algorithms, certificate, TlsVersion::Tls12, message, signed)
+        verify_handshake(self.rules.algorithms, certificate, TlsVersion::Tls12, message, signature)
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
         certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
+        signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_handshake(self.rules.algorithms, certificate, TlsVersion::Tls13, message, signed)
+        verify_handshake(self.rules.algorithms, certificate, TlsVersion::Tls13, message, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -329,11 +332,11 @@ impl ServerCertVerifier for ServerVerifier {
     ) -> Result<ServerCertVerified, rustls::Error> {
         if let Some(rules) = &self.rules {
             let name = name.to_str();
-            let usage = match self.host_check {
+            let cert_role = match self.host_check {
                 HostCheck::Required => CertificateRole::Server(&name),
                 HostCheck::Skipped => CertificateRole::AnyServer,
             };
-            let checked = rules.check(certificate, intermediates, usage, now);
+            let checked = rules.check(certificate, intermediates, cert_role, now);
             // Go's clients send the same alert for every problem.
             checked.map_err(|(kind, refused)| self.slot.record(kind, *refused, BAD_CERTIFICATE))?;
         }
@@ -344,18 +347,18 @@ impl ServerCertVerifier for ServerVerifier {
         &self,
         message: &[u8],
         certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
+        signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_handshake(self.algorithms, certificate, TlsVersion::Tls12, message, signed)
+        verify_handshake(self.algorithms, certificate, TlsVersion::Tls12, message, signature)
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
         certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
+        signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_handshake(self.algorithms, certificate, TlsVersion::Tls13, message, signed)
+        verify_handshake(self.algorithms, certificate, TlsVersion::Tls13, message, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -371,9 +374,9 @@ fn verify_handshake(
     certificate: &CertificateDer<'_>,
     version: TlsVersion,
     message: &[u8],
-    signed: &DigitallySignedStruct,
+    signature: &DigitallySignedStruct,
 ) -> Result<HandshakeSignatureValid, rustls::Error> {
     let certificate = Certificate::parse(certificate).map_err(|_| BAD_CERTIFICATE)?;
-    x509::verify_handshake(algorithms, &certificate, version, message, signed)?;
+    x509::verify_handshake(algorithms, &certificate, version, message, signature)?;
     Ok(HandshakeSignatureValid::assertion())
 }

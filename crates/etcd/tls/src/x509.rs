@@ -14,10 +14,13 @@
 //!                                    └─► policies, key usage, constraints: rules for whole chains
 //! ```
 //!
-//! The tests in `fuzz/` compare this module with Go on generated chains. Only Go accepts signatures
-//! by P-224 keys, dates before 1970, some DER violations, and some IP addresses in excluded
-//! networks that have an unusual form. Go leaves it to the handshake to reject unknown key types.
-//! Both give up after 100 signature checks, but try the candidates in different orders.
+//! The tests in `fuzz/` compare this module with Go on generated chains. The known differences are:
+//!
+//! - Only Go accepts signatures by P-224 keys, dates before 1970, and some DER violations.
+//! - Only Go accepts some IP addresses that are in an excluded network of an unusual form.
+//! - Go rejects an unknown key type in the handshake, and not during verification.
+//! - Both give up after 100 signature checks, but they try the candidate issuers in different
+//!   orders.
 //!
 //! AWS-LC does the cryptography. This module does not use revocation lists, etcd's flags or the
 //! network. Where a rule is surprising, a comment names the Go function that it comes from.

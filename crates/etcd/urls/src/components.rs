@@ -69,14 +69,15 @@ enum UrlSyntaxError {
 impl UrlComponents {
     pub(super) fn parse(text: &str) -> Result<Self, BadUrl> {
         let (url, fragment) = text.split_once('#').unwrap_or((text, ""));
-        let syntax = |url: &str| {
+        let to_syntax_error = |url: &str| {
             let url = url.to_owned();
-            |why: UrlSyntaxError| BadUrl::Syntax { url, why: why.to_string() }
+            |error: UrlSyntaxError| BadUrl::Syntax { url, why: error.to_string() }
         };
-        let mut components = Self::parse_without_fragment(url).map_err(syntax(url))?;
+        let mut components = Self::parse_without_fragment(url).map_err(to_syntax_error(url))?;
         if !fragment.is_empty() {
             components.text.push('#');
-            let fragment = normalize(fragment, UrlComponentKind::Fragment).map_err(syntax(text))?;
+            let fragment =
+                normalize(fragment, UrlComponentKind::Fragment).map_err(to_syntax_error(text))?;
             components.text.push_str(&fragment);
         }
         Ok(components)
@@ -128,12 +129,12 @@ impl UrlComponents {
 
 /// Splits a URL into its scheme and the text after the colon. The scheme is empty if there is none.
 fn split_scheme(url: &str) -> Result<(&str, &str), UrlSyntaxError> {
-    for (at, c) in url.char_indices() {
+    for (offset, c) in url.char_indices() {
         match c {
             'a'..='z' | 'A'..='Z' => {}
-            '0'..='9' | '+' | '-' | '.' if at > 0 => {}
-            ':' if at == 0 => return Err(UrlSyntaxError::MissingScheme),
-            ':' => return Ok((&url[..at], &url[at + 1..])),
+            '0'..='9' | '+' | '-' | '.' if offset > 0 => {}
+            ':' if offset == 0 => return Err(UrlSyntaxError::MissingScheme),
+            ':' => return Ok((&url[..offset], &url[offset + 1..])),
             _ => break,
         }
     }
@@ -200,9 +201,9 @@ fn normalize_userinfo(user: &str) -> Result<String, UrlSyntaxError> {
 
 /// Normalizes a path or fragment as Go does. It is unchanged if it is already validly encoded.
 fn normalize(text: &str, component: UrlComponentKind) -> Result<String, UrlSyntaxError> {
-    let plain = unescape(text, component)?;
+    let decoded = unescape(text, component)?;
     let is_valid = |byte| needs_no_escape(byte, component) || b"!$&'()*+,;=:@[]%".contains(&byte);
-    Ok(if text.bytes().all(is_valid) { text.to_owned() } else { escape(&plain, component) })
+    Ok(if text.bytes().all(is_valid) { text.to_owned() } else { escape(&decoded, component) })
 }
 
 /// Decodes the percent-escapes in `text`.

@@ -35,8 +35,8 @@ impl EndpointTarget {
             if rest.is_empty() {
                 return Err("the endpoint has no path");
             }
-            // The socket's file name, up to a colon, is the TLS server name:
-            // `unixs://localhost:2379`.
+            // The TLS server name is the socket's file name, up to the first colon. For example, it
+            // is `localhost` for `unixs://localhost:2379`.
             let file = rest.rsplit_once('/').map_or(rest, |(_, file)| file);
             let name = file.split_once(':').map_or(file, |(name, _)| name);
             // A file name is not always a valid host name. Without TLS, any host name will do.

@@ -50,8 +50,8 @@ mod tests {
     #[test]
     fn ids_match_those_of_etcd() {
         // Computed by etcd 3.5.1 with these flags.
-        let urls =
-            Urls::parse_list("http://127.77.0.1:31002,http://127.0.0.1:31002").expect("valid");
+        let urls = Urls::parse_list("http://127.77.0.1:31002,http://127.0.0.1:31002")
+            .expect("the test's URLs must be valid");
         let member = bootstrap_member(&urls, "tok");
         assert_eq!(member, NodeId(9_145_215_042_442_419_445));
         assert_eq!(cluster([member]), ClusterId(6_046_322_958_442_704_351));
@@ -63,7 +63,7 @@ mod tests {
         let swapped = [urls[1].clone(), urls[0].clone()];
         assert_eq!(added_member(&urls, 7), added_member(&swapped, 7));
         assert_ne!(added_member(&urls, 7), added_member(&urls, 8));
-        let parsed = Urls::parse(&urls).expect("valid");
+        let parsed = Urls::parse(&urls).expect("the test's URLs must be valid");
         assert_ne!(bootstrap_member(&parsed, "one"), bootstrap_member(&parsed, "two"));
         let (one, two) = (NodeId(1), NodeId(2));
         assert_eq!(cluster([one, two]), cluster([two, one]));
@@ -71,7 +71,9 @@ mod tests {
 
     #[test]
     fn the_case_of_the_scheme_does_not_change_the_id() {
-        let id = |url: &str| bootstrap_member(&Urls::parse(&[url]).expect("valid"), "token");
+        let id = |url: &str| {
+            bootstrap_member(&Urls::parse(&[url]).expect("the test's URLs must be valid"), "token")
+        };
         assert_eq!(id("HTTP://a:1"), id("http://a:1"));
         // Go preserves the case of the host.
         assert_ne!(id("http://A:1"), id("http://a:1"));

@@ -180,26 +180,26 @@ impl Url {
         }
     }
 
-    /// Whether connections to this URL use QUIC.
+    /// Returns whether connections to this URL use QUIC.
     #[must_use]
     pub fn is_quic(&self) -> bool {
         self.scheme == Scheme::Quic
     }
 
-    /// Whether the address is a Unix socket.
+    /// Returns whether the address is a Unix socket.
     #[must_use]
     pub fn is_unix(&self) -> bool {
         matches!(self.scheme, Scheme::Unix | Scheme::Unixs)
     }
 
-    /// Whether connections to this URL use TLS over TCP or over a Unix socket.
+    /// Returns whether connections to this URL use TLS over TCP or over a Unix socket.
     #[must_use]
     pub fn is_secure(&self) -> bool {
         matches!(self.scheme, Scheme::Https | Scheme::Unixs)
     }
 
-    /// Whether a member can listen on this URL. The host must be `localhost` or an IP address, not
-    /// a name that needs to be resolved. Unix sockets always qualify.
+    /// Returns whether a member can listen on this URL. The host must be `localhost` or an IP
+    /// address, not a name that needs to be resolved. Unix sockets always qualify.
     #[must_use]
     pub fn is_bindable(&self) -> bool {
         self.is_unix() || self.host == "localhost" || self.host.parse::<IpAddr>().is_ok()

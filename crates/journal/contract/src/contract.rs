@@ -1,5 +1,12 @@
 //! The [`Journal`] trait and its errors. A journal is a cluster's log in an external database, such
-//! as PostgreSQL. Its writes are conditional on the [`Head`], the cluster's metadata record.
+//! as PostgreSQL. The methods use these terms:
+//!
+//! - The [`Head`] is the cluster's metadata record. Writes are conditional on it, and a write whose
+//!   condition fails is *fenced*.
+//! - A [`Fence`] is a leader's fencing token. It is current until another term is acquired.
+//! - A [`Reign`](crate::Reign) is the record of one term: its leader and its first index.
+//! - A [`Checkpoint`] is a snapshot of the state machine. It is stored in chunks, called *pieces*.
+//! - A [`Fault`] is a failed database call.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -23,22 +30,24 @@ pub trait Journal: Send {
     /// Returns a fault if the database call fails.
     fn head(&mut self) -> Result<Option<Head>, Fault>;
 
-    /// Creates the cluster, optionally from a checkpoint whose pieces are already stored. The head
-    /// then takes `term` from the checkpoint's position, and `last`, `commit` and `trimmed` from
-    /// its index. All other numbers start at 0.
+    /// Creates the cluster, optionally from a checkpoint whose pieces are already stored. In that
+    /// case, the head's `term` is the checkpoint's term, and its `last`, `commit` and `trimmed` are
+    /// the checkpoint's index. All other numbers start at 0.
     ///
     /// # Errors
     ///
     /// Returns [`Error::Fenced`] if the cluster exists, or if a piece is missing.
     fn create(&mut self, cluster: ClusterId, from: Option<Checkpoint>) -> Result<Head, Error>;
 
-    /// Makes `leader` the leader of a new term above `seen.term`: records its
-    /// [`Reign`](crate::Reign), and appends the term's first entry. This is a compare-and-swap: the
+    /// Makes `leader` the leader of the new term `term`. Records the term's
+    /// [`Reign`](crate::Reign), and appends its first entry.
+    ///
+    /// This is a compare-and-swap against `seen`, the head that the caller last read. The stored
     /// head's `cluster`, `term`, `leader`, `beat` and `last` must still equal those of `seen`.
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Fenced`] if the head has changed, or if `term` is not above its term.
+    /// Returns [`Error::Fenced`] if the head has changed, or if `term` is not above `seen.term`.
     fn acquire(&mut self, seen: &Head, term: Term, leader: NodeId) -> Result<Head, Error>;
 
     /// Appends a batch, and raises the head's `commit` to `batch.commit`. The fence must still be
@@ -50,9 +59,9 @@ pub trait Journal: Send {
     /// is already stored.
     fn append(&mut self, fence: Fence, batch: &Batch) -> Result<Head, Error>;
 
-    /// Reads the head, the reigns from term `since` on, and the entries from `first` on. The read
-    /// stops after the batch that brings the entries to `bytes_max` bytes; a limit of 0 reads no
-    /// entries. Returns `None` if the cluster does not exist.
+    /// Reads the head, the reigns from term `since` on, and the entries from index `first` on.
+    /// Entries are read batch by batch, until they total at least `bytes_max` bytes. A limit of 0
+    /// reads no entries. Returns `None` if the cluster does not exist.
     ///
     /// # Errors
     ///
@@ -68,9 +77,10 @@ pub trait Journal: Send {
     /// Returns a fault if the database call fails.
     fn put_piece(&mut self, id: CheckpointId, number: u32, data: &[u8]) -> Result<(), Fault>;
 
-    /// Publishes a checkpoint as the newest one, and raises `commit` to its index. The fence must
-    /// still be current, and all pieces must be stored. The index must be at most `last`, and not
-    /// below that of the newest checkpoint. The call is idempotent.
+    /// Publishes a checkpoint as the newest one, and raises the head's `commit` to the checkpoint's
+    /// index. The fence must still be current, and all pieces must be stored. The index must be at
+    /// most the head's `last`, and at least the index of the previous checkpoint. The call is
+    /// idempotent.
     ///
     /// # Errors
     ///
@@ -114,8 +124,8 @@ pub trait Journal: Send {
         Ok(Vec::new())
     }
 
-    /// Signals that no call is expected soon. Implementations close their connection, because many
-    /// clusters share a database's few connections.
+    /// Signals that the caller will be idle for a while. Implementations close their connection,
+    /// because many clusters share a database's few connections.
     fn rest(&mut self) {}
 }
 
@@ -155,7 +165,8 @@ pub enum FaultKind {
     /// The database does not accept writes.
     #[error("the journal's database is read-only")]
     ReadOnly,
-    /// The database rejects the user or the settings, or its tables belong to a later release.
+    /// The database rejects the user or the settings, or a newer etcdd release has created its
+    /// tables.
     #[error("the journal's database refuses this member")]
     Refused,
     /// The database did not respond, or not in time.

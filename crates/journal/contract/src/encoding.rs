@@ -1,4 +1,5 @@
-//! The encoding in which journal implementations store a batch of entries in the database.
+//! The encoding of a batch of log entries in a journal, which is a cluster's log in an external
+//! database. A batch is the entries that the leader appends in one write.
 //!
 //! ```text
 //!   for each entry: kind (1 byte), length (4 bytes), data        then: CRC-32C (4 bytes)
@@ -50,19 +51,23 @@ pub fn encode_entries(entries: &[Entry]) -> Vec<u8> {
 ///
 /// Returns [`FaultKind::Damaged`] if the data is corrupt, or belongs to another term or index.
 pub fn decode_entries(term: Term, first: Index, mut data: Bytes) -> Result<Vec<Entry>, Fault> {
-    let damaged = |what: &str| {
-        Fault::new(FaultKind::Damaged, format!("the batch at entry {first} of term {term} {what}"))
+    let damaged_error = |problem: &str| {
+        Fault::new(
+            FaultKind::Damaged,
+            format!("the batch at entry {first} of term {term} {problem}"),
+        )
     };
-    let size = data.len().checked_sub(CHECKSUM_BYTES).ok_or_else(|| damaged("is too short"))?;
-    let stored = data.split_off(size);
-    if stored[..] != checksum(&data, (size > 0).then_some((term, first))) {
-        return Err(damaged("has a wrong checksum"));
+    let size =
+        data.len().checked_sub(CHECKSUM_BYTES).ok_or_else(|| damaged_error("is too short"))?;
+    let stored_checksum = data.split_off(size);
+    if stored_checksum[..] != checksum(&data, (size > 0).then_some((term, first))) {
+        return Err(damaged_error("has a wrong checksum"));
     }
     let mut entries = Vec::new();
     let mut index = Some(first);
     while !data.is_empty() {
         let entry = index.and_then(|index| take_entry(term, index, &mut data));
-        let entry = entry.ok_or_else(|| damaged("has a malformed entry"))?;
+        let entry = entry.ok_or_else(|| damaged_error("has a malformed entry"))?;
         index = entry.index.0.checked_add(1).map(Index);
         entries.push(entry);
     }
@@ -166,10 +171,11 @@ mod tests {
             assert_eq!(decode_entries(TERM, FIRST, data.clone().into()), Ok(entries), "{seed}");
             assert!(is_damaged(TERM.next(), FIRST, &data), "{seed}");
             assert!(is_damaged(TERM, FIRST.next(), &data), "{seed}");
-            let at = rng.usize(..data.len());
-            // Four zeros are the encoding of no entries.
-            assert!(at == CHECKSUM_BYTES || is_damaged(TERM, FIRST, &data[..at]), "{seed}");
-            data[at] ^= rng.u8(1..);
+            let offset = rng.usize(..data.len());
+            // Truncating to four bytes can leave four zeros, which are the valid encoding of an
+            // empty batch.
+            assert!(offset == CHECKSUM_BYTES || is_damaged(TERM, FIRST, &data[..offset]), "{seed}");
+            data[offset] ^= rng.u8(1..);
             assert!(is_damaged(TERM, FIRST, &data), "{seed}");
         }
     }
@@ -180,8 +186,8 @@ mod tests {
             let mut rng = Rng::with_seed(seed);
             let mut data = encode_entries(&random_entries(&mut rng));
             data.truncate(rng.usize(1..=data.len() - CHECKSUM_BYTES));
-            let at = rng.usize(..data.len());
-            data[at] = rng.u8(..4);
+            let offset = rng.usize(..data.len());
+            data[offset] = rng.u8(..4);
             let sum = checksum(&data, Some((TERM, FIRST)));
             data.extend_from_slice(&sum);
             match decode_entries(TERM, FIRST, data.clone().into()) {

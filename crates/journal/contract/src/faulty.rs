@@ -1,5 +1,10 @@
-//! A journal for fault injection. It models a database primary with a synchronous standby, and the
-//! test chooses a fault for each call.
+//! An in-memory journal for fault injection. A journal is a cluster's log in an external database.
+//! This one models a database primary with a synchronous standby. The test chooses a fault, called
+//! a [`Mishap`], for each call.
+//!
+//! A write is *visible* once the primary has it, and *durable* once the standby has it. Writes are
+//! conditional on the cluster's metadata record (the [`Head`]), and a write whose condition fails
+//! is *fenced*. A *piece* is one chunk of a checkpoint, which is a stored snapshot.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -35,9 +40,9 @@ pub enum Mishap {
     ReadOnly,
     /// The call fails, because there is no connection.
     Unreachable,
-    /// The call reaches the old primary from before the last failover. That server responds to
-    /// reads from its own stale data. A write can change that data, but never succeeds. Before the
-    /// first failover, the call succeeds.
+    /// The call reaches the old primary that the last failover replaced. That server responds to
+    /// reads from its own stale data. A write can change that data, but never returns success. If
+    /// there has been no failover, the call succeeds.
     Deposed,
 }
 
@@ -48,8 +53,8 @@ pub struct Faulty {
     standby: Memory,
     /// The writes that the primary has and the standby lacks, in order.
     unreplicated: Vec<JournalWrite>,
-    held: Vec<JournalWrite>,
-    deposed: Option<Memory>,
+    delayed_writes: Vec<JournalWrite>,
+    old_primary: Option<Memory>,
 }
 
 /// A connection to a [`Faulty`] journal that injects the same fault into each call.
@@ -64,8 +69,8 @@ enum JournalWrite {
     Create(ClusterId, Option<Checkpoint>),
     Acquire(Head, Term, NodeId),
     Append(Fence, Batch),
-    Piece(CheckpointId, u32, Bytes),
-    Checkpoint(Fence, Checkpoint),
+    PutPiece(CheckpointId, u32, Bytes),
+    PutCheckpoint(Fence, Checkpoint),
     Trim(Fence),
 }
 
@@ -91,7 +96,7 @@ impl Faulty {
     /// Returns the number of writes that [`Mishap::HeldBack`] has delayed.
     #[must_use]
     pub fn held(&self) -> usize {
-        self.held.len()
+        self.delayed_writes.len()
     }
 
     /// Delivers the delayed write at position `number` (0 is the oldest) to the current primary.
@@ -101,13 +106,13 @@ impl Faulty {
     ///
     /// Panics if `number` is not below [`Faulty::held`].
     pub fn release(&mut self, number: usize) -> bool {
-        let write = self.held.remove(number);
-        self.apply(write).is_ok()
+        let write = self.delayed_writes.remove(number);
+        self.apply_to_primary(write).is_ok()
     }
 
     /// Drops all delayed writes.
     pub fn discard_held(&mut self) {
-        self.held.clear();
+        self.delayed_writes.clear();
     }
 
     /// Lets the standby catch up, so that all visible writes are durable.
@@ -118,14 +123,16 @@ impl Faulty {
     /// model.
     pub fn replicate(&mut self) {
         for write in self.unreplicated.drain(..) {
-            write.apply(&mut self.standby).expect("the standby follows the primary's history");
+            write
+                .apply(&mut self.standby)
+                .expect("the standby must accept each write that the primary accepted");
         }
     }
 
     /// Promotes the standby, which rolls back the writes that are not durable.
     pub fn fail_over(&mut self) {
         self.unreplicated.clear();
-        self.deposed = Some(mem::replace(&mut self.primary, self.standby.clone()));
+        self.old_primary = Some(mem::replace(&mut self.primary, self.standby.clone()));
     }
 
     /// Rolls back to an earlier state, as a restore or a failover to an asynchronous standby does.
@@ -135,14 +142,14 @@ impl Faulty {
         self.fail_over();
     }
 
-    fn apply(&mut self, write: JournalWrite) -> Result<Option<Head>, Error> {
+    fn apply_to_primary(&mut self, write: JournalWrite) -> Result<Option<Head>, Error> {
         let head = write.apply(&mut self.primary)?;
         self.unreplicated.push(write);
         Ok(head)
     }
 
-    fn commit(&mut self, write: JournalWrite) -> Result<Option<Head>, Error> {
-        let head = self.apply(write)?;
+    fn apply_and_replicate(&mut self, write: JournalWrite) -> Result<Option<Head>, Error> {
+        let head = self.apply_to_primary(write)?;
         self.replicate();
         Ok(head)
     }
@@ -168,22 +175,24 @@ impl JournalWrite {
             Self::Create(cluster, from) => memory.create(*cluster, *from).map(Some),
             Self::Acquire(seen, term, leader) => memory.acquire(seen, *term, *leader).map(Some),
             Self::Append(fence, batch) => memory.append(*fence, batch).map(Some),
-            Self::Piece(id, number, data) => {
+            Self::PutPiece(id, number, data) => {
                 memory.put_piece(*id, *number, data)?;
                 Ok(memory.current_head())
             }
-            Self::Checkpoint(fence, new) => memory.put_checkpoint(*fence, *new).map(Some),
+            Self::PutCheckpoint(fence, checkpoint) => {
+                memory.put_checkpoint(*fence, *checkpoint).map(Some)
+            }
             Self::Trim(fence) => memory.trim(*fence).map(Some),
         }
     }
 }
 
 impl FaultyConnection<'_> {
-    fn read_target(&mut self) -> Result<&mut Memory, Fault> {
-        let Faulty { primary, deposed, .. } = &mut *self.journal;
+    fn server_for_reads(&mut self) -> Result<&mut Memory, Fault> {
+        let Faulty { primary, old_primary, .. } = &mut *self.journal;
         match self.mishap {
             Mishap::None | Mishap::Twice | Mishap::NotDurable | Mishap::Full => Ok(primary),
-            Mishap::Deposed => Ok(deposed.as_mut().unwrap_or(primary)),
+            Mishap::Deposed => Ok(old_primary.as_mut().unwrap_or(primary)),
             Mishap::RequestLost
             | Mishap::AnswerLost
             | Mishap::HeldBack
@@ -195,23 +204,25 @@ impl FaultyConnection<'_> {
     fn write(&mut self, write: JournalWrite) -> Result<Option<Head>, Error> {
         let journal = &mut *self.journal;
         match self.mishap {
-            Mishap::None => return journal.commit(write),
+            Mishap::None => return journal.apply_and_replicate(write),
             Mishap::Twice => {
-                let first = journal.commit(write.clone());
-                let _duplicate = journal.commit(write);
+                let first = journal.apply_and_replicate(write.clone());
+                let _duplicate = journal.apply_and_replicate(write);
                 return first;
             }
             Mishap::AnswerLost => {
-                let _lost = journal.commit(write);
+                let _lost = journal.apply_and_replicate(write);
             }
-            Mishap::HeldBack => journal.held.push(write),
+            Mishap::HeldBack => journal.delayed_writes.push(write),
             // A fenced write does not wait for the standby, so the caller gets its real result.
             Mishap::NotDurable => {
-                journal.apply(write)?;
+                journal.apply_to_primary(write)?;
             }
             Mishap::Deposed => {
-                let Some(deposed) = &mut journal.deposed else { return journal.commit(write) };
-                write.apply(deposed)?;
+                let Some(old_primary) = &mut journal.old_primary else {
+                    return journal.apply_and_replicate(write);
+                };
+                write.apply(old_primary)?;
             }
             Mishap::RequestLost | Mishap::Full | Mishap::ReadOnly | Mishap::Unreachable => {}
         }
@@ -219,13 +230,13 @@ impl FaultyConnection<'_> {
     }
 
     fn write_returning_head(&mut self, write: JournalWrite) -> Result<Head, Error> {
-        self.write(write).map(|head| head.expect("each write but that of a piece leaves a head"))
+        self.write(write).map(|head| head.expect("every write except put_piece must return a head"))
     }
 }
 
 impl Journal for FaultyConnection<'_> {
     fn head(&mut self) -> Result<Option<Head>, Fault> {
-        self.read_target()?.head()
+        self.server_for_reads()?.head()
     }
 
     fn create(&mut self, cluster: ClusterId, from: Option<Checkpoint>) -> Result<Head, Error> {
@@ -241,11 +252,11 @@ impl Journal for FaultyConnection<'_> {
     }
 
     fn read(&mut self, first: Index, since: Term, bytes_max: usize) -> Result<Option<Page>, Fault> {
-        self.read_target()?.read(first, since, bytes_max)
+        self.server_for_reads()?.read(first, since, bytes_max)
     }
 
     fn put_piece(&mut self, id: CheckpointId, number: u32, data: &[u8]) -> Result<(), Fault> {
-        match self.write(JournalWrite::Piece(id, number, Bytes::copy_from_slice(data))) {
+        match self.write(JournalWrite::PutPiece(id, number, Bytes::copy_from_slice(data))) {
             Ok(_) => Ok(()),
             Err(Error::Unknown(fault)) => Err(fault),
             Err(Error::Fenced) => unreachable!("storing a piece has no condition"),
@@ -253,11 +264,11 @@ impl Journal for FaultyConnection<'_> {
     }
 
     fn put_checkpoint(&mut self, fence: Fence, checkpoint: Checkpoint) -> Result<Head, Error> {
-        self.write_returning_head(JournalWrite::Checkpoint(fence, checkpoint))
+        self.write_returning_head(JournalWrite::PutCheckpoint(fence, checkpoint))
     }
 
     fn piece(&mut self, id: CheckpointId, number: u32) -> Result<Option<Bytes>, Fault> {
-        self.read_target()?.piece(id, number)
+        self.server_for_reads()?.piece(id, number)
     }
 
     fn trim(&mut self, fence: Fence) -> Result<Head, Error> {

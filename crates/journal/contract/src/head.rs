@@ -5,13 +5,15 @@ use alloc::vec::Vec;
 
 use units::{ClusterId, Entry, Index, NodeId, Position, Term};
 
-/// The metadata of one cluster's journal, on which writes are conditional. `trimmed <= commit <=
-/// last`.
+/// The metadata record of one cluster's journal. Writes are conditional on it.
+///
+/// The indexes always satisfy `trimmed <= commit <= last`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
     /// The cluster ID. A cluster that is deleted and created again has a different one.
     pub cluster: ClusterId,
-    /// The newest term. Before the first leader, the term of the first checkpoint, or 0.
+    /// The newest term. Until the first leader acquires a term, this is the term of the checkpoint
+    /// from which the cluster was created, or 0.
     pub term: Term,
     /// The leader of `term`, if any.
     pub leader: Option<NodeId>,
@@ -41,8 +43,8 @@ pub struct Fence {
     pub leader: NodeId,
 }
 
-/// The record of an acquired term: who led it, and where its entries start. They end where the next
-/// reign's entries start.
+/// The record of one leader's term: the leader, and the index at which the term's entries start.
+/// They end where the next term's entries start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reign {
     /// The term.
@@ -65,7 +67,8 @@ pub struct Batch {
     pub entries: Vec<Entry>,
 }
 
-/// The result of one read. All fields come from the same database snapshot.
+/// The result of one [`Journal::read`](crate::Journal::read). All fields come from the same
+/// database snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page {
     /// The journal's metadata.

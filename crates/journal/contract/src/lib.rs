@@ -7,6 +7,9 @@
 //!      └── committed entries ──┘             entries and checkpoints, to catch up ──┘
 //! ```
 //!
+//! Each cluster has one metadata record, the [`Head`], which holds the current term and leader. A
+//! checkpoint is a snapshot of the state machine that is stored in the journal.
+//!
 //! Every write is conditional, and has one of three outcomes: it succeeds, it is
 //! [fenced](Error::Fenced) because its condition failed, or its outcome is
 //! [unknown](Error::Unknown).
@@ -14,11 +17,12 @@
 //! # Invariants
 //!
 //! - Each write is atomic. If it succeeds, it and all earlier writes are durable.
-//! - A readable write is not necessarily durable: a database failover may roll it back, unless it
-//!   or a later write succeeded. So only entries up to [`Head::commit`] may be applied.
+//! - A readable write is not necessarily durable. A database failover may roll it back, unless the
+//!   write itself or a later one has returned success. So only entries up to [`Head::commit`] may
+//!   be applied.
 //! - A write with an unknown outcome may take effect at any later time, if its condition holds.
-//! - The entries of a term come from one leader. So a [`Reign`] (a term, its leader and its first
-//!   index) identifies all entries before it.
+//! - The entries of a term come from one leader. So two histories that contain the same [`Reign`]
+//!   (the record of a term, its leader and its first index) have the same entries before it.
 //!
 //! # Out of scope
 //!
@@ -57,6 +61,6 @@ pub use request::{JournalResponse, Request, RequestTicket};
 #[cfg(feature = "memory")]
 pub use shared::Shared;
 
-// A released name, which programs may still use.
+// An alias for the name in earlier releases, which applications may still use.
 #[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::JournalResponse as Answer;

@@ -1,5 +1,10 @@
-//! The simplest journal implementation. It keeps one cluster's log in memory instead of in an
-//! external database.
+//! The simplest implementation of a journal, which is a cluster's log in an external database. It
+//! keeps one cluster's log in memory instead.
+//!
+//! Writes are conditional on the cluster's metadata record (the [`Head`]), and fail with
+//! [`Error::Fenced`] if the condition does not hold. A [`Reign`] records the leader and the first
+//! index of a term. A checkpoint is a snapshot of the state machine, stored in chunks called
+//! pieces.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -59,12 +64,14 @@ impl Memory {
             }
             bytes += batch.data.len();
             let decoded = decode_entries(batch.term, batch.first, batch.data.clone());
-            let decoded = decoded.expect("this journal has encoded the batch");
+            let decoded = decoded.expect("a batch that this journal encoded must be decodable");
             entries.extend(decoded.into_iter().filter(|entry| entry.index >= first));
         }
         Some(Page { head, reigns, entries })
     }
 
+    /// Returns the head if `fence`, a leader's fencing token, matches the current cluster, term and
+    /// leader.
     fn check_fence(&self, fence: Fence) -> Result<Head, Error> {
         let is_current = |head: &Head| {
             (head.cluster, head.term, head.leader)
@@ -73,7 +80,7 @@ impl Memory {
         self.head.filter(is_current).ok_or(Error::Fenced)
     }
 
-    fn is_complete(&self, checkpoint: Checkpoint) -> bool {
+    fn has_all_pieces(&self, checkpoint: Checkpoint) -> bool {
         (0..checkpoint.pieces).all(|number| self.pieces.contains_key(&(checkpoint.id, number)))
     }
 
@@ -97,7 +104,7 @@ impl Journal for Memory {
     }
 
     fn create(&mut self, cluster: ClusterId, from: Option<Checkpoint>) -> Result<Head, Error> {
-        if self.head.is_some() || from.is_some_and(|from| !self.is_complete(from)) {
+        if self.head.is_some() || from.is_some_and(|from| !self.has_all_pieces(from)) {
             return Err(Error::Fenced);
         }
         let position = from.map(|from| from.position).unwrap_or_default();
@@ -115,8 +122,9 @@ impl Journal for Memory {
     }
 
     fn acquire(&mut self, seen: &Head, term: Term, leader: NodeId) -> Result<Head, Error> {
-        let condition = |head: &Head| (head.cluster, head.term, head.leader, head.beat, head.last);
-        let unchanged = self.head.filter(|head| condition(head) == condition(seen));
+        let compared_fields =
+            |head: &Head| (head.cluster, head.term, head.leader, head.beat, head.last);
+        let unchanged = self.head.filter(|head| compared_fields(head) == compared_fields(seen));
         let head = unchanged.filter(|head| head.term < term).ok_or(Error::Fenced)?;
         self.reigns.push(Reign { term, leader, first: head.last.next() });
         Ok(self.append_batch(
@@ -146,7 +154,7 @@ impl Journal for Memory {
         let mut head = self.check_fence(fence)?;
         let index = checkpoint.position.index;
         let is_older = head.checkpoint.is_some_and(|newest| index < newest.position.index);
-        if is_older || index > head.last || !self.is_complete(checkpoint) {
+        if is_older || index > head.last || !self.has_all_pieces(checkpoint) {
             return Err(Error::Fenced);
         }
         head.commit = head.commit.max(index);

@@ -1,38 +1,41 @@
-//! Calls to the journal (a cluster's log in an external database) as values, so that the sans-IO
-//! consensus state machine can request them and its host can execute them.
+//! Requests and responses that represent calls to the journal, which is a cluster's log in an
+//! external database.
+//!
+//! The consensus state machine does no I/O. It emits a [`Request`], and its driver executes the
+//! request and passes the response back.
 
 use units::{Index, NodeId, Term};
 
 use crate::{Batch, Error, Fault, Fence, Head, Journal, Page};
 
-/// Identifies a request. Each request has a higher ticket than the previous one.
+/// A request ID. Each request has a higher ID than the previous one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RequestTicket(pub u64);
 
 /// A call to a [`Journal`] method.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// [`Journal::acquire`].
+    /// Starts a new term with [`Journal::acquire`].
     Acquire {
-        /// The head that must be unchanged.
+        /// The journal's metadata record as it was last read. The call fails if it has changed.
         seen: Head,
         /// The new term.
         term: Term,
         /// The leader of the new term.
         leader: NodeId,
     },
-    /// [`Journal::append`].
+    /// Appends entries with [`Journal::append`].
     Append {
         /// The leader's fencing token.
         fence: Fence,
         /// The entries.
         batch: Batch,
     },
-    /// [`Journal::read`].
+    /// Reads entries and metadata with [`Journal::read`].
     Read {
         /// The index of the first entry to read.
         first: Index,
-        /// The first term whose [`Reign`](crate::Reign) is returned.
+        /// The first term whose leader record ([`Reign`](crate::Reign)) is returned.
         since: Term,
         /// The size after which no further batch is read.
         bytes_max: usize,

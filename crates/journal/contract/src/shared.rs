@@ -1,5 +1,6 @@
-//! A thread-safe in-memory journal with fault injection. Tests of whole members use it in place of
-//! the external database.
+//! A thread-safe in-memory journal with fault injection. A journal is a cluster's log in an
+//! external database, and tests of whole members use this one in place of that database. A
+//! [`Mishap`] is a fault to inject into a call.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -13,7 +14,8 @@ use crate::{
     Page,
 };
 
-/// A connection to a [`Faulty`] behind a lock. A clone is another connection to the same journal.
+/// A connection to a [`Faulty`] journal that is shared behind a lock. A clone is another connection
+/// to the same journal.
 #[derive(Clone, Debug, Default)]
 pub struct Shared(Arc<Mutex<FaultInjectionState>>);
 
@@ -21,7 +23,7 @@ pub struct Shared(Arc<Mutex<FaultInjectionState>>);
 struct FaultInjectionState {
     journal: Faulty,
     mishap: Mishap,
-    queued_write_faults: VecDeque<Mishap>,
+    queued_write_mishaps: VecDeque<Mishap>,
     calls: u64,
 }
 
@@ -33,7 +35,7 @@ impl Shared {
 
     /// Queues a fault for a single write. Each write consumes one queued fault, in order.
     pub fn inject(&self, mishap: Mishap) {
-        self.0.lock().queued_write_faults.push_back(mishap);
+        self.0.lock().queued_write_mishaps.push_back(mishap);
     }
 
     /// Returns the total number of calls on all connections.
@@ -68,7 +70,7 @@ impl Shared {
     fn run_write<T>(&self, call: impl FnOnce(&mut dyn Journal) -> T) -> T {
         let state = &mut *self.0.lock();
         state.calls += 1;
-        let mishap = state.queued_write_faults.pop_front().unwrap_or(state.mishap);
+        let mishap = state.queued_write_mishaps.pop_front().unwrap_or(state.mishap);
         call(&mut state.journal.connect(mishap))
     }
 }

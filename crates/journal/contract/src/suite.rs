@@ -2,8 +2,11 @@
 //! implementation's crate implements [`World`], and calls [`run`] in a test. All tests share one
 //! database, because starting one can be slow.
 //!
-//! To the database, a retry after a lost response looks like a duplicated request: the same call
-//! arrives again.
+//! The tests simulate a retry after a lost response by making the same call twice, because that is
+//! what the database sees.
+//!
+//! The *head* is a cluster's metadata record, and a *fence* is a leader's fencing token. A
+//! *checkpoint* is a snapshot that is stored in chunks, called *pieces*.
 
 mod checkpoints;
 mod entries;
@@ -57,7 +60,7 @@ pub fn run(world: &mut dyn World) {
 // These IDs do not fit into an `i64`, which tests databases that have only signed integers.
 const CLUSTER: ClusterId = ClusterId(u64::MAX - 1);
 const LEADER: NodeId = NodeId(u64::MAX);
-const OTHER: NodeId = NodeId(1 << 63);
+const OTHER_MEMBER: NodeId = NodeId(1 << 63);
 const FENCE: Fence = Fence { cluster: CLUSTER, term: Term(1), leader: LEADER };
 
 const FENCED: Result<Head, Error> = Err(Error::Fenced);
@@ -65,13 +68,13 @@ const FENCED: Result<Head, Error> = Err(Error::Fenced);
 /// Creates a cluster, and acquires the term of [`FENCE`]. The journal then ends at index 1.
 fn create_with_leader(world: &mut dyn World, name: &str) -> Box<dyn Journal> {
     let mut journal = world.connect(name);
-    let created = journal.create(CLUSTER, None).expect("the name is new");
+    let created = journal.create(CLUSTER, None).expect("no cluster with this name may exist yet");
     journal.acquire(&created, FENCE.term, LEADER).expect("the head is unchanged");
     journal
 }
 
 /// Returns the entries `first..=last` in the term of [`FENCE`], each with 100 bytes of data.
-fn commands(first: u64, last: u64) -> Vec<Entry> {
+fn test_entries(first: u64, last: u64) -> Vec<Entry> {
     let kinds = [EntryKind::Normal, EntryKind::ConfChange, EntryKind::ConfChangeV2];
     let entry = |index: u64| {
         let byte = index.to_le_bytes()[0];
@@ -81,25 +84,27 @@ fn commands(first: u64, last: u64) -> Vec<Entry> {
     (first..=last).map(entry).collect()
 }
 
-/// Returns a batch of [`commands`] that reports all earlier entries as committed.
+/// Returns a batch of [`test_entries`] that reports all earlier entries as committed.
 fn batch(first: u64, last: u64) -> Batch {
-    Batch { after: Index(first - 1), commit: Index(first - 1), entries: commands(first, last) }
+    Batch { after: Index(first - 1), commit: Index(first - 1), entries: test_entries(first, last) }
 }
 
 #[track_caller]
 fn append(journal: &mut dyn Journal, first: u64, last: u64) -> Head {
-    journal.append(FENCE, &batch(first, last)).expect("the fence holds, and the batch is the next")
+    journal
+        .append(FENCE, &batch(first, last))
+        .expect("the fence must be current, and the batch must follow the last entry")
 }
 
 #[track_caller]
 fn head(journal: &mut dyn Journal) -> Head {
-    journal.head().expect("the engine has no fault").expect("the cluster exists")
+    journal.head().expect("the database call must succeed").expect("the cluster exists")
 }
 
 #[track_caller]
 fn read(journal: &mut dyn Journal, first: u64, bytes_max: usize) -> Page {
     let page = journal.read(Index(first), Term(0), bytes_max);
-    page.expect("the engine has no fault").expect("the cluster exists")
+    page.expect("the database call must succeed").expect("the cluster exists")
 }
 
 /// Returns a checkpoint with two pieces (chunks), in the term of [`FENCE`].
@@ -111,14 +116,14 @@ fn checkpoint(id: u64, index: u64) -> Checkpoint {
 #[track_caller]
 fn put_pieces(journal: &mut dyn Journal, checkpoint: Checkpoint) {
     for number in 0..checkpoint.pieces {
-        journal.put_piece(checkpoint.id, number, b"p").expect("the engine has no fault");
+        journal.put_piece(checkpoint.id, number, b"p").expect("the database call must succeed");
     }
 }
 
 /// Returns whether all pieces that [`put_pieces`] stores can be read back.
 fn has_pieces(journal: &mut dyn Journal, checkpoint: Checkpoint) -> bool {
     (0..checkpoint.pieces).all(|number| {
-        let piece = journal.piece(checkpoint.id, number).expect("the engine has no fault");
+        let piece = journal.piece(checkpoint.id, number).expect("the database call must succeed");
         piece == Some(Bytes::from_static(b"p"))
     })
 }

@@ -1,5 +1,10 @@
-//! Implements [`Journal`] on PostgreSQL. Each call runs a function of the schema, except for the
-//! appends that the `head_row` module optimizes.
+//! Implements [`Journal`], a cluster's log in an external database, on PostgreSQL. Each call runs
+//! one of the SQL functions in `schema/1.sql`, except for the appends that the `head_row` module
+//! optimizes.
+//!
+//! The head is the cluster's metadata row. Writes are conditional on it, and a write whose
+//! condition fails returns [`Error::Fenced`]. A checkpoint is a snapshot that is stored in chunks,
+//! called pieces. A [`Fault`] is a failed database call.
 
 use std::fmt;
 use std::sync::Arc;
@@ -30,11 +35,12 @@ const APPEND: &str = "SELECT * FROM etcdd_append($1, $2, $3, $4, $5, $6, $7, $8)
 const READ: &str = "SELECT (head).*, reign_terms, reign_leaders, reign_firsts, batch_terms, \
     batch_firsts, batches FROM etcdd_read($1, $2, $3, $4)";
 const PUT_PIECE: &str = "SELECT FROM etcdd_put_piece($1, $2, $3, $4, $5)";
-const PIECE: &str = "SELECT * FROM etcdd_piece($1, $2, $3)";
+const READ_PIECE: &str = "SELECT * FROM etcdd_piece($1, $2, $3)";
 const PUT_CHECKPOINT: &str =
     "SELECT * FROM etcdd_put_checkpoint($1, $2, $3, $4, $5, $6, $7, $8, $9)";
 const TRIM: &str = "SELECT * FROM etcdd_trim($1, $2, $3, $4)";
-const SWEEP: &str = "SELECT FROM etcdd_sweep($1, $2, $3, $4) AS deleted WHERE deleted";
+const DELETE_OBSOLETE_ROWS: &str =
+    "SELECT FROM etcdd_sweep($1, $2, $3, $4) AS deleted WHERE deleted";
 const VACUUM: &str = "VACUUM etcdd_pieces, etcdd_batches";
 const LOCK_WAITERS: &str = "SELECT FROM pg_locks WHERE NOT granted \
     AND relation IN ('etcdd_pieces'::regclass, 'etcdd_batches'::regclass) \
@@ -42,8 +48,8 @@ const LOCK_WAITERS: &str = "SELECT FROM pg_locks WHERE NOT granted \
 const OLDEST_SNAPSHOT_AGE: &str = "SELECT coalesce(max(age(backend_xmin)), 0)::bigint AS held \
     FROM pg_stat_activity WHERE datname = current_database()";
 
-/// A call that takes longer than this, the default election timeout, is logged.
-const SLOW_CALL: Duration = Duration::from_secs(1);
+/// Calls that take longer than this are logged. It equals the default election timeout.
+const SLOW_CALL_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// The minimum interval between two warnings about slow calls.
 const SLOW_CALL_LOG_INTERVAL: Duration = Duration::from_secs(30);
@@ -51,7 +57,7 @@ const SLOW_CALL_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// A connection to one cluster's journal in PostgreSQL. Its calls block, so async code must not
 /// make them.
 pub struct PostgresJournal {
-    servers: Arc<PostgresHosts>,
+    hosts: Arc<PostgresHosts>,
     /// The open session, and the index of its host in the URL.
     session: Option<(PostgresSession, usize)>,
     runtime: Option<Runtime>,
@@ -68,9 +74,9 @@ struct QueryArguments<'a> {
 }
 
 impl PostgresJournal {
-    pub(crate) fn new(servers: Arc<PostgresHosts>) -> Self {
+    pub(crate) fn new(hosts: Arc<PostgresHosts>) -> Self {
         Self {
-            servers,
+            hosts,
             session: None,
             runtime: None,
             head_row: HeadRowLocation::default(),
@@ -86,24 +92,26 @@ impl PostgresJournal {
     ) -> Result<T, Fault> {
         let runtime = self.runtime.take().map_or_else(new_runtime, Ok)?;
         let runtime = self.runtime.insert(runtime);
-        let (mut session, host) = match self.session.take() {
+        let (mut session, host_index) = match self.session.take() {
             Some(open) => open,
-            None => runtime.block_on(self.servers.connect())?,
+            None => runtime.block_on(self.hosts.connect())?,
         };
         let started = Instant::now();
         let result = runtime.block_on(call(&mut session));
         if result.is_ok() {
             let took = started.elapsed();
-            if took > SLOW_CALL
-                && self.slow_call_logged_at.is_none_or(|at| at.elapsed() > SLOW_CALL_LOG_INTERVAL)
+            if took > SLOW_CALL_THRESHOLD
+                && self
+                    .slow_call_logged_at
+                    .is_none_or(|logged_at| logged_at.elapsed() > SLOW_CALL_LOG_INTERVAL)
             {
-                let journal = self.servers.url();
+                let journal = self.hosts.url();
                 tracing::warn!(%journal, ?took, "the journal's database answers slowly");
                 self.slow_call_logged_at = Some(Instant::now());
             }
-            self.session = Some((session, host));
+            self.session = Some((session, host_index));
         } else {
-            self.servers.avoid(host);
+            self.hosts.avoid(host_index);
         }
         result
     }
@@ -113,17 +121,17 @@ impl PostgresJournal {
         if self.session.is_none() {
             let runtime = self.runtime.take().map_or_else(new_runtime, Ok)?;
             self.session =
-                self.runtime.insert(runtime).block_on(self.servers.connect_if_initialized())?;
+                self.runtime.insert(runtime).block_on(self.hosts.connect_if_initialized())?;
         }
         Ok(self.session.is_some())
     }
 
     /// Runs a statement that returns at most one row.
     fn query(&mut self, sql: &str, arguments: &QueryArguments<'_>) -> Result<Option<Row>, Fault> {
-        let servers = Arc::clone(&self.servers);
+        let hosts = Arc::clone(&self.hosts);
         let mut parameters: Vec<Parameter<'_>> =
             Vec::with_capacity(1 + arguments.numbers.len() + arguments.data.len());
-        parameters.push((&servers.settings.cluster, Type::TEXT));
+        parameters.push((&hosts.settings.cluster, Type::TEXT));
         for number in &arguments.numbers {
             parameters.push((number, Type::INT8));
         }
@@ -137,23 +145,25 @@ impl PostgresJournal {
     }
 
     fn write(&mut self, sql: &str, arguments: &QueryArguments<'_>) -> Result<Head, Error> {
-        Ok(rows::head(&self.write_row(sql, arguments)?)?)
+        Ok(rows::decode_head(&self.write_row(sql, arguments)?)?)
     }
 
+    /// Runs a conditional write, and returns the updated head row. If the statement returns no row,
+    /// its condition has failed.
     fn write_row(&mut self, sql: &str, arguments: &QueryArguments<'_>) -> Result<Row, Error> {
         let row = self.query(sql, arguments)?.ok_or(Error::Fenced)?;
-        // Prefer this host for new connections, because it has proved to be the primary. A deposed
-        // primary completes no write, but would reject every checkpoint as fenced, without a fault
-        // that makes the client switch hosts.
-        if let Some((_, host)) = &self.session {
-            self.servers.prefer(*host);
+        // Prefer this host for new connections, because a completed write proves that it is the
+        // primary. A former primary never completes a write. But it would reject every checkpoint
+        // as fenced, and that is not a fault, so it would not make the client switch hosts.
+        if let Some((_, host_index)) = &self.session {
+            self.hosts.prefer(*host_index);
         }
         Ok(row)
     }
 
-    /// Makes the space of deleted rows reusable. Autovacuum would run only after several more
-    /// checkpoints. It remains the fallback if this fails, for example because the role does not
-    /// own the tables.
+    /// Runs `VACUUM`, to make the space of deleted rows reusable. Autovacuum would run only after
+    /// several more checkpoints. It is still the fallback if this call fails, for example because
+    /// the role does not own the tables.
     fn vacuum(&mut self) {
         let vacuumed = self.run(async |session: &mut PostgresSession| {
             // A VACUUM keeps waiting for its lock after its client has disconnected. One waiting
@@ -175,22 +185,25 @@ impl Journal for PostgresJournal {
     }
 
     fn create(&mut self, cluster: ClusterId, from: Option<Checkpoint>) -> Result<Head, Error> {
-        let arguments = QueryArguments::default().id(cluster.0).checkpoint(from)?;
+        let arguments = QueryArguments::default().with_id(cluster.0).with_checkpoint(from)?;
         self.write(CREATE, &arguments)
     }
 
     fn acquire(&mut self, seen: &Head, term: Term, leader: NodeId) -> Result<Head, Error> {
-        let mut arguments = QueryArguments::default().id(seen.cluster.0).bigints(&[seen.term.0])?;
+        let mut arguments =
+            QueryArguments::default().with_id(seen.cluster.0).with_bigints(&[seen.term.0])?;
         arguments.numbers.push(seen.leader.map(|leader| leader.0.cast_signed()));
-        let arguments = arguments.bigints(&[seen.beat, seen.last.0, term.0])?.id(leader.0);
+        let arguments =
+            arguments.with_bigints(&[seen.beat, seen.last.0, term.0])?.with_id(leader.0);
         let data = Batch::opening(term, seen.last).encode(term);
-        self.write(ACQUIRE, &arguments.data(data.as_deref()))
+        self.write(ACQUIRE, &arguments.with_data(data.as_deref()))
     }
 
     fn append(&mut self, fence: Fence, batch: &Batch) -> Result<Head, Error> {
         let data = batch.encode(fence.term);
         let indexes = [batch.after.0, batch.commit.0, batch.last().0];
-        let arguments = QueryArguments::fence(fence)?.bigints(&indexes)?.data(data.as_deref());
+        let arguments =
+            QueryArguments::from_fence(fence)?.with_bigints(&indexes)?.with_data(data.as_deref());
         if !self.head_row.begin_append() {
             return self.write(APPEND, &arguments);
         }
@@ -205,7 +218,7 @@ impl Journal for PostgresJournal {
                 result => result,
             }?;
         self.head_row.update(&row)?;
-        Ok(rows::head(&row)?)
+        Ok(rows::decode_head(&row)?)
     }
 
     fn read(&mut self, first: Index, since: Term, bytes_max: usize) -> Result<Option<Page>, Fault> {
@@ -215,40 +228,47 @@ impl Journal for PostgresJournal {
         let bytes_max = bytes_max.min(PAGE_BYTES_MAX);
         let bounds = [first.0, since.0, bytes_max as u64];
         let bounds = bounds.map(|bound| bound.min(i64::MAX.cast_unsigned()));
-        let row = self.query(READ, &QueryArguments::default().bigints(&bounds)?)?;
-        row.map(|row| rows::page(&row, first, bytes_max)).transpose()
+        let row = self.query(READ, &QueryArguments::default().with_bigints(&bounds)?)?;
+        row.map(|row| rows::decode_page(&row, first, bytes_max)).transpose()
     }
 
     fn put_piece(&mut self, id: CheckpointId, number: u32, data: &[u8]) -> Result<(), Fault> {
         let numbers = [u64::from(number), u64::from(crc32c::crc32c(data))];
-        let arguments = QueryArguments::default().id(id.0).bigints(&numbers)?.data(Some(data));
+        let arguments =
+            QueryArguments::default().with_id(id.0).with_bigints(&numbers)?.with_data(Some(data));
         self.query(PUT_PIECE, &arguments).map(drop)
     }
 
     fn put_checkpoint(&mut self, fence: Fence, checkpoint: Checkpoint) -> Result<Head, Error> {
-        self.write(PUT_CHECKPOINT, &QueryArguments::fence(fence)?.checkpoint(Some(checkpoint))?)
+        self.write(
+            PUT_CHECKPOINT,
+            &QueryArguments::from_fence(fence)?.with_checkpoint(Some(checkpoint))?,
+        )
     }
 
     fn piece(&mut self, id: CheckpointId, number: u32) -> Result<Option<Bytes>, Fault> {
         if !self.has_tables()? {
             return Ok(None);
         }
-        let arguments = QueryArguments::default().id(id.0).bigints(&[u64::from(number)])?;
-        let row = self.query(PIECE, &arguments)?;
-        // The host may be a deposed primary, which lacks the newer checkpoints.
-        if let (None, Some((_, host))) = (&row, &self.session) {
-            self.servers.avoid(*host);
+        let arguments =
+            QueryArguments::default().with_id(id.0).with_bigints(&[u64::from(number)])?;
+        let row = self.query(READ_PIECE, &arguments)?;
+        // If the piece is missing, try another host next time. This one may be a former primary,
+        // which lacks the newer checkpoints.
+        if let (None, Some((_, host_index))) = (&row, &self.session) {
+            self.hosts.avoid(*host_index);
         }
-        row.as_ref().map(rows::piece).transpose()
+        row.as_ref().map(rows::decode_piece).transpose()
     }
 
     fn trim(&mut self, fence: Fence) -> Result<Head, Error> {
-        let arguments = QueryArguments::fence(fence)?;
+        let arguments = QueryArguments::from_fence(fence)?;
         let head = self.write(TRIM, &arguments)?;
-        // This loop terminates, because the leader stores no checkpoint meanwhile.
-        while self.query(SWEEP, &arguments)?.is_some() {}
-        // VACUUM keeps the rows that a running append can still see. Updating the head row again
-        // waits for that append to finish.
+        // `TRIM` only updates the head, and each `DELETE_OBSOLETE_ROWS` deletes only some of the
+        // trimmed rows. The loop terminates, because the leader stores no new checkpoint meanwhile.
+        while self.query(DELETE_OBSOLETE_ROWS, &arguments)?.is_some() {}
+        // `VACUUM` cannot remove rows that a running append can still see. So run `TRIM` again
+        // first: it updates the head row, and therefore waits for such an append to finish.
         self.query(TRIM, &arguments)?;
         self.vacuum();
         Ok(head)
@@ -258,15 +278,15 @@ impl Journal for PostgresJournal {
         let rows = self.run(async |session: &mut PostgresSession| {
             Ok(session.query(OLDEST_SNAPSHOT_AGE, &[]).await?.value)
         })?;
-        let held = rows.first().map(|row| rows::column::<i64>(row, "held")).transpose()?;
-        Ok(held.unwrap_or_default().max(0).unsigned_abs())
+        let age = rows.first().map(|row| rows::column::<i64>(row, "held")).transpose()?;
+        Ok(age.unwrap_or_default().max(0).unsigned_abs())
     }
 
     fn other_clusters(&mut self) -> Result<Vec<String>, Fault> {
         // The limit keeps a log line readable.
-        const OTHERS: &str = "SELECT ARRAY(SELECT name FROM etcdd_heads WHERE name <> $1 \
+        const OTHER_CLUSTERS: &str = "SELECT ARRAY(SELECT name FROM etcdd_heads WHERE name <> $1 \
             ORDER BY name LIMIT 20) AS names";
-        let row = self.query(OTHERS, &QueryArguments::default())?;
+        let row = self.query(OTHER_CLUSTERS, &QueryArguments::default())?;
         Ok(row.map(|row| rows::column(&row, "names")).transpose()?.unwrap_or_default())
     }
 
@@ -289,41 +309,50 @@ impl Drop for PostgresJournal {
 
 impl fmt::Debug for PostgresJournal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let settings = &self.servers.settings;
+        let settings = &self.hosts.settings;
         f.debug_tuple("Postgres").field(&settings.url.to_string()).field(&settings.cluster).finish()
     }
 }
 
 impl<'a> QueryArguments<'a> {
-    fn fence(fence: Fence) -> Result<Self, Fault> {
-        Ok(Self::default().id(fence.cluster.0).bigints(&[fence.term.0])?.id(fence.leader.0))
+    fn from_fence(fence: Fence) -> Result<Self, Fault> {
+        Ok(Self::default()
+            .with_id(fence.cluster.0)
+            .with_bigints(&[fence.term.0])?
+            .with_id(fence.leader.0))
     }
 
-    fn id(mut self, id: u64) -> Self {
+    /// Adds an ID, which is cast bit for bit to a signed `bigint`.
+    fn with_id(mut self, id: u64) -> Self {
         self.numbers.push(Some(id.cast_signed()));
         self
     }
 
-    fn bigints(mut self, numbers: &[u64]) -> Result<Self, Fault> {
+    fn with_bigints(mut self, numbers: &[u64]) -> Result<Self, Fault> {
         for number in numbers {
             self.numbers.push(Some(to_bigint(*number)?));
         }
         Ok(self)
     }
 
-    fn checkpoint(mut self, checkpoint: Option<Checkpoint>) -> Result<Self, Fault> {
+    fn with_checkpoint(mut self, checkpoint: Option<Checkpoint>) -> Result<Self, Fault> {
         let Some(Checkpoint { id, position, pieces, bytes }) = checkpoint else {
             self.numbers.extend([None::<i64>; 5]);
             return Ok(self);
         };
-        self.id(id.0).bigints(&[position.term.0, position.index.0, u64::from(pieces), bytes])
+        self.with_id(id.0).with_bigints(&[
+            position.term.0,
+            position.index.0,
+            u64::from(pieces),
+            bytes,
+        ])
     }
 
     fn with_ctid(&self, ctid: [Option<i64>; 2]) -> Self {
         Self { numbers: [&self.numbers[..], &ctid].concat(), data: self.data.clone() }
     }
 
-    fn data(mut self, data: Option<&'a [u8]>) -> Self {
+    fn with_data(mut self, data: Option<&'a [u8]>) -> Self {
         self.data.push(data);
         self
     }

@@ -1,4 +1,5 @@
-//! Connects to PostgreSQL: finds the host in the URL that accepts writes, and logs in.
+//! Connects to the PostgreSQL database that holds a cluster's journal (its log): finds the host in
+//! the URL that accepts writes, and logs in. Every failure is reported as a [`Fault`].
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -16,8 +17,8 @@ use crate::socket::PostgresSocket;
 use crate::url::{PostgresHost, PostgresUrl};
 use crate::{fault, schema};
 
-/// An upper bound on the round trips of a login and its probe. Each of them may take the full
-/// connect timeout.
+/// An upper bound on the round trips that a login and the following schema check need. Each round
+/// trip may take the full connect timeout.
 const ROUND_TRIPS_MAX: usize = 12;
 
 /// The hosts of a connection URL, and which one to try first. All connections of a member share
@@ -26,53 +27,62 @@ pub(crate) struct PostgresHosts {
     pub(crate) settings: PostgresSettings,
     /// The settings as releases up to 0.1.2 interpret them, ignoring some environment variables.
     /// `None` if they lead to the same tables as `settings`.
-    legacy: Option<PostgresSettings>,
+    legacy_settings: Option<PostgresSettings>,
     /// Whether the cluster was found under the legacy settings.
     uses_legacy: OnceLock<bool>,
     /// The index of the host that is tried first.
-    preferred: AtomicUsize,
+    preferred_host: AtomicUsize,
 }
 
 impl PostgresHosts {
     pub(crate) fn new(settings: PostgresSettings, legacy: Option<PostgresSettings>) -> Self {
         let legacy = legacy.filter(|legacy| !legacy.url.has_same_location(&settings.url));
-        Self { settings, legacy, uses_legacy: OnceLock::new(), preferred: AtomicUsize::new(0) }
+        Self {
+            settings,
+            legacy_settings: legacy,
+            uses_legacy: OnceLock::new(),
+            preferred_host: AtomicUsize::new(0),
+        }
     }
 
     /// Connects, and creates or migrates the tables. Returns the session and the index of its host.
     pub(crate) async fn connect(&self) -> Result<(PostgresSession, usize), Fault> {
-        let (mut session, version, host) = self.open_any(self.effective_settings().await?).await?;
+        let (mut session, version, host_index) =
+            self.open_any(self.effective_settings().await?).await?;
         schema::migrate(&mut session, version).await?;
-        Ok((session, host))
+        Ok((session, host_index))
     }
 
-    /// Like [`connect`](Self::connect), but returns `None` instead of creating the tables. Existing
-    /// tables would make a restore of the database fail.
+    /// Like [`connect`](Self::connect), but returns `None` instead of creating the tables. This is
+    /// for reads: if an operator is about to restore the database, newly created tables would make
+    /// the restore fail.
     pub(crate) async fn connect_if_initialized(
         &self,
     ) -> Result<Option<(PostgresSession, usize)>, Fault> {
-        let (mut session, version, host) = self.open_any(self.effective_settings().await?).await?;
+        let (mut session, version, host_index) =
+            self.open_any(self.effective_settings().await?).await?;
         if version == 0 {
             session.close();
             // Another host may have the tables.
-            self.avoid(host);
+            self.avoid(host_index);
             return Ok(None);
         }
         schema::migrate(&mut session, version).await?;
-        Ok(Some((session, host)))
+        Ok(Some((session, host_index)))
     }
 
     /// Returns the URL that connections use. Until the first connection, this is the non-legacy
     /// one.
     pub(crate) fn url(&self) -> &PostgresUrl {
-        let legacy = self.legacy.as_ref().filter(|_| self.uses_legacy.get() == Some(&true));
+        let legacy =
+            self.legacy_settings.as_ref().filter(|_| self.uses_legacy.get() == Some(&true));
         &legacy.unwrap_or(&self.settings).url
     }
 
     /// Returns the legacy settings if the cluster exists in their tables, and otherwise the current
     /// settings.
     async fn effective_settings(&self) -> Result<&PostgresSettings, Fault> {
-        let Some(legacy) = &self.legacy else { return Ok(&self.settings) };
+        let Some(legacy) = &self.legacy_settings else { return Ok(&self.settings) };
         if self.uses_legacy.get().is_none() {
             let is_same_server = legacy.url.hosts == self.settings.url.hosts;
             let has_cluster = match self.open_any(legacy).await {
@@ -99,7 +109,7 @@ impl PostgresHosts {
         settings: &PostgresSettings,
     ) -> Result<(PostgresSession, usize, usize), Fault> {
         let hosts = &settings.url.hosts;
-        let first = self.preferred.load(Ordering::Relaxed) % hosts.len();
+        let first = self.preferred_host.load(Ordering::Relaxed) % hosts.len();
         let mut faults = Vec::new();
         for host_index in (first..hosts.len()).chain(0..first) {
             match open(settings, &hosts[host_index]).await {
@@ -115,31 +125,31 @@ impl PostgresHosts {
 
     /// Makes the next connection try this host first.
     pub(crate) fn prefer(&self, host_index: usize) {
-        self.preferred.store(host_index, Ordering::Relaxed);
+        self.preferred_host.store(host_index, Ordering::Relaxed);
     }
 
-    /// Makes the next connection try this host last. A deposed primary can accept logins, and then
-    /// block in each commit while it waits for its standby.
+    /// Makes the next connection try this host last. This is needed because a former primary can
+    /// accept logins, and then block in each commit while it waits for its standby.
     pub(crate) fn avoid(&self, host_index: usize) {
         self.prefer((host_index + 1) % self.settings.url.hosts.len());
     }
 }
 
-/// Logs in, and returns the session and the schema version. The timeout restarts as long as data
-/// arrives, so that a slow server is usable, and a silent one is abandoned quickly.
+/// Logs in, and returns the session and the schema version. The timeout restarts if any data has
+/// arrived. So a slow server is usable, and an unresponsive one is abandoned quickly.
 async fn open(
     settings: &PostgresSettings,
     host: &PostgresHost,
 ) -> Result<(PostgresSession, usize), Fault> {
-    let reads = Arc::new(AtomicU64::new(0));
-    let mut probed = pin!(async {
-        let mut session = log_in(settings, host, &reads).await?;
+    let read_count = Arc::new(AtomicU64::new(0));
+    let mut login_and_probe = pin!(async {
+        let mut session = log_in(settings, host, &read_count).await?;
         schema::probe(&mut session).await.map(|version| (session, version))
     });
     for _ in 0..ROUND_TRIPS_MAX {
-        match time::timeout(settings.connect_timeout, &mut probed).await {
-            Ok(probed) => return probed,
-            Err(_) if reads.swap(0, Ordering::Relaxed) == 0 => break,
+        match time::timeout(settings.connect_timeout, &mut login_and_probe).await {
+            Ok(login_and_probe) => return login_and_probe,
+            Err(_) if read_count.swap(0, Ordering::Relaxed) == 0 => break,
             Err(_) => {}
         }
     }
@@ -152,13 +162,13 @@ async fn open(
 async fn log_in(
     settings: &PostgresSettings,
     host: &PostgresHost,
-    reads: &Arc<AtomicU64>,
+    read_count: &Arc<AtomicU64>,
 ) -> Result<PostgresSession, Fault> {
-    let PostgresSettings { connector, verifies_hostname: checks_host, .. } = settings;
+    let PostgresSettings { connector, verifies_hostname: should_verify, .. } = settings;
     let mut login = settings.login.clone();
     let password = settings.password.read(host);
     if let Some(password) =
-        password.map_err(|why| Fault::new(FaultKind::Refused, why.to_string()))?
+        password.map_err(|read_error| Fault::new(FaultKind::Refused, read_error.to_string()))?
     {
         login.password(password);
     }
@@ -166,12 +176,12 @@ async fn log_in(
     let mut kind = FaultKind::Refused;
     for mode in if host.socket_path().is_some() { &[SslMode::Disable] } else { settings.ssl_modes }
     {
-        let stream = PostgresSocket::connect(connector, host, reads).await;
+        let stream = PostgresSocket::connect(connector, host, read_count).await;
         let stream =
             stream.map_err(|error| Fault::new(FaultKind::Unreachable, error.to_string()))?;
-        let encryption =
-            PostgresTlsConnector { connector, host: &host.name, verifies_hostname: *checks_host };
-        let error = match login.ssl_mode(*mode).connect_raw(stream, encryption).await {
+        let tls_connector =
+            PostgresTlsConnector { connector, host: &host.name, verifies_hostname: *should_verify };
+        let error = match login.ssl_mode(*mode).connect_raw(stream, tls_connector).await {
             Ok((client, connection)) => return Ok(PostgresSession::new(client, connection)),
             Err(error) => error,
         };
@@ -192,12 +202,12 @@ async fn log_in(
 /// the primary.
 fn combine_faults(faults: &[(&PostgresHost, Fault)]) -> Fault {
     let priority = |fault: &&Fault| match fault.kind {
-        FaultKind::ReadOnly if fault.detail == schema::STANDBY => 0_u8,
+        FaultKind::ReadOnly if fault.detail == schema::STANDBY_DETAIL => 0_u8,
         FaultKind::Unreachable => 1,
         _ => 2,
     };
-    let most_relevant = faults.iter().map(|(_, fault)| fault).max_by_key(priority);
+    let likely_primary = faults.iter().map(|(_, fault)| fault).max_by_key(priority);
     let details: Vec<_> =
         faults.iter().map(|(host, fault)| format!("{host}: {}", fault.detail)).collect();
-    Fault::new(most_relevant.expect("a URL has a host").kind, details.join("; "))
+    Fault::new(likely_primary.expect("a URL must have at least one host").kind, details.join("; "))
 }

@@ -22,7 +22,7 @@ impl Database {
     /// # Errors
     ///
     /// Returns an error if the URL or the cluster name is invalid, if a file cannot be used, or if
-    /// both the URL and the file give a password.
+    /// the URL contains a password and `password_file` is also set.
     pub fn new(
         url: &str,
         cluster: &str,
@@ -33,8 +33,8 @@ impl Database {
             |name: &str| current_env(name).filter(|_| !PostgresUrl::affects_location(name));
         let settings = PostgresSettings::new(url, cluster, password_file, &current_env)?;
         // Releases up to 0.1.2 ignore some environment variables, so a cluster that they created
-        // may be in other tables. If the settings are invalid without those variables, no such
-        // cluster can exist.
+        // may be in other tables. Also build the settings as those releases would. If those
+        // settings are invalid, no such cluster can exist.
         let legacy = PostgresSettings::new(url, cluster, password_file, &legacy).ok();
         Ok(Self(Arc::new(PostgresHosts::new(settings, legacy))))
     }

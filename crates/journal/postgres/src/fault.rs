@@ -1,4 +1,5 @@
-//! Maps PostgreSQL server errors and connection errors to journal faults.
+//! Classifies PostgreSQL server errors and connection errors. Each becomes a [`Fault`], the error
+//! type for a failed call to the journal (a cluster's log in the database).
 
 use std::error::Error as _;
 use std::io;
@@ -35,13 +36,13 @@ fn kind_of_sqlstate(code: &str, message: &str) -> FaultKind {
     match (code.get(..2).unwrap_or_default(), code) {
         (_, "53100") => FaultKind::Full,
         (_, "25006") => FaultKind::ReadOnly,
-        // A constraint violation means that rows exist that the cluster's head row does not account
-        // for. The other two codes report corrupt data or indexes.
+        // Class 23 is a constraint violation. It means that the tables have rows that the cluster's
+        // metadata row does not account for. The two `XX` codes report corrupt data or indexes.
         ("23", _) | (_, "XX001" | "XX002") => FaultKind::Damaged,
         // Unsupported features, invalid values, unknown users, databases or schemas, missing
         // privileges, and errors that our functions raise.
         ("0A" | "22" | "28" | "3D" | "3F" | "42" | "P0", _) => FaultKind::Refused,
-        // PgBouncer has this one code for all its errors.
+        // PgBouncer uses this code for all its errors, so the message has to be checked.
         (_, "08P01") if message.contains("authentication failed") => FaultKind::Refused,
         _ => FaultKind::Unreachable,
     }

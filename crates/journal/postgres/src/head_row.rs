@@ -1,23 +1,23 @@
-//! Keeps appends fast while PostgreSQL retains old versions of the head row, the per-cluster
-//! metadata row that every append updates.
+//! Keeps appends to the journal (a cluster's log in PostgreSQL) fast while the server retains old
+//! versions of the head row. That is the per-cluster metadata row, which every append updates.
 //!
 //! While another client holds a snapshot open, as `pg_dump` does, the server keeps every version of
-//! the row, and an index lookup visits all of them. The row then moves to a new page every few
-//! dozen writes. So the leader remembers the row's physical location (its `ctid`), and addresses
-//! the row directly.
+//! the row, and an index lookup visits all of them. The versions also fill the row's page, so the
+//! row moves to a new page every few dozen writes. To avoid the index lookup, the leader caches the
+//! row's physical location (its `ctid`), and addresses the row directly.
 //!
-//! The primary key stays, although its uniqueness check reads all versions whenever the row moves
-//! to another page. Dropping it would need a lock that `pg_dump` blocks, and a schema version that
-//! earlier releases reject.
+//! The table keeps its primary key, although the uniqueness check reads all versions whenever the
+//! row moves to another page. Dropping the key would need a lock that `pg_dump` blocks. It would
+//! also need a new schema version, which earlier releases reject.
 
 use journal::Fault;
 use tokio_postgres::Row;
 
 use crate::rows::column;
 
-/// The equivalent of `etcdd_append` for the row at page `$8` and slot `$9`. If those are null, it
-/// looks the row up by name. It is not a function in the schema, because earlier releases reject a
-/// later schema version.
+/// A statement that does the same as the SQL function `etcdd_append`, for the row at page `$8` and
+/// slot `$9`. If those are null, it looks the row up by name. It is not a function itself, because
+/// adding one needs a new schema version, which earlier releases reject.
 pub(crate) const APPEND_BY_CTID: &str = "WITH head AS (
         UPDATE etcdd_heads
         SET beat = beat + 1, last_index = $7, commit_index = greatest(commit_index, $6),
@@ -32,12 +32,13 @@ pub(crate) const APPEND_BY_CTID: &str = "WITH head AS (
     )
     SELECT *, place[0]::bigint AS page, place[1]::bigint AS slot FROM head";
 
-/// No page can hold this many versions of the row. So if the row stays in its page for this many
-/// appends, the server is pruning old versions. `etcdd_append` is then faster, because the server
-/// caches its plan.
+/// The number of appends after which the row's page counts as stable. No page can hold this many
+/// versions of the row, so the server must be pruning old versions. `etcdd_append` is then faster,
+/// because the server caches its plan.
 const STABLE_PAGE_APPENDS: u64 = 256;
 
-/// While the row stays in its page, one in this many appends checks whether it has moved.
+/// While the page is stable, one in this many appends uses [`APPEND_BY_CTID`] to check whether the
+/// row has moved.
 const RECHECK_INTERVAL: u64 = 64;
 
 /// The page and slot (`ctid`) at which this connection last saw the head row.
@@ -46,19 +47,20 @@ pub(crate) struct HeadRowLocation {
     page: Option<i64>,
     slot: Option<i64>,
     /// The number of appends since the row moved to that page.
-    appends: u64,
+    appends_since_move: u64,
 }
 
 impl HeadRowLocation {
     /// Counts an append. Returns whether it must use [`APPEND_BY_CTID`].
     pub(crate) fn begin_append(&mut self) -> bool {
-        self.appends += 1;
-        self.appends <= STABLE_PAGE_APPENDS || self.appends.is_multiple_of(RECHECK_INTERVAL)
+        self.appends_since_move += 1;
+        self.appends_since_move <= STABLE_PAGE_APPENDS
+            || self.appends_since_move.is_multiple_of(RECHECK_INTERVAL)
     }
 
     /// Returns the page and the slot, if the previous append reported them.
     pub(crate) fn ctid(&self) -> Option<[Option<i64>; 2]> {
-        (self.page.is_some() && self.appends <= STABLE_PAGE_APPENDS)
+        (self.page.is_some() && self.appends_since_move <= STABLE_PAGE_APPENDS)
             .then_some([self.page, self.slot])
     }
 
@@ -66,7 +68,7 @@ impl HeadRowLocation {
     pub(crate) fn update(&mut self, row: &Row) -> Result<(), Fault> {
         let page = column(row, "page")?;
         if page != self.page {
-            self.appends = 0;
+            self.appends_since_move = 0;
         }
         (self.page, self.slot) = (page, column(row, "slot")?);
         Ok(())

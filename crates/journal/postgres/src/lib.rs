@@ -7,12 +7,16 @@
 //!                        etcdd_heads   etcdd_reigns   etcdd_batches   etcdd_pieces
 //! ```
 //!
-//! Many clusters share the tables, which the first write creates. They hold each cluster's metadata
-//! row (its head), the leader of each term (reigns), batches of entries, and checkpoint chunks
-//! (pieces).
+//! Many clusters share the tables, which the first write creates:
 //!
-//! The calls are PL/pgSQL functions, because the server caches their query plans even behind a
-//! connection pooler. A trim deletes rows in steps, without locking the head row.
+//! - `etcdd_heads` has each cluster's metadata row, called its head.
+//! - `etcdd_reigns` has the leader and the first index of each term.
+//! - `etcdd_batches` has the log entries, in batches.
+//! - `etcdd_pieces` has the chunks of checkpoints, which are snapshots of the state machine.
+//!
+//! Each journal call runs a PL/pgSQL function, because the server caches the query plans of
+//! functions even behind a connection pooler. Trimming the log deletes rows in steps, without
+//! locking the head row.
 //!
 //! # Invariants
 //!
@@ -32,8 +36,9 @@
 //!
 //! # Where to start
 //!
-//! Start with [`Database`], then `src/schema/1.sql`, which contains the conditions of all calls.
-//! `head_row.rs` duplicates the conditions of an append, so change both together.
+//! Start with [`Database`], then `src/schema/1.sql`, which has the SQL functions and the conditions
+//! that each write checks. `head_row.rs` duplicates the conditions of an append, so change both
+//! together.
 
 mod calls;
 mod connect;

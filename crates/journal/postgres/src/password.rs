@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use crate::url::PostgresHost;
 
 pub(crate) enum PasswordSource {
+    /// The password from the URL or from `PGPASSWORD`, if any.
     Fixed(Option<Vec<u8>>),
     /// A file that contains only the password.
     File(PathBuf),
@@ -38,9 +39,9 @@ impl PasswordSource {
                 let text = go::read_input(path)
                     .map_err(|error| UnreadablePassword { path: path.clone(), error })?;
                 let (text, port) = (String::from_utf8_lossy(&text), host.port.to_string());
-                let names = [Some(&*host.name), host.socket_path().map(|_| "localhost")];
-                let mut names = names.into_iter().flatten();
-                Ok(names.find_map(|name| find_in_pgpass(&text, [name, &port, database, user])))
+                let host_names = [Some(&*host.name), host.socket_path().map(|_| "localhost")];
+                let mut host_names = host_names.into_iter().flatten();
+                Ok(host_names.find_map(|name| find_in_pgpass(&text, [name, &port, database, user])))
             }
         }
     }
@@ -55,12 +56,14 @@ pub(crate) struct UnreadablePassword {
 }
 
 /// Returns the password from the first matching `host:port:database:user:password` line.
-fn find_in_pgpass(text: &str, wanted: [&str; 4]) -> Option<Vec<u8>> {
+fn find_in_pgpass(text: &str, lookup_key: [&str; 4]) -> Option<Vec<u8>> {
     text.lines().filter(|line| !line.starts_with('#')).find_map(|line| {
         let fields = split_fields(line);
-        let matches =
-            fields.iter().zip(wanted).all(|(field, wanted)| field == "*" || field == wanted);
-        fields.into_iter().nth(wanted.len()).filter(|_| matches).map(String::into_bytes)
+        let matches = fields
+            .iter()
+            .zip(lookup_key)
+            .all(|(field, lookup_key)| field == "*" || field == lookup_key);
+        fields.into_iter().nth(lookup_key.len()).filter(|_| matches).map(String::into_bytes)
     })
 }
 

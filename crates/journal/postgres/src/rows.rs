@@ -1,4 +1,5 @@
-//! Converts between the `journal` crate's types and PostgreSQL rows.
+//! Converts between PostgreSQL rows and the records of a journal, which is a cluster's log in an
+//! external database. A malformed row results in a [`Fault`] of kind [`FaultKind::Damaged`].
 
 use bytes::Bytes;
 use journal::{Checkpoint, CheckpointId, Fault, FaultKind, Head, Page, Reign, decode_entries};
@@ -19,87 +20,103 @@ pub(crate) fn column<'a, T: FromSql<'a>>(row: &'a Row, name: &str) -> Result<T, 
 }
 
 /// Decodes a row of `etcdd_heads`, which holds a cluster's metadata.
-pub(crate) fn head(row: &Row) -> Result<Head, Fault> {
+pub(crate) fn decode_head(row: &Row) -> Result<Head, Fault> {
     let checkpoint = match column::<Option<i64>>(row, "checkpoint_id")? {
         Some(id) => Some(Checkpoint {
             id: CheckpointId(id.cast_unsigned()),
             position: Position {
-                term: Term(number(row, "checkpoint_term")?),
-                index: Index(number(row, "checkpoint_index")?),
+                term: Term(number_column(row, "checkpoint_term")?),
+                index: Index(number_column(row, "checkpoint_index")?),
             },
-            pieces: number(row, "checkpoint_pieces")?,
-            bytes: number(row, "checkpoint_bytes")?,
+            pieces: number_column(row, "checkpoint_pieces")?,
+            bytes: number_column(row, "checkpoint_bytes")?,
         }),
         None => None,
     };
-    let appended: u64 = number(row, "appended_bytes")?;
+    let appended: u64 = number_column(row, "appended_bytes")?;
     Ok(Head {
         cluster: ClusterId(column::<i64>(row, "cluster_id")?.cast_unsigned()),
-        term: Term(number(row, "term")?),
+        term: Term(number_column(row, "term")?),
         leader: column::<Option<i64>>(row, "leader")?.map(|id| NodeId(id.cast_unsigned())),
-        beat: number(row, "beat")?,
-        last: Index(number(row, "last_index")?),
-        commit: Index(number(row, "commit_index")?),
-        trimmed: Index(number(row, "trimmed_index")?),
-        bytes: appended.saturating_sub(number(row, "trimmed_bytes")?),
+        beat: number_column(row, "beat")?,
+        last: Index(number_column(row, "last_index")?),
+        commit: Index(number_column(row, "commit_index")?),
+        trimmed: Index(number_column(row, "trimmed_index")?),
+        bytes: appended.saturating_sub(number_column(row, "trimmed_bytes")?),
         checkpoint,
     })
 }
 
-/// Decodes the row that `etcdd_read` returned for `first` and `bytes_max`.
-pub(crate) fn page(row: &Row, first: Index, bytes_max: usize) -> Result<Page, Fault> {
-    let head = head(row)?;
-    let starts = numbers(row, "reign_terms")?.zip(numbers(row, "reign_firsts")?);
-    let reigns = starts.zip(numbers(row, "reign_leaders")?).map(|((term, first), leader)| Reign {
-        term: Term(term),
-        leader: NodeId(leader),
-        first: Index(first),
-    });
-    let entries =
-        if first > head.trimmed { entries(row, first, head.last, bytes_max)? } else { Vec::new() };
+/// Decodes the row that `etcdd_read` returned for `first` and `bytes_max`. It has the cluster's
+/// metadata, the leader and first index of each term (the reigns), and the entries.
+pub(crate) fn decode_page(row: &Row, first: Index, bytes_max: usize) -> Result<Page, Fault> {
+    let head = decode_head(row)?;
+    let starts =
+        number_array_column(row, "reign_terms")?.zip(number_array_column(row, "reign_firsts")?);
+    let reigns =
+        starts.zip(number_array_column(row, "reign_leaders")?).map(|((term, first), leader)| {
+            Reign { term: Term(term), leader: NodeId(leader), first: Index(first) }
+        });
+    let entries = if first > head.trimmed {
+        decode_batches(row, first, head.last, bytes_max)?
+    } else {
+        Vec::new()
+    };
     Ok(Page { head, reigns: reigns.collect(), entries })
 }
 
 /// Decodes one chunk of a checkpoint, and verifies its checksum.
-pub(crate) fn piece(row: &Row) -> Result<Bytes, Fault> {
+pub(crate) fn decode_piece(row: &Row) -> Result<Bytes, Fault> {
     let data: Vec<u8> = column(row, "data")?;
-    if number::<u32>(row, "checksum")? != crc32c::crc32c(&data) {
-        let piece: u32 = number(row, "number")?;
+    if number_column::<u32>(row, "checksum")? != crc32c::crc32c(&data) {
+        let piece: u32 = number_column(row, "number")?;
         return Err(damaged(format!("piece {piece} of a checkpoint has a wrong checksum")));
     }
     Ok(data.into())
 }
 
 /// Decodes the batches of a read, and verifies that no entry is missing or out of order.
-fn entries(row: &Row, first: Index, last: Index, bytes_max: usize) -> Result<Vec<Entry>, Fault> {
-    let starts = numbers(row, "batch_terms")?.zip(numbers(row, "batch_firsts")?);
+fn decode_batches(
+    row: &Row,
+    first: Index,
+    last: Index,
+    bytes_max: usize,
+) -> Result<Vec<Entry>, Fault> {
+    let starts =
+        number_array_column(row, "batch_terms")?.zip(number_array_column(row, "batch_firsts")?);
     let mut entries = Vec::new();
-    let mut next = first;
+    let mut expected_index = first;
     let mut bytes = 0;
     for ((term, start), data) in starts.zip(column::<Vec<Vec<u8>>>(row, "batches")?) {
         bytes += data.len();
         let decoded = decode_entries(Term(term), Index(start), data.into())?;
         for entry in decoded.into_iter().filter(|entry| entry.index >= first) {
-            if entry.index != next || next > last {
+            if entry.index != expected_index || expected_index > last {
+                // The message lists the index that was found, the expected index, and the last
+                // index of the journal.
                 let found = entry.index;
-                return Err(damaged(format!("found entry {found} in place {next} of {last}")));
+                return Err(damaged(format!(
+                    "found entry {found} in place {expected_index} of {last}"
+                )));
             }
-            next = next.next();
+            expected_index = expected_index.next();
             entries.push(entry);
         }
     }
-    if next <= last && (bytes < bytes_max || (bytes > 0 && entries.is_empty())) {
-        return Err(damaged(format!("entry {next} of {last} is missing")));
+    // A read may end before `last` only at the size limit, and a batch that it returns must contain
+    // a requested entry.
+    if expected_index <= last && (bytes < bytes_max || (bytes > 0 && entries.is_empty())) {
+        return Err(damaged(format!("entry {expected_index} of {last} is missing")));
     }
     Ok(entries)
 }
 
-fn number<T: TryFrom<i64>>(row: &Row, name: &str) -> Result<T, Fault> {
+fn number_column<T: TryFrom<i64>>(row: &Row, name: &str) -> Result<T, Fault> {
     let number: i64 = column(row, name)?;
     T::try_from(number).map_err(|_| damaged(format!("{name} is {number}")))
 }
 
-fn numbers(row: &Row, name: &str) -> Result<impl Iterator<Item = u64> + use<>, Fault> {
+fn number_array_column(row: &Row, name: &str) -> Result<impl Iterator<Item = u64> + use<>, Fault> {
     Ok(column::<Vec<i64>>(row, name)?.into_iter().map(i64::cast_unsigned))
 }
 

@@ -1,4 +1,5 @@
-//! Checks a PostgreSQL server after connecting, and creates or migrates the journal's tables.
+//! Checks a PostgreSQL server after connecting, and creates or migrates the tables of the journal
+//! (a cluster's log in the database). Every failure is reported as a [`Fault`].
 
 use std::cmp::Ordering;
 
@@ -10,19 +11,19 @@ use crate::rows::column;
 use crate::session::PostgresSession;
 
 /// The fault detail for a server that is a standby.
-pub(crate) const STANDBY: &str = "the server is a standby";
+pub(crate) const STANDBY_DETAIL: &str = "the server is a standby";
 
-/// The scripts that each upgrade the schema by one version. Running members check the version only
-/// when they connect, so a migration must drop or rename the functions that earlier releases must
-/// not call.
+/// The scripts that each upgrade the schema by one version. A running member checks the version
+/// only when it connects. So if members of an earlier release must stop calling a function, the
+/// migration must drop or rename that function.
 const MIGRATIONS: [&str; 1] = [include_str!("schema/1.sql")];
 
-const PROBE: &str = "SELECT pg_is_in_recovery() AS is_standby, \
+const PROBE_QUERY: &str = "SELECT pg_is_in_recovery() AS is_standby, \
     current_setting('transaction_read_only') = 'on' AS is_read_only, \
     current_setting('transaction_isolation') AS isolation, \
     to_regclass('etcdd_schema') IS NOT NULL AS has_tables";
 
-const VERSION: &str = "SELECT max(version)::bigint AS version FROM etcdd_schema";
+const VERSION_QUERY: &str = "SELECT max(version)::bigint AS version FROM etcdd_schema";
 
 /// Takes an advisory lock, so that only one member migrates at a time. The lock's key is "etcdd" in
 /// ASCII. As in `etcdd_begin_write`, a lock timeout keeps abandoned attempts from exhausting the
@@ -34,25 +35,25 @@ const MIGRATION_PRELUDE: &str = "SELECT set_config('lock_timeout', '4s', true);
 /// Checks that the server is a primary that accepts writes. Returns its schema version, or 0 if it
 /// has no tables.
 pub(crate) async fn probe(session: &mut PostgresSession) -> Result<usize, Fault> {
-    let row = query_one(session, PROBE).await?;
+    let row = query_one(session, PROBE_QUERY).await?;
     if column::<bool>(&row, "is_standby")? {
-        return Err(Fault::new(FaultKind::ReadOnly, STANDBY));
+        return Err(Fault::new(FaultKind::ReadOnly, STANDBY_DETAIL));
     }
     if column::<bool>(&row, "is_read_only")? {
         return Err(Fault::new(FaultKind::ReadOnly, "default_transaction_read_only is on"));
     }
     let isolation: &str = column(&row, "isolation")?;
     if isolation != "read committed" {
-        let why = format!(
+        let detail = format!(
             "default_transaction_isolation is \"{isolation}\": set it to \"read committed\" for \
              this role"
         );
-        return Err(Fault::new(FaultKind::Refused, why));
+        return Err(Fault::new(FaultKind::Refused, detail));
     }
     if !column::<bool>(&row, "has_tables")? {
         return Ok(0);
     }
-    let version: Option<i64> = column(&query_one(session, VERSION).await?, "version")?;
+    let version: Option<i64> = column(&query_one(session, VERSION_QUERY).await?, "version")?;
     let version = version.and_then(|version| usize::try_from(version).ok());
     version.ok_or_else(|| Fault::new(FaultKind::Damaged, "etcdd_schema contains no version"))
 }
@@ -69,19 +70,21 @@ pub(crate) async fn migrate(
     session: &mut PostgresSession,
     mut version: usize,
 ) -> Result<(), Fault> {
-    let known = MIGRATIONS.len();
-    if version < known {
+    let latest_version = MIGRATIONS.len();
+    if version < latest_version {
         session.execute_script(&migration_script()).await?.without_warning()?;
         // A member that runs a later release may have migrated the tables first.
         version = probe(session).await?;
     }
-    let why = match version.cmp(&known) {
+    let detail = match version.cmp(&latest_version) {
         Ordering::Equal => return Ok(()),
         Ordering::Greater => "upgrade etcdd",
         Ordering::Less => "the migration has had no effect",
     };
-    let why = format!("the tables have version {version}, and this release has {known}: {why}");
-    Err(Fault::new(FaultKind::Refused, why))
+    let detail = format!(
+        "the tables have version {version}, and this release has {latest_version}: {detail}"
+    );
+    Err(Fault::new(FaultKind::Refused, detail))
 }
 
 /// Returns the migration script, which runs as one transaction. It skips each step that another

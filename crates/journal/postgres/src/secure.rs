@@ -31,16 +31,16 @@ impl<'a> TlsConnect<PostgresSocket> for PostgresTlsConnector<'a> {
 
     fn connect(self, stream: PostgresSocket) -> Self::Future {
         Box::pin(async move {
-            let secured = self.connector.over(stream, self.host).await?;
+            let tls_stream = self.connector.over(stream, self.host).await?;
             let certificate =
-                secured.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+                tls_stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
             let names = certificate.and_then(|certificate| Names::of(certificate).ok());
             if self.verifies_hostname && !names.is_some_and(|names| is_valid_for(&names, self.host))
             {
-                let why = format!("the server's certificate is not valid for {}", self.host);
-                return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+                let message = format!("the server's certificate is not valid for {}", self.host);
+                return Err(io::Error::new(io::ErrorKind::InvalidData, message));
             }
-            Ok(PostgresTlsStream(secured))
+            Ok(PostgresTlsStream(tls_stream))
         })
     }
 }

@@ -1,5 +1,5 @@
 //! An open PostgreSQL connection. It has no background task: it makes progress only during a call,
-//! on the caller's thread.
+//! on the caller's thread. A failed call returns a [`Fault`].
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -33,7 +33,8 @@ pub(crate) struct PostgresSession {
 /// The result of a successful statement.
 pub(crate) struct StatementResult<T> {
     pub(crate) value: T,
-    /// The last warning since the previous statement that may concern the commit.
+    /// The last warning that may concern the commit, among those received since the previous
+    /// statement.
     warning: Option<String>,
 }
 
@@ -63,7 +64,7 @@ impl PostgresSession {
     pub(crate) fn close(self) {
         let Self { client, mut connection } = self;
         drop(client);
-        // If this fails, the server notices the closed socket, and only logs it.
+        // A failure is harmless: the server notices the closed socket, and only logs it.
         let _best_effort = connection.poll_message(&mut Context::from_waker(Waker::noop()));
     }
 }
@@ -84,15 +85,15 @@ impl<T> StatementResult<T> {
     }
 }
 
-/// Polls a call and its connection together. The connection yields a warning before it passes on
-/// later messages, so a call cannot complete before its warnings are known.
+/// Polls a call and its connection together. The connection yields each warning before it delivers
+/// any later message to the call. So all warnings of a call are known by the time it completes.
 async fn drive<T>(
     connection: &mut Connection<PostgresSocket, PostgresTlsStream>,
     call: impl Future<Output = Result<T, tokio_postgres::Error>>,
 ) -> Result<StatementResult<T>, Fault> {
     let mut call = pin!(call);
     let mut warning = None;
-    let both = poll_fn(|context| {
+    let call_and_connection = poll_fn(|context| {
         let disconnected = poll_connection(connection, context, &mut warning);
         match (call.as_mut().poll(context), disconnected) {
             // Prefer the server's error, which is more informative than "connection closed".
@@ -102,14 +103,14 @@ async fn drive<T>(
             (Poll::Pending, Poll::Pending) => Poll::Pending,
         }
     });
-    let result = time::timeout(STATEMENT_TIMEOUT, both).await;
+    let result = time::timeout(STATEMENT_TIMEOUT, call_and_connection).await;
     let value = result.map_err(|_| fault::timed_out(STATEMENT_TIMEOUT))??;
     Ok(StatementResult { value, warning })
 }
 
 /// Returns whether a notice is a warning that the commit may have raised. A warning with a context
-/// was raised inside a function, and so before the commit. Every write gets such a warning when
-/// transaction ID wraparound is near.
+/// (`where_`) does not count, because it was raised inside a function, before the commit. This
+/// matters when transaction ID wraparound is near, because every write then gets such a warning.
 fn may_concern_commit(notice: &DbError) -> bool {
     matches!(notice.parsed_severity(), Some(Severity::Warning) | None) && notice.where_().is_none()
 }

@@ -1,4 +1,5 @@
 //! Turns the parameters of a PostgreSQL URL into login and TLS settings, following libpq's rules.
+//! The URL locates the journal, which is a cluster's log in the database.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -60,16 +61,17 @@ impl PostgresSettings {
         environment: EnvLookup<'_>,
     ) -> Result<Self, PostgresSettingsError> {
         let url = PostgresUrl::parse(url, environment)
-            .map_err(|why| PostgresSettingsError::Url(why.to_string()))?;
+            .map_err(|error| PostgresSettingsError::Url(error.to_string()))?;
         if cluster.is_empty() || cluster.len() > CLUSTER_NAME_BYTES_MAX || cluster.contains('\0') {
             return Err(PostgresSettingsError::Cluster);
         }
-        let (login, home) = (login(&url, environment)?, environment("HOME").map(PathBuf::from));
+        let (login, home) =
+            (login_config(&url, environment)?, environment("HOME").map(PathBuf::from));
         let pgpass = url.value("passfile").map(PathBuf::from);
         let pgpass = pgpass.or_else(|| Some(home.as_ref()?.join(".pgpass")));
         let password = match (url.value("password"), password_file) {
             (Some(_), Some(_)) => {
-                return Err(invalid("it has a password, although a file with one is given"));
+                return Err(invalid_url("it has a password, although a file with one is given"));
             }
             (Some(password), None) => PasswordSource::Fixed(Some(password.as_bytes().to_vec())),
             (None, Some(file)) => PasswordSource::File(file.to_owned()),
@@ -88,15 +90,17 @@ impl PostgresSettings {
         };
         password
             .read(&url.hosts[0])
-            .map_err(|why| PostgresSettingsError::Password(why.to_string()))?;
-        let connect_timeout =
-            match url.value("connect_timeout").map(|value| value.trim().parse::<i32>()) {
-                None => CONNECT_TIMEOUT,
-                // For libpq, this means no limit.
-                Some(Ok(..=0)) => Duration::from_secs(u16::MAX.into()),
-                Some(Ok(seconds)) => Duration::from_secs(seconds.unsigned_abs().into()),
-                Some(Err(_)) => return Err(invalid("connect_timeout must be a number of seconds")),
-            };
+            .map_err(|error| PostgresSettingsError::Password(error.to_string()))?;
+        let connect_timeout = match url
+            .value("connect_timeout")
+            .map(|value| value.trim().parse::<i32>())
+        {
+            None => CONNECT_TIMEOUT,
+            // In libpq, zero or a negative value means no limit.
+            Some(Ok(..=0)) => Duration::from_secs(u16::MAX.into()),
+            Some(Ok(seconds)) => Duration::from_secs(seconds.unsigned_abs().into()),
+            Some(Err(_)) => return Err(invalid_url("connect_timeout must be a number of seconds")),
+        };
         let (modes, connector, verifies_hostname) = tls_settings(&url, home.as_deref())?;
         Ok(Self {
             cluster: cluster.to_owned(),
@@ -111,25 +115,32 @@ impl PostgresSettings {
     }
 }
 
-fn invalid(why: &str) -> PostgresSettingsError {
-    PostgresSettingsError::Url(why.to_owned())
+fn invalid_url(reason: &str) -> PostgresSettingsError {
+    PostgresSettingsError::Url(reason.to_owned())
 }
 
-fn login(url: &PostgresUrl, environment: EnvLookup<'_>) -> Result<Config, PostgresSettingsError> {
+fn login_config(
+    url: &PostgresUrl,
+    environment: EnvLookup<'_>,
+) -> Result<Config, PostgresSettingsError> {
     let os_user = environment("USER");
-    let user =
-        url.value("user").or(os_user.as_deref()).ok_or_else(|| invalid("it must name a user"))?;
+    let user = url
+        .value("user")
+        .or(os_user.as_deref())
+        .ok_or_else(|| invalid_url("it must name a user"))?;
     if !matches!(url.value("gssencmode"), None | Some("disable" | "prefer")) {
-        return Err(invalid("gssencmode must be disable or prefer, because there is no GSSAPI"));
+        return Err(invalid_url(
+            "gssencmode must be disable or prefer, because there is no GSSAPI",
+        ));
     }
     let binding = match url.value("channel_binding") {
         Some("disable") => ChannelBinding::Disable,
         Some("prefer") | None => ChannelBinding::Prefer,
         Some("require") => ChannelBinding::Require,
-        Some(_) => return Err(invalid("channel_binding must be disable, prefer or require")),
+        Some(_) => return Err(invalid_url("channel_binding must be disable, prefer or require")),
     };
     if !matches!(url.value("target_session_attrs"), None | Some("any" | "primary" | "read-write")) {
-        return Err(invalid("target_session_attrs must be any, primary or read-write"));
+        return Err(invalid_url("target_session_attrs must be any, primary or read-write"));
     }
     let mut login = Config::new();
     login.user(user).dbname(url.value("dbname").unwrap_or(user)).channel_binding(binding);
@@ -147,45 +158,49 @@ fn tls_settings(
     url: &PostgresUrl,
     home: Option<&Path>,
 ) -> Result<(&'static [SslMode], Connector, bool), PostgresSettingsError> {
-    let file = |parameter: &str, default_file: &str| {
+    let resolve_file = |parameter: &str, default_file: &str| {
         let default_file =
             || Some(home?.join(".postgresql").join(default_file)).filter(|path| path.exists());
         url.value(parameter).map(PathBuf::from).or_else(default_file)
     };
-    let root = url.value("sslrootcert");
-    let is_system = root == Some("system");
-    let mode = url.value("sslmode").unwrap_or(if is_system { "verify-full" } else { "prefer" });
+    let root_cert = url.value("sslrootcert");
+    let uses_system_roots = root_cert == Some("system");
+    let mode =
+        url.value("sslmode").unwrap_or(if uses_system_roots { "verify-full" } else { "prefer" });
     let modes: &'static [SslMode] = match mode {
         "disable" => &[SslMode::Disable],
         "allow" => &[SslMode::Disable, SslMode::Require],
         "prefer" => &[SslMode::Prefer, SslMode::Disable],
         "require" | "verify-ca" | "verify-full" => &[SslMode::Require],
         _ => {
-            let why = "sslmode must be disable, allow, prefer, require, verify-ca or verify-full";
-            return Err(invalid(why));
+            let reason =
+                "sslmode must be disable, allow, prefer, require, verify-ca or verify-full";
+            return Err(invalid_url(reason));
         }
     };
     let verifies_hostname = mode == "verify-full";
     // Any server can get a certificate for its own name from a public CA, so verifying only the
     // chain proves nothing.
-    if is_system && !verifies_hostname {
-        return Err(invalid("sslrootcert=system needs sslmode=verify-full"));
+    if uses_system_roots && !verifies_hostname {
+        return Err(invalid_url("sslrootcert=system needs sslmode=verify-full"));
     }
-    let root = file("sslrootcert", "root.crt");
-    if mode == "verify-ca" && root.is_none() {
-        return Err(invalid("sslmode=verify-ca needs sslrootcert"));
+    let root_cert = resolve_file("sslrootcert", "root.crt");
+    if mode == "verify-ca" && root_cert.is_none() {
+        return Err(invalid_url("sslmode=verify-ca needs sslrootcert"));
     }
-    let client = match (file("sslcert", "postgresql.crt"), file("sslkey", "postgresql.key")) {
-        (Some(certificate), Some(key)) => Some(Pair { certificate, key }),
-        (None, _) if url.value("sslkey").is_none() => None,
-        _ => return Err(invalid("sslcert and sslkey need each other")),
-    };
+    let client =
+        match (resolve_file("sslcert", "postgresql.crt"), resolve_file("sslkey", "postgresql.key"))
+        {
+            (Some(certificate), Some(key)) => Some(Pair { certificate, key }),
+            (None, _) if url.value("sslkey").is_none() => None,
+            _ => return Err(invalid_url("sslcert and sslkey need each other")),
+        };
     let settings = tls::Settings {
         client,
-        trusts_any_server: root.is_none() && !verifies_hostname,
-        trusted: root.filter(|_| !is_system),
-        revoked: file("sslcrl", "root.crl"),
-        protocol: protocol(url)?,
+        trusts_any_server: root_cert.is_none() && !verifies_hostname,
+        trusted: root_cert.filter(|_| !uses_system_roots),
+        revoked: resolve_file("sslcrl", "root.crl"),
+        protocol: tls_protocol(url)?,
         ..tls::Settings::default()
     };
     let connector = Connector::new(&settings, &[b"postgresql"]);
@@ -197,13 +212,14 @@ fn tls_settings(
     Ok((modes, connector.with_any_host(), verifies_hostname))
 }
 
-fn protocol(url: &PostgresUrl) -> Result<Protocol, PostgresSettingsError> {
+fn tls_protocol(url: &PostgresUrl) -> Result<Protocol, PostgresSettingsError> {
     let version = |parameter: &str| match url.value(parameter) {
         None | Some("TLSv1" | "TLSv1.1") => String::new(),
         Some(version) => version.replacen("TLSv", "TLS", 1),
     };
     let (min, max) = (version("ssl_min_protocol_version"), version("ssl_max_protocol_version"));
-    Protocol::of(&min, &max, &[]).map_err(|why| invalid(&format!("ssl_*_protocol_version: {why}")))
+    Protocol::of(&min, &max, &[])
+        .map_err(|error| invalid_url(&format!("ssl_*_protocol_version: {error}")))
 }
 
 #[cfg(test)]
@@ -224,18 +240,25 @@ mod tests {
     fn the_url_and_the_password_file_override_pgpassword() {
         let temp_dir = tempfile::tempdir().unwrap();
         let file = temp_dir.path().join("password");
-        let (with, without) = ("postgres://a:url@one", "postgres://a@one");
-        assert!(matches!(password(without, Some(&file)), Err(PostgresSettingsError::Password(_))));
+        let (url_with_password, url_without_password) =
+            ("postgres://a:url@one", "postgres://a@one");
+        assert!(matches!(
+            password(url_without_password, Some(&file)),
+            Err(PostgresSettingsError::Password(_))
+        ));
         fs::write(&file, " file \r\n").unwrap();
-        assert_eq!(password(without, None).unwrap(), b"environment");
-        assert_eq!(password(with, None).unwrap(), b"url");
-        assert_eq!(password(without, Some(&file)).unwrap(), b" file ");
-        assert!(matches!(password(with, Some(&file)), Err(PostgresSettingsError::Url(_))));
+        assert_eq!(password(url_without_password, None).unwrap(), b"environment");
+        assert_eq!(password(url_with_password, None).unwrap(), b"url");
+        assert_eq!(password(url_without_password, Some(&file)).unwrap(), b" file ");
+        assert!(matches!(
+            password(url_with_password, Some(&file)),
+            Err(PostgresSettingsError::Url(_))
+        ));
     }
 
     #[test]
     fn errors_name_the_invalid_parameter() {
-        let wrong = [
+        let cases = [
             ("channel_binding=yes", "channel_binding"),
             ("connect_timeout=soon", "connect_timeout"),
             ("gssencmode=require", "gssencmode"),
@@ -246,11 +269,11 @@ mod tests {
             ("sslrootcert=/missing/ca.pem", "/missing/ca.pem"),
             ("target_session_attrs=standby", "target_session_attrs"),
         ];
-        for (query, expected) in wrong {
+        for (query, expected) in cases {
             let error = password(&format!("postgres://a@one?{query}"), None).unwrap_err();
             assert!(error.to_string().contains(expected), "{query}: {error}");
         }
-        assert_eq!(password("postgres://one", None), Err(invalid("it must name a user")));
+        assert_eq!(password("postgres://one", None), Err(invalid_url("it must name a user")));
     }
 
     #[test]

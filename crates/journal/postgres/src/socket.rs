@@ -15,15 +15,15 @@ use crate::url::PostgresHost;
 
 pub(crate) struct PostgresSocket {
     stream: Box<dyn Stream>,
-    reads: Arc<AtomicU64>,
+    read_count: Arc<AtomicU64>,
 }
 
 impl PostgresSocket {
-    /// Connects without TLS. Each completed read increments `reads`.
+    /// Connects without TLS. Each completed read increments `read_count`.
     pub(crate) async fn connect(
         connector: &Connector,
         host: &PostgresHost,
-        reads: &Arc<AtomicU64>,
+        read_count: &Arc<AtomicU64>,
     ) -> io::Result<Self> {
         let stream: Box<dyn Stream> = match host.socket_path() {
             Some(path) => Box::new(UnixStream::connect(path).await?),
@@ -32,7 +32,7 @@ impl PostgresSocket {
                 Box::new(connector.connect_plain(address, host.port).await?)
             }
         };
-        Ok(Self { stream, reads: Arc::clone(reads) })
+        Ok(Self { stream, read_count: Arc::clone(read_count) })
     }
 }
 
@@ -43,7 +43,7 @@ impl AsyncRead for PostgresSocket {
         bytes: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let read = ready!(Pin::new(&mut self.stream).poll_read(context, bytes));
-        self.reads.fetch_add(1, Ordering::Relaxed);
+        self.read_count.fetch_add(1, Ordering::Relaxed);
         Poll::Ready(read)
     }
 }

@@ -1,7 +1,7 @@
 //! Parses libpq connection URLs:
 //! `postgres://user:password@host:port,host:port/database?name=value`.
 //!
-//! No error quotes a malformed URL, because any part of it can belong to the password.
+//! Error messages never quote a malformed URL, because any part of it could belong to the password.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -53,11 +53,11 @@ const IGNORED_PARAMETERS: [&str; 13] = [
     "tcp_user_timeout",
 ];
 
-/// The parameters that determine which tables hold the cluster. Releases up to 0.1.2 ignore their
-/// environment variables.
+/// The parameters that determine which database and tables a URL refers to. Releases up to 0.1.2
+/// ignore the environment variables of these parameters.
 const LOCATION_PARAMETERS: [&str; 4] = ["dbname", "hostaddr", "options", "port"];
 
-/// Where Debian's libpq looks for a socket if no host is named.
+/// The directory in which Debian's libpq looks for the server's socket if the URL has no host.
 const DEFAULT_SOCKET_DIR: &str = "/var/run/postgresql";
 
 /// Looks up an environment variable.
@@ -92,7 +92,7 @@ pub fn redact(url: &str) -> String {
         .map_or_else(|_| "(malformed URL)".to_owned(), |url| url.to_string())
 }
 
-/// Why a URL cannot be parsed. No message repeats its text, which may contain a password.
+/// Why a URL cannot be parsed. The messages do not quote the URL, which may contain a password.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PostgresUrlError {
     #[error("it must begin with postgres:// or postgresql://")]
@@ -117,8 +117,8 @@ impl PostgresUrl {
         let rest = text.strip_prefix("postgres://").or_else(|| text.strip_prefix("postgresql://"));
         let rest = rest.ok_or(PostgresUrlError::Scheme)?;
         let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
-        // Accepting these characters could make part of the password be parsed as a host or
-        // database name.
+        // An unescaped `/` or `?` is rejected, because it could cause part of the password to be
+        // parsed as a host or database name.
         if login.contains(['/', '?']) {
             return Err(PostgresUrlError::UnescapedPassword);
         }
@@ -201,8 +201,9 @@ impl PostgresUrl {
 impl PostgresHost {
     fn new(name: &str, port: &str, address: Option<&str>) -> Result<Self, PostgresUrlError> {
         let name = if name.is_empty() { DEFAULT_SOCKET_DIR } else { name };
-        let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-._:".contains(letter);
-        if !name.starts_with('/') && !name.chars().all(is_plain) {
+        let is_host_character =
+            |letter: char| letter.is_ascii_alphanumeric() || "-._:".contains(letter);
+        if !name.starts_with('/') && !name.chars().all(is_host_character) {
             return Err(PostgresUrlError::InvalidHost);
         }
         let port = if port.is_empty() { Some(DEFAULT_PORT) } else { port.parse::<u16>().ok() };
@@ -316,8 +317,8 @@ mod tests {
             "postgres://one?password=a&secret=b",
         ];
         for text in malformed {
-            let why = PostgresUrl::parse(text, &|_| None).err().expect(text).to_string();
-            assert!(!why.contains("secret"), "{why}");
+            let message = PostgresUrl::parse(text, &|_| None).err().expect(text).to_string();
+            assert!(!message.contains("secret"), "{message}");
             assert_eq!(redact(text), "(malformed URL)");
         }
     }
@@ -330,9 +331,9 @@ mod tests {
             let password: String =
                 (0..5).map(|_| fragments[rng.usize(..fragments.len())]).collect();
             let text = format!("postgres://a:{password}@one/b?sslmode=require");
-            let shown = PostgresUrl::parse(&text, &|_| None)
-                .map_or_else(|why| why.to_string(), |url| url.to_string());
-            assert!(!shown.contains("secret"), "{text}: {shown}");
+            let output = PostgresUrl::parse(&text, &|_| None)
+                .map_or_else(|message| message.to_string(), |url| url.to_string());
+            assert!(!output.contains("secret"), "{text}: {output}");
         }
     }
 }

@@ -1,9 +1,14 @@
 //! The [`StateMachine`] trait, and [`BasicContext`], through which most state machines respond to
 //! commands and propose new ones.
 //!
-//! A state machine calls methods on a context instead of returning effects. etcd's machine must
-//! send events, publish and respond in a fixed order, and a list of effects would cost an
-//! allocation for each group of entries.
+//! The machine's driver passes it a *batch* of committed entries and local requests at a time. The
+//! machine applies the entries in one or more *groups*, and publishes each group to readers before
+//! it applies the next. A [`Marker`] is Raft's snapshot metadata, and a [`Verdict`] says whether a
+//! configuration change was accepted.
+//!
+//! A state machine calls methods on a context instead of returning effects, for two reasons. The
+//! etcd state machine must send watch events, publish its state and respond to commands in a fixed
+//! order. Also, a list of effects would cost an allocation for each group.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -13,11 +18,11 @@ use bytes::Bytes;
 use node::{Marker, Verdict};
 use units::{Entry, Index, NodeId, Position, Term, Time};
 
-/// The records of one state, ordered by table and then by key. Entries that are applied later do
-/// not change them.
+/// An iterator over the key-value records of the state at one point in time, ordered by table and
+/// then by key. Entries that are applied later do not change the records.
 pub type Snapshot = Box<dyn Records + Send>;
 
-/// The index of each configuration change, in order, and whether it takes effect.
+/// The log index of each applied configuration change, in order, and whether it was accepted.
 pub type Verdicts = Vec<(Index, Verdict)>;
 
 /// A deterministic state machine that applies committed entries. Only one thread uses it at a time.
@@ -25,8 +30,8 @@ pub type Verdicts = Vec<(Index, Verdict)>;
 /// Every error stops the member. So an invalid command must produce an error response rather than
 /// an `Err`, or every member would stop at that command again after each restart.
 pub trait StateMachine {
-    /// The machine's clock, and the receiver of its effects. For most machines, this is `dyn`
-    /// [`BasicContext`].
+    /// The interface through which the machine reads the clock and emits its effects. For most
+    /// machines, this is `dyn` [`BasicContext`].
     type Context: ?Sized;
     /// A fatal error, which stops the member.
     type Error;
@@ -38,25 +43,26 @@ pub trait StateMachine {
     /// All tables that a snapshot can contain.
     const TABLES: &'static [Table];
 
-    /// Returns the index of the last applied entry. The state with which a machine opens must be
-    /// durable.
+    /// Returns the index of the last applied entry. When a machine has just been opened, all
+    /// entries up to this index must be durable.
     fn applied(&self) -> Index;
 
-    /// Returns the position of the last applied entry, and the configuration after it.
+    /// Returns the term and index of the last applied entry, and the cluster configuration after
+    /// it.
     fn marker(&self) -> Marker;
 
-    /// Returns an applied position at or before which entries must not be sent to peers. A peer
-    /// that lacks such an entry receives a snapshot instead. This must be fast, because it is
-    /// called after each batch.
+    /// Returns the replication floor, if there is one. This is the position of an applied entry.
+    /// Entries at or before it must not be sent to peers, so a peer that lacks one receives a
+    /// snapshot instead. This method must be fast, because it is called after each batch.
     fn floor(&self) -> Option<Position> {
         None
     }
 
-    /// Applies a prefix of `entries` as one group. The machine chooses its length, which is at
-    /// least one. The entries follow the applied index without a gap.
+    /// Applies a prefix of `entries` as one group. The machine chooses the length of the prefix,
+    /// which must be at least one. The entries follow the applied index without a gap.
     ///
-    /// Adds a verdict for each configuration change in the group. The next call is
-    /// [`publish`](Self::publish).
+    /// For each configuration change in the group, records in `verdicts` whether it was accepted.
+    /// The driver calls [`publish`](Self::publish) next.
     ///
     /// # Errors
     ///
@@ -68,8 +74,9 @@ pub trait StateMachine {
         verdicts: &mut Verdicts,
     ) -> Result<Self::Group, Self::Error>;
 
-    /// Like [`apply`](Self::apply), but during a slow entry the machine may call `take_urgent`. It
-    /// must then handle the [urgent](Self::is_urgent) requests that this returns.
+    /// Like [`apply`](Self::apply), but lets the machine serve [urgent](Self::is_urgent) requests
+    /// while it applies a slow entry. The machine may call `take_urgent` to fetch them, and must
+    /// then handle every request that it fetched.
     ///
     /// # Errors
     ///
@@ -100,9 +107,9 @@ pub trait StateMachine {
         self.snapshot()
     }
 
-    /// Replaces the state with the records of a snapshot, atomically and durably. If the machine's
-    /// marker then matches the one that the leader sent, the next call is
-    /// [`publish`](Self::publish).
+    /// Replaces the state with the records of a snapshot, atomically and durably. The driver then
+    /// compares the machine's [marker](Self::marker) with the one that the leader sent. If they
+    /// match, it calls [`publish`](Self::publish) next.
     ///
     /// # Errors
     ///
@@ -124,24 +131,26 @@ pub trait StateMachine {
         request: Self::Request,
     ) -> Result<(), Self::Error>;
 
-    /// Returns whether this request is handled ahead of earlier non-urgent requests, and of queued
-    /// entries that [can be overtaken](Self::can_be_overtaken).
+    /// Returns whether this request is urgent. An urgent request is handled before earlier
+    /// non-urgent requests, and before queued entries that [can be
+    /// overtaken](Self::can_be_overtaken).
     #[must_use]
     fn is_urgent(_request: &Self::Request) -> bool {
         false
     }
 
-    /// Returns whether every [urgent](Self::is_urgent) request has the same response before and
-    /// after this entry. This must be fast, because it is called for all queued entries before each
-    /// group.
+    /// Returns whether [urgent](Self::is_urgent) requests may be handled before this entry is
+    /// applied. That is safe if the entry cannot change the response to any urgent request. This
+    /// method must be fast, because it is called for all queued entries before each group.
     #[must_use]
     fn can_be_overtaken(_entry: &Entry) -> bool {
         false
     }
 
-    /// Returns whether this particular urgent request has the same response before and after an
-    /// entry for which [`can_be_overtaken`](Self::can_be_overtaken) is false. It is called only
-    /// while a slow entry is being applied.
+    /// Returns whether this particular urgent request may be handled before `entry`, because the
+    /// entry cannot change its response. This refines [`can_be_overtaken`](Self::can_be_overtaken)
+    /// for entries where that returns `false`. It is called only while a slow entry is being
+    /// applied.
     #[must_use]
     fn can_overtake(_request: &Self::Request, _entry: &Entry) -> bool {
         false
@@ -196,7 +205,8 @@ pub trait BasicContext {
     /// an entry is applied.
     fn now(&self) -> Time;
 
-    /// Sends a command's outcome to the caller, if the caller is waiting on this member.
+    /// Responds to the command with the request ID `request`, if its caller is waiting on this
+    /// member.
     fn answer(&self, request: u64, outcome: Bytes);
 
     /// Proposes a command if this member is still the leader in `term`. The proposal may be

@@ -52,22 +52,24 @@ impl AppliedPosition {
         self.position.index
     }
 
-    /// Returns this position and its voters as a [`Marker`].
+    /// Returns this position and its voters as a [`Marker`], which is Raft's snapshot metadata.
     #[must_use]
     pub fn marker(&self) -> Marker {
         let conf_state = ConfState { voters: self.voters.clone(), ..ConfState::default() };
         Marker { position: self.position, conf_state }
     }
 
-    /// Advances to the next entry, and returns its command if it has one. A configuration change is
-    /// accepted if it adds exactly one voter, as the [`founding_entries`] do. All others are
-    /// rejected.
+    /// Advances to the next entry, and returns its command if it has one.
+    ///
+    /// For a configuration change, records in `verdicts` whether it is accepted. It is accepted
+    /// only if it adds exactly one new voter, as the bootstrap entries from [`founding_entries`]
+    /// do.
     ///
     /// # Panics
     ///
     /// Panics if the entry does not directly follow this position.
     pub fn advance(&mut self, entry: &Entry, verdicts: &mut Verdicts) -> Option<Command> {
-        assert_eq!(entry.index, self.position.index.next(), "entries must be without gaps");
+        assert_eq!(entry.index, self.position.index.next(), "entries must be applied without gaps");
         self.position = Position { term: entry.term, index: entry.index };
         if entry.kind == EntryKind::Normal {
             return Command::decode(entry.data.clone());
@@ -86,8 +88,8 @@ impl AppliedPosition {
     /// Encodes the term, the index and the voters, in eight bytes each.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let head = [self.position.term.0, self.position.index.0];
-        let numbers = head.into_iter().chain(self.voters.iter().map(|voter| voter.0));
+        let term_and_index = [self.position.term.0, self.position.index.0];
+        let numbers = term_and_index.into_iter().chain(self.voters.iter().map(|voter| voter.0));
         numbers.flat_map(u64::to_be_bytes).collect()
     }
 
@@ -98,8 +100,8 @@ impl AppliedPosition {
     /// Returns [`Fault::Corrupt`] if the length is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, Fault> {
         let ([term, index, voters @ ..], []) = bytes.as_chunks::<8>() else {
-            let what = alloc::format!("it has {} bytes", bytes.len());
-            return Err(Fault::Corrupt { file: "the applied position".into(), what });
+            let problem = alloc::format!("it has {} bytes", bytes.len());
+            return Err(Fault::Corrupt { file: "the applied position".into(), what: problem });
         };
         let number = |bytes: &[u8; 8]| u64::from_be_bytes(*bytes);
         Ok(Self {

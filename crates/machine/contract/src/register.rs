@@ -1,4 +1,7 @@
-//! The simplest state machine: a single value, stored in a storage engine.
+//! The simplest [`StateMachine`]: a single value, stored in a storage engine. It shows how to
+//! implement the trait.
+//!
+//! Errors are [`Fault`]s, which mean that the engine has failed or its data is corrupt.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -14,11 +17,11 @@ use crate::contract::{BasicContext, Snapshot, StateMachine, Verdicts};
 use crate::kit::{AppliedPosition, snapshot_of};
 
 const TABLE: Table = Table { id: 1, name: "register" };
-const POSITION: &[u8] = b"position";
-const VALUE: &[u8] = b"value";
+const POSITION_KEY: &[u8] = b"position";
+const VALUE_KEY: &[u8] = b"value";
 
 /// The engine is synced after this many entries. The log retains them until then.
-const UNSYNCED_MAX: usize = 8;
+const UNSYNCED_ENTRIES_MAX: usize = 8;
 
 /// A state machine with a single value. Each command replaces the value, and returns the previous
 /// one.
@@ -26,7 +29,7 @@ pub struct Register {
     engine: Arc<dyn Backend>,
     position: AppliedPosition,
     value: Bytes,
-    unsynced: usize,
+    unsynced_entries: usize,
 }
 
 impl Register {
@@ -36,12 +39,13 @@ impl Register {
     ///
     /// Fails if the engine fails, or if a record is malformed.
     pub fn open(engine: Arc<dyn Backend>) -> Result<Self, Fault> {
-        // The previous process may have written without a sync.
+        // Make the stored state durable, because the previous process may have written it without a
+        // sync.
         engine.sync()?;
         let view = engine.view();
-        let position = view.get(TABLE, POSITION)?.map(|bytes| AppliedPosition::decode(&bytes));
+        let position = view.get(TABLE, POSITION_KEY)?.map(|bytes| AppliedPosition::decode(&bytes));
         let (position, value) = (position.transpose()?.unwrap_or_default(), Self::read(&*view)?);
-        Ok(Self { engine, position, value, unsynced: 0 })
+        Ok(Self { engine, position, value, unsynced_entries: 0 })
     }
 
     /// Reads the value from a view of the register's engine.
@@ -50,13 +54,13 @@ impl Register {
     ///
     /// Fails if the engine cannot be read.
     pub fn read(view: &dyn View) -> Result<Bytes, Fault> {
-        Ok(view.get(TABLE, VALUE)?.unwrap_or_default())
+        Ok(view.get(TABLE, VALUE_KEY)?.unwrap_or_default())
     }
 
     fn records(&self) -> [(Table, Bytes, Bytes); 2] {
         [
-            (TABLE, POSITION.into(), self.position.encode()),
-            (TABLE, VALUE.into(), self.value.clone()),
+            (TABLE, POSITION_KEY.into(), self.position.encode()),
+            (TABLE, VALUE_KEY.into(), self.value.clone()),
         ]
     }
 }
@@ -64,7 +68,7 @@ impl Register {
 impl StateMachine for Register {
     type Context = dyn BasicContext;
     type Error = Fault;
-    /// The request ID and the response of each command.
+    /// The request ID and the response of each command that is applied, but not yet published.
     type Group = Vec<(u64, Bytes)>;
     type Request = Infallible;
 
@@ -74,6 +78,7 @@ impl StateMachine for Register {
         self.position.index()
     }
 
+    /// Returns Raft's snapshot metadata: the last applied position, and the voters.
     fn marker(&self) -> Marker {
         self.position.marker()
     }
@@ -90,7 +95,7 @@ impl StateMachine for Register {
                 responses.push((command.request, mem::replace(&mut self.value, command.data)));
             }
         }
-        self.unsynced += entries.len();
+        self.unsynced_entries += entries.len();
         Ok(responses)
     }
 
@@ -100,9 +105,9 @@ impl StateMachine for Register {
         self.records().into_iter().for_each(|(table, key, value)| batch.put(table, key, value));
         self.engine.write(batch)?;
         responses.into_iter().for_each(|(request, previous)| context.answer(request, previous));
-        if self.unsynced >= UNSYNCED_MAX {
+        if self.unsynced_entries >= UNSYNCED_ENTRIES_MAX {
             self.engine.sync()?;
-            self.unsynced = 0;
+            self.unsynced_entries = 0;
             context.report_durable(self.applied());
         }
         Ok(())

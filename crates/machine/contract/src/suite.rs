@@ -1,5 +1,9 @@
 //! The conformance tests that every [`StateMachine`] must pass. Implement [`Subject`], and call
 //! [`run`] from a test.
+//!
+//! A *group* is a run of entries that the machine applies and publishes together. A [`Marker`] is
+//! Raft's snapshot metadata: the last applied position, and the configuration. A [`Verdict`] says
+//! whether a configuration change was accepted.
 
 use alloc::vec::Vec;
 use core::cell::{Cell, RefCell};
@@ -48,7 +52,7 @@ pub trait Subject {
     /// keep.
     fn unsynced(&self) -> usize;
 
-    /// Simulates a power failure, which only the first `survivors` unsynced writes survive.
+    /// Simulates a power failure. Only the first `survivors` of the unsynced writes are kept.
     fn crash(&mut self, machine: Self::Machine, survivors: usize);
 }
 
@@ -106,7 +110,7 @@ impl BasicContext for RecordingContext {
 /// The expected results, recorded from a member that applies the log one entry at a time.
 struct ReferenceRun<S: Subject> {
     log: Vec<Entry>,
-    /// The state after each index, starting with 0.
+    /// The marker and the state after each log index. Element 0 is the initial state.
     states: Vec<(Marker, S::State)>,
     /// The responses to each entry.
     responses: Vec<Vec<(u64, Bytes)>>,
@@ -123,14 +127,23 @@ impl<S: Subject> ReferenceRun<S> {
             states.push(member.state());
             responses.push(member.subject.take_answers());
         }
-        assert!(states.iter().any(|state| state.1 != states[0].1), "the log changes no state");
+        assert!(
+            states.iter().any(|state| state.1 != states[0].1),
+            "the test log must change the state"
+        );
         let changes = log.iter().filter(|entry| entry.kind != EntryKind::Normal);
-        let decided = member.verdicts.iter().map(|(index, _)| *index);
-        assert!(decided.eq(changes.map(|entry| entry.index)), "each change has one verdict");
+        let verdict_indexes = member.verdicts.iter().map(|(index, _)| *index);
+        assert!(
+            verdict_indexes.eq(changes.map(|entry| entry.index)),
+            "each configuration change must have exactly one verdict"
+        );
         for (index, verdict) in &member.verdicts {
             let [before, after] =
-                [1_usize, 0].map(|back| &states[entry_count(*index) - back].0.conf_state);
-            assert!(*verdict == Verdict::Accepted || before == after, "{index} was rejected");
+                [1_usize, 0].map(|offset| &states[entry_count(*index) - offset].0.conf_state);
+            assert!(
+                *verdict == Verdict::Accepted || before == after,
+                "the rejected change at index {index} must not alter the configuration"
+            );
         }
         Self { log, states, responses, verdicts: member.verdicts }
     }
@@ -141,10 +154,10 @@ impl<S: Subject> ReferenceRun<S> {
     }
 
     fn any_grouping_gives_the_same_state(&self) {
-        for size in 2..=self.log.len() {
+        for group_size in 2..=self.log.len() {
             let mut member = TestMember::<S>::create();
-            self.verify_remaining(&mut member, size, "larger groups");
-            assert_eq!(member.verdicts, self.verdicts, "the verdicts in groups of {size}");
+            self.verify_remaining(&mut member, group_size, "larger groups");
+            assert_eq!(member.verdicts, self.verdicts, "the verdicts in groups of {group_size}");
         }
     }
 
@@ -157,13 +170,20 @@ impl<S: Subject> ReferenceRun<S> {
             // The snapshot is read after the sender has applied more entries.
             sender.apply(&self.log[end..]);
             let context = receiver.subject.context();
-            let group = receiver.machine.install(context, &mut *snapshot).expect("no faults");
-            receiver.machine.publish(context, group).expect("no faults");
+            let group = receiver
+                .machine
+                .install(context, &mut *snapshot)
+                .expect("the state machine must not fail");
+            receiver.machine.publish(context, group).expect("the state machine must not fail");
             assert_eq!(receiver.state(), self.states[end], "after a snapshot at {end}");
             // Test both a receiver that keeps running and one that restarts.
             if end.is_multiple_of(2) {
                 receiver = receiver.restart(0);
-                assert_eq!(receiver.state(), self.states[end], "a snapshot at {end} is durable");
+                assert_eq!(
+                    receiver.state(),
+                    self.states[end],
+                    "a snapshot at {end} must be durable"
+                );
             }
             self.verify_remaining(&mut receiver, 3, "a snapshot");
         }
@@ -179,29 +199,40 @@ impl<S: Subject> ReferenceRun<S> {
                 let durable = member.subject.durable();
                 let mut member = member.restart(survivors);
                 let applied = member.machine.applied();
-                assert!(applied >= durable, "{durable} was durable, but {applied} has survived");
+                assert!(
+                    applied >= durable,
+                    "index {durable} was reported as durable, but only index {applied} survived the crash"
+                );
                 self.verify_remaining(&mut member, self.log.len(), "a crash");
                 survivors += 1;
             }
         }
     }
 
-    /// Applies the rest of the log in groups of `size`. Checks the initial state, and the state and
-    /// responses after each group.
-    fn verify_remaining(&self, member: &mut TestMember<S>, size: usize, cause: &str) {
-        let mut end = entry_count(member.machine.applied());
-        assert_eq!(member.state(), self.states[end], "at {end}, after {cause}");
+    /// Applies the rest of the log in groups of `group_size`. Checks the initial state, and the
+    /// state and responses after each group. `scenario` describes the test in failure messages.
+    fn verify_remaining(&self, member: &mut TestMember<S>, group_size: usize, scenario: &str) {
+        let mut applied_count = entry_count(member.machine.applied());
+        assert_eq!(
+            member.state(),
+            self.states[applied_count],
+            "at {applied_count}, after {scenario}"
+        );
         drop(member.subject.take_answers());
-        for group in self.log[end..].chunks(size) {
+        for group in self.log[applied_count..].chunks(group_size) {
             member.apply(group);
-            let responses = self.responses[end..end + group.len()].concat();
+            let responses = self.responses[applied_count..applied_count + group.len()].concat();
             assert_eq!(
                 member.subject.take_answers(),
                 responses,
-                "answers from {end}, after {cause}"
+                "responses from {applied_count}, after {scenario}"
             );
-            end += group.len();
-            assert_eq!(member.state(), self.states[end], "at {end}, after {cause}");
+            applied_count += group.len();
+            assert_eq!(
+                member.state(),
+                self.states[applied_count],
+                "at {applied_count}, after {scenario}"
+            );
         }
     }
 }
@@ -227,19 +258,25 @@ impl<S: Subject> TestMember<S> {
         Self::open(subject)
     }
 
-    /// Calls the machine as the pipeline does for one batch.
+    /// Applies one batch of entries, with the same sequence of calls that a real member makes.
     fn apply(&mut self, mut entries: &[Entry]) {
         let (machine, context) = (&mut self.machine, self.subject.context());
         while let Some(first) = entries.first() {
-            let group = machine.apply(context, entries, &mut self.verdicts).expect("no faults");
-            machine.publish(context, group).expect("no faults");
+            let group = machine
+                .apply(context, entries, &mut self.verdicts)
+                .expect("the state machine must not fail");
+            machine.publish(context, group).expect("the state machine must not fail");
             let applied = machine.applied();
-            assert!(applied >= first.index, "a group has at least one entry");
-            assert_eq!(machine.marker().position.index, applied, "the marker's index");
+            assert!(applied >= first.index, "a group must have at least one entry");
+            assert_eq!(
+                machine.marker().position.index,
+                applied,
+                "the marker must have the applied index"
+            );
             entries = &entries[entries.partition_point(|entry| entry.index <= applied)..];
         }
-        machine.end_batch(context).expect("no faults");
-        machine.handle_timeout(context).expect("no faults");
+        machine.end_batch(context).expect("the state machine must not fail");
+        machine.handle_timeout(context).expect("the state machine must not fail");
     }
 
     fn state(&self) -> (Marker, S::State) {
@@ -249,5 +286,5 @@ impl<S: Subject> TestMember<S> {
 
 /// Returns the number of entries up to and including `index`.
 fn entry_count(index: Index) -> usize {
-    usize::try_from(index.0).expect("the log is short")
+    usize::try_from(index.0).expect("a test log's index must fit in usize")
 }

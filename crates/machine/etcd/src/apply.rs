@@ -17,7 +17,7 @@ use mvcc::Budget;
 use node::{Marker, Ticket, Verdict};
 use scheduler::{Pacer, Priority, Turn};
 use state::{
-    AppliedGroup, Halt, Machine, Published, RenewalOutcome, RoutineWrite, StateExport, TokenChange,
+    AppliedBatch, Halt, Machine, Published, RenewalOutcome, RoutineWrite, StateExport, TokenChange,
 };
 use units::{Entry, Index, LeaseId, NodeId, Position, Term, Time, injected_bug};
 use upkeep::{RepairMark, TaskError, TaskOutput};
@@ -66,7 +66,7 @@ pub struct UnpublishedChanges {
 }
 
 struct AppliedEntries {
-    applied: AppliedGroup,
+    applied: AppliedBatch,
     started_at: Time,
     /// The cluster state before the entries, to detect changes that upkeep must be notified of.
     facts_before: UpkeepTriggers,
@@ -182,7 +182,7 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
             (context.time(), UpkeepTriggers::capture(self.machine.published()));
         let (is_awaited, mut failure) = (&|id| context.awaits_response(id), None);
         let applied =
-            self.machine.apply_group_renewing(started_at, entries, is_awaited, |renew| {
+            self.machine.apply_group_renewing_leases(started_at, entries, is_awaited, |renew| {
                 for request in take_urgent() {
                     let MachineRequest::KeepAlive { ticket, id } = request else {
                         unreachable!("only keep-alives are urgent")
@@ -409,7 +409,7 @@ impl<S> EtcdMachine<S> {
         entries: AppliedEntries,
     ) -> Result<(), S> {
         let AppliedEntries { applied, started_at, facts_before, mark } = entries;
-        let AppliedGroup {
+        let AppliedBatch {
             completions,
             conf_changes: _,
             events,

@@ -12,7 +12,7 @@ use core::time::Duration;
 use backend::Records;
 use node::{Marker, Ticket};
 use state::{
-    AppliedGroup, Command, CompactionProgress, Completion, Machine, Published, TokenChange,
+    AppliedBatch, Command, CompactionProgress, Completion, Machine, Published, TokenChange,
 };
 use units::{Entry, NodeId, Revision, Term, Time};
 use upkeep::TaskError;
@@ -84,7 +84,7 @@ pub enum Effect<'a> {
         /// The entries.
         entries: &'a [Entry],
         /// The result of applying them.
-        applied: &'a AppliedGroup,
+        applied: &'a AppliedBatch,
         /// How long applying them took.
         took: Duration,
     },

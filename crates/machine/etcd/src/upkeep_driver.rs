@@ -23,8 +23,8 @@ const REPLAY_BYTES_MAX: usize = 4 << 20;
 #[must_use]
 pub fn upkeep_event(effect: &pipeline::Effect<'_>) -> Option<Event> {
     match *effect {
-        pipeline::Effect::LeaderReady { term } => Some(Event::Leading(Some(term))),
-        pipeline::Effect::Leadership(_) => Some(Event::Leading(None)),
+        pipeline::Effect::LeaderReady { term } => Some(Event::LeadershipChanged(Some(term))),
+        pipeline::Effect::Leadership(_) => Some(Event::LeadershipChanged(None)),
         pipeline::Effect::StatusReported { id, status } => {
             let result = Ok(TaskOutput::ConsensusStatus(Box::new(status.clone())));
             Some(Event::TaskFinished { id: TaskId(id), result })

@@ -108,7 +108,7 @@ pub(crate) fn obstacle(
     let may_have_moved = || {
         caller.moves_streams && shared.health_probe.is_some() && !shared.terminator.is_leader_lost()
     };
-    let obstacle = shared.obstacle(requirements(method, caller));
+    let obstacle = shared.unavailable_reason(requirements(method, caller));
     obstacle.filter(|obstacle| *obstacle != UnavailableReason::NoLeader || !may_have_moved())
 }
 
@@ -123,7 +123,7 @@ impl RpcTable {
     ) -> Result<(), Status> {
         let obstacle = match self.origin {
             CallOrigin::Client => obstacle(&self.shared, method, caller),
-            CallOrigin::Locks => self.shared.obstacle(Requirements::DATA),
+            CallOrigin::Locks => self.shared.unavailable_reason(Requirements::DATA),
         };
         match obstacle {
             // Skip the permission check: no user can log in at an out-of-service member, and its
@@ -167,7 +167,7 @@ impl RpcTable {
     /// Rejects a `Downgrade` action that learners do not serve. As in etcd, this happens before the
     /// caller's permission is checked.
     fn reject_change_on_learner(&self, request: &pb::DowngradeRequest) -> Result<(), Status> {
-        if compat::is_for_learners(request) {
+        if compat::is_allowed_on_learner(request) {
             Ok(())
         } else {
             self.shared.require(Requirements::VOTER)

@@ -1,5 +1,5 @@
 //! [`Api`], the crate's entry point. It builds a member's services, its HTTP routers, and the hooks
-//! for its front ends.
+//! for its front ends. A front end serves one client protocol, such as gRPC or JSON.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,8 +47,9 @@ use crate::shared::logins::Logins;
 use crate::shared::{ApiContext, Options};
 use crate::telemetry::activity;
 
-/// How long a stopping member lets lock and election calls continue, as etcd does. The rest of the
-/// request timeout is left for deleting the keys of the callers that are still waiting.
+/// How long a stopping member lets lock and election calls continue, as etcd does. The member uses
+/// the rest of the request timeout to delete the lock and election keys of the callers that are
+/// still waiting.
 const LOCK_STOP_DELAY: Duration = Duration::from_secs(5);
 
 /// The API of a member. Cheap to clone.
@@ -72,16 +73,16 @@ impl Api {
         stopping: watch::Receiver<bool>,
     ) -> Self {
         let shared = ApiContext::new(handle, options, logins, stopping);
-        let (facts, extra_metrics, renewal_permits, extensions, times) = Default::default();
-        let pages = HttpState {
+        let (build_info, extra_metrics, renewal_permits, extensions, times) = Default::default();
+        let http = HttpState {
             shared,
             hides_tenants: false,
             startup_status: None,
-            build_info: facts,
+            build_info,
             extra_metrics,
         };
         Self {
-            http: pages,
+            http,
             renewal_permits,
             downloads: Arc::new(Semaphore::new(DOWNLOADS_MAX)),
             extensions,
@@ -91,23 +92,23 @@ impl Api {
 
     /// Sets the build information and feature gates that the metrics report.
     #[must_use]
-    pub fn with_facts(mut self, facts: BuildInfo) -> Self {
-        self.http.build_info = Arc::new(facts);
+    pub fn with_facts(mut self, build_info: BuildInfo) -> Self {
+        self.http.build_info = Arc::new(build_info);
         self
     }
 
-    /// Makes failed health checks report what the member is still waiting for before it serves
-    /// clients.
+    /// Makes failed health checks include `startup_status`, a message that says what the member is
+    /// still waiting for before it serves clients.
     #[must_use]
-    pub fn with_wait(mut self, wait: watch::Receiver<Option<String>>) -> Self {
-        self.http.startup_status = Some(wait);
+    pub fn with_wait(mut self, startup_status: watch::Receiver<Option<String>>) -> Self {
+        self.http.startup_status = Some(startup_status);
         self
     }
 
     /// Registers a callback that adds further metrics to `/metrics`.
     #[must_use]
-    pub fn with_metrics(mut self, show: impl Fn(&mut Page) + Send + Sync + 'static) -> Self {
-        Arc::make_mut(&mut self.http.extra_metrics).push(Arc::new(show));
+    pub fn with_metrics(mut self, add_metrics: impl Fn(&mut Page) + Send + Sync + 'static) -> Self {
+        Arc::make_mut(&mut self.http.extra_metrics).push(Arc::new(add_metrics));
         self
     }
 
@@ -115,7 +116,7 @@ impl Api {
     /// Services, hooks and routers that were created earlier are not affected.
     #[must_use]
     pub fn with_serving_learner(mut self) -> Self {
-        self.http.shared.learner_serves = true;
+        self.http.shared.serves_as_learner = true;
         self
     }
 
@@ -128,6 +129,9 @@ impl Api {
         let metrics_source = Arc::clone(&diversion);
         task.spawn(async move {
             let own_id = handle.identity().node.0;
+            // An operator drains a member to move its clients away. The registry (replicated
+            // cluster-management state) lists the drained members. `peek` reads a field of the
+            // applied state.
             let is_drained = || handle.peek(|state| state.registry().drained.contains(&own_id));
             let report = |health| match health {
                 ServingHealth::Healthy | ServingHealth::LowOnSpace if is_drained() => {
@@ -162,25 +166,25 @@ impl Api {
         self
     }
 
-    /// Enables the lock and election services, which are otherwise unsupported. `over` builds them
-    /// on top of the member's other services.
+    /// Enables the lock and election services, which are otherwise unsupported. `build` creates
+    /// them on top of the member's other services.
     #[must_use]
-    pub fn with_locks(mut self, over: impl FnOnce(Services) -> Services) -> Self {
-        let Services { election, lock, .. } = over(self.build_services(CallOrigin::Locks));
+    pub fn with_locks(mut self, build: impl FnOnce(Services) -> Services) -> Self {
+        let Services { election, lock, .. } = build(self.build_services(CallOrigin::Locks));
         (self.extensions.election, self.extensions.lock) = (election, lock);
         self
     }
 
-    /// Enables the service of the autopilot, which manages members, certificates and backups. Its
-    /// calls require the `root` role.
+    /// Enables the RPCs of the autopilot, the component that manages members, certificates and
+    /// backups. They require the `root` role.
     #[must_use]
     pub fn with_autopilot(mut self, autopilot: Arc<dyn Autopilot>) -> Self {
         self.extensions.autopilot = autopilot;
         self
     }
 
-    /// Marks the cluster as having its own CA. Its secrets and its users then stay protected while
-    /// authentication is disabled.
+    /// Marks the cluster as having its own CA. Access to the cluster's secrets, and changes to its
+    /// users, then require a root user's certificate even while authentication is disabled.
     #[must_use]
     pub fn with_own_ca(mut self) -> Self {
         self.http.shared.has_own_ca = true;
@@ -244,8 +248,8 @@ impl Api {
     fn build_services(&self, origin: CallOrigin) -> Services {
         let mut shared = self.http.shared.clone();
         if origin == CallOrigin::Locks {
-            // Disable diversion: a lock or election call may have written already, so its client
-            // must not retry it.
+            // Disable client failover for these services. A lock or election call may have written
+            // a key already, so its client must not retry the call on another member.
             shared.diversion = Arc::default();
             shared.terminator.stop_delay = Some(LOCK_STOP_DELAY);
         }
@@ -281,11 +285,11 @@ impl Api {
 
 impl Hooks for ApiContext {
     fn precheck(&self, method: Method, caller: &Caller, headers: &HeaderMap) -> Result<(), Status> {
-        let obstacle = obstacle(self, method, caller);
+        let unavailable_reason = obstacle(self, method, caller);
         if self.diversion.applies_to(caller) {
-            self.diversion.redirect(caller, obstacle);
+            self.diversion.redirect(caller, unavailable_reason);
         }
-        gate::admit(method, headers, obstacle)
+        gate::admit(method, headers, unavailable_reason)
     }
 
     fn received(&self, connection: &Connection, bytes: usize) {

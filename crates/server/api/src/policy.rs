@@ -5,21 +5,22 @@
 use host::Handle;
 use state::{Published, Version};
 
-/// The behavior that applies to one call. An operator can switch between a mixed and an etcdd-only
-/// cluster at any time, so do not cache it.
+/// The API behavior for the current kind of cluster. Create a new value for each call, because an
+/// operator can switch between a mixed and an etcdd-only cluster at any time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ApiPolicy {
     /// The etcd version that may join the cluster, or `None` in an etcdd-only cluster.
     pub(crate) admitted_etcd: Option<Version>,
-    /// Whether all members apply auth commands identically. etcd releases differ in how they apply
-    /// them.
+    /// Whether all members apply auth commands identically. A mixed cluster cannot guarantee this,
+    /// because etcd releases differ in how they apply these commands.
     pub(crate) has_uniform_auth: bool,
     /// Whether a simple token contains the Raft index of its own login entry. etcd uses the index
     /// of the preceding entry.
     pub(crate) has_exact_token_index: bool,
     /// Whether the v2 store keeps the history that its watchers need.
     pub(crate) has_v2_history: bool,
-    /// Whether `upgrade finish` can raise the command level.
+    /// Whether `etcdctl upgrade finish` can raise the command level, the set of replicated features
+    /// that the cluster has enabled.
     pub(crate) has_command_levels: bool,
     /// Whether followers forward learner promotions over HTTP, as etcd followers do.
     pub(crate) promotes_over_http: bool,
@@ -30,6 +31,8 @@ pub(crate) struct ApiPolicy {
 
 impl ApiPolicy {
     pub(crate) fn of(handle: &Handle) -> Self {
+        // `peek` reads a field of the applied state. `open_version` is `Some` only in a mixed
+        // cluster.
         let admitted_etcd = handle.peek(Published::open_version);
         let is_etcdd_only = admitted_etcd.is_none();
         Self {

@@ -1,5 +1,9 @@
 //! [`ApiContext`], which gives all request handlers access to the member: proposals, reads and
 //! response headers.
+//!
+//! Reads run on [`Published`], an immutable view of the applied state, and `Handle::peek` reads a
+//! single field of it. A read can fail with a [`Refusal`] (the request is rejected) or a [`Fault`]
+//! (a disk or data error). A proposed command returns its result as a [`Verdict`].
 
 pub(crate) mod audit_record;
 pub(crate) mod fair_scheduling;
@@ -54,7 +58,8 @@ pub struct Options {
     pub peer_schemes: &'static [Scheme],
 }
 
-/// How much larger than its command a message may be. etcd uses the same value.
+/// The number of bytes by which a gRPC message may exceed `--max-request-bytes`. etcd uses the same
+/// value.
 const FRAMING_BYTES_MAX: usize = 512 << 10;
 
 impl Options {
@@ -72,17 +77,20 @@ pub(crate) struct ApiContext {
     pub(crate) handle: Handle,
     pub(crate) options: Options,
     /// Whether this member serves all calls while it is a learner.
-    pub(crate) learner_serves: bool,
+    pub(crate) serves_as_learner: bool,
     /// Whether the calls come from the member itself, and so run as `root`.
     pub(crate) acts_as_root: bool,
     /// Whether the cluster has its own CA, created by `etcdd init`.
     pub(crate) has_own_ca: bool,
+    /// Closes streams when this member can no longer serve them.
     pub(crate) terminator: StreamTerminator,
+    /// Client failover, which sends clients to other members while this one is unhealthy.
     pub(crate) diversion: Arc<Diversion>,
     /// The task that reports the member's health to `diversion`, if client failover is enabled.
     pub(crate) health_probe: Option<Arc<JoinSet<()>>>,
     pub(crate) logins: Arc<Logins>,
     pub(crate) queues: Arc<AdmissionQueues>,
+    /// Enforces per-user limits, and counts the writes that prefix quotas reject.
     pub(crate) tenants: Arc<TenantLimiter>,
     pub(crate) metrics: Arc<ApiMetrics>,
     pub(crate) activity: Arc<ActivityTracker>,
@@ -110,7 +118,7 @@ impl ApiContext {
             )),
             handle,
             options,
-            learner_serves: false,
+            serves_as_learner: false,
             acts_as_root: false,
             has_own_ca: false,
             logins: Arc::new(logins),
@@ -123,16 +131,24 @@ impl ApiContext {
         }
     }
 
-    /// Returns the condition that prevents this member from meeting `need`, if any.
+    /// Returns the reason why this member currently cannot meet `requirements`, or `None` if it
+    /// can.
     #[inline]
-    pub(crate) fn obstacle(&self, need: Requirements) -> Option<UnavailableReason> {
-        let is_limited_learner = need.voter && !self.learner_serves && self.is_learner();
-        ServingStatus { is_limited_learner, ..self.handle.condition(need) }.unavailable_reason(need)
+    pub(crate) fn unavailable_reason(
+        &self,
+        requirements: Requirements,
+    ) -> Option<UnavailableReason> {
+        // A learner cannot serve calls that need a voter, unless it is configured to serve all
+        // calls.
+        let is_limited_learner = requirements.voter && !self.serves_as_learner && self.is_learner();
+        ServingStatus { is_limited_learner, ..self.handle.condition(requirements) }
+            .unavailable_reason(requirements)
     }
 
-    /// Fails if this member currently cannot meet `need`.
-    pub(crate) fn require(&self, need: Requirements) -> Result<(), Status> {
-        self.obstacle(need).map_or(Ok(()), |obstacle| Err(error::of_obstacle(obstacle)))
+    /// Fails if this member currently cannot meet `requirements`.
+    pub(crate) fn require(&self, requirements: Requirements) -> Result<(), Status> {
+        self.unavailable_reason(requirements)
+            .map_or(Ok(()), |unavailable_reason| Err(error::of_obstacle(unavailable_reason)))
     }
 
     /// Returns whether this member is a learner.
@@ -191,13 +207,14 @@ impl ApiContext {
             Ok(Verdict::OverQuota(quota)) => {
                 Either::Left(ready(Err(self.tenants.reject_write(&quota))))
             }
-            Ok(verdict) => Either::Left(ready(Ok(verdict))),
+            Ok(outcome) => Either::Left(ready(Ok(outcome))),
             // Boxed, because this path is rare and its future is large.
             Err(error) => Either::Right(Box::pin(async move { Err(self.fail_write(error).await) })),
         })
     }
 
-    /// Returns the status for a failed write, after raising the NOSPACE alarm if it is due.
+    /// Returns the status for a failed write. If the write exceeded the backend quota, raises the
+    /// NOSPACE alarm first.
     async fn fail_write(&self, error: WriteError) -> Status {
         match error {
             WriteError::Rejected(rejection) => {
@@ -210,7 +227,8 @@ impl ApiContext {
         }
     }
 
-    /// Checks a write without proposing it, for a call whose other checks come after this one.
+    /// Checks whether the cluster would accept a write, without proposing it. This lets a handler
+    /// report that error before those of its own checks.
     pub(crate) fn check_admission(&self, write: ProposedWrite<'_>) -> Result<(), Status> {
         self.handle.peek(|state| admit(state, write)).map_err(error::of_rejection)
     }
@@ -231,7 +249,7 @@ impl ApiContext {
 
     /// Waits until reads on this member see every write that completed before this call.
     pub(crate) async fn linearize(&self) -> Result<(), Status> {
-        self.handle.linearize().await.map_err(|why| error::of_linearize(&self.handle, why))
+        self.handle.linearize().await.map_err(|cause| error::of_linearize(&self.handle, cause))
     }
 
     /// Like [`linearize`](Self::linearize), for a read-only call, which may be diverted to another
@@ -241,7 +259,7 @@ impl ApiContext {
     }
 
     /// Runs a read that may block on the disk, on the blocking thread pool. This bypasses the fair
-    /// queues; client reads use [`read_for`](Self::read_for) or [`collect`](Self::collect).
+    /// queues; client reads use [`read_for`](Self::read_for) or [`read_with_growing_budget`](Self::read_with_growing_budget).
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault> + Send + 'static,
@@ -250,7 +268,7 @@ impl ApiContext {
         result.map_err(error::of_read)?.map_err(error::of_refusal)
     }
 
-    /// Reads a few records on the calling thread.
+    /// Runs a read of a few records on the calling thread, which is what `Handle::glance` does.
     pub(crate) fn read_inline<T>(
         &self,
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault>,
@@ -259,8 +277,9 @@ impl ApiContext {
     }
 }
 
-/// Extracts the response from a command's outcome, or returns an error if the response was dropped
-/// for its size. Panics if the outcome does not match the command, which is a bug.
+/// Extracts the response of the given kind from a command's [`Verdict`]. Returns an error from the
+/// enclosing function if the response was dropped because it was too large. Panics if the result is
+/// of another kind, which is a bug.
 macro_rules! expect_outcome {
     ($outcome:expr, $kind:ident) => {
         match $outcome {

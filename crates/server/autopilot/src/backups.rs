@@ -16,7 +16,7 @@ mod target;
 mod target_state;
 
 pub use current::CurrentSchedule;
-pub(crate) use current::{check_new_target, older_than};
+pub(crate) use current::{backups_older_than, check_new_target};
 pub use error::BackupTaskError;
 pub use restore::{
     check_flags, has_backup, must_restore, restore, restore_point, was_restored_before,

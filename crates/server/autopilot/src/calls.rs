@@ -2,7 +2,11 @@
 //! certificates, CA rotation and shared settings.
 //!
 //! The API layer has already checked the caller's permissions. Most calls read or update the
-//! registry, which is the autopilot's replicated state.
+//! *registry*, which is the autopilot's replicated state. [`Pilot`] is the autopilot's handle to
+//! the running member.
+//!
+//! The protobuf messages use a few older terms: `authorities` are CAs, and `answers` says whether a
+//! member responds.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +19,7 @@ use tracing::{info, warn};
 use units::NodeId;
 use upkeep::peer_rpc::{PeerRequest, PeerResponse};
 
-use crate::peer_http::json;
+use crate::peer_http::to_json;
 use crate::pilot::{
     BackupSecrets, Pilot, VOTERS_MAX, check_registry_size, parse_lifetime, unix_time_after,
 };
@@ -31,7 +35,7 @@ impl Autopilot for Pilot {
         let (has_quorum, responses) =
             tokio::join!(self.has_quorum(), self.query_all(PeerRequest::ReconcilerSettings(())));
         let leader = self.handle.leading().leadership.leader.filter(|_| has_quorum);
-        let (registry, members) = self.cluster();
+        let (registry, members) = self.registry_and_members();
         let members = members.current.iter().map(|(id, member)| {
             message!(pb::MemberStatus {
                 id: id.0,
@@ -43,9 +47,12 @@ impl Autopilot for Pilot {
             })
         });
         let (timeline, conflicts) = self.timeline_statuses();
-        let state = self.machine_dir().ok().and_then(|directory| directory.ca_state().ok());
+        let local_ca_state =
+            self.machine_dir().ok().and_then(|directory| directory.ca_state().ok());
         Ok(message!(pb::StatusResponse {
-            ca_expiries: state.map(|it| users::ca_expiries(&registry, &it)).unwrap_or_default(),
+            ca_expiries: local_ca_state
+                .map(|ca_state| users::ca_expiries(&registry, &ca_state))
+                .unwrap_or_default(),
             timeline: Some(timeline),
             conflicts: conflicts,
             registry: Some((*registry).clone()),
@@ -73,6 +80,7 @@ impl Autopilot for Pilot {
             } else if (1..registry.voters as usize).contains(&registry.names.len()) {
                 format!("{} voters need at least as many names in --members", registry.voters)
             } else if !members.current.values().any(|member| registry.wants(&member.name)) {
+                // None of the names in `--members` belongs to a current member.
                 "--members names no present member".to_owned()
             } else {
                 return check_registry_size(registry)
@@ -108,6 +116,7 @@ impl Autopilot for Pilot {
         _: &Caller,
         request: pb::TokenCreateRequest,
     ) -> Result<pb::TokenCreateResponse, Status> {
+        // Fail early if the cluster has no CA of its own.
         self.machine_dir()?;
         let (secret, expires) =
             (pki::new_secret(), unix_time_after(parse_lifetime(request.life_seconds)?));
@@ -205,21 +214,26 @@ impl Autopilot for Pilot {
         Ok(message!(pb::ConfigPreviewResponse { consequences: consequences }))
     }
 
+    /// Returns the cluster metadata that is stored with a backup, and the CA keys if they are
+    /// requested.
     async fn backup_facts(
         &self,
         _: &Caller,
         request: pb::BackupFactsRequest,
     ) -> Result<pb::BackupFactsResponse, Status> {
-        let needs_history_id =
-            self.handle.peek(|it| it.level >= Level::REGISTRY && it.registry().history.is_empty());
+        // `history` is a random ID of the cluster's history, and `names_history` requests that one
+        // be assigned if it is missing. `peek` reads a field of the applied state.
+        let needs_history_id = self.handle.peek(|applied| {
+            applied.level >= Level::REGISTRY && applied.registry().history.is_empty()
+        });
         if request.names_history && needs_history_id {
-            let named = self.update_registry(|registry, _| {
+            let id_assigned = self.update_registry(|registry, _| {
                 if registry.history.is_empty() {
                     registry.history = pki::new_secret();
                 }
                 Ok(())
             });
-            named.await?;
+            id_assigned.await?;
         }
         let (cas, leaked_recipients) = match self.machine_dir() {
             Ok(_) if request.wants_authorities => export_cas(self, request)?,
@@ -233,12 +247,12 @@ impl Autopilot for Pilot {
         let registry = state.registry();
         Ok(message!(pb::BackupFactsResponse {
             timeline: timeline.unwrap_or_default(),
-            run: format!("{}-{}", self.runtime.id, self.handle.data_replacements()),
+            run: format!("{}-{}", self.runtime.run_id, self.handle.data_replacements()),
             peer_urls: self.running_urls(),
             ledger: ledger.encode_to_vec().into(),
             problems: self.runtime.backup_problems.lock().clone(),
-            // Report version 0 if the registry only records drains, because a backup does not need
-            // those.
+            // Report version 0 if the registry only records drained members, because a backup does
+            // not need that information.
             registry_version: registry
                 .for_snapshot()
                 .map_or(0, |registry_snapshot| registry_snapshot.version),
@@ -251,8 +265,10 @@ impl Autopilot for Pilot {
     }
 }
 
-/// Returns the CAs and their keys as JSON, to be included in an encrypted backup, and the
-/// recipients whose keys have leaked and who must not receive them.
+/// Returns the CAs and their private keys as JSON, to be included in an encrypted backup.
+///
+/// Also returns the leaked recipients. A recipient is a public key to which a backup is encrypted,
+/// and the caller must not encrypt the CAs to a leaked one.
 fn export_cas(
     pilot: &Pilot,
     request: pb::BackupFactsRequest,
@@ -269,18 +285,19 @@ fn export_cas(
         warn!("saving a backup without the CAs, because this etcdctl would accept a leaked key");
         return Ok((String::new(), leaked));
     }
-    Ok((json(&backup_secrets(pilot, keyring)?), leaked))
+    Ok((to_json(&backup_secrets(pilot, keyring)?), leaked))
 }
 
 fn backup_secrets(pilot: &Pilot, keyring: pki::Keyring) -> Result<BackupSecrets, Status> {
-    let registry = pilot.cluster().0;
-    let machines = registry.machines.iter().filter(|it| it.is_revoked).map(|it| &it.hash);
-    let users = registry.certificates.iter().filter(|it| it.is_revoked);
+    let registry = pilot.registry_and_members().0;
+    let machines =
+        registry.machines.iter().filter(|entry| entry.is_revoked).map(|entry| &entry.hash);
+    let certificates = registry.certificates.iter().filter(|entry| entry.is_revoked);
     Ok(BackupSecrets {
-        authorities: keyring.signers(keyring.state.for_machines()).map_err(Status::internal)?,
+        authorities: keyring.signers(keyring.state.machine_signers()).map_err(Status::internal)?,
         revoked_machines: machines.cloned().collect(),
-        revoked_certificates: users
-            .map(|it| (it.serial.clone(), (it.user.clone(), it.expires)))
+        revoked_certificates: certificates
+            .map(|entry| (entry.serial.clone(), (entry.user.clone(), entry.expires)))
             .collect(),
         revoked_users: registry.revoked_users.clone(),
         keyring: Some(keyring),
@@ -290,12 +307,12 @@ fn backup_secrets(pilot: &Pilot, keyring: pki::Keyring) -> Result<BackupSecrets,
 }
 
 fn has_autopilot(response: &PeerResponse) -> bool {
-    matches!(response, PeerResponse::ReconcilerSettings(candidacy) if candidacy.has_autopilot)
+    matches!(response, PeerResponse::ReconcilerSettings(settings) if settings.has_autopilot)
 }
 
-fn revoke_response(count: usize, if_none: &str) -> Result<pb::RevokeResponse, Status> {
+fn revoke_response(count: usize, not_found_message: &str) -> Result<pb::RevokeResponse, Status> {
     match u32::try_from(count).unwrap_or(u32::MAX) {
-        0 => Err(Status::not_found(if_none)),
+        0 => Err(Status::not_found(not_found_message)),
         count => Ok(message!(pb::RevokeResponse { count: count })),
     }
 }

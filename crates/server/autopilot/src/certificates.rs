@@ -1,8 +1,12 @@
 //! Renews this machine's certificates, and keeps the other files in its machine directory up to
 //! date.
 //!
-//! A machine is a host that has run `etcdd init` or `etcdd join`. Voters hold the CA keys and sign
-//! their own certificates. Other machines request theirs from a voter.
+//! A machine is a host that has run `etcdd init` or `etcdd join`. Its *machine directory* has its
+//! certificates and its *credential*, the secret that identifies it to the cluster. Voters hold the
+//! CA keys and sign their own certificates. Other machines request theirs from a voter.
+//!
+//! [`Pilot`] is the handle to the running member. The *registry* is the replicated state that lists
+//! machines, revocations and CAs.
 
 use std::future::pending;
 use std::time::{Duration, SystemTime};
@@ -24,16 +28,16 @@ use crate::{machines, settings};
 pub const KEYS_MISSING: &str = "this machine lacks the keys of the authorities; if no voter has \
      them, copy ca.key and peer-ca.key from a former voter, or restore an encrypted backup";
 
-/// The longest time between two checks of the certificates. They are polled instead of setting a
-/// timer for the renewal, because the wall clock can jump.
+/// The longest time between two checks of the certificates. The certificates are polled, rather
+/// than renewed on a timer, because the wall clock can jump.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How often a member without a leader checks whether its credential is revoked. If it is, its
-/// peers reject its connections, and so cannot notify it.
+/// How often a member without a leader checks whether its credential is revoked. It has to poll,
+/// because peers reject the connections of a revoked member, and so cannot notify it.
 const REVOCATION_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Keeps the machine's certificates renewed, and ensures that it has the CA keys exactly while it
-/// is a voter.
+/// Keeps the machine's certificates renewed. Also fetches the CA keys when the machine's member
+/// becomes a voter, and deletes them when it stops being one.
 ///
 /// `pilot` is `None` while the member is starting. Returns only if the machine's credential is
 /// revoked.
@@ -46,6 +50,7 @@ pub async fn maintain(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError 
     // Flags cannot change while the member runs, so they are recorded only once.
     let mut has_recorded_flags = false;
     loop {
+        // `Some` only if the member is running and has a leader.
         let with_leader = pilot.filter(|pilot| pilot.has_leader());
         let must_poll = with_leader.is_none() && next_poll <= Instant::now();
         if with_leader.is_some() || must_poll {
@@ -56,22 +61,23 @@ pub async fn maintain(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError 
             false => directory.can_sign(),
         });
         let refresh = async {
-            // Errors of `stored` and `renewed` are returned last, so that they do not block the
-            // other steps.
-            let stored =
+            // Errors in `persist_result` and `renew_result` are returned last, so that they do not
+            // block the other steps.
+            let persist_result =
                 with_leader.map_or(Ok(()), |pilot| persist_cluster_info(pilot, &directory));
-            let registry = pilot.map(|pilot| pilot.cluster().0).unwrap_or_default();
+            let registry = pilot.map(|pilot| pilot.registry_and_members().0).unwrap_or_default();
             let listed = registry.certificates.iter().filter(|it| it.is_revoked);
             let mut revoked = Vec::from_iter(listed.map(|it| it.serial.clone()));
             if must_poll {
-                // Without a leader, the local registry may miss a revocation. Peers reject a
-                // revoked certificate, but may need this member's vote for a quorum, so get their
-                // lists.
+                // Without a leader, the local registry may lack a revocation, so query the peers.
+                // They reject a revoked certificate, even if they need this member's vote for a
+                // quorum.
                 let peers = directory.peers().unwrap_or_default();
                 let infos = lineage::fetch_cluster_info(&directory, &peers).await;
                 revoked.extend(infos.into_iter().flat_map(|(_, it)| it.revoked_serials));
             }
-            let renewed = match has_revoked_certificate(&directory, &revoked) {
+            let renew_result = match has_revoked_certificate(&directory, &revoked) {
+                // The logged reason means that one of the certificates is revoked.
                 true => renew(&directory, config, "one is revoked").await,
                 false => renew_if_due(&directory, config).await,
             };
@@ -90,12 +96,12 @@ pub async fn maintain(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError 
                 })?;
             }
             if let Some(pilot) =
-                with_leader.filter(|pilot| !has_recorded_flags && pilot.is_upgraded())
+                with_leader.filter(|pilot| !has_recorded_flags && pilot.supports_shared_settings())
             {
                 settings::record_flags(pilot).await?;
                 has_recorded_flags = true;
             }
-            renewed.and(stored)
+            renew_result.and(persist_result)
         };
         match refresh.await {
             Ok(()) => last_error = last_error.filter(|_| with_leader.is_none()),
@@ -113,8 +119,8 @@ pub async fn maintain(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError 
     }
 }
 
-/// Deletes the CA keys from a machine whose member was permanently removed, if a voter confirms
-/// that it has them too.
+/// Deletes the CA keys from a machine whose member was permanently removed. The keys are deleted
+/// only if a voter confirms that it has a copy.
 pub async fn release_ca_keys(config: &Config) {
     let directory = config.cluster.autopilot.machine_dir.clone().map(MachineDir);
     if let Some(directory) = directory.filter(MachineDir::can_sign)
@@ -125,8 +131,8 @@ pub async fn release_ca_keys(config: &Config) {
     }
 }
 
-/// Returns the profile that the machine's certificates must match, based on the cluster settings
-/// that it has cached.
+/// Returns the profile (lifetime and SANs) that the machine's certificates must match, based on the
+/// cluster settings that the machine has cached.
 ///
 /// # Errors
 ///
@@ -170,7 +176,9 @@ async fn renew(
     reason: &str,
 ) -> Result<(), EnrolmentError> {
     let profile = required_profile(directory, config)?;
-    match directory.keyring().ok().filter(|it| it.signers(it.state.for_machines()).is_ok()) {
+    match directory.keyring().ok().filter(|local_keyring| {
+        local_keyring.signers(local_keyring.state.machine_signers()).is_ok()
+    }) {
         Some(keyring) => directory.renew(&keyring, &profile)?,
         None => request_from_voters(directory, config).await?,
     }
@@ -186,13 +194,15 @@ async fn renew(
 /// Returns whether an operator has revoked one of this machine's certificates by serial number.
 fn has_revoked_certificate(directory: &MachineDir, revoked: &[String]) -> bool {
     let serials = MachineDir::CERTIFICATES.map(|name| Some(directory.certificate(name)?.serial()));
-    // Without unique serial numbers, a renewal would get the same revoked number.
-    directory.cache().has_unique_serials && serials.iter().flatten().any(|it| revoked.contains(it))
+    // Unless serial numbers are unique per certificate, a renewed certificate would get the same
+    // revoked number, so a renewal would not help.
+    directory.cache().has_unique_serials
+        && serials.iter().flatten().any(|serial| revoked.contains(serial))
 }
 
 /// Requests new certificates from another machine. The response also determines whether this
-/// machine keeps the CA keys. It never sends the request to itself, so it gives up the keys only if
-/// another machine has them.
+/// machine keeps the CA keys. A machine never sends the request to itself, so it deletes its keys
+/// only if another machine has a copy.
 async fn request_from_voters(
     directory: &MachineDir,
     config: &Config,
@@ -212,9 +222,10 @@ async fn request_from_voters(
 /// Writes the cluster information that the machine needs while its member is not running.
 fn persist_cluster_info(pilot: &Pilot, directory: &MachineDir) -> Result<(), EnrolmentError> {
     record_own_key(pilot, directory);
-    // Mark the setup as finished. Otherwise `etcdd init` would bootstrap again after the loss of
-    // the data disk.
+    // Mark the setup as finished. Otherwise, if the data disk were lost, `etcdd init` would
+    // bootstrap a new cluster.
     directory.set(MachineDir::UNFINISHED, None)?;
+    // This call also updates the machine's CA files from the registry.
     pilot.ca_state()?;
     directory.set_cache(&cluster_cache(pilot))?;
     directory.set_peers(&pilot.peer_urls())?;
@@ -226,18 +237,20 @@ fn persist_cluster_info(pilot: &Pilot, directory: &MachineDir) -> Result<(), Enr
     Ok(Lineage::of(pilot).write(&pilot.config.data_dir)?)
 }
 
-/// Copies this machine's CA state to the replicated registry if that is outdated, as after a
-/// restore, or after an expired CA was replaced on this machine.
+/// Copies this machine's CA state to the registry if the registry's copy is outdated. That happens
+/// after a restore, or after an expired CA was replaced on this machine.
 async fn record_ca_state(pilot: &Pilot) -> Result<(), Status> {
     let (local_state, is_leader) = (pilot.ca_state()?, pilot.handle.leading().ready);
     let is_outdated = |registry: &Registry| match recorded_ca_state(registry) {
         None => local_state.version > 0,
-        Some(it) => {
-            local_state.is_successor_of(&it)
-                || is_leader && it != local_state && !it.is_successor_of(&local_state)
+        Some(recorded_state) => {
+            local_state.is_successor_of(&recorded_state)
+                || is_leader
+                    && recorded_state != local_state
+                    && !recorded_state.is_successor_of(&local_state)
         }
     };
-    if !pilot.is_upgraded() || !is_outdated(&pilot.cluster().0) {
+    if !pilot.supports_shared_settings() || !is_outdated(&pilot.registry_and_members().0) {
         return Ok(());
     }
     let recorded = pilot.update_registry(|registry, _| {

@@ -1,8 +1,9 @@
 //! Reports the member's timeline to its peers, and conflicting timelines to operators.
 //!
-//! A timeline is one history of a cluster. A restore or a forced start creates a new one, which
-//! conflicts with members that still run the old one. The member's timeline monitor detects such
-//! conflicts, and stores them here.
+//! A timeline is one history of a cluster. A restore or a forced start creates a new timeline,
+//! called a *fork*, which conflicts with members that still run the old one. A background task, the
+//! timeline monitor, detects such conflicts. It stores them in the [`Pilot`], the autopilot's
+//! handle to the running member.
 
 use axum::body::Body;
 use lifecycle::fencing::{ForkHistory, TimelineReport};
@@ -37,6 +38,7 @@ impl Pilot {
 
     /// Adds the timeline and the number of conflicts to the metrics in `page`.
     pub fn write_conflict_metrics(&self, page: &mut Page) {
+        // `peek` reads a field of the applied state.
         let timeline = self.handle.peek(|state| state.timeline().to_string());
         page.add("etcdd_timeline_info", &[("timeline", &*timeline)], true);
         page.add(

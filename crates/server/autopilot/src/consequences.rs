@@ -2,7 +2,8 @@
 //! that it would delete or expose.
 //!
 //! Members can run with different flags, so the values before and after the change are compared for
-//! each member.
+//! each member. [`Variables`] is a map from setting names to values. A *recipient* is a public key
+//! to which backups are encrypted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,19 +26,26 @@ struct SettingsChange<'a> {
     after: &'a Variables,
 }
 
-/// Returns the consequences of `proposal`, naming the affected members unless all are affected.
+/// Returns the consequences of `proposal`. Each description lists the affected members, unless all
+/// members are affected.
 pub(crate) async fn preview(pilot: &Pilot, proposal: &SettingsProposal) -> Vec<ConfigConsequence> {
-    let (mut members, mut targets) = (BTreeMap::<_, Vec<String>>::new(), BTreeSet::new());
+    let (mut members_by_consequence, mut targets) =
+        (BTreeMap::<_, Vec<String>>::new(), BTreeSet::new());
     let mut consequences = Vec::new();
     for (member, report) in &proposal.reports {
         let Ok(report) = report else {
-            let text =
-                format!("member {} does not respond, so what it loses is unknown", label(member));
+            let text = format!(
+                "member {} does not respond, so the effect on it is unknown",
+                label(member)
+            );
             consequences.push(message!(ConfigConsequence { text: text }));
             continue;
         };
-        let assumed = || report.settings.clone().into_iter().chain(proposal.next.clone()).collect();
-        let mut after: Variables = report.proposed.clone().unwrap_or_else(assumed);
+        // Older releases do not report their settings after the change, so assume that the shared
+        // settings override their current ones.
+        let assumed_settings =
+            || report.settings.clone().into_iter().chain(proposal.next.clone()).collect();
+        let mut after: Variables = report.proposed.clone().unwrap_or_else(assumed_settings);
         let mut before = report.settings.clone();
         // A member without a backup target reports no encryption recipients, so take them from the
         // shared settings or from its flags.
@@ -49,12 +57,12 @@ pub(crate) async fn preview(pilot: &Pilot, proposal: &SettingsProposal) -> Vec<C
         }
         let change = SettingsChange { before: &before, after: &after };
         for consequence in change.consequences() {
-            members.entry(consequence).or_default().push(label(member));
+            members_by_consequence.entry(consequence).or_default().push(label(member));
         }
         targets.extend(change.pruned_target());
     }
     let responding = proposal.reports.iter().filter(|(_, report)| report.is_ok()).count();
-    for ((text, is_severe), names) in members {
+    for ((text, is_severe), names) in members_by_consequence {
         let affects_all = names.len() == responding;
         let text = if affects_all { text } else { format!("on {}, {text}", names.join(", ")) };
         consequences.push(message!(ConfigConsequence { text: text, is_severe: is_severe }));
@@ -70,7 +78,7 @@ pub(crate) async fn preview(pilot: &Pilot, proposal: &SettingsProposal) -> Vec<C
 impl SettingsChange<'_> {
     /// Returns a description of each consequence, and whether it is severe.
     fn consequences(&self) -> Vec<(String, bool)> {
-        let others = [
+        let minor = [
             self.shorter_history(),
             self.lower_quota(),
             self.dropped_sans(),
@@ -78,10 +86,11 @@ impl SettingsChange<'_> {
             self.longer_interval(),
             self.dropped_recipients(),
         ];
-        let others = others.into_iter().flatten().map(|text| (text, false));
-        others.chain(self.disabled_encryption().map(|text| (text, true))).collect()
+        let minor = minor.into_iter().flatten().map(|text| (text, false));
+        minor.chain(self.disabled_encryption().map(|text| (text, true))).collect()
     }
 
+    /// Returns the value of the setting `name` before and after the change.
     fn values(&self, name: &str) -> [&str; 2] {
         [self.before, self.after].map(|values| values.get(name).map_or("", String::as_str))
     }
@@ -89,13 +98,13 @@ impl SettingsChange<'_> {
     /// Returns the items that the change removes from the comma-separated setting `name`.
     fn removed_items(&self, name: &str) -> Option<String> {
         let [before, after] =
-            self.values(name).map(|it| BTreeSet::from_iter(it.split_terminator(',')));
+            self.values(name).map(|list| BTreeSet::from_iter(list.split_terminator(',')));
         Some(Vec::from_iter(before.difference(&after).copied()).join(", "))
-            .filter(|it| !it.is_empty())
+            .filter(|list| !list.is_empty())
     }
 
     fn is_shorter(&self, name: &str) -> bool {
-        let [before, after] = self.values(name).map(|it| go::parse_duration(it).ok());
+        let [before, after] = self.values(name).map(|value| go::parse_duration(value).ok());
         before.zip(after).is_some_and(|(before, after)| after < before)
     }
 
@@ -110,7 +119,7 @@ impl SettingsChange<'_> {
             ["revision", "revision"] => after.parse::<i64>().ok() < before.parse().ok(),
             _ => true,
         };
-        let span = |value: &str, mode: &str| match (value, mode) {
+        let describe_retention = |value: &str, mode: &str| match (value, mode) {
             ("0", _) => "all".to_owned(),
             (_, "revision") => format!("{value} revisions"),
             _ => value.to_owned(),
@@ -118,23 +127,24 @@ impl SettingsChange<'_> {
         keeps_less.then(|| {
             format!(
                 "compaction keeps {} of history instead of {}, and deletes older revisions",
-                span(after, modes[1]),
-                span(before, modes[0])
+                describe_retention(after, modes[1]),
+                describe_retention(before, modes[0])
             )
         })
     }
 
     fn lower_quota(&self) -> Option<String> {
-        let [before, after] = self.values("quota-backend-bytes").map(|it| it.parse::<u64>().ok());
+        let [before, after] =
+            self.values("quota-backend-bytes").map(|value| value.parse::<u64>().ok());
         let after = after.filter(|after| before.is_none_or(|before| *after < before))?;
-        let before = before.map_or("none".to_owned(), |it| it.to_string());
+        let before = before.map_or("none".to_owned(), |value| value.to_string());
         Some(format!("writes stop at a quota of {after} bytes, instead of {before}"))
     }
 
     fn dropped_sans(&self) -> Option<String> {
-        let names = self.removed_items("tls-san")?;
+        let items = self.removed_items("tls-san")?;
         Some(format!(
-            "the server certificate drops {names}; clients that use such a name will fail"
+            "the server certificate drops {items}; clients that use such a name will fail"
         ))
     }
 
@@ -155,10 +165,10 @@ impl SettingsChange<'_> {
 
     fn dropped_recipients(&self) -> Option<String> {
         let [_, after] = self.values(RECIPIENTS_FLAG);
-        let names = self.removed_items(RECIPIENTS_FLAG).filter(|_| !after.is_empty())?;
+        let recipients = self.removed_items(RECIPIENTS_FLAG).filter(|_| !after.is_empty())?;
         Some(format!(
-            "new backups are not encrypted to {names}; keep that key for the older ones, which \
-             have the CA keys; if it has leaked, run `etcdctl ca start --leaked-backup-key`"
+            "new \
+             backups are not encrypted to {recipients}; keep that key to read the older backups, which contain the CA keys; if the key has leaked, run `etcdctl ca start --leaked-backup-key`"
         ))
     }
 
@@ -180,9 +190,9 @@ impl SettingsChange<'_> {
 
 #[cfg(feature = "backups")]
 async fn deleted_backups(pilot: &Pilot, target: &str, keep_for: Duration) -> Option<String> {
-    let expired = match crate::backups::older_than(pilot, target, keep_for).await {
+    let expired = match crate::backups::backups_older_than(pilot, target, keep_for).await {
         Ok(expired) => expired,
-        Err(why) => return Some(format!("existing backups in {target} may be deleted: {why}")),
+        Err(cause) => return Some(format!("existing backups in {target} may be deleted: {cause}")),
     };
     let (first, last) = expired.first().zip(expired.last())?;
     Some(format!(
@@ -208,6 +218,8 @@ mod tests {
 
     use super::*;
 
+    /// Parses `name=value` pairs into effective settings. In a name, `~` abbreviates
+    /// `auto-compaction-`, and `%` abbreviates `backup-`.
     fn settings(flags: &str) -> Variables {
         let flags = flags.replace('~', "auto-compaction-").replace('%', "backup-");
         let pairs = flags.split_whitespace().filter_map(|pair| pair.split_once('='));
@@ -234,7 +246,7 @@ mod tests {
             let consequences = SettingsChange { before: &before, after: &after }.consequences();
             let is_severe = expected.contains("encrypted");
             assert!(
-                matches!(&consequences[..], [it] if it.0.contains(expected) && it.1 == is_severe),
+                matches!(&consequences[..], [consequence] if consequence.0.contains(expected) && consequence.1 == is_severe),
                 "{consequences:?}"
             );
             let reverse = SettingsChange { before: &after, after: &before }.consequences();

@@ -1,8 +1,11 @@
 //! Drains a member, so that it can be stopped without disrupting clients.
 //!
 //! The drain is recorded in the registry, the autopilot's replicated state. The drained member then
-//! turns clients away, and hands over leadership. The quorum check is part of the registry update,
-//! so two concurrent drains cannot each count on the other's member.
+//! redirects its clients to other members, and hands over leadership.
+//!
+//! A drain is rejected if the remaining voters would not form a quorum. That check runs inside the
+//! registry update, so two concurrent drains cannot each assume that the other drained member keeps
+//! serving.
 
 use host::Incident;
 use state::{Members, Refusal};
@@ -14,15 +17,16 @@ use upkeep::peer_rpc::{PeerRequest, PeerResponse, ProbeReport};
 
 use crate::pilot::Pilot;
 
-/// How many times the members are probed before a drain is rejected. A single late probe is normal.
+/// How many times the members are probed before a drain is rejected. One slow probe is normal, and
+/// must not cause a rejection.
 const PROBE_ROUNDS: usize = 3;
 
 /// Undoes the drain of this member after it has restarted. Retries until that succeeds.
 pub fn undo_own_drain(pilot: Pilot) -> impl Future<Output = ()> {
-    let own = pilot.handle.identity().node;
-    let is_drained = pilot.cluster().0.drained.contains(&own.0);
+    let own_id = pilot.handle.identity().node;
+    let is_drained = pilot.registry_and_members().0.drained.contains(&own_id.0);
     async move {
-        while is_drained && let Err(status) = undo(&pilot, own).await {
+        while is_drained && let Err(status) = undo(&pilot, own_id).await {
             warn!("error" = status.message(), "failed to end this member's drain");
             sleep(pilot.config.request_timeout()).await;
         }
@@ -30,6 +34,8 @@ pub fn undo_own_drain(pilot: Pilot) -> impl Future<Output = ()> {
 }
 
 pub(crate) async fn drain(pilot: &Pilot, id: NodeId) -> Result<(), Status> {
+    // A cluster that keeps its log in an external journal, such as PostgreSQL, has no quorum to
+    // lose.
     if pilot.config.cluster.journal.is_some() {
         return Err(Status::unimplemented(
             "not supported with a journal: any member can be stopped",
@@ -46,12 +52,13 @@ pub(crate) async fn drain(pilot: &Pilot, id: NodeId) -> Result<(), Status> {
     }
     info!("member-id" = %id, "draining a member");
     pilot.handle.record_incident(&Incident::Drained(id), "an operator requested it");
-    let mut leading = pilot.handle.watch_leading();
-    let moved = leading.wait_for(|seen| seen.leadership.leader.is_some_and(|leader| leader != id));
-    if timeout(pilot.config.request_timeout(), moved).await.is_err() {
+    let mut leader_status = pilot.handle.watch_leading();
+    let leadership_moved = leader_status
+        .wait_for(|status| status.leadership.leader.is_some_and(|leader| leader != id));
+    if timeout(pilot.config.request_timeout(), leadership_moved).await.is_err() {
         return Err(Status::aborted(format!("member {id} is drained, but still leads; try again")));
     }
-    // The member notices the drain at its next probe, and then closes its clients' streams.
+    // The member notices the drain at its next health probe, and then closes its clients' streams.
     sleep(pilot.config.election_timeout).await;
     Ok(())
 }
@@ -78,11 +85,14 @@ struct QuorumAtRisk {
 /// quorum.
 async fn mark_drained(pilot: &Pilot, id: NodeId) -> Result<Result<(), QuorumAtRisk>, Status> {
     let mut responses = pilot.query_all(PeerRequest::Probe(())).await;
-    responses.retain(|_, response| *response != PeerResponse::Probe(ProbeReport::Late.into()));
+    // A member whose own health probe is overdue (`Late`) does not count as serving.
+    responses.retain(|_, response| *response != PeerResponse::Probe(ProbeReport::Overdue.into()));
     let marked = pilot.update_registry(|registry, members| {
         check_member(members, id)?;
-        let keeps_serving = |it: NodeId| {
-            it != id && responses.contains_key(&it) && !registry.drained.contains(&it.0)
+        let keeps_serving = |member_id: NodeId| {
+            member_id != id
+                && responses.contains_key(&member_id)
+                && !registry.drained.contains(&member_id.0)
         };
         if !members.is_majority(keeps_serving) {
             let voters = members.current.iter().filter(|(_, member)| !member.is_learner);
@@ -92,7 +102,9 @@ async fn mark_drained(pilot: &Pilot, id: NodeId) -> Result<Result<(), QuorumAtRi
                 serving: voters.filter(|(id, _)| keeps_serving(**id)).count(),
             }));
         }
-        registry.drained.retain(|it| *it != id.0 && members.current.contains_key(&NodeId(*it)));
+        registry.drained.retain(|member_id| {
+            *member_id != id.0 && members.current.contains_key(&NodeId(*member_id))
+        });
         registry.drained.push(id.0);
         Ok(Ok(()))
     });

@@ -1,13 +1,17 @@
 //! The enrolment protocol, by which a machine (a host that runs a member) gets its certificates.
 //!
 //! The machine has no certificate yet, or only expired ones, so it connects to the peer port
-//! without one. Such connections can reach only the endpoints of this module.
+//! without one. Such connections can reach only the endpoints of this module. The machine
+//! identifies itself with its *credential*: a secret, its name and its peer URL.
 //!
 //! 1. The machine fetches the peer CA's certificate, and checks its key against the fingerprint in
 //!    the join token. It sends nothing on this connection, because the server is not verified.
 //! 2. It reconnects, and verifies the server against that CA. It sends its credential and new
 //!    public keys, and on first contact the token's secret. After a CA rotation, it also needs a
-//!    [`KeyProof`] or a new token.
+//!    new token or a [`KeyProof`], a signature made with the key of one of its certificates.
+//!
+//! The serving member records machines in the *registry*, its replicated cluster-management state,
+//! which it accesses through [`Pilot`].
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -33,7 +37,7 @@ use urls::Url;
 use crate::lineage::{Lineage, PublicClusterInfo, recorded_timeline};
 pub use crate::peer_http::ENROLMENT_ALPN;
 use crate::peer_http::{
-    CLUSTER_INFO_PATH, enrolment_client, enrolment_connector, json, json_response, read_request,
+    CLUSTER_INFO_PATH, enrolment_client, enrolment_connector, json_response, read_request, to_json,
 };
 use crate::pilot::Pilot;
 use crate::{machines, reachability, settings};
@@ -77,7 +81,9 @@ pub struct EnrolledCluster {
     /// The target number of voters. Release 0.1.3 does not send it, which reads as 0.
     #[serde(default)]
     pub voters: u32,
+    /// The backup directory that the cluster is known to use, and its mount point.
     used_target: Option<String>,
+    /// The settings that the machine needs before its member runs.
     cache: Option<ClusterCache>,
 }
 
@@ -96,9 +102,11 @@ struct MachineIdentity {
     credential: MachineCredential,
     /// The ID of the cluster whose data the machine has, if any.
     cluster: Option<String>,
+    /// The cluster history (since a bootstrap, restore or forced start) that the data belongs to.
     #[serde(default)]
     timeline: Timeline,
-    /// Proofs that the machine has followed the last CA rotation. Releases up to 0.1.4 send none.
+    /// Proofs that the machine has certificates from after the last CA rotation. Releases up to
+    /// 0.1.4 send none.
     #[serde(default)]
     proofs: Vec<KeyProof>,
 }
@@ -131,11 +139,11 @@ impl From<pki::Error> for EnrolmentError {
     }
 }
 
-/// Performs step 1 of the protocol. Returns a peer that claims to have or have had a peer CA with
-/// one of these `fingerprints`, preferring one with a quorum.
+/// Performs step 1 of the protocol. Returns a peer that reports one of `fingerprints` for its
+/// current or a previous peer CA. A peer with a quorum is preferred.
 ///
-/// The claim is not verified, so the caller may trust the CA only if it is
-/// [pinned](PublicClusterInfo::is_pinned_by).
+/// The peer's report is not verified. The caller may trust the returned CA only if its certificate
+/// [matches a fingerprint](PublicClusterInfo::is_pinned_by).
 ///
 /// # Errors
 ///
@@ -151,12 +159,12 @@ pub async fn find_cluster(
     let (mut matching, mut failures, mut foreign_count) = (Vec::new(), Vec::new(), 0);
     for (url, response) in peers.iter().zip(join_all(peers.iter().map(fetch)).await) {
         match response {
-            Ok(Ok(it))
-                if fingerprints
-                    .iter()
-                    .any(|pinned| it.is_pinned_by(pinned) || it.fingerprints.contains(pinned)) =>
+            Ok(Ok(info))
+                if fingerprints.iter().any(|pinned| {
+                    info.is_pinned_by(pinned) || info.fingerprints.contains(pinned)
+                }) =>
             {
-                matching.push((url.clone(), it));
+                matching.push((url.clone(), info));
             }
             Ok(Err(status)) if status.code() == Code::Unavailable => {
                 failures.push(format!("{url}: {}", status.message()));
@@ -166,20 +174,21 @@ pub async fn find_cluster(
             }
             Ok(_) => {
                 foreign_count += 1;
+                // The peer's CA does not match the fingerprint in the join token.
                 failures.push(format!("{url} does not have the authority that the token names"));
             }
             Err(reason) => failures.push(format!("{url}: {reason}")),
         }
     }
-    let error = if foreign_count == peers.len() {
+    let make_error = if foreign_count == peers.len() {
         EnrolmentError::Refused
     } else {
         EnrolmentError::Unavailable
     };
     matching
         .into_iter()
-        .max_by_key(|(_, it)| it.has_quorum)
-        .ok_or_else(|| error(failures.join("; ")))
+        .max_by_key(|(_, info)| info.has_quorum)
+        .ok_or_else(|| make_error(failures.join("; ")))
 }
 
 /// Performs step 2 of the protocol: requests certificates, and stores them in `directory`. The
@@ -198,20 +207,20 @@ pub async fn request_certificates(
         MachineKeys::generate()?,
         MachineIdentity::new(directory, directory.credential()?, data_dir)?,
     );
-    let body = json(&CertificateRequest { applicant, options, keys: keys.public() });
-    let CertificateResponse { issued, facts } =
+    let body = to_json(&CertificateRequest { applicant, options, keys: keys.public() });
+    let CertificateResponse { issued, facts: cluster_info } =
         send_to_any(directory, peers, CERTIFICATES_PATH, body).await?;
-    if facts.used_target.is_some() {
-        directory.set(MachineDir::USED_TARGET, facts.used_target.as_deref())?;
+    if cluster_info.used_target.is_some() {
+        directory.set(MachineDir::USED_TARGET, cluster_info.used_target.as_deref())?;
     }
-    facts.cache.iter().try_for_each(|cache| directory.set_cache(cache))?;
-    directory.set_peers(&facts.peers)?;
+    cluster_info.cache.iter().try_for_each(|cache| directory.set_cache(cache))?;
+    directory.set_peers(&cluster_info.peers)?;
     directory.install(&keys, &issued)?;
-    Ok(facts)
+    Ok(cluster_info)
 }
 
-/// Sends one step of a move to the cluster. `moved` is the machine's credential with its new
-/// address.
+/// Requests one step of an address change from the cluster. `new_credential` is the machine's
+/// credential with its new address.
 ///
 /// # Errors
 ///
@@ -220,29 +229,30 @@ pub async fn request_move(
     directory: &MachineDir,
     data_dir: &Path,
     peers: &[Url],
-    moved: &MachineCredential,
+    new_credential: &MachineCredential,
     step: MoveStep,
 ) -> Result<(), EnrolmentError> {
-    let body = json(&(MachineIdentity::new(directory, moved.clone(), data_dir)?, step));
+    let body = to_json(&(MachineIdentity::new(directory, new_credential.clone(), data_dir)?, step));
     send_to_any(directory, peers, ADDRESS_PATH, body).await
 }
 
 /// Returns the endpoints for peer connections that have no certificate.
 pub fn routes(pilot: &Pilot) -> Router {
-    let describe = async |State(pilot): State<Pilot>| json_response(cluster_info(&pilot).await);
-    let issue = async |State(pilot): State<Pilot>, body: Body| {
+    let info_route = async |State(pilot): State<Pilot>| json_response(cluster_info(&pilot).await);
+    let issue_route = async |State(pilot): State<Pilot>, body: Body| {
         json_response(issue_certificates(&pilot, body).await)
     };
-    let router =
-        Router::new().route(CLUSTER_INFO_PATH, get(describe)).route(CERTIFICATES_PATH, put(issue));
-    let change_address = async |State(pilot): State<Pilot>, body: Body| {
+    let router = Router::new()
+        .route(CLUSTER_INFO_PATH, get(info_route))
+        .route(CERTIFICATES_PATH, put(issue_route));
+    let move_route = async |State(pilot): State<Pilot>, body: Body| {
         json_response(move_machine(&pilot, body).await)
     };
-    let probe = async |State(pilot): State<Pilot>, body: Body| {
+    let probe_route = async |State(pilot): State<Pilot>, body: Body| {
         json_response(reachability::handle_request(&pilot, body).await)
     };
     let router =
-        router.route(ADDRESS_PATH, put(change_address)).route(reachability::PATH, put(probe));
+        router.route(ADDRESS_PATH, put(move_route)).route(reachability::PATH, put(probe_route));
     router.with_state(pilot.clone())
 }
 
@@ -256,8 +266,8 @@ pub fn startup_routes() -> Router {
 /// Returns the cluster state that a machine caches for the time before its member runs.
 pub(crate) fn cluster_cache(pilot: &Pilot) -> ClusterCache {
     ClusterCache {
-        settings: pilot.cluster().0.settings.clone(),
-        has_unique_serials: pilot.is_upgraded(),
+        settings: pilot.registry_and_members().0.settings.clone(),
+        has_unique_serials: pilot.supports_shared_settings(),
     }
 }
 
@@ -270,20 +280,21 @@ impl MachineIdentity {
         let timeline = recorded_timeline(data_dir)
             .map_err(|reason| EnrolmentError::Unavailable(reason.to_string()))?;
         let (cluster, proofs) =
-            (Lineage::read(data_dir).map(|it| it.cluster), directory.proofs(&credential));
+            (Lineage::read(data_dir).map(|lineage| lineage.cluster), directory.proofs(&credential));
         Ok(Self { credential, cluster, timeline, proofs })
     }
 
-    /// Checks that this member may decide on the machine's request: it has the CA keys and a
-    /// quorum, and belongs to the machine's cluster. Also rejects a machine that a CA rotation has
-    /// excluded.
+    /// Checks that this member is able to handle the machine's request: the member must have the CA
+    /// keys and a quorum, and must belong to the machine's cluster. Also rejects a machine that a
+    /// CA rotation has excluded.
     async fn check_can_serve(&self, pilot: &Pilot) -> Result<(), Status> {
-        let state = pilot.complete_keyring()?.state;
+        let ca_state = pilot.complete_keyring()?.state;
         if !pilot.has_quorum().await {
             return Err(Status::unavailable("this member reaches no quorum"));
         }
-        // Otherwise a restored or forced cluster would make the old cluster's voters delete their
-        // CA keys.
+        // Reject a machine whose data belongs to another cluster or history. Otherwise a restored
+        // or force-started cluster would not recognize the old cluster's voters as voters, and
+        // would make them delete their CA keys.
         if self.cluster.as_ref().is_some_and(|id| *id != Lineage::of(pilot).cluster)
             || self.timeline.compare(&pilot.timeline_report().timeline).differs()
         {
@@ -291,19 +302,19 @@ impl MachineIdentity {
                 "it runs another cluster than that of this machine's data",
             ));
         }
-        if state.excludes(&pki::hash(&self.credential.secret)) {
+        if ca_state.is_machine_removed(&pki::hash(&self.credential.secret)) {
             return Err(Status::permission_denied("its credential is revoked"));
         }
         Ok(())
     }
 
-    /// Returns whether the machine has proved that it followed the last CA rotation, or needs no
-    /// such proof.
+    /// Returns whether the machine has proved that it has certificates from after the last CA
+    /// rotation. Also returns `true` if no proof is required.
     fn has_followed_rotation(&self, pilot: &Pilot) -> Result<bool, Status> {
-        let state = pilot.ca_state()?;
-        Ok(!state.has_rotated()
-            || !pilot.has_key_proofs()
-            || self.proofs.iter().any(|proof| proof.is_valid(&self.credential, &state)))
+        let ca_state = pilot.ca_state()?;
+        Ok(!ca_state.has_rotated()
+            || !pilot.supports_rotation_lockout()
+            || self.proofs.iter().any(|proof| proof.is_valid(&self.credential, &ca_state)))
     }
 
     /// Requires a key proof or a new token after a CA rotation, because the credential alone could
@@ -340,8 +351,8 @@ async fn send_to_any<T: DeserializeOwned>(
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(status)) => match status.code() {
                 Code::PermissionDenied => {
-                    // Only a machine that has the CA keys sends this status, so this is not the
-                    // last copy of them.
+                    // The credential is revoked. Only a member that has the CA keys sends this
+                    // status, so deleting the local keys does not destroy the last copy.
                     directory.delete_keys()?;
                     return Err(EnrolmentError::Revoked);
                 }
@@ -371,8 +382,9 @@ async fn send_to_any<T: DeserializeOwned>(
 }
 
 async fn cluster_info(pilot: &Pilot) -> Result<PublicClusterInfo, Status> {
-    let (has_quorum, state) = (pilot.has_quorum().await, pilot.ca_state()?);
-    let (peer_ca, fingerprints) = (state.for_machines()[1].clone(), state.fingerprints());
+    let (has_quorum, ca_state) = (pilot.has_quorum().await, pilot.ca_state()?);
+    // The pair consists of the client CA and the peer CA.
+    let (peer_ca, fingerprints) = (ca_state.machine_signers()[1].clone(), ca_state.fingerprints());
     let (lineage, revoked_serials) = (Lineage::of(pilot), machines::revoked_serials(pilot));
     Ok(PublicClusterInfo { authority: peer_ca, fingerprints, has_quorum, lineage, revoked_serials })
 }
@@ -383,6 +395,8 @@ async fn move_machine(pilot: &Pilot, body: Body) -> Result<(), Status> {
     relocate(pilot, &applicant, None, step).await
 }
 
+/// Checks that the machine may move to the address in its credential. For `MoveStep::Commit`, also
+/// stores that address.
 async fn relocate(
     pilot: &Pilot,
     applicant: &MachineIdentity,
@@ -391,7 +405,7 @@ async fn relocate(
 ) -> Result<(), Status> {
     let credential = &applicant.credential;
     let is_running = machines::check_move(pilot, credential).await?;
-    applicant.check_rotation(pilot, token_secret, &pilot.cluster().0)?;
+    applicant.check_rotation(pilot, token_secret, &pilot.registry_and_members().0)?;
     pilot
         .keyring()?
         .check_can_issue(credential, &profile(pilot, BTreeSet::new()))
@@ -416,11 +430,11 @@ async fn issue_certificates(pilot: &Pilot, body: Body) -> Result<CertificateResp
     if options.replaces {
         machines::remove_replaced(pilot, credential, token_secret).await?;
     }
-    // A machine that was moved by force cannot report its new address without current certificates,
-    // so record the move here.
-    let (registry, members) = pilot.cluster();
-    let known = machines::find(credential, &registry, &members)?;
-    if known.is_some_and(|it| it.peer_url != credential.peer_url)
+    // After a forced move, a machine without current certificates cannot report its new address in
+    // the usual way, so record the move here.
+    let (registry, members) = pilot.registry_and_members();
+    let known_machine = machines::find(credential, &registry, &members)?;
+    if known_machine.is_some_and(|entry| entry.peer_url != credential.peer_url)
         && !applicant.has_followed_rotation(pilot)?
     {
         relocate(pilot, &applicant, token_secret, MoveStep::Commit).await?;
@@ -434,12 +448,14 @@ async fn issue_certificates(pilot: &Pilot, body: Body) -> Result<CertificateResp
             .map_err(Status::invalid_argument)?;
         machines::register(registry, credential);
         let hash = pki::hash(&credential.secret);
-        let member_id = registry.machines.iter().find(|it| it.hash == hash).map(|it| it.member);
+        let member_id =
+            registry.machines.iter().find(|entry| entry.hash == hash).map(|entry| entry.member);
         // Match by ID or by URL, because `member update` changes the URL, and a restore changes the
         // ID.
         let mut voters = members.current.values().filter(|member| !member.is_learner);
-        let is_voter = voters
-            .any(|it| Some(it.id) == member_id || it.peer_urls.contains(&credential.peer_url));
+        let is_voter = voters.any(|entry| {
+            Some(entry.id) == member_id || entry.peer_urls.contains(&credential.peer_url)
+        });
         Ok(if is_voter { issued } else { issued.without_keys() })
     });
     let issued = signed.await.inspect_err(|status| {
@@ -449,18 +465,18 @@ async fn issue_certificates(pilot: &Pilot, body: Body) -> Result<CertificateResp
     if token_secret.is_some() {
         settings::record_flags(pilot).await?;
     }
-    let (registry, _) = pilot.cluster();
-    let facts = EnrolledCluster {
+    let (registry, _) = pilot.registry_and_members();
+    let cluster = EnrolledCluster {
         peers: pilot.peer_urls(),
         flags: registry.flags.clone(),
         voters: registry.voters,
         used_target: pki::read(&pilot.machine_dir()?.file(MachineDir::USED_TARGET)).ok(),
         cache: Some(cluster_cache(pilot)),
     };
-    Ok(CertificateResponse { issued, facts })
+    Ok(CertificateResponse { issued, facts: cluster })
 }
 
 fn profile(pilot: &Pilot, sans: BTreeSet<String>) -> CertificateProfile {
     let life = pilot.config.cluster.autopilot.certificate_life;
-    CertificateProfile { life, sans, has_unique_serials: pilot.is_upgraded() }
+    CertificateProfile { life, sans, has_unique_serials: pilot.supports_shared_settings() }
 }

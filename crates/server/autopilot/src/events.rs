@@ -8,8 +8,8 @@ use upkeep::peer_rpc::{PeerRequest, PeerResponse};
 
 use crate::pilot::Pilot;
 
-/// Reports with the same text within this window describe the same event. The window allows for
-/// clock skew and for lagging members.
+/// Reports with the same text that are less than this far apart describe the same event. The window
+/// allows for clock skew and for lagging members.
 const DEDUP_WINDOW_MS: u64 = 60_000;
 
 /// Returns the events of all responding members, newest first. Member IDs in the texts are followed
@@ -21,13 +21,16 @@ pub(crate) async fn list(pilot: &Pilot) -> Vec<ClusterEvent> {
         reports.extend(list.events.into_iter().map(|event| ((id, event.is_firsthand), event)));
     }
     reports.sort_by_key(|(_, event)| event.time_ms);
-    // Merge only the reports of different reporters. If one reports the same text twice, the event
-    // has happened twice.
+    // Merge only reports from different reporters. If one reporter lists the same text twice, the
+    // event happened twice.
+    //
+    // A report is firsthand if its member caused the event. Such a report counts as a separate
+    // reporter, and its reason takes precedence.
     let mut merged: Vec<(Vec<_>, ClusterEvent)> = Vec::new();
     for (reporter, event) in reports {
         let recent = merged.iter_mut().rev();
         let mut recent =
-            recent.take_while(|(_, it)| it.time_ms.abs_diff(event.time_ms) < DEDUP_WINDOW_MS);
+            recent.take_while(|(_, entry)| entry.time_ms.abs_diff(event.time_ms) < DEDUP_WINDOW_MS);
         match recent.find(|(_, existing)| existing.text == event.text) {
             Some((reporters, existing)) if !reporters.contains(&reporter) => {
                 reporters.push(reporter);
@@ -40,7 +43,9 @@ pub(crate) async fn list(pilot: &Pilot) -> Vec<ClusterEvent> {
     }
     let mut events: Vec<_> = merged.into_iter().rev().map(|(_, event)| event).collect();
     let mut names = BTreeMap::from_iter(pilot.handle.removed_member_names());
-    names.extend(pilot.cluster().1.current.iter().map(|(id, it)| (*id, it.name.clone())));
+    names.extend(
+        pilot.registry_and_members().1.current.iter().map(|(id, entry)| (*id, entry.name.clone())),
+    );
     for (id, name) in names.iter().filter(|(_, name)| !name.is_empty()) {
         let (plain, named) = (format!("member {id}"), format!("member {id} ({name})"));
         for text in events.iter_mut().flat_map(|event| [&mut event.text, &mut event.reason]) {

@@ -20,25 +20,25 @@
 //! | `users`, `revocation`, `expiry` | issue and revoke user certificates, and report expiry |
 //! | [`settings`], `consequences` | store the shared settings, and preview a change to them |
 //! | `member_reports` | queries all members for their settings and certificates |
-//! | [`lineage`] | tells a cluster from one that was restored from its backups |
-//! | [`conflicts`] | reports the member's timeline, and those that conflict with it |
-//! | `backups` | saves scheduled backups, and bootstraps a cluster from one |
+//! | [`lineage`] | detects another cluster that was restored from this cluster's backups |
+//! | [`conflicts`] | reports the member's timeline, and any conflicting timelines |
+//! | `backups` | saves scheduled backups, and bootstraps a cluster from a backup |
 //! | `calls`, `drain`, `events` | implement the gRPC services of `etcdd.autopilot.v1` |
 //!
 //! # How a machine joins
 //!
-//! 1. `etcdd join` verifies a voter against the CA fingerprint in its token, and gets certificates
-//!    (`enrolment.rs`). A peer connection without a certificate reaches only the enrolment
-//!    endpoints.
-//! 2. The member queries all known machines for the data that they have. `lifecycle::discovery`
-//!    decides whether it bootstraps, joins or waits.
-//! 3. The leader's reconciler in `upkeep` moves toward the target number of voters, one step at a
-//!    time.
-//! 4. The registry in `state` stores that target, the hashes of tokens and credentials, and
-//!    revocations. Each change is a compare-and-swap on the registry's version.
+//! 1. `etcdd join` verifies a voter against the CA fingerprint in the join token, and requests
+//!    certificates from that voter (`enrolment.rs`). A peer connection without a certificate can
+//!    reach only the enrolment endpoints.
+//! 2. The new member queries all known machines, to find out which of them have data.
+//!    `lifecycle::discovery` decides whether the member bootstraps, joins or waits.
+//! 3. The leader's reconciler (in the `upkeep` crate) changes the membership one step at a time,
+//!    until the cluster has the target number of voters.
+//! 4. The registry (in the `state` crate) stores that target, the hashes of tokens and credentials,
+//!    and revocations. Each change is a compare-and-swap on the registry's version.
 //! 5. Each machine watches the registry, and applies the shared settings and the CA rotation state
-//!    by itself. `pki` decides which CA signs in which phase. Private keys never enter the Raft
-//!    log.
+//!    by itself. The `pki` crate decides which CA signs in each rotation phase. Private keys never
+//!    enter the Raft log.
 //!
 //! # Invariants
 //!
@@ -48,8 +48,8 @@
 //!
 //! # Where to start
 //!
-//! Start with [`Pilot`]. The tests are in `integration/tests/blackbox/autopilot`, because they need
-//! running members.
+//! Start with [`Pilot`], the autopilot's handle to a running member. The tests are in
+//! `integration/tests/blackbox/autopilot`, because they need running members.
 
 #[cfg(feature = "backups")]
 pub mod backups;

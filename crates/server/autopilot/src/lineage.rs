@@ -1,9 +1,14 @@
-//! Detects that a cluster was restored from this member's cluster, so that the two do not run side
-//! by side. Both have the same CAs and addresses, so clients would split their writes between them.
+//! Detects that another cluster was restored from the backups of this member's cluster, so that the
+//! two do not run side by side. Both have the same CAs and addresses, so clients would split their
+//! writes between them.
 //!
-//! Timelines, which identify each history of a cluster, normally detect this. They do not cover a
-//! restore of a backup that predates the cluster's first timeline, so members also compare the IDs
-//! in their `Lineage`.
+//! A *timeline* identifies one history of a cluster, and comparing timelines normally detects a
+//! restore. That fails if the backup is older than the cluster's first timeline. So members also
+//! compare a `Lineage`: the IDs of the cluster, of its history, and of the history that it was
+//! restored from.
+//!
+//! A *machine* is a host that has run `etcdd init` or `etcdd join`. Its machine directory lists the
+//! peer URLs of the other machines.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,14 +23,15 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use urls::Url;
 
-use crate::peer_http::{CLUSTER_INFO_PATH, enrolment_client, enrolment_connector, json};
+use crate::peer_http::{CLUSTER_INFO_PATH, enrolment_client, enrolment_connector, to_json};
 use crate::pilot::Pilot;
 
 /// The file in the `member` directory that stores the [`Lineage`]. It can be read while the member
 /// runs, and is moved or deleted together with the member's data.
 const LINEAGE_FILE: &str = "lineage.json";
 
-/// How long an unresponsive machine can delay startup. It allows for one lost packet.
+/// The longest time for which an unresponsive machine can delay startup. It allows for one lost
+/// packet.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The cluster information that a member serves to any client of its peer port, even one without a
@@ -67,10 +73,11 @@ pub async fn find_restored(
         !other.restored_from.is_empty()
             && [&own.history, &own.cluster].contains(&&other.restored_from)
     };
-    // A member that has data can start without the peer list, and writes it again later.
+    // A member that has data can start without the peer list, and rewrites the list later, so a
+    // read error is ignored.
     let mut peers = directory.peers().unwrap_or_default();
-    // Query only the voters, if they are known. The list also has former members, and a restore
-    // drill may run on one of those.
+    // Query only the voters, if they are known. The peer list also includes removed members, and an
+    // operator may be testing a restore on one of those.
     peers.retain(|url| record.timeline.is_unknown() || record.voters.contains(&url.to_string()));
     let others = other_clusters(&directory, &own, &peers).await;
     let (url, other) = others.into_iter().find(is_restored_from_own)?;
@@ -78,7 +85,8 @@ pub async fn find_restored(
     Some((url, other.timeline.or(other.cluster.parse().ok())?))
 }
 
-/// A peer runs another cluster than the one in this machine's data directory.
+/// The error for a peer that runs a different cluster than the one in this machine's data
+/// directory.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{url} runs cluster {other}, but this machine has data of cluster {own}; to join, stop this \
@@ -113,14 +121,15 @@ pub async fn check_same_cluster(
     })
 }
 
-/// Returns whether a machine's member has ever served from this data directory.
+/// Returns whether a member has ever served clients from this data directory.
 #[must_use]
 pub fn has_served(data_dir: &Path) -> bool {
     Lineage::read(data_dir).is_some()
 }
 
-/// Returns whether `etcdd init` or `etcdd join` ignores `--force-new-cluster`, because an earlier
-/// run has already applied it to this data directory.
+/// Returns whether `etcdd init` or `etcdd join` must ignore `--force-new-cluster`, because an
+/// earlier run has already applied that flag to this data directory. `previous_had_flag` says
+/// whether the previous run had the flag.
 ///
 /// # Errors
 ///
@@ -139,13 +148,14 @@ impl PublicClusterInfo {
     /// Returns whether the peer CA's certificate has this fingerprint.
     #[must_use]
     pub fn is_pinned_by(&self, fingerprint: &str) -> bool {
-        pki::CertificateAuthority::fingerprint(&self.authority).is_ok_and(|it| it == fingerprint)
+        pki::CertificateAuthority::fingerprint(&self.authority)
+            .is_ok_and(|actual| actual == fingerprint)
     }
 }
 
 impl Lineage {
     pub(crate) fn of(pilot: &Pilot) -> Self {
-        let (registry, _) = pilot.cluster();
+        let (registry, _) = pilot.registry_and_members();
         Self {
             cluster: pilot.handle.identity().cluster.to_string(),
             history: registry.history.clone(),
@@ -160,7 +170,7 @@ impl Lineage {
     }
 
     pub(crate) fn write(&self, data_dir: &Path) -> Result<(), pki::Error> {
-        MachineDir(data_dir.join("member")).set(LINEAGE_FILE, Some(&json(self)))
+        MachineDir(data_dir.join("member")).set(LINEAGE_FILE, Some(&to_json(self)))
     }
 }
 
@@ -171,12 +181,13 @@ async fn other_clusters(
     peers: &[Url],
 ) -> Vec<(String, Lineage)> {
     let infos = fetch_cluster_info(directory, peers).await.into_iter();
-    let others = infos.filter(|(_, it)| it.has_quorum && it.lineage.cluster != own.cluster);
+    let others = infos
+        .filter(|(_, peer_info)| peer_info.has_quorum && peer_info.lineage.cluster != own.cluster);
     others.map(|(url, info)| (url, info.lineage)).collect()
 }
 
-/// Queries the peers concurrently. Returns the URL and the response of each one that responds, and
-/// whose CA this machine trusts.
+/// Queries the peers concurrently, and returns the URL and the response of each. Omits peers that
+/// do not respond, and peers whose CA this machine does not trust.
 pub(crate) async fn fetch_cluster_info(
     directory: &MachineDir,
     peers: &[Url],

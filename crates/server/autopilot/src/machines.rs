@@ -1,8 +1,11 @@
 //! Tracks which machines belong to the cluster, with their names and addresses.
 //!
-//! A machine is a host that has run `etcdd init` or `etcdd join`. It is identified by the hash of
-//! its credential, which it keeps when its member is replaced. The list of machines is in the
-//! registry, the autopilot's replicated state.
+//! A machine is a host that has run `etcdd init` or `etcdd join`. Its *credential* consists of a
+//! secret, a name and a peer URL. The hash of the secret identifies the machine, and stays the same
+//! when the machine's member is replaced.
+//!
+//! The list of machines is in the registry, the autopilot's replicated state, which [`Pilot`] gives
+//! access to.
 
 use std::time::Duration;
 
@@ -14,7 +17,7 @@ use tracing::info;
 use units::NodeId;
 use upkeep::peer_rpc::PeerRequest;
 
-use crate::peer_http::json;
+use crate::peer_http::to_json;
 use crate::pilot::{Pilot, unix_time_after};
 
 /// Records a machine at its peer URL, and revokes any other machine at that URL. A known machine's
@@ -22,7 +25,7 @@ use crate::pilot::{Pilot, unix_time_after};
 pub fn register(registry: &mut Registry, credential: &MachineCredential) {
     let hash = pki::hash(&credential.secret);
     let (name, peer_url) = (credential.name.clone(), credential.peer_url.clone());
-    for other in registry.machines.iter_mut().filter(|it| it.hash != hash) {
+    for other in registry.machines.iter_mut().filter(|entry| entry.hash != hash) {
         other.is_revoked |= other.peer_url == peer_url;
     }
     match registry.machines.iter_mut().find(|machine| machine.hash == hash) {
@@ -35,19 +38,22 @@ pub fn register(registry: &mut Registry, credential: &MachineCredential) {
     }
 }
 
-/// Stores a CA state that the registry may not have seen. Drops the tokens if the state differs,
-/// and revokes the machines that a rotation has excluded, so that neither can obtain the new CA
-/// keys.
-pub fn adopt_ca_state(registry: &mut Registry, state: &CaState) {
-    let text = if state.version > 0 { json(state) } else { String::new() };
+/// Stores a CA state in the registry. If it differs from the registry's, drops all join tokens.
+/// Also revokes the machines that a CA rotation has excluded. Otherwise old tokens or excluded
+/// machines could obtain the new CA keys.
+pub fn adopt_ca_state(registry: &mut Registry, ca_state: &CaState) {
+    let text = if ca_state.version > 0 { to_json(ca_state) } else { String::new() };
     if registry.ca_state != text {
         (registry.ca_state, registry.tokens) = (text, Vec::new());
     }
-    registry.machines.iter_mut().for_each(|it| it.is_revoked |= state.excludes(&it.hash));
+    registry
+        .machines
+        .iter_mut()
+        .for_each(|machine| machine.is_revoked |= ca_state.is_machine_removed(&machine.hash));
 }
 
-/// Returns whether the machine's credential is valid. It becomes invalid as soon as an operator
-/// removes the machine's member, but not if the autopilot replaces the member.
+/// Returns whether the machine's credential is valid. The credential becomes invalid as soon as an
+/// operator removes the machine's member. It stays valid if the autopilot replaces the member.
 pub(crate) fn is_valid(machine: &Machine, registry: &Registry, members: &Members) -> bool {
     let is_removed = members.removed.contains(&NodeId(machine.member));
     !machine.is_revoked && (!is_removed || registry.replaced.contains(&machine.member))
@@ -56,14 +62,15 @@ pub(crate) fn is_valid(machine: &Machine, registry: &Registry, members: &Members
 /// Returns the serial numbers of the machine certificates that an operator has revoked
 /// individually.
 pub(crate) fn revoked_serials(pilot: &Pilot) -> Vec<String> {
-    let registry = pilot.cluster().0;
-    let revoked = registry.certificates.iter().filter(|it| it.is_revoked).map(|it| &it.serial);
-    let prefixes = || registry.machines.iter().map(|it| pki::serial_prefix(&it.hash));
-    revoked.filter(|serial| prefixes().any(|it| serial.starts_with(&it))).cloned().collect()
+    let registry = pilot.registry_and_members().0;
+    let revoked =
+        registry.certificates.iter().filter(|entry| entry.is_revoked).map(|entry| &entry.serial);
+    let prefixes = || registry.machines.iter().map(|entry| pki::serial_prefix(&entry.hash));
+    revoked.filter(|serial| prefixes().any(|entry| serial.starts_with(&entry))).cloned().collect()
 }
 
-/// Checks that certificates may be issued to a machine. It must be known at this address, or have a
-/// valid token, an unused URL and an unused name.
+/// Checks that certificates may be issued to a machine. The machine must either be registered at
+/// this address, or have a valid join token, an unused URL and an unused name.
 pub(crate) fn check_enrolment(
     pilot: &Pilot,
     credential: &MachineCredential,
@@ -80,12 +87,12 @@ pub(crate) fn check_enrolment(
         }
         None => check_token(token_secret, registry)?,
     }
-    // Reject the URL only if its member is connected, because a machine that has lost all its files
-    // rejoins at the same address with a token.
+    // Reject a URL that is in use only if its member is connected. A machine that has lost all its
+    // files must be able to rejoin at the same address with a token.
     if let Some((id, _)) = members
         .current
         .iter()
-        .find(|(id, it)| it.peer_urls.contains(peer_url) && pilot.is_connected(id.0))
+        .find(|(id, entry)| entry.peer_urls.contains(peer_url) && pilot.is_connected(id.0))
     {
         return Err(Status::already_exists(format!(
             "member {id} has the URL {peer_url}; set --address or --port"
@@ -93,7 +100,7 @@ pub(crate) fn check_enrolment(
     }
     // A machine that is still joining has member ID 0.
     let is_present =
-        |it: &&Machine| it.member == 0 || members.current.contains_key(&NodeId(it.member));
+        |entry: &&Machine| entry.member == 0 || members.current.contains_key(&NodeId(entry.member));
     match with_same_name(name, peer_url, registry, members).find(is_present) {
         None => Ok(()),
         Some(other) => Err(Status::already_exists(format!(
@@ -111,8 +118,8 @@ pub(crate) fn with_same_name<'a>(
     registry: &'a Registry,
     members: &Members,
 ) -> impl Iterator<Item = &'a Machine> {
-    let valid = registry.machines.iter().filter(|it| is_valid(it, registry, members));
-    valid.filter(move |it| it.name == name && it.peer_url != peer_url)
+    let valid = registry.machines.iter().filter(|machine| is_valid(machine, registry, members));
+    valid.filter(move |machine| machine.name == name && machine.peer_url != peer_url)
 }
 
 /// Removes the machines that have the same name as a new one, for `etcdd join --replace`. Fails if
@@ -123,20 +130,20 @@ pub(crate) async fn remove_replaced(
     token_secret: Option<&str>,
 ) -> Result<(), Status> {
     let ((registry, members), MachineCredential { name, peer_url, .. }) =
-        (pilot.cluster(), credential);
+        (pilot.registry_and_members(), credential);
     if find(credential, &registry, &members)?.is_some() {
         return Ok(());
     }
     check_token(token_secret, &registry)?;
     let responsive = pilot.query_all(PeerRequest::Version(())).await;
-    for former in Vec::from_iter(with_same_name(name, peer_url, &registry, &members)) {
-        let id = NodeId(former.member);
+    for replaced in Vec::from_iter(with_same_name(name, peer_url, &registry, &members)) {
+        let id = NodeId(replaced.member);
         if responsive.contains_key(&id) {
-            let reason = format!("{name:?} still runs at {}", former.peer_url);
+            let reason = format!("{name:?} still runs at {}", replaced.peer_url);
             return Err(Status::already_exists(format!("{reason}; stop it first, or set --name")));
         }
-        remove(pilot, former).await?;
-        info!("name" = name, "peer-url" = former.peer_url, "removed a machine that is replaced");
+        remove(pilot, replaced).await?;
+        info!("name" = name, "peer-url" = replaced.peer_url, "removed a machine that is replaced");
     }
     Ok(())
 }
@@ -144,7 +151,7 @@ pub(crate) async fn remove_replaced(
 /// Removes the machine's member if it has one, and revokes the machine.
 pub(crate) async fn remove(pilot: &Pilot, machine: &Machine) -> Result<(), Status> {
     let id = NodeId(machine.member);
-    if pilot.cluster().1.current.contains_key(&id) {
+    if pilot.registry_and_members().1.current.contains_key(&id) {
         pilot.handle.change(MemberChange::Remove { id }).await.map_err(api::status_of)?;
     }
     update(pilot, &machine.hash, |machine| machine.is_revoked = true).await
@@ -156,17 +163,21 @@ pub(crate) async fn check_move(
     pilot: &Pilot,
     credential: &MachineCredential,
 ) -> Result<bool, Status> {
-    let (registry, members) = pilot.cluster();
+    let (registry, members) = pilot.registry_and_members();
     let machine = find(credential, &registry, &members)?.ok_or_else(unknown_machine)?;
     let (id, url) = (NodeId(machine.member), &credential.peer_url);
-    let mut valid = registry.machines.iter().filter(|it| is_valid(it, &registry, &members));
-    if let Some(other) = valid.find(|it| it.peer_url == *url && it.hash != machine.hash) {
+    let mut valid =
+        registry.machines.iter().filter(|candidate| is_valid(candidate, &registry, &members));
+    if let Some(other) =
+        valid.find(|candidate| candidate.peer_url == *url && candidate.hash != machine.hash)
+    {
         let reason =
             format!("the machine {:?} has the URL {url}; move or remove it first", other.name);
         return Err(Status::already_exists(reason));
     }
     let responsive = pilot.query_all(PeerRequest::Version(())).await;
     if !members.is_majority(|voter| voter != id && responsive.contains_key(&voter)) {
+        // Without this member, the responding voters would not form a quorum.
         return Err(Status::unavailable("the other voters are no quorum"));
     }
     Ok(responsive.contains_key(&id))
@@ -177,7 +188,7 @@ pub(crate) async fn set_address(
     pilot: &Pilot,
     credential: &MachineCredential,
 ) -> Result<(), Status> {
-    let ((registry, members), url) = (pilot.cluster(), &credential.peer_url);
+    let ((registry, members), url) = (pilot.registry_and_members(), &credential.peer_url);
     let machine = find(credential, &registry, &members)?.ok_or_else(unknown_machine)?;
     let (id, peer_urls) = (NodeId(machine.member), vec![url.clone()]);
     if members.current.get(&id).is_some_and(|member| member.peer_urls != peer_urls) {
@@ -192,15 +203,18 @@ pub(crate) async fn set_address(
     Ok(())
 }
 
-/// Links the machine to this member's ID, so that removing the member revokes the machine. The link
-/// must be renewed after a restore, which changes all member IDs. Also completes a pending move.
+/// Records this member's ID in its machine's registry entry, so that removing the member revokes
+/// the machine. This must be repeated after a restore, which changes all member IDs. Also completes
+/// a pending address change.
 pub(crate) async fn link_to_member(
     pilot: &Pilot,
     credential: &MachineCredential,
 ) -> Result<(), Status> {
-    let ((registry, _), own_id) = (pilot.cluster(), pilot.handle.identity().node.0);
+    let ((registry, _), own_id) = (pilot.registry_and_members(), pilot.handle.identity().node.0);
     let hash = pki::hash(&credential.secret);
-    let Some(machine) = registry.machines.iter().find(|it| it.hash == hash) else { return Ok(()) };
+    let Some(machine) = registry.machines.iter().find(|candidate| candidate.hash == hash) else {
+        return Ok(());
+    };
     if machine.member != own_id {
         update(pilot, &hash, |machine| machine.member = own_id).await?;
     }
@@ -214,7 +228,7 @@ pub(crate) async fn link_to_member(
 
 async fn update(pilot: &Pilot, hash: &str, change: impl Fn(&mut Machine)) -> Result<(), Status> {
     let updated = pilot.update_registry(|registry, _| {
-        registry.machines.iter_mut().filter(|it| it.hash == hash).for_each(&change);
+        registry.machines.iter_mut().filter(|machine| machine.hash == hash).for_each(&change);
         Ok(())
     });
     updated.await
@@ -260,10 +274,14 @@ mod tests {
     #[test]
     fn reusing_an_address_does_not_revoke_the_machine_that_moved_away() {
         let mut registry = Registry::default();
+        // Each row is a secret, a name and a peer URL.
         for names in [["a", "a", "old"], ["a", "a", "new"], ["b", "b", "old"]] {
             let [secret, name, peer_url] = names.map(String::from);
             register(&mut registry, &MachineCredential { secret, name, peer_url });
         }
-        assert_eq!(Vec::from_iter(registry.machines.iter().map(|it| it.is_revoked)), [false; 2]);
+        assert_eq!(
+            Vec::from_iter(registry.machines.iter().map(|machine| machine.is_revoked)),
+            [false; 2]
+        );
     }
 }

@@ -1,7 +1,10 @@
 //! Queries all members for their settings and certificates, over the peer port.
 //!
-//! CA rotation, revocation and changes to the shared settings use these reports to check that every
-//! member is ready, or has applied a change.
+//! CA rotation, revocation and changes to the cluster-wide (*shared*) settings use these reports to
+//! check that every member is ready for a change, or has applied it.
+//!
+//! [`Pilot`] is the handle to the local member. [`Variables`] is a map from setting names to
+//! values. A *machine* is a host that runs a member, and has certificates of its own.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,7 +22,7 @@ use urls::Url;
 
 use crate::expiry::unix_seconds;
 use crate::listener_rules;
-use crate::peer_http::{PeerHttpClient, json, read_request};
+use crate::peer_http::{PeerHttpClient, read_request, to_json};
 use crate::pilot::{Pilot, profile, unix_time_after};
 
 pub(crate) const PATH: &str = "/autopilot/report";
@@ -36,7 +39,7 @@ const CLOCK_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) struct MemberReport {
     /// The effective values of the settings that can change at runtime.
     pub(crate) settings: Variables,
-    /// Those of the member's flags that joining machines inherit.
+    /// The subset of the member's flags that joining machines inherit.
     pub(crate) flags: Variables,
     /// The reason why the member cannot use the proposed settings, if any.
     pub(crate) objection: Option<String>,
@@ -45,12 +48,16 @@ pub(crate) struct MemberReport {
     pub(crate) proposed: Option<Variables>,
     /// Whether the report may be stale, because the member cannot reach a quorum.
     pub(crate) is_behind: bool,
+    /// The version of the member's CA state, which each step of a CA rotation increases.
     pub(crate) ca_version: u64,
+    /// Whether the member has the private keys of all CAs, including the new ones of a rotation.
     pub(crate) has_all_keys: bool,
     /// Whether the member's certificates were issued by the CAs that remain after a rotation.
     pub(crate) uses_newest_cas: bool,
+    /// The certificates of the connected clients.
     pub(crate) clients: Vec<CertificateSummary>,
-    /// The users with a connection that is older than the member's current server certificate.
+    /// The users that have a connection that was opened before the member got its current server
+    /// certificate.
     pub(crate) earlier_clients: BTreeSet<String>,
     /// The member's own certificates. Their `user` field holds the file name.
     pub(crate) own_certificates: Vec<CertificateSummary>,
@@ -68,7 +75,7 @@ impl MemberReport {
     pub(crate) fn has_clock_skew(&self) -> bool {
         let difference =
             |time: i64| Duration::from_secs(time.abs_diff(unix_time_after(Duration::ZERO)));
-        self.now_seconds.is_some_and(|time| difference(time) > pki::BACKDATED / 2)
+        self.now_seconds.is_some_and(|time| difference(time) > pki::BACKDATE_BY / 2)
     }
 }
 
@@ -78,7 +85,8 @@ pub(crate) struct CertificateSummary {
     pub(crate) serial: String,
     pub(crate) user: String,
     pub(crate) expires: i64,
-    /// Whether the certificate belongs to a machine, as its `root.pem` does.
+    /// Whether the certificate was issued to a machine rather than to a user. A machine's
+    /// `root.pem` is such a certificate.
     pub(crate) is_machine: bool,
     /// Whether the certificate was issued by the CA that the ongoing rotation replaces.
     pub(crate) is_old: bool,
@@ -103,13 +111,14 @@ pub(crate) async fn collect(pilot: &Pilot, proposed: Option<&Variables>) -> Memb
     collect_within(pilot, proposed, time_limit).await
 }
 
-/// Returns by how many seconds this member's clock is ahead of at least half of the responding
-/// members.
+/// Returns how many seconds this member's clock is ahead of the other clocks. The result is the
+/// median by magnitude over all responding members.
 pub(crate) async fn clock_ahead_s(pilot: &Pilot) -> i64 {
     let sent_s = unix_time_after(Duration::ZERO);
     let reports = collect_within(pilot, None, CLOCK_CHECK_TIMEOUT).await;
     let received_s = unix_time_after(Duration::ZERO);
     let times = reports.into_iter().filter_map(|(_, report)| report.ok()?.now_seconds);
+    // A time between sending the request and receiving the response counts as no offset.
     let mut offsets =
         Vec::from_iter(times.map(|time| time.min(received_s).max(sent_s).saturating_sub(time)));
     offsets.sort_by_key(|offset| offset.unsigned_abs());
@@ -125,8 +134,8 @@ async fn collect_within(
     let connector = &Connector::new(&config.peer_tls, &[b"http/1.1"])
         .with_connect_timeout(config.connect_timeout())
         .with_revocations(Some(&pilot.listeners.outbound));
-    let mut members = Vec::from_iter(pilot.cluster().1.current.values().cloned());
-    members.sort_by(|one, other| one.name.cmp(&other.name));
+    let mut members = Vec::from_iter(pilot.registry_and_members().1.current.values().cloned());
+    members.sort_by(|left, right| left.name.cmp(&right.name));
     let query = |member: Member| async move {
         let report_request = ReportRequest { member: member.id, proposed: proposed.cloned() };
         let report = match member.peer_urls.first().and_then(|url| url.parse::<Url>().ok()) {
@@ -135,14 +144,14 @@ async fn collect_within(
             }
             Some(url) => {
                 PeerHttpClient { connector, url: &url, address: None, time_limit }
-                    .send(PATH, Some(json(&report_request)))
+                    .send(PATH, Some(to_json(&report_request)))
                     .await
             }
             None => Err("it has no valid peer URL".to_owned().into()),
         };
         let report =
-            report.map_err(|reason| format!("does not respond: {reason}")).and_then(|it| {
-                it.map_err(|status| match status.code() {
+            report.map_err(|reason| format!("does not respond: {reason}")).and_then(|response| {
+                response.map_err(|status| match status.code() {
                     Code::Unimplemented => "is starting, or runs an older release".to_owned(),
                     _ => status.message().to_owned(),
                 })
@@ -158,8 +167,9 @@ pub(crate) fn has_majority(
     predicate: impl Fn(&Member, &MemberReport) -> bool,
 ) -> bool {
     let voters = || reports.iter().filter(|(member, _)| !member.is_learner);
-    let matching =
-        voters().filter(|(member, report)| report.as_ref().is_ok_and(|it| predicate(member, it)));
+    let matching = voters().filter(|(member, report)| {
+        report.as_ref().is_ok_and(|received| predicate(member, received))
+    });
     2 * matching.count() > voters().count()
 }
 
@@ -181,8 +191,8 @@ async fn report(pilot: &Pilot, report_request: ReportRequest) -> Result<MemberRe
     if report_request.member != pilot.handle.identity().node.0 {
         return Err(Status::not_found("another member has its address"));
     }
-    // The quorum check also catches up with the leader. Without a quorum, the report still shows
-    // what the member currently uses.
+    // The quorum check also makes this member catch up with the leader. Without a quorum, the
+    // report still shows the settings and certificates that the member currently uses.
     let is_behind = !pilot.has_quorum().await;
     listener_rules::apply_revocations(pilot);
     let effective =
@@ -198,7 +208,8 @@ async fn report(pilot: &Pilot, report_request: ReportRequest) -> Result<MemberRe
         report.proposed = pilot.config_with(proposed.clone()).ok().map(|it| it.live_settings());
     }
     let Ok(directory) = pilot.machine_dir() else { return Ok(report) };
-    let (state, (registry, _), listeners) = (pilot.ca_state()?, pilot.cluster(), &pilot.listeners);
+    let (state, (registry, _), listeners) =
+        (pilot.ca_state()?, pilot.registry_and_members(), &pilot.listeners);
     let old_ca =
         state.next.as_ref().and_then(|_| bundle::parse(&state.current[0]).into_iter().next());
     let summarize = |certificate: &ParsedCertificate, user: String| {
@@ -272,9 +283,10 @@ async fn check_settings(
 ) -> Result<(), UnusableSettings> {
     let next = pilot.config_with(proposed.clone())?;
     let (before, after) = (current.live_settings(), next.live_settings());
+    // `peek` reads a field of the applied state.
     let size = pilot.handle.peek(|state| state.size());
     if let Some(quota) =
-        next.quota_bytes.filter(|it| *it <= size && Some(*it) != current.quota_bytes)
+        next.quota_bytes.filter(|value| *value <= size && Some(*value) != current.quota_bytes)
     {
         return Err(UnusableSettings::QuotaTooSmall { quota, size });
     }
@@ -287,11 +299,12 @@ async fn check_settings(
     if before[RECIPIENTS_FLAG] != after[RECIPIENTS_FLAG]
         && let Ok(state) = pilot.ca_state()
         && let Some(leaked) =
-            after[RECIPIENTS_FLAG].split(',').find(|it| state.leaked_recipients.contains(*it))
+            after[RECIPIENTS_FLAG].split(',').find(|value| state.leaked_recipients.contains(*value))
     {
         return Err(UnusableSettings::LeakedKey { leaked: leaked.to_string() });
     }
-    let has_changed = [RECIPIENTS_FLAG, "backup-target"].iter().any(|it| before[*it] != after[*it]);
+    let has_changed =
+        [RECIPIENTS_FLAG, "backup-target"].iter().any(|value| before[*value] != after[*value]);
     match next.cluster.autopilot.backups.filter(|_| has_changed) {
         None => Ok(()),
         #[cfg(feature = "backups")]
@@ -308,7 +321,7 @@ mod tests {
     #[test]
     fn only_a_large_known_clock_difference_counts_as_skew() {
         let differs = |seconds: Option<i64>| {
-            let now_seconds = seconds.map(|it| unix_time_after(Duration::ZERO) + it);
+            let now_seconds = seconds.map(|offset| unix_time_after(Duration::ZERO) + offset);
             MemberReport { now_seconds, ..MemberReport::default() }.has_clock_skew()
         };
         assert_eq!(

@@ -1,5 +1,6 @@
-//! The autopilot's HTTP client and server helpers for the peer port. Requests and responses are
-//! JSON, and an error is encoded as a gRPC status code and a message.
+//! The HTTP client and server helpers that the autopilot (automatic management of members,
+//! certificates and backups) uses on the peer port. Requests and responses are JSON, and an error
+//! is encoded as a gRPC status code and a message.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -16,23 +17,25 @@ use tokio::time::timeout;
 use tonic::Status;
 use urls::Url;
 
-/// The ALPN protocol of an enrolment connection, with which a machine that has no valid certificate
-/// requests one. It carries HTTP/1.1.
+/// The ALPN protocol of an enrolment connection. A host that has no valid certificate opens such a
+/// connection to request a certificate. It carries HTTP/1.1.
 pub const ENROLMENT_ALPN: &[u8] = b"etcdd-join";
 
+/// The endpoint that serves the peer CA's certificate and other public cluster information.
 pub(crate) const CLUSTER_INFO_PATH: &str = "/authority";
 
 /// The connect timeout for an enrolment connection. It allows for one lost packet.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The timeout for an enrolment request. It allows for a proposal during an election.
+/// The timeout for an enrolment request. It is long enough for a Raft proposal that has to wait for
+/// an election.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The size limit for a response, which is enough for thousands of members.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-/// The size limit for a request. It is small because unauthenticated clients can send requests,
-/// which contain only public keys, SANs and a timeline.
+/// The size limit for a request. It is small because unauthenticated clients can send requests. A
+/// valid request contains little more than public keys, SANs and the ID of the cluster's history.
 const REQUEST_BYTES_MAX: usize = 10 << 10;
 
 /// The timeout for reading a request body, which fits into a few packets.
@@ -78,14 +81,16 @@ impl PeerHttpClient<'_> {
         Ok(match serde_json::from_slice::<Result<T, (i32, String)>>(response.body()) {
             Ok(result) => result.map_err(|(code, message)| Status::new(code.into(), message)),
             Err(_) => {
+                // The response is not in the expected format, so the peer does not serve this
+                // endpoint.
                 Err(Status::unimplemented(format!("answers {path} with {}", response.status())))
             }
         })
     }
 }
 
-pub(crate) fn json(value: &impl Serialize) -> String {
-    serde_json::to_string(value).expect("messages are plain data")
+pub(crate) fn to_json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("peer messages always serialize to JSON")
 }
 
 /// Reads a request body, and parses it as JSON.
@@ -97,7 +102,7 @@ pub(crate) async fn read_request<T: DeserializeOwned>(body: Body) -> Result<T, S
 
 pub(crate) fn json_response(result: Result<impl Serialize, Status>) -> (StatusCode, String) {
     let result = result.map_err(|status| (i32::from(status.code()), status.message().to_owned()));
-    (if result.is_ok() { StatusCode::OK } else { StatusCode::CONFLICT }, json(&result))
+    (if result.is_ok() { StatusCode::OK } else { StatusCode::CONFLICT }, to_json(&result))
 }
 
 /// Returns a connector for enrolment connections, which trusts the CAs in the `trusted` file.

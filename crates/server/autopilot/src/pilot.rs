@@ -1,8 +1,13 @@
 //! [`Pilot`], the handle through which the autopilot's RPCs, peer endpoints and background tasks
 //! use a running member.
 //!
-//! The autopilot joins machines, issues certificates and schedules backups. Its replicated state is
-//! the [`Registry`], which this module reads and updates.
+//! The autopilot joins machines, issues certificates and schedules backups. A *machine* is a host
+//! that has run `etcdd init` or `etcdd join`. The autopilot's replicated state is the [`Registry`],
+//! which this module reads and updates. It includes the *shared settings*, which override each
+//! member's flags.
+//!
+//! `Handle::peek` reads a field of the member's applied state. A [`Level`] is the set of replicated
+//! features that the cluster has enabled.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -63,7 +68,8 @@ pub struct TlsListeners {
 
 /// The autopilot's in-memory state, which is lost when the member stops.
 pub(crate) struct RuntimeState {
-    pub(crate) id: String,
+    /// A random ID that changes whenever the member starts.
+    pub(crate) run_id: String,
     pub(crate) started: Instant,
     pub(crate) timelines: TimelineState,
     /// The public keys of the peer certificates that this member has used.
@@ -109,26 +115,28 @@ pub struct BackupSecrets {
 }
 
 impl BackupSecrets {
-    /// Adds these revocations to the registry of an older backup, which may have no records of
-    /// them.
+    /// Adds the revocations in these secrets to the registry of an older backup, which may have no
+    /// record of them.
     pub fn apply_revocations(&self, registry: &mut Registry) {
-        // A later cluster may have revoked a user without having the certificate records in this
-        // registry, so compare the times.
-        for certificate in registry.certificates.iter_mut().filter(|it| !it.is_anonymous) {
-            let (later, recorded) = (
+        // These secrets may come from a cluster that revoked a user without knowing the
+        // certificates in this registry. So revoke each certificate that was issued before such a
+        // newer revocation.
+        for certificate in registry.certificates.iter_mut().filter(|entry| !entry.is_anonymous) {
+            let (revoked_in_secrets, revoked_in_registry) = (
                 self.revoked_users.get(&certificate.user),
                 registry.revoked_users.get(&certificate.user),
             );
-            let issued = certificate.expires - certificate.life_seconds;
-            certificate.is_revoked |= later > recorded && later >= Some(&issued);
+            let issued_at = certificate.expires - certificate.life_seconds;
+            certificate.is_revoked |=
+                revoked_in_secrets > revoked_in_registry && revoked_in_secrets >= Some(&issued_at);
         }
         registry.revoked_users.extend(self.revoked_users.clone());
-        registry.machines.retain(|it| !self.revoked_machines.contains(&it.hash));
+        registry.machines.retain(|entry| !self.revoked_machines.contains(&entry.hash));
         for hash in self.revoked_machines.clone() {
             registry.machines.push(proto::message!(Machine { hash: hash, is_revoked: true }));
         }
         for (serial, (user, expires)) in self.revoked_certificates.clone() {
-            match registry.certificates.iter_mut().find(|it| it.serial == serial) {
+            match registry.certificates.iter_mut().find(|entry| entry.serial == serial) {
                 Some(listed) => listed.is_revoked = true,
                 None => registry.certificates.push(proto::message!(Certificate {
                     serial: serial,
@@ -153,10 +161,11 @@ impl Pilot {
     pub fn new(handle: &Handle, config: &Config) -> Self {
         let (timelines, peer_keys, registry_timer, listeners, backup_problems) = Default::default();
         let directory = config.cluster.autopilot.machine_dir.clone().map(MachineDir);
-        let machine_hash = directory.and_then(|it| Some(pki::hash(it.credential().ok()?.secret)));
+        let machine_hash = directory
+            .and_then(|machine_dir| Some(pki::hash(machine_dir.credential().ok()?.secret)));
         let (id, started) = (pki::new_secret(), Instant::now());
         let runtime = Arc::new(RuntimeState {
-            id,
+            run_id: id,
             started,
             timelines,
             peer_keys,
@@ -175,7 +184,8 @@ impl Pilot {
     }
 
     /// Records that `etcdd join` has finished the [extra
-    /// steps](config::ClusterConfig::force_has_more_steps) of a forced start.
+    /// steps](config::ClusterConfig::force_has_more_steps) that follow a start with
+    /// `--force-new-cluster`.
     ///
     /// # Errors
     ///
@@ -193,13 +203,13 @@ impl Pilot {
         self.runtime.registry_timer.lock().observe(registry.version, self.runtime.started.elapsed())
     }
 
-    pub(crate) fn cluster(&self) -> (Arc<Registry>, Arc<Members>) {
+    pub(crate) fn registry_and_members(&self) -> (Arc<Registry>, Arc<Members>) {
         self.handle.peek(|state| (Arc::clone(state.registry()), Arc::clone(&state.members)))
     }
 
     /// Returns the peer URLs of the members, and of the machines that may rejoin.
     pub(crate) fn peer_urls(&self) -> Vec<String> {
-        let members = self.cluster().1;
+        let members = self.registry_and_members().1;
         let urls = members.current.values().flat_map(|member| member.peer_urls.clone());
         BTreeSet::from_iter(urls.chain(self.machine_urls())).into_iter().collect()
     }
@@ -207,7 +217,7 @@ impl Pilot {
     /// Returns the sorted peer URLs at which the cluster runs. This member's URLs come from its
     /// flags, because a cloned member is still registered with the URLs of the original.
     pub(crate) fn running_urls(&self) -> Vec<String> {
-        let (members, own_id) = (self.cluster().1, self.handle.identity().node.0);
+        let (members, own_id) = (self.registry_and_members().1, self.handle.identity().node.0);
         let others = members.current.values().filter(|member| member.id != own_id);
         let mut urls = self.config.advertise_peer_urls.to_strings();
         urls.extend(others.flat_map(|member| member.peer_urls.clone()));
@@ -218,8 +228,13 @@ impl Pilot {
     /// Returns the peer URLs of the machines that are not revoked.
     #[must_use]
     pub fn machine_urls(&self) -> Vec<String> {
-        let registry = self.cluster().0;
-        registry.machines.iter().filter(|it| !it.is_revoked).map(|it| it.peer_url.clone()).collect()
+        let registry = self.registry_and_members().0;
+        registry
+            .machines
+            .iter()
+            .filter(|machine| !machine.is_revoked)
+            .map(|machine| machine.peer_url.clone())
+            .collect()
     }
 
     pub(crate) fn is_voter(&self) -> bool {
@@ -227,8 +242,9 @@ impl Pilot {
         self.handle.peek(|state| state.conf_state.voters.contains(&own_id))
     }
 
-    /// Returns whether this member is the leader, or is connected to it. Knowing a leader is not
-    /// enough, because a learner never forgets one that it has lost.
+    /// Returns whether this member is the leader, or is connected to the leader. Knowing the
+    /// leader's ID is not enough, because a learner keeps that ID even after it has lost contact
+    /// with the leader.
     #[must_use]
     pub fn has_leader(&self) -> bool {
         self.handle.leading().leadership.leader.is_some_and(|id| self.is_connected(id.0))
@@ -255,7 +271,7 @@ impl Pilot {
                 timeout(self.config.election_timeout, self.handle.query_member(id, request)).await;
             Some((id, response.ok()??))
         };
-        let members: Vec<NodeId> = self.cluster().1.current.keys().copied().collect();
+        let members: Vec<NodeId> = self.registry_and_members().1.current.keys().copied().collect();
         join_all(members.into_iter().map(query)).await.into_iter().flatten().collect()
     }
 
@@ -274,8 +290,8 @@ impl Pilot {
             drop_expired(&mut pruned, self.observe_registry(registry));
             let mut changed = pruned.clone();
             let outcome = change(&mut changed, members);
-            // Write only if `change` modified something. Updating just the expiry countdowns is not
-            // worth the full backup that each registry write causes.
+            // Write only if `change` modified something. Each registry write forces the next backup
+            // to be a full one, and updating just the expiry countdowns is not worth that.
             if changed != pruned {
                 drop_expired(&mut changed, Duration::ZERO);
                 *registry = changed;
@@ -293,6 +309,8 @@ impl Pilot {
         })?
     }
 
+    /// Returns the directory with this machine's certificates and configuration. Fails if the
+    /// cluster has no CA ("authority") of its own, because it was not bootstrapped by `etcdd init`.
     pub(crate) fn machine_dir(&self) -> Result<MachineDir, Status> {
         let reason =
             "this cluster has no authority of its own, because `etcdd init` has not founded it";
@@ -303,36 +321,37 @@ impl Pilot {
     /// Returns whether the registry lists this machine. If not, its data comes from another
     /// cluster's snapshot.
     pub(crate) fn is_registered(&self) -> bool {
-        self.cluster()
+        self.registry_and_members()
             .0
             .machines
             .iter()
-            .any(|it| Some(&it.hash) == self.runtime.machine_hash.as_ref())
+            .any(|machine| Some(&machine.hash) == self.runtime.machine_hash.as_ref())
     }
 
     /// Returns the member's configuration, overridden by the shared settings.
     pub(crate) fn effective_config(&self) -> Result<Config, config::SharedSettingError> {
-        self.config_with(self.cluster().0.settings.clone())
+        self.config_with(self.registry_and_members().0.settings.clone())
     }
 
     pub(crate) fn config_with(
         &self,
         mut settings: Variables,
     ) -> Result<Config, config::SharedSettingError> {
-        // A restore drill must not write to the original cluster's backup target.
+        // An unregistered machine may be testing a restore, and must not write to the original
+        // cluster's backup target.
         settings.retain(|name, _| !name.starts_with("backup-") || self.is_registered());
         self.config.with_live_settings(&settings)
     }
 
     /// Returns whether all members support shared settings and CA rotation.
-    pub(crate) fn is_upgraded(&self) -> bool {
+    pub(crate) fn supports_shared_settings(&self) -> bool {
         self.handle.peek(|state| state.level >= Level::SHARED_SETTINGS)
     }
 
-    /// Returns whether all members send and check a [`pki::KeyProof`], and remember leaked backup
-    /// keys.
-    pub(crate) fn has_key_proofs(&self) -> bool {
-        self.handle.peek(|state| state.level >= Level::KEY_PROOFS)
+    /// Returns whether all members send and check a [`pki::KeyProof`], and store the list of leaked
+    /// backup keys. Such a proof shows that a machine has not missed a CA rotation.
+    pub(crate) fn supports_rotation_lockout(&self) -> bool {
+        self.handle.peek(|state| state.level >= Level::CA_ROTATION_LOCKOUT)
     }
 
     /// Waits until this member has applied all committed changes.
@@ -340,16 +359,18 @@ impl Pilot {
         self.handle.linearize().await.map_err(api::status_of)
     }
 
-    pub(crate) async fn require_upgrade(&self) -> Result<(), Status> {
+    pub(crate) async fn require_shared_settings(&self) -> Result<(), Status> {
         self.catch_up().await?;
         let reason = "this needs etcdd 0.1.4 on all members, and `etcdctl upgrade finish`";
-        self.is_upgraded().then_some(()).ok_or_else(|| Status::failed_precondition(reason))
+        self.supports_shared_settings()
+            .then_some(())
+            .ok_or_else(|| Status::failed_precondition(reason))
     }
 
     /// Returns the cluster's CAs, after bringing the machine's files up to date with the registry.
     pub(crate) fn ca_state(&self) -> Result<CaState, Status> {
         let directory = self.machine_dir()?;
-        if let Some(state) = recorded_ca_state(&self.cluster().0)
+        if let Some(state) = recorded_ca_state(&self.registry_and_members().0)
             && directory.advance_ca_state(&state).map_err(Status::internal)?
         {
             info!("phase" = ?state.phase, "followed a step of the CA rotation");
@@ -357,6 +378,8 @@ impl Pilot {
         directory.ca_state().map_err(Status::internal)
     }
 
+    /// Returns the CAs with their private keys. Fails if this machine does not have the keys; only
+    /// voters do.
     pub(crate) fn keyring(&self) -> Result<Keyring, Status> {
         let directory = self.machine_dir()?;
         if !directory.can_sign() {
@@ -396,15 +419,15 @@ pub(crate) fn recorded_ca_state(registry: &Registry) -> Option<CaState> {
     serde_json::from_str(&registry.ca_state).ok()
 }
 
-/// Advances the expiry countdowns of tokens and certificates by `waited`, and drops the expired
-/// records. Starts the countdowns of new records.
-fn drop_expired(registry: &mut Registry, waited: Duration) {
+/// Drops the expired token and certificate records. Each record has a countdown of how much longer
+/// it is kept. This function advances the countdowns by `elapsed`, and starts those of new records.
+fn drop_expired(registry: &mut Registry, elapsed: Duration) {
     let now = unix_time_after(Duration::ZERO);
-    let is_retained = |left_s: &mut Option<u64>, expires: i64| {
-        tick_credential(left_s, waited, expires.saturating_sub(now))
+    let is_retained = |remaining_s: &mut Option<u64>, expires: i64| {
+        tick_credential(remaining_s, elapsed, expires.saturating_sub(now))
     };
-    registry.tokens.retain_mut(|it| is_retained(&mut it.keep_seconds, it.expires));
-    registry.certificates.retain_mut(|it| is_retained(&mut it.keep_seconds, it.expires));
+    registry.tokens.retain_mut(|entry| is_retained(&mut entry.keep_seconds, entry.expires));
+    registry.certificates.retain_mut(|entry| is_retained(&mut entry.keep_seconds, entry.expires));
 }
 
 /// Returns the Unix time in seconds at `delay` from now.

@@ -1,9 +1,14 @@
 //! Peer discovery for the autopilot: finds out which machines have data or run a cluster, and adds
 //! an empty machine as a learner.
 //!
-//! Each machine serves its [`MachinePresence`] on the peer port. A starting member collects those
-//! of all known machines, and `lifecycle::discovery` then decides whether it bootstraps, joins or
-//! waits. A *contact* is a peer URL, optionally followed by one of its host's IP addresses.
+//! A *machine* is a host that runs a member. Each machine serves its [`MachinePresence`] on the
+//! peer port, which says whether it is empty, has data, or runs a cluster. A starting member
+//! collects the presence of all known machines, and `lifecycle::discovery` then decides whether the
+//! member bootstraps, joins or waits.
+//!
+//! A *contact* is a peer URL, optionally followed by one of its host's IP addresses. A *timeline*
+//! identifies one history of a cluster. The *registry* is the autopilot's replicated state, which
+//! [`Pilot`] gives access to.
 
 use std::collections::BTreeSet;
 use std::future::ready;
@@ -32,7 +37,7 @@ use urls::{Url, Urls, ids};
 
 use crate::lineage::recorded_timeline;
 use crate::machines::{is_valid, with_same_name};
-use crate::peer_http::{PeerHttpClient, json, json_response, read_request};
+use crate::peer_http::{PeerHttpClient, json_response, read_request, to_json};
 use crate::pilot::Pilot;
 use crate::{conflicts, member_reports};
 
@@ -42,9 +47,9 @@ const MEMBERS_PATH: &str = "/autopilot/members";
 /// Separates the URL from the IP address in a contact.
 const CONTACT_SEPARATOR: &str = " at ";
 
-/// A number of election timeouts that is longer than an election takes. A member without a leader
+/// How many election timeouts to allow for an election to finish. A member without a leader also
 /// queries its peers at this interval.
-const LEADERLESS_TIMEOUTS: u32 = 3;
+const ELECTION_WAIT_TIMEOUTS: u32 = 3;
 
 /// A machine's response to a discovery request.
 #[derive(Deserialize, Serialize)]
@@ -55,7 +60,8 @@ struct PresenceResponse {
     presence: MachinePresence,
 }
 
-/// Returns the presence that this machine reports if it has no data.
+/// Returns the presence that this machine reports if it has no data. `founders` are the URLs of the
+/// bootstrap members.
 #[must_use]
 pub fn empty_presence(config: &Config) -> MachinePresence {
     MachinePresence::Empty { member: own_member(config), founders: bootstrap_urls(config) }
@@ -77,21 +83,21 @@ pub fn startup_routes(config: &Config, presence: watch::Receiver<MachinePresence
 pub fn routes(pilot: &Pilot) -> Router {
     let presence_route =
         async |State(pilot): State<Pilot>| json_response(Ok(running_presence(&pilot).await));
-    let add = async |State(pilot): State<Pilot>, body: Body| {
+    let add_route = async |State(pilot): State<Pilot>, body: Body| {
         json_response(add_learner(&pilot, body).await)
     };
-    let timeline = async |State(pilot): State<Pilot>| json(&pilot.timeline_report());
-    let announce = async |State(pilot): State<Pilot>, body: Body| {
+    let timeline_route = async |State(pilot): State<Pilot>| to_json(&pilot.timeline_report());
+    let announce_route = async |State(pilot): State<Pilot>, body: Body| {
         json_response(pilot.receive_announcement(body).await)
     };
-    let describe = async |State(pilot): State<Pilot>, body: Body| {
+    let report_route = async |State(pilot): State<Pilot>, body: Body| {
         json_response(member_reports::handle_request(&pilot, body).await)
     };
     Router::new()
-        .route(member_reports::PATH, put(describe))
+        .route(member_reports::PATH, put(report_route))
         .route(PATH, get(presence_route))
-        .route(conflicts::PATH, get(timeline).put(announce))
-        .route(MEMBERS_PATH, put(add))
+        .route(conflicts::PATH, get(timeline_route).put(announce_route))
+        .route(MEMBERS_PATH, put(add_route))
         .with_state(pilot.clone())
 }
 
@@ -106,7 +112,8 @@ pub enum PeerLookupError {
     DataDir(#[from] datadir::Error),
 }
 
-/// The cluster has not added this member. The message completes "waiting for".
+/// The error for a join request that the cluster has not accepted. Its message is a sentence
+/// fragment, which the caller prints after "waiting for".
 #[derive(Debug, thiserror::Error)]
 #[error("{contact} to add this member: {why}")]
 pub struct NotAdded {
@@ -146,21 +153,22 @@ pub async fn discover(
     let responses = join_all(contacts.into_iter().map(query)).await;
     Ok(DiscoveryRound {
         timeline: recorded_timeline(&config.data_dir)?,
-        urls: config.advertise_peer_urls.to_strings(),
+        local_urls: config.advertise_peer_urls.to_strings(),
         bootstrap_urls: bootstrap_urls(config),
         responses,
     })
 }
 
 /// Completes once discovery shows that the cluster removed this member while it was partitioned.
-/// Normally a former peer would notify it, but all of them may be gone.
+/// Normally one of its old peers would notify the member, but all of them may have left the cluster
+/// too.
 pub async fn wait_until_removed(pilot: &Pilot, connector: &Connector) {
-    let excludes = |round: DiscoveryRound| {
+    let shows_removal = |round: DiscoveryRound| {
         DiscoveryRound { timeline: pilot.timeline_report().timeline, ..round }
-            .excludes(pilot.handle.identity())
+            .is_member_removed(pilot.handle.identity())
     };
-    while pilot.has_leader() || !discover(&pilot.config, connector).await.is_ok_and(excludes) {
-        sleep(LEADERLESS_TIMEOUTS * pilot.config.election_timeout).await;
+    while pilot.has_leader() || !discover(&pilot.config, connector).await.is_ok_and(shows_removal) {
+        sleep(ELECTION_WAIT_TIMEOUTS * pilot.config.election_timeout).await;
     }
 }
 
@@ -170,7 +178,7 @@ pub async fn wait_until_removed(pilot: &Pilot, connector: &Connector) {
 ///
 /// Returns an error if a machine has a quorum, or if [`discover`] fails.
 pub async fn check_quorum_lost(config: &Config, connector: &Connector) -> Result<(), ForceHazard> {
-    for _ in 0..LEADERLESS_TIMEOUTS {
+    for _ in 0..ELECTION_WAIT_TIMEOUTS {
         // Wait first, because stopping this member may have triggered an election.
         sleep(config.election_timeout).await;
         let round = discover(config, connector).await;
@@ -185,24 +193,25 @@ pub async fn check_quorum_lost(config: &Config, connector: &Connector) -> Result
     Ok(())
 }
 
-/// Requests that a contact found by [`discover`] add this member as a learner.
+/// Requests that this member be added as a learner. `contact` is one that [`discover`] has found.
 ///
 /// # Errors
 ///
-/// If the member was not added, returns a description of what it is waiting for.
+/// Returns an error if the member was not added. The error describes what the member is waiting
+/// for.
 pub async fn request_join(
     config: &Config,
     connector: &Connector,
     contact: &str,
 ) -> Result<(), NotAdded> {
-    let request = (MEMBERS_PATH, Some(json(&own_member(config))));
+    let request = (MEMBERS_PATH, Some(to_json(&own_member(config))));
     let response = send(connector, contact, request, 2 * config.request_timeout()).await;
-    let why = match response {
+    let reason = match response {
         Ok(Ok(())) => return Ok(()),
         Ok(Err(status)) => status.message().to_owned(),
-        Err(UnusableResponse(why)) => why,
+        Err(UnusableResponse(reason)) => reason,
     };
-    Err(NotAdded { contact: contact.to_owned(), why })
+    Err(NotAdded { contact: contact.to_owned(), why: reason })
 }
 
 /// Returns a contact for each IP address of the URL's host. If the lookup fails, returns the plain
@@ -230,7 +239,7 @@ async fn send<T: serde::de::DeserializeOwned>(
 
 async fn running_presence(pilot: &Pilot) -> PresenceResponse {
     let has_quorum = pilot.has_quorum().await;
-    let (registry, members) = pilot.cluster();
+    let (registry, members) = pilot.registry_and_members();
     let presence = MachinePresence::Running(ClusterReport {
         cluster: pilot.handle.identity().cluster.0,
         has_quorum,
@@ -244,9 +253,10 @@ async fn running_presence(pilot: &Pilot) -> PresenceResponse {
 
 async fn add_learner(pilot: &Pilot, body: Body) -> Result<(), Status> {
     let Member { name, peer_urls, .. } = read_request(body).await?;
-    let urls = Urls::parse(&peer_urls).map_err(|it| Status::invalid_argument(it.to_string()))?;
+    let urls =
+        Urls::parse(&peer_urls).map_err(|entry| Status::invalid_argument(entry.to_string()))?;
     let (id, peer_urls) = (ids::bootstrap_member(&urls, &pki::new_secret()), urls.to_strings());
-    let reject = |why: &str| Err(Status::failed_precondition(why));
+    let reject = |message: &str| Err(Status::failed_precondition(message));
     let checked = pilot.update_registry(|registry, members| {
         if !pilot.config.cluster.autopilot.is_on || registry.voters == 0 {
             return reject("the autopilot is not active yet; see `etcdctl autopilot status`");
@@ -254,12 +264,17 @@ async fn add_learner(pilot: &Pilot, body: Body) -> Result<(), Status> {
         if !registry.wants(&name) {
             return reject("this name is not among those of `etcdctl autopilot set --members`");
         }
-        if members.current.values().flat_map(|it| &it.peer_urls).any(|it| peer_urls.contains(it)) {
+        if members
+            .current
+            .values()
+            .flat_map(|entry| &entry.peer_urls)
+            .any(|entry| peer_urls.contains(entry))
+        {
             return reject("a member has this peer URL");
         }
-        let is_member = |id: u64| members.current.values().any(|it| it.id == id);
+        let is_member = |id: u64| members.current.values().any(|entry| entry.id == id);
         if with_same_name(&name, &peer_urls.concat(), registry, members)
-            .any(|it| is_member(it.member))
+            .any(|entry| is_member(entry.member))
         {
             return reject(
                 "another member has this name; join again with --name, or remove that one",
@@ -267,9 +282,9 @@ async fn add_learner(pilot: &Pilot, body: Body) -> Result<(), Status> {
         }
         let mut machines = registry.machines.iter();
         match machines
-            .position(|it| peer_urls == [&*it.peer_url] && is_valid(it, registry, members))
+            .position(|entry| peer_urls == [&*entry.peer_url] && is_valid(entry, registry, members))
         {
-            Some(at) => registry.machines[at].member = id.0,
+            Some(index) => registry.machines[index].member = id.0,
             None if pilot.machine_dir().is_ok() => return reject("this machine needs a token"),
             None => {}
         }

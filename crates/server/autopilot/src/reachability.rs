@@ -1,7 +1,9 @@
 //! Checks that the peers can reach a machine's new address, before `etcdd move` moves it there.
 //!
-//! The machine listens on its ports, and sends each connection a banner that is derived from its
-//! credential. This keeps another machine or process at that address from passing the check.
+//! A machine is a host that runs a member, and its credential contains a secret and its peer URL.
+//! During the check, the machine listens on its ports, and sends each connection a banner that is
+//! derived from the secret. Another host or process at that address therefore cannot pass the
+//! check.
 
 use std::net::TcpListener;
 use std::time::Duration;
@@ -18,7 +20,7 @@ use tonic::{Code, Status};
 use urls::Url;
 
 use crate::machines;
-use crate::peer_http::{enrolment_client, enrolment_connector, json, read_request};
+use crate::peer_http::{enrolment_client, enrolment_connector, read_request, to_json};
 use crate::pilot::Pilot;
 
 pub(crate) const PATH: &str = "/reachability";
@@ -34,8 +36,8 @@ pub struct PortProbeResults {
     pub peer_port: Option<String>,
     /// The result for the new client port.
     pub client_port: Option<String>,
-    /// The result for the old client port, for comparison: a firewall may admit only applications,
-    /// and no peers, to both client ports.
+    /// The result for the old client port, for comparison. A firewall may block peers from both
+    /// client ports, and admit only applications.
     pub former_client_port: Option<String>,
 }
 
@@ -43,7 +45,7 @@ pub struct PortProbeResults {
 #[derive(Debug, thiserror::Error)]
 pub enum ReachabilityError {
     /// The peer does not serve this endpoint.
-    #[error("it is starting, or runs an older release")]
+    #[error("the peer is starting, or runs an older release")]
     Unsupported,
     /// The peer knows that the machine was removed.
     #[error("this machine was removed from its cluster")]
@@ -53,8 +55,8 @@ pub enum ReachabilityError {
     Failed(String),
 }
 
-/// Has each peer probe the address in `moved`, while serving the banner on `listeners`. Returns the
-/// results in the order of `peers`.
+/// Requests that each peer probe the address in `new_credential`, and meanwhile serves the banner
+/// on `listeners`. Returns the results in the order of `peers`.
 ///
 /// # Errors
 ///
@@ -62,14 +64,14 @@ pub enum ReachabilityError {
 pub async fn request_probes(
     directory: &MachineDir,
     peers: &[Url],
-    moved: &MachineCredential,
+    new_credential: &MachineCredential,
     listeners: Vec<TcpListener>,
 ) -> std::io::Result<Vec<Result<PortProbeResults, ReachabilityError>>> {
     let mut serving = JoinSet::new();
     for listener in listeners {
         listener.set_nonblocking(true)?;
         let (listener, expected_banner) =
-            (tokio::net::TcpListener::from_std(listener)?, banner(moved));
+            (tokio::net::TcpListener::from_std(listener)?, banner(new_credential));
         serving.spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
                 // Ignore write errors. A probing peer reports the failure itself, and other
@@ -80,7 +82,8 @@ pub async fn request_probes(
     }
     let connector = &enrolment_connector(Some(&directory.file(MachineDir::PEER_CA)));
     let query = |url| async move {
-        let response = enrolment_client(connector, url).send(PATH, Some(json(moved))).await;
+        let response =
+            enrolment_client(connector, url).send(PATH, Some(to_json(new_credential))).await;
         let response = response.unwrap_or_else(|error| Err(Status::unavailable(error.message)));
         response.map_err(|status| match status.code() {
             Code::Unimplemented => ReachabilityError::Unsupported,
@@ -95,18 +98,19 @@ pub async fn request_probes(
 
 /// Probes the ports of a known machine. This needs no quorum, so it also works for a forced move.
 pub(crate) async fn handle_request(pilot: &Pilot, body: Body) -> Result<PortProbeResults, Status> {
-    let (moved, (registry, members)) =
-        (read_request::<MachineCredential>(body).await?, pilot.cluster());
-    let machine =
-        machines::find(&moved, &registry, &members)?.ok_or_else(machines::unknown_machine)?;
+    let (new_credential, (registry, members)) =
+        (read_request::<MachineCredential>(body).await?, pilot.registry_and_members());
+    let machine = machines::find(&new_credential, &registry, &members)?
+        .ok_or_else(machines::unknown_machine)?;
     let parse =
-        |url: &str| url.parse::<Url>().map_err(|it| Status::invalid_argument(it.to_string()));
-    let (new, former, expected_banner) =
-        (parse(&moved.peer_url)?, parse(&machine.peer_url)?, banner(&moved));
+        |url: &str| url.parse::<Url>().map_err(|error| Status::invalid_argument(error.to_string()));
+    let (new_url, old_url, expected_banner) =
+        (parse(&new_credential.peer_url)?, parse(&machine.peer_url)?, banner(&new_credential));
+    // A machine's client port is one below its peer port.
     let (peer_port, client_port, former_client_port) = tokio::join!(
-        probe_port(new.host(), new.port(), &expected_banner),
-        probe_port(new.host(), new.port().saturating_sub(1), &expected_banner),
-        probe_port(former.host(), former.port().saturating_sub(1), &expected_banner)
+        probe_port(new_url.host(), new_url.port(), &expected_banner),
+        probe_port(new_url.host(), new_url.port().saturating_sub(1), &expected_banner),
+        probe_port(old_url.host(), old_url.port().saturating_sub(1), &expected_banner)
     );
     Ok(PortProbeResults { peer_port, client_port, former_client_port })
 }
@@ -117,7 +121,7 @@ async fn probe_port(host: &str, port: u16, expected: &str) -> Option<String> {
     let reading = async { TcpStream::connect((host, port)).await?.read_exact(&mut received).await };
     match timeout(PROBE_TIMEOUT, reading).await {
         Ok(Ok(_)) if received == expected.as_bytes() => None,
-        Ok(Ok(_)) => Some("another program responds".to_owned()),
+        Ok(Ok(_)) => Some("another process responds on this port".to_owned()),
         Ok(Err(error)) => Some(error.to_string()),
         Err(_) => Some("timed out".to_owned()),
     }

@@ -4,6 +4,10 @@
 //! Issued certificates are listed in the registry, the autopilot's replicated state. A certificate
 //! can be *unlisted*, for example if it was issued after the backup that the cluster was restored
 //! from.
+//!
+//! Certificates belong either to a user or to a *machine*, a host that runs a member. All serial
+//! numbers of a machine share a prefix. [`Pilot`] is the handle to the local member, and
+//! `Handle::peek` reads a field of its applied state.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -17,18 +21,18 @@ use tracing::info;
 use crate::member_reports::{self, MemberReports, label};
 use crate::pilot::{Pilot, unix_time_after};
 
-/// The lengths of a random serial number in hex digits; RFC 5280 sets the upper limit. A shorter
-/// argument is taken as a user name.
-const SERIAL_DIGITS: RangeInclusive<usize> = 14..=40;
+/// The possible lengths of a random serial number, in hex digits. RFC 5280 sets the upper limit. A
+/// shorter argument is treated as a user name.
+const SERIAL_LENGTHS: RangeInclusive<usize> = 14..=40;
 
 /// How many serial numbers a warning lists. `etcdctl cert list` shows the others.
 const WARNING_SERIALS_MAX: usize = 5;
 
-const BEFORE_UPGRADE: &str = "until `etcdctl upgrade finish`, only the certificates in `etcdctl \
+const UNLISTED_NEEDS_UPGRADE: &str = "until `etcdctl upgrade finish`, only the certificates in `etcdctl \
     cert list` and those with an open connection can be revoked";
 
-/// The operator's argument, interpreted both as a user name and as a serial number, because a short
-/// one can be either.
+/// The argument of a revocation. It is matched both as a user name and as a serial number, because
+/// a short argument can be either.
 struct RevocationSelector<'a> {
     user: &'a str,
     serial: String,
@@ -36,13 +40,15 @@ struct RevocationSelector<'a> {
     is_serial: bool,
 }
 
+/// Revokes the certificates that match `name`, which is a user name or a serial number.
 pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<RevocationReport, Status> {
     let reports = collect_reports(pilot).await;
-    let (registry, can_revoke_unlisted) = (pilot.cluster().0, pilot.handle.can_revoke_unlisted());
+    let (registry, can_revoke_unlisted) =
+        (pilot.registry_and_members().0, pilot.handle.can_revoke_unlisted());
     let selector = RevocationSelector::new(pilot, &registry, name);
-    let is_owner = |it: &Machine| selector.serial.starts_with(&pki::serial_prefix(&it.hash));
-    let machine = registry.machines.iter().find(|it| is_owner(it));
-    if !pilot.is_upgraded() && machine.is_some() {
+    let owns_serial = |it: &Machine| selector.serial.starts_with(&pki::serial_prefix(&it.hash));
+    let machine = registry.machines.iter().find(|it| owns_serial(it));
+    if !pilot.supports_shared_settings() && machine.is_some() {
         return Err(Status::failed_precondition(
             "until `etcdctl upgrade finish`, a machine cannot replace a revoked certificate; \
              finish the upgrade, or remove the machine",
@@ -56,51 +62,55 @@ pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<RevocationReport
     if !selector.is_serial {
         pilot.handle.revoke_unlisted(name).await.map_err(api::status_of)?;
     } else if unlisted.is_empty() && selector.is_missing_from(&registry) {
-        if SERIAL_DIGITS.contains(&selector.serial.len())
+        if SERIAL_LENGTHS.contains(&selector.serial.len())
             && registry.certificates.iter().any(contains_digits)
         {
             return Err(Status::invalid_argument("this is only a part of a listed serial number"));
         }
         // The certificate may have been issued after the backup that this cluster was restored
         // from. Add a placeholder record without a user.
-        let (serial, expires) = (selector.serial.clone(), unix_time_after(pki::LIFE_MAX));
-        let unknown = message!(Certificate { serial: serial, expires: expires });
-        unlisted.extend(can_revoke_unlisted.then_some(unknown));
+        let (serial, expires) = (selector.serial.clone(), unix_time_after(pki::LIFETIME_MAX));
+        let placeholder = message!(Certificate { serial: serial, expires: expires });
+        unlisted.extend(can_revoke_unlisted.then_some(placeholder));
     }
     let revoked = pilot.update_registry(|registry, _| Ok(selector.revoke_in(registry, &unlisted)));
     let certificates = revoked.await?;
     info!("name" = name, "known" = certificates.len(), "revoked certificates");
 
-    let mut warnings = remaining_access_warnings(&pilot.cluster().0, &selector, &certificates);
+    let mut warnings =
+        remaining_access_warnings(&pilot.registry_and_members().0, &selector, &certificates);
     if pilot.handle.peek(|state| state.auth.password(name).is_ok_and(|it| !it.is_empty())) {
         warnings.push("the user's password still works; see `etcdctl user passwd`".to_owned());
     }
     if !can_revoke_unlisted && !selector.is_serial && !certificates.is_empty() {
-        warnings.push(format!("{BEFORE_UPGRADE}; repeat this command afterwards"));
+        warnings.push(format!("{UNLISTED_NEEDS_UPGRADE}; repeat this command afterwards"));
     }
-    if machine.is_some() && !pilot.has_key_proofs() {
-        let reason =
-            "members still connect to a revoked peer.pem, and a 0.1.4 machine keeps its file";
+    if machine.is_some() && !pilot.supports_rotation_lockout() {
+        let reason = "members \
+             still connect to a peer with a revoked peer.pem, and a 0.1.4 machine does not replace that file";
         warnings.push(format!("until `etcdctl upgrade finish`, {reason}"));
     }
-    // A member applies all revocations before it reports, so an up-to-date report confirms this
-    // one.
+    // A member applies all revocations before it builds its report, so an up-to-date report
+    // confirms that the member enforces this revocation.
     for (member, report) in collect_reports(pilot).await {
         if !report.is_ok_and(|it| !it.is_behind) {
+            // The warning means that the member applies the revocation once it has caught up.
             let member = label(&member);
             warnings.push(format!(
                 "member {member} has not confirmed this; it follows when it returns"
             ));
         }
     }
-    let mut if_none = selector.explain_no_match(pilot);
+    let mut no_match_message = selector.explain_no_match(pilot);
     if let Some(Machine { name, .. }) = machine {
-        if_none +=
-            &format!("; it looks like one of the machine {name:?}, which does not report it");
+        no_match_message += &format!(
+            "; \
+                 the number seems to belong to the machine {name:?}, but that machine reports no such certificate"
+        );
     }
     Ok(message!(RevocationReport {
         certificates: certificates,
-        if_none: if_none,
+        if_none: no_match_message,
         warnings: warnings
     }))
 }
@@ -113,11 +123,11 @@ impl<'a> RevocationSelector<'a> {
         let digits = prefixed.unwrap_or(&lower).replace([':', ' '], "");
         let padding = if digits.len() % 2 == 1 { "0" } else { "" };
         let serial = format!("{padding}{digits}").trim_start_matches("00").to_owned();
-        let lengths = if prefixed.is_some() { 1..=*SERIAL_DIGITS.end() } else { SERIAL_DIGITS };
+        let lengths = if prefixed.is_some() { 1..=*SERIAL_LENGTHS.end() } else { SERIAL_LENGTHS };
         let is_serial = lengths.contains(&serial.len())
-            && serial.chars().all(|it| it.is_ascii_hexdigit())
-            && registry.certificates.iter().all(|it| it.user != user)
-            && pilot.handle.peek(|state| state.auth.users().all(|it| it != user));
+            && serial.chars().all(|item| item.is_ascii_hexdigit())
+            && registry.certificates.iter().all(|item| item.user != user)
+            && pilot.handle.peek(|state| state.auth.users().all(|item| item != user));
         Self { user, serial, is_serial }
     }
 
@@ -126,7 +136,7 @@ impl<'a> RevocationSelector<'a> {
     }
 
     fn is_missing_from(&self, registry: &Registry) -> bool {
-        registry.certificates.iter().all(|it| it.serial != self.serial)
+        registry.certificates.iter().all(|certificate| certificate.serial != self.serial)
     }
 
     /// Returns the matching certificates that the members report as in use. A connection can
@@ -135,47 +145,53 @@ impl<'a> RevocationSelector<'a> {
     fn find_in_use(&self, reports: &MemberReports) -> Vec<Certificate> {
         let mut found = Vec::new();
         for (member, report) in
-            reports.iter().filter_map(|(it, report)| Some((it, report.as_ref().ok()?)))
+            reports.iter().filter_map(|(entry, report)| Some((entry, report.as_ref().ok()?)))
         {
             // Several files can match, because a machine's first certificates share one serial
             // number.
             let files = Vec::from_iter(
-                report.own_certificates.iter().filter(|it| it.serial == self.serial),
+                report.own_certificates.iter().filter(|entry| entry.serial == self.serial),
             );
-            let names = Vec::from_iter(files.iter().map(|it| &*it.user)).join(" and ");
-            let files = files.into_iter().map(|it| (it, format!("{names} of {}", label(member))));
-            let clients = report.clients.iter().filter(|it| match it.is_machine {
-                true => it.serial == self.serial,
-                false => self.matches(&it.serial, &it.user),
+            let names = Vec::from_iter(files.iter().map(|entry| &*entry.user)).join(" and ");
+            let files =
+                files.into_iter().map(|entry| (entry, format!("{names} of {}", label(member))));
+            let clients = report.clients.iter().filter(|entry| match entry.is_machine {
+                true => entry.serial == self.serial,
+                false => self.matches(&entry.serial, &entry.user),
             });
-            for (it, user) in files.chain(clients.map(|it| (it, it.user.clone()))) {
+            for (entry, user) in files.chain(clients.map(|entry| (entry, entry.user.clone()))) {
                 found.push(message!(Certificate {
-                    serial: it.serial.clone(),
+                    serial: entry.serial.clone(),
                     is_anonymous: user.is_empty(),
                     user: user,
-                    expires: it.expires.max(unix_time_after(Duration::ZERO))
+                    expires: entry.expires.max(unix_time_after(Duration::ZERO))
                 }));
             }
         }
         found
     }
 
-    /// Adds the `unlisted` certificates to the registry, and revokes all that match. Returns their
-    /// previous records, without placeholders.
+    /// Adds the `unlisted` certificates to the registry, and revokes all matching certificates.
+    /// Returns their records as they were before the revocation, except for placeholder records,
+    /// which have no user.
     fn revoke_in(&self, registry: &mut Registry, unlisted: &[Certificate]) -> Vec<Certificate> {
         for certificate in unlisted {
-            if registry.certificates.iter().all(|it| it.serial != certificate.serial) {
+            if registry.certificates.iter().all(|listed| listed.serial != certificate.serial) {
                 registry.certificates.push(certificate.clone());
             }
         }
-        let mut known = Vec::new();
-        for it in registry.certificates.iter_mut().filter(|it| self.matches(&it.serial, &it.user)) {
-            if !it.user.is_empty() || it.is_anonymous {
-                known.push(it.clone());
+        let mut previous_records = Vec::new();
+        for listed in registry
+            .certificates
+            .iter_mut()
+            .filter(|listed| self.matches(&listed.serial, &listed.user))
+        {
+            if !listed.user.is_empty() || listed.is_anonymous {
+                previous_records.push(listed.clone());
             }
-            it.is_revoked = true;
+            listed.is_revoked = true;
         }
-        known
+        previous_records
     }
 
     fn explain_no_match(&self, pilot: &Pilot) -> String {
@@ -187,12 +203,12 @@ impl<'a> RevocationSelector<'a> {
                 self.serial
             ),
             (true, false) => {
-                "no certificate has this user in `etcdctl cert list`; unlisted ones are revoked if \
-                 this is their common name; write a short serial number as serial=DIGITS"
+                "no \
+                 certificate has this user in `etcdctl cert list`; unlisted ones are revoked if they have this common name; to pass a short serial number, write serial=DIGITS"
                     .to_owned()
             }
             _ if pilot.machine_dir().is_ok() => {
-                format!("no certificate has this user or number; {BEFORE_UPGRADE}")
+                format!("no certificate has this user or number; {UNLISTED_NEEDS_UPGRADE}")
             }
             _ => format!("no certificate has this user or number; {hint}"),
         }
@@ -214,19 +230,27 @@ fn remaining_access_warnings(
     revoked: &[Certificate],
 ) -> Vec<String> {
     let (mut warnings, now) = (Vec::new(), unix_time_after(Duration::ZERO));
-    for user in BTreeSet::from_iter(revoked.iter().map(|it| &it.user)) {
-        let valid = registry.certificates.iter().filter(|it| !it.is_revoked && it.expires > now);
-        let serials = Vec::from_iter(valid.filter(|it| it.user == *user).map(|it| &*it.serial));
+    for user in BTreeSet::from_iter(revoked.iter().map(|certificate| &certificate.user)) {
+        let valid = registry
+            .certificates
+            .iter()
+            .filter(|certificate| !certificate.is_revoked && certificate.expires > now);
+        let serials = Vec::from_iter(
+            valid
+                .filter(|certificate| certificate.user == *user)
+                .map(|certificate| &*certificate.serial),
+        );
         if !serials.is_empty() {
-            let named = serials[..serials.len().min(WARNING_SERIALS_MAX)].join(", ");
+            let shown_serials = serials[..serials.len().min(WARNING_SERIALS_MAX)].join(", ");
             let count = serials.len();
-            warnings
-                .push(format!("the user {user:?} has other valid certificates ({count}): {named}"));
+            warnings.push(format!(
+                "the user {user:?} has other valid certificates ({count}): {shown_serials}"
+            ));
         }
     }
     if selector.user == "root" && !registry.machines.is_empty() {
         let remedy = "revoke its serial number, remove its machine, or rotate the CAs";
-        warnings.push(format!("each machine's root.pem stays valid; to end one, {remedy}"));
+        warnings.push(format!("each machine's root.pem stays valid; to invalidate one, {remedy}"));
     }
     warnings
 }

@@ -1,9 +1,17 @@
-//! Runs the steps of a CA rotation: start, reissue, finish and abort. [`CaState`] describes the
-//! phases.
+//! Runs the steps of a CA rotation. A cluster has a client CA and a peer CA, and a rotation
+//! replaces both:
+//!
+//! 1. *Start* makes all members trust the new CAs too (the `Trusting` phase).
+//! 2. *Reissue* makes each machine (a host that runs a member) get certificates from the new CAs
+//!    (the `Reissuing` phase).
+//! 3. *Finish* retires the old CAs.
+//!
+//! *Abort* goes back by one step. In [`CaState`], each pair of CAs has the client CA at index 0.
 //!
 //! Each step is a single change to the registry (the autopilot's replicated state), which every
 //! machine then applies by itself. An interruption therefore never leaves a step half done. The
-//! CAs' private keys are sent only along with a voter's certificates.
+//! CAs' private keys are sent only along with a voter's certificates. [`Pilot`] is the handle to
+//! the local member.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,7 +28,7 @@ use tracing::info;
 use crate::leaks::{self, ReportedLeaks};
 use crate::machines::is_valid;
 use crate::member_reports::{self, MemberReport, MemberReports, label};
-use crate::peer_http::json;
+use crate::peer_http::to_json;
 use crate::pilot::{Pilot, profile, recorded_ca_state, unix_time_after};
 use crate::users::{check_space_to_rotate, serials_in_use, signing_ca_id};
 
@@ -28,6 +36,7 @@ use crate::users::{check_space_to_rotate, serials_in_use, signing_ca_id};
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) async fn status(pilot: &Pilot) -> Result<CaStatusResponse, Status> {
+    // Fail early if the cluster has no CA of its own.
     pilot.machine_dir()?;
     let reports = member_reports::collect(pilot, None).await;
     status_response(pilot, &pilot.ca_state()?, &reports)
@@ -38,9 +47,10 @@ pub(crate) async fn rotate(
     request: &CaRotateRequest,
 ) -> Result<CaStatusResponse, Status> {
     pilot.keyring()?;
-    pilot.require_upgrade().await?;
+    // This also catches up with the leader, so the keyring is read again afterward.
+    pilot.require_shared_settings().await?;
     let keyring = pilot.keyring()?;
-    let (state, reject) = (&keyring.state, |why| Err(Status::invalid_argument(why)));
+    let (state, reject) = (&keyring.state, |reason| Err(Status::invalid_argument(reason)));
     let provided = bundle::parse(&request.certificate_pem);
     let is_same_ca = provided.is_empty()
         || bundle::parse(&state.newest()[0]).first().is_some_and(|ca| provided.contains(ca));
@@ -52,7 +62,7 @@ pub(crate) async fn rotate(
         }
         (Step::Abort, RotationPhase::Trusting) => {
             abort(pilot, state, request).await?;
-            notes.push("The old CAs stay, so a leaked key of theirs still grants access.".into());
+            notes.push("The old CAs stay in use, so a leaked CA key still grants access.".into());
         }
         (Step::Start, _) if !is_same_ca => {
             return reject("a rotation to another CA is in progress; finish or abort it first");
@@ -69,14 +79,15 @@ pub(crate) async fn rotate(
             return reject("the members still use the old CAs; run `etcdctl ca reissue` first");
         }
         (Step::Abort, RotationPhase::Reissuing) => {
-            // Drop the join tokens, because they pin the new peer CA.
+            // Drop the join tokens, because they contain the fingerprint of the new peer CA.
             let change = |registry: &mut Registry| {
                 registry.tokens.clear();
                 Ok(())
             };
-            commit_step(pilot, state, &state.reverted(), change).await?;
+            commit_step(pilot, state, &state.revert_reissuing(), change).await?;
             notes.push(
-                "The members return to the old CAs. Repeat this to drop the new ones.".to_owned(),
+                "The members return to the old CAs. Repeat this command to drop the new CAs."
+                    .to_owned(),
             );
         }
         (_, RotationPhase::Idle) => {
@@ -94,12 +105,15 @@ pub(crate) async fn rotate(
 }
 
 fn remaining_access_warnings(pilot: &Pilot, state: &CaState) -> Vec<String> {
-    let old_members = "until `etcdctl upgrade finish`, a copy of a machine's files still gets the \
-        new keys, unless you remove that machine";
-    let removal = "a machine was removed during this rotation, and may have the new keys; unless \
+    let not_upgraded_warning = "until \
+        `etcdctl upgrade finish`, a copy of a machine's files can still obtain the new keys, unless you remove that machine";
+    let removal_warning = "a machine was removed during this rotation, and may have the new keys; unless \
         you trust it, rotate again";
-    let warnings = [(!pilot.has_key_proofs(), old_members), (state.has_lost_machine, removal)];
-    warnings.into_iter().filter(|it| it.0).map(|it| it.1.to_owned()).collect()
+    let warnings = [
+        (!pilot.supports_rotation_lockout(), not_upgraded_warning),
+        (state.has_lost_machine, removal_warning),
+    ];
+    warnings.into_iter().filter(|warning| warning.0).map(|warning| warning.1.to_owned()).collect()
 }
 
 /// Why a CA rotation cannot start with the requested CAs.
@@ -131,16 +145,17 @@ async fn start(
         if !is_provided && pki::is_external_ca(&state.current[0]) && !request.force {
             return Err(UnusableCa::SuccessorRequired);
         }
-        let clients = is_provided
+        let client_ca = is_provided
             .then(|| CertificateAuthority::import(certificate_pem, key_pem))
             .transpose()?;
-        let next = Keyring::from(SigningCas::generate(clients)?);
-        let started = state.trusting(next.state.current.clone());
-        started.reissuing().concluded(BTreeSet::new()).check_not_retired()?;
+        let next = Keyring::from(SigningCas::generate(client_ca)?);
+        let started = state.start_rotation(next.state.current.clone());
+        started.start_reissuing().finish_rotation(BTreeSet::new()).check_not_retired()?;
         let (config, credential_template) = (pilot.effective_config()?, directory.credential()?);
         // The new CA's name constraints must allow the addresses of all machines.
-        let is_staying = |it: &&Machine| !it.is_revoked && !leaks.machines.contains(it);
-        for machine in pilot.cluster().0.machines.iter().filter(is_staying) {
+        let is_staying =
+            |candidate: &&Machine| !candidate.is_revoked && !leaks.machines.contains(candidate);
+        for machine in pilot.registry_and_members().0.machines.iter().filter(is_staying) {
             let credential = pki::MachineCredential {
                 peer_url: machine.peer_url.clone(),
                 ..credential_template.clone()
@@ -149,18 +164,18 @@ async fn start(
         }
         Ok(next)
     };
-    let next = prepare().map_err(|why| Status::invalid_argument(why.to_string()))?;
-    let mut started = state.trusting(next.state.current.clone());
-    // Record leaked recipients only if all members support that. Release 0.1.4 drops the list when
-    // it stores a step, so the members would disagree.
-    if pilot.has_key_proofs() {
+    let next = prepare().map_err(|reason| Status::invalid_argument(reason.to_string()))?;
+    let mut started = state.start_rotation(next.state.current.clone());
+    // Record the leaked backup keys only if all members support that. A member on release 0.1.4
+    // drops the list when it stores a step, so the members would disagree.
+    if pilot.supports_rotation_lockout() {
         started.leaked_recipients.extend(leaks.recipients.clone());
     }
-    check_space_to_rotate(&pilot.cluster().0, &started)?;
+    check_space_to_rotate(&pilot.registry_and_members().0, &started)?;
     let notes = leaks.lock_out(pilot).await?;
     directory.add_keys(&next).map_err(Status::internal)?;
     let change = |registry: &mut Registry| {
-        // A lost machine may hold a join token.
+        // Drop all join tokens if a machine was lost, because that machine may have one.
         registry.tokens.retain(|_| leaks.machines.is_empty());
         Ok(())
     };
@@ -173,19 +188,23 @@ async fn await_quorum(pilot: &Pilot, state: &CaState) -> Result<MemberReports, S
     let reports = await_members(pilot, state).await;
     let is_ready =
         |member: &Member, report: &MemberReport| pending_work(state, member, report).is_none();
-    let why = "too few voters are ready, so this would cost the quorum; see `etcdctl ca status`";
-    member_reports::has_majority(&reports, is_ready).then_some(reports).ok_or(Status::aborted(why))
+    let reason = "too few voters are ready, so this would cost the quorum; see `etcdctl ca status`";
+    member_reports::has_majority(&reports, is_ready)
+        .then_some(reports)
+        .ok_or(Status::aborted(reason))
 }
 
-/// Takes the reissue or the finish step. Fails if members or users still depend on the old CAs,
-/// unless the request forces it.
+/// Performs the reissue or the finish step. Fails if members or users still depend on the old CAs,
+/// unless the request sets `force`.
 async fn advance(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> Result<(), Status> {
     let reports = await_quorum(pilot, state).await?;
-    let blocking =
-        status_response(pilot, state, &reports)?.dependents.into_iter().filter(|it| it.blocks);
-    let lines = String::from_iter(
-        blocking.take(10).map(|it| format!("\n  {} {:?}: {}", it.kind, it.name, it.reason)),
-    );
+    let blocking = status_response(pilot, state, &reports)?
+        .dependents
+        .into_iter()
+        .filter(|dependent| dependent.blocks);
+    let lines = String::from_iter(blocking.take(10).map(|dependent| {
+        format!("\n  {} {:?}: {}", dependent.kind, dependent.name, dependent.reason)
+    }));
     if !lines.is_empty() && !request.force {
         return Err(Status::aborted(format!(
             "these still depend on the old CAs; `etcdctl ca status` lists all, and --force locks \
@@ -194,10 +213,10 @@ async fn advance(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> R
     }
     let (is_final_step, new_ca_id) =
         (state.phase == RotationPhase::Reissuing, signing_ca_id(state)?);
-    let next = if is_final_step { final_state(state, &reports) } else { state.reissuing() };
+    let next = if is_final_step { final_state(state, &reports) } else { state.start_reissuing() };
     let change = |registry: &mut Registry| {
-        // Drop the join tokens. They pin the old peer CA, or the holder of an old key may have
-        // created them.
+        // Drop the join tokens. They contain the fingerprint of the old peer CA, or an attacker
+        // with an old key may have created them.
         registry.tokens.clear();
         expire_user_certificates(registry, |ca| is_final_step && ca != new_ca_id);
         Ok(())
@@ -205,35 +224,40 @@ async fn advance(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> R
     commit_step(pilot, state, &next, change).await
 }
 
+/// Ends the rotation, and retires the new CAs. Fails if a member or a user may still depend on
+/// them, with some exceptions if the request sets `force`.
 async fn abort(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> Result<(), Status> {
     if pki::is_external_ca(&state.newest()[0]) && !request.force {
-        let why = "this retires your new CA for good, with all its certificates; add --force";
-        return Err(Status::aborted(why));
+        let reason = "this retires your new CA for good, with all its certificates; add --force";
+        return Err(Status::aborted(reason));
     }
     // If the reissue step was undone, a member may still have certificates from the new CAs.
     let reports = await_members(pilot, state).await;
     let not_reverted = Vec::from_iter(
-        reports.iter().filter(|it| it.1.as_ref().is_ok_and(|it| it.uses_newest_cas)),
+        reports.iter().filter(|entry| entry.1.as_ref().is_ok_and(|entry| entry.uses_newest_cas)),
     );
-    if let Some((member, _)) = not_reverted.iter().find(|(it, _)| !it.is_learner || !request.force)
+    if let Some((member, _)) =
+        not_reverted.iter().find(|(entry, _)| !entry.is_learner || !request.force)
     {
-        let why = "still has certificates from the new CAs; see its log, and repeat this command";
-        return Err(Status::aborted(format!("member {} {why}", label(member))));
+        let reason =
+            "still has certificates from the new CAs; see its log, and repeat this command";
+        return Err(Status::aborted(format!("member {} {reason}", label(member))));
     }
     let unresponsive = reports.iter().find(|(_, report)| report.is_err());
     if let Some((member, _)) = unresponsive.filter(|_| state.has_reissued && !request.force) {
-        let why = "does not respond, and may have certificates from the new CAs; start it, or \
+        let reason = "does not respond, and may have certificates from the new CAs; start it, or \
                    --force locks it out until it joins with a new token";
-        return Err(Status::aborted(format!("member {} {why}", label(member))));
+        return Err(Status::aborted(format!("member {} {reason}", label(member))));
     }
     let (new_ca_id, mut next) = (signing_ca_id(state)?, final_state(state, &reports));
     next.spared_keys.extend(state.spared_keys.clone());
     let change = |registry: &mut Registry| {
-        if let Some(moved) =
-            registry.certificates_in_use().find(|it| it.ca == new_ca_id && !request.force)
+        if let Some(certificate) =
+            registry.certificates_in_use().find(|entry| entry.ca == new_ca_id && !request.force)
         {
-            let why = "has a certificate from the new CA; --force locks it out until you renew it";
-            return Err(Status::aborted(format!("the user {:?} {why}", moved.user)));
+            let reason =
+                "has a certificate from the new CA; --force locks it out until you renew it";
+            return Err(Status::aborted(format!("the user {:?} {reason}", certificate.user)));
         }
         expire_user_certificates(registry, |ca| ca == new_ca_id);
         Ok(())
@@ -254,11 +278,12 @@ async fn commit_step(
             return Err(Status::aborted("another step came first; see `etcdctl ca status`"));
         }
         let mut next = next.clone();
-        let removed = registry.machines.iter().filter(|it| !is_valid(it, registry, members));
-        next.removed_machines.extend(removed.map(|it| pki::serial_prefix(&it.hash)));
+        let removed =
+            registry.machines.iter().filter(|machine| !is_valid(machine, registry, members));
+        next.removed_machines.extend(removed.map(|machine| pki::serial_prefix(&machine.hash)));
         next.has_lost_machine = current.next.is_some()
             && (current.has_lost_machine || next.removed_machines != current.removed_machines);
-        registry.ca_state = json(&next);
+        registry.ca_state = to_json(&next);
         change(registry)
     });
     committed.await.inspect(|()| info!("phase" = ?next.phase, "took a step of the CA rotation"))
@@ -267,13 +292,19 @@ async fn commit_step(
 /// Marks the user certificates of a retired CA as expired. Unlike revoked ones, they can still be
 /// renewed.
 fn expire_user_certificates(registry: &mut Registry, is_retired: impl Fn(&str) -> bool) {
-    // Drop the records of replaced certificates, whose space later renewals need.
+    // Drop the records of certificates that were already replaced, to free registry space for later
+    // renewals.
     let in_use = serials_in_use(registry);
-    registry.certificates.retain(|it| {
-        it.is_revoked || it.is_unconfirmed || !is_retired(&it.ca) || in_use.contains(&it.serial)
+    registry.certificates.retain(|record| {
+        record.is_revoked
+            || record.is_unconfirmed
+            || !is_retired(&record.ca)
+            || in_use.contains(&record.serial)
     });
-    for certificate in
-        registry.certificates.iter_mut().filter(|it| !it.is_revoked && is_retired(&it.ca))
+    for certificate in registry
+        .certificates
+        .iter_mut()
+        .filter(|record| !record.is_revoked && is_retired(&record.ca))
     {
         certificate.expires = certificate.expires.min(unix_time_after(Duration::ZERO));
     }
@@ -285,10 +316,10 @@ async fn await_members(pilot: &Pilot, state: &CaState) -> MemberReports {
     let deadline = Instant::now() + pilot.config.request_timeout();
     loop {
         let reports = member_reports::collect(pilot, None).await;
-        let is_any_late = reports.iter().any(|(member, report)| {
+        let is_any_pending = reports.iter().any(|(member, report)| {
             report.as_ref().is_ok_and(|report| pending_work(state, member, report).is_some())
         });
-        if !is_any_late || Instant::now() >= deadline {
+        if !is_any_pending || Instant::now() >= deadline {
             return reports;
         }
         sleep(POLL_INTERVAL).await;
@@ -304,30 +335,37 @@ fn pending_work(state: &CaState, member: &Member, report: &MemberReport) -> Opti
     } else if state.phase == RotationPhase::Reissuing && !report.uses_newest_cas {
         Some("has not renewed its certificates; see its log")
     } else if state.phase == RotationPhase::Trusting && report.uses_newest_cas {
-        Some("has not returned to the old certificates; see its log")
+        Some("has not switched back to certificates from the old CAs; see its log")
     } else {
         None
     }
 }
 
-/// Returns the CA state that concludes a rotation. The open peer connections of ready members are
-/// spared. A member that is not ready loses its connections, or it would look healthy and keep
-/// receiving data until a peer restarts.
+/// Returns the CA state that concludes a rotation. It exempts the open peer connections of ready
+/// members from the retirement of the CAs.
+///
+/// A member that is not ready loses its connections. Otherwise it would look healthy, and would
+/// keep receiving data until a peer restarts.
 fn final_state(state: &CaState, reports: &MemberReports) -> CaState {
-    let responses = reports.iter().filter_map(|(it, report)| Some((it, report.as_ref().ok()?)));
-    let ready = responses.filter(|(member, report)| pending_work(state, member, report).is_none());
+    let received_reports =
+        reports.iter().filter_map(|(entry, report)| Some((entry, report.as_ref().ok()?)));
+    let ready =
+        received_reports.filter(|(member, report)| pending_work(state, member, report).is_none());
     let ready = Vec::from_iter(ready.map(|(_, report)| report));
-    let connected = reports.iter().flat_map(|(_, it)| it).flat_map(|report| &report.peer_keys);
-    let spared = connected.filter(|key| ready.iter().any(|it| it.own_keys.contains(*key)));
-    state.concluded(spared.cloned().collect())
+    let connected =
+        reports.iter().flat_map(|(_, entry)| entry).flat_map(|report| &report.peer_keys);
+    let spared = connected.filter(|key| ready.iter().any(|entry| entry.own_keys.contains(*key)));
+    state.finish_rotation(spared.cloned().collect())
 }
 
+/// Builds the rotation status. It lists the *dependents*: the members, users and connections that
+/// still depend on the old CAs.
 fn status_response(
     pilot: &Pilot,
     state: &CaState,
     reports: &MemberReports,
 ) -> Result<CaStatusResponse, Status> {
-    let (registry, members) = pilot.cluster();
+    let (registry, members) = pilot.registry_and_members();
     let mut dependents = Vec::new();
     let mut add = |kind: &str, name: &str, reason: &str, blocks: bool| {
         let [kind, name, reason] = [kind, name, reason].map(str::to_owned);
@@ -341,31 +379,34 @@ fn status_response(
     for (member, report) in reports.iter().filter(|_| state.version > 0) {
         let blocker = |report: &MemberReport| {
             let is_skewed = state.phase == RotationPhase::Trusting && report.has_clock_skew();
-            let skew = "has a clock that differs from this endpoint's; synchronize them";
+            let skew = "has a clock that differs from this endpoint's; synchronize the clocks";
             pending_work(state, member, report).or(is_skewed.then_some(skew))
         };
-        match report.as_ref().map(|it| (blocker(it), it.uses_newest_cas)) {
-            Err(why) => add("member", &label(member), &why.0, true),
-            Ok((Some(why), _)) => add("member", &label(member), why, true),
+        match report.as_ref().map(|entry| (blocker(entry), entry.uses_newest_cas)) {
+            Err(cause) => add("member", &label(member), &cause.0, true),
+            Ok((Some(cause), _)) => add("member", &label(member), cause, true),
             Ok((None, false)) => add("member", &label(member), "is ready to reissue", false),
             Ok((None, true)) => {}
         }
     }
     if state.next.is_some() {
-        let valid = registry.machines.iter().filter(|it| is_valid(it, &registry, &members));
-        for machine in valid.filter(|it| reports.iter().all(|(member, _)| member.id != it.member)) {
+        let valid = registry.machines.iter().filter(|entry| is_valid(entry, &registry, &members));
+        for machine in
+            valid.filter(|entry| reports.iter().all(|(member, _)| member.id != entry.member))
+        {
             add("member", &machine.name, "is absent; start or remove it", true);
         }
         let (new_ca_id, now) = (signing_ca_id(state)?, unix_time_after(Duration::ZERO));
-        for user in
-            registry.certificates_in_use().filter(|it| it.ca != new_ca_id && it.expires > now)
+        for user in registry
+            .certificates_in_use()
+            .filter(|entry| entry.ca != new_ca_id && entry.expires > now)
         {
             add("user", &user.user, &format!("renew or revoke certificate {}", user.serial), true);
         }
     }
     dependents.extend(dependent_connections(state, reports));
     Ok(message!(CaStatusResponse {
-        phase: json(&state.phase).replace('"', ""),
+        phase: to_json(&state.phase).replace('"', ""),
         authority_pem: state.client_bundle(),
         dependents: dependents,
         handles_leaks: true,
@@ -378,19 +419,24 @@ fn status_response(
 fn dependent_connections(state: &CaState, reports: &MemberReports) -> Vec<CaDependent> {
     let (is_final_step, mut dependents) = (state.phase == RotationPhase::Reissuing, Vec::new());
     for (member, report) in
-        reports.iter().filter_map(|(it, report)| Some((it, report.as_ref().ok()?)))
+        reports.iter().filter_map(|(entry, report)| Some((entry, report.as_ref().ok()?)))
     {
         // A machine's `root.pem` changes only in the reissue step, so it cannot block that step.
-        let old = report.clients.iter().filter(|it| it.is_old && (is_final_step || !it.is_machine));
-        let old = old.map(|it| (&it.user, format!("uses old certificate {}", it.serial), true));
+        let old_certificates = report
+            .clients
+            .iter()
+            .filter(|entry| entry.is_old && (is_final_step || !entry.is_machine));
+        let old_certificates = old_certificates
+            .map(|entry| (&entry.user, format!("uses old certificate {}", entry.serial), true));
         // A client checks the server's certificate only when it connects.
-        let earlier = report.earlier_clients.iter().filter(|_| is_final_step);
-        let earlier = earlier.map(|user| (user, "has not tried the new CA".to_owned(), false));
-        for (user, why, blocks) in old.chain(earlier) {
+        let unverified = report.earlier_clients.iter().filter(|_| is_final_step);
+        let unverified =
+            unverified.map(|user| (user, "has not tried the new CA".to_owned(), false));
+        for (user, reason, blocks) in old_certificates.chain(unverified) {
             dependents.push(message!(CaDependent {
                 kind: if blocks { "connection" } else { "unverified" }.to_owned(),
                 name: if user.is_empty() { "(no common name)" } else { user }.to_owned(),
-                reason: format!("{why} at {}", label(member)),
+                reason: format!("{reason} at {}", label(member)),
                 blocks: blocks
             }));
         }

@@ -1,8 +1,13 @@
 //! The cluster-wide settings, which are stored in the registry (the autopilot's replicated state).
 //!
-//! The registry has two maps. `settings` holds the values from `etcdctl config set`, which override
-//! each member's flags. `flags` tracks the flags that the members run with, so that machines
-//! inherit them when they join or restore.
+//! The registry has two maps from names to values ([`Variables`]):
+//!
+//! - `settings` holds the *shared settings* from `etcdctl config set`, which override each member's
+//!   flags.
+//! - `flags` tracks the flags that the members run with, so that a machine (a host that runs a
+//!   member) inherits them when it joins or restores.
+//!
+//! A *live* setting is one that can change at runtime. [`Pilot`] is the handle to the local member.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -17,15 +22,15 @@ use tonic::Status;
 use tracing::info;
 
 use crate::member_reports::{self, MemberReports, label};
-use crate::peer_http::json;
+use crate::peer_http::to_json;
 use crate::pilot::Pilot;
 
-/// The two auto-compaction settings. They are stored together, because a retention is meaningless
-/// without its mode.
-const COMPACTION: [&str; 2] = ["auto-compaction-mode", "auto-compaction-retention"];
+/// The two auto-compaction settings. They are stored together, because a retention value is
+/// meaningless without its mode.
+const COMPACTION_SETTINGS: [&str; 2] = ["auto-compaction-mode", "auto-compaction-retention"];
 
 /// The size limit for all settings together. They must fit into a request between members.
-const BYTES_MAX: usize = 5_000;
+const SETTINGS_BYTES_MAX: usize = 5_000;
 
 /// A change to the shared settings that no responding member has rejected.
 pub(crate) struct SettingsProposal {
@@ -46,7 +51,7 @@ pub fn store(registry: &mut Registry, base: &Config, settings: Variables) -> Res
     let quota = config.quota_bytes.map_or(-1, u64::cast_signed);
     registry.quota_bytes = settings.contains_key("quota-backend-bytes").then_some(quota);
     (registry.retention_ns, registry.retention_revisions) = match config.auto_compaction {
-        _ if !settings.contains_key(COMPACTION[1]) => (None, None),
+        _ if !settings.contains_key(COMPACTION_SETTINGS[1]) => (None, None),
         AutoCompaction::Periodic(period) => {
             (Some(period.as_nanos().try_into().unwrap_or(u64::MAX)), None)
         }
@@ -59,14 +64,14 @@ pub fn store(registry: &mut Registry, base: &Config, settings: Variables) -> Res
 /// Adds the effective values of the settings that can change at runtime to the metrics in `page`.
 pub fn write_metrics(pilot: &Pilot, page: &mut Page) {
     for (name, mut value) in pilot.effective_config().iter().flat_map(Config::live_settings) {
-        // Hash sensitive values, because metrics need no authentication. A digest is enough to
-        // compare members.
+        // Hash sensitive values, because the metrics are served without authentication. A digest is
+        // enough to compare members.
         if !value.is_empty() && [RECIPIENTS_FLAG, "backup-target"].contains(&&*name) {
             value = format!("sha256:{:.8}", pki::hash(value));
         }
         page.add("etcdd_setting", &[("name", &*name), ("value", &*value)], true);
     }
-    if pilot.machine_dir().is_ok() && pilot.is_upgraded() {
+    if pilot.machine_dir().is_ok() && pilot.supports_shared_settings() {
         page.add("etcdd_setting", &[("name", "config-set"), ("value", "true")], true);
     }
 }
@@ -76,12 +81,12 @@ pub fn write_metrics(pilot: &Pilot, page: &mut Page) {
 pub fn ignored_lines(directory: &MachineDir) -> Vec<String> {
     let path = directory.file(MachineDir::CONFIGURATION);
     let text = pki::read(&path).unwrap_or_default();
-    let ignored = |line: &str| {
+    let warning_for = |line: &str| {
         let name = line.trim().trim_start_matches("export ").split(['=', ':', ' ', '\t']).next()?;
         let intended = config::suggest_env_var(name)?;
         Some(format!("{}: {name} is ignored; write {intended}=VALUE", path.display()))
     };
-    text.lines().filter_map(ignored).collect()
+    text.lines().filter_map(warning_for).collect()
 }
 
 pub(crate) async fn get(pilot: &Pilot) -> ConfigResponse {
@@ -98,7 +103,7 @@ pub(crate) async fn get(pilot: &Pilot) -> ConfigResponse {
         );
     message!(ConfigResponse {
         members: members.collect(),
-        settings: pilot.cluster().0.settings.clone()
+        settings: pilot.registry_and_members().0.settings.clone()
     })
 }
 
@@ -107,21 +112,24 @@ pub(crate) async fn propose(
     pilot: &Pilot,
     request: &ConfigSetRequest,
 ) -> Result<SettingsProposal, Status> {
-    // Unsetting is always allowed, so that any cluster can drop settings that came with a snapshot.
+    // A cluster without a machine directory cannot set values. It can still unset them, to drop
+    // settings that came with a restored snapshot.
     if pilot.machine_dir().is_err() && !request.set.is_empty() {
         let reason = "only a cluster from `etcdd init` stores settings; change each member's flags";
         return Err(Status::failed_precondition(reason));
     }
-    pilot.require_upgrade().await?;
-    let current = pilot.cluster().0.settings.clone();
+    pilot.require_shared_settings().await?;
+    let current = pilot.registry_and_members().0.settings.clone();
     let next = apply_request(&pilot.config, &current, request)
         .map_err(|reason| Status::invalid_argument(reason.to_string()))?;
-    let drops_any = current.keys().any(|name| !next.contains_key(name));
+    let unsets_any = current.keys().any(|name| !next.contains_key(name));
     let reports = member_reports::collect(pilot, Some(&next)).await;
     for (member, report) in &reports {
         let reason = match report.as_ref().map(|report| report.objection.clone()) {
             Ok(Some(objection)) => objection,
-            Err(reason) if drops_any => {
+            Err(reason) if unsets_any => {
+                // After an unset, a member falls back to its own flags, which cannot be checked
+                // while it does not respond.
                 format!("{reason}; its own flags are unknown, so set a value")
             }
             _ => continue,
@@ -149,17 +157,23 @@ pub(crate) async fn set(pilot: &Pilot, request: &ConfigSetRequest) -> Result<(),
 
 /// Updates the flags that machines inherit.
 pub(crate) async fn record_flags(pilot: &Pilot) -> Result<(), Status> {
-    let own = &pilot.config.cluster.autopilot.inherited_flags;
-    if !pilot.is_upgraded() || pilot.cluster().0.flags == *own && pilot.is_registered() {
+    let own_flags = &pilot.config.cluster.autopilot.inherited_flags;
+    if !pilot.supports_shared_settings()
+        || pilot.registry_and_members().0.flags == *own_flags && pilot.is_registered()
+    {
         return Ok(());
     }
     let reports = member_reports::collect(pilot, None).await;
     if !member_reports::has_majority(&reports, |_, _| true) {
         return Err(Status::unavailable("too few voters report their flags"));
     }
-    let in_use = Vec::from_iter(reports.into_iter().flat_map(|(_, it)| it).map(|it| it.flags));
+    let in_use = Vec::from_iter(
+        reports.into_iter().flat_map(|(_, report)| report).map(|report| report.flags),
+    );
     let recorded = pilot.update_registry(|registry, _| {
-        registry.flags = merge_flags(&registry.flags, own, &in_use);
+        registry.flags = merge_flags(&registry.flags, own_flags, &in_use);
+        // The data comes from another cluster's snapshot, so do not keep that cluster's backup
+        // target.
         if !pilot.is_registered() && pilot.handle.leading().ready {
             registry.settings.remove("backup-target");
         }
@@ -168,13 +182,14 @@ pub(crate) async fn record_flags(pilot: &Pilot) -> Result<(), Status> {
     recorded.await
 }
 
-/// Returns the flags to record. A recorded value is replaced by this member's only once no member
-/// runs with it, so that an experiment on one member does not spread.
-fn merge_flags(recorded: &Variables, own: &Variables, in_use: &[Variables]) -> Variables {
-    let names = BTreeSet::from_iter(recorded.keys().chain(own.keys()));
+/// Returns the flags to record. This member's value replaces a recorded value only once no member
+/// uses the recorded one. An experimental flag on one member therefore does not spread to new
+/// machines.
+fn merge_flags(recorded: &Variables, own_flags: &Variables, in_use: &[Variables]) -> Variables {
+    let names = BTreeSet::from_iter(recorded.keys().chain(own_flags.keys()));
     let value_of = |name: &String| {
         let is_in_use = in_use.iter().any(|flags| flags.get(name) == recorded.get(name));
-        Some((name.clone(), if is_in_use { recorded } else { own }.get(name)?.clone()))
+        Some((name.clone(), if is_in_use { recorded } else { own_flags }.get(name)?.clone()))
     };
     names.into_iter().filter_map(value_of).collect()
 }
@@ -192,7 +207,7 @@ enum SettingsEditError {
     RelativeTarget,
     #[error("{name} needs a backup-target")]
     NoTarget { name: String },
-    #[error("the settings must have at most {BYTES_MAX} bytes")]
+    #[error("the settings must have at most {SETTINGS_BYTES_MAX} bytes")]
     TooLarge,
 }
 
@@ -202,12 +217,14 @@ fn apply_request(
     current: &Variables,
     request: &ConfigSetRequest,
 ) -> Result<Variables, SettingsEditError> {
-    let ([mode, retention], mut changed) = (COMPACTION, request.set.clone());
+    let ([mode, retention], mut changed) = (COMPACTION_SETTINGS, request.set.clone());
     base.check_live_names(request.unset.iter())?;
-    let unsets = |name: &str| request.unset.iter().any(|it| it == name);
+    let is_unset = |name: &str| request.unset.iter().any(|unset_name| unset_name == name);
     let mut next = current.clone();
     next.retain(|name, _| {
-        !(unsets(name) || COMPACTION.contains(&&**name) && COMPACTION.into_iter().any(unsets))
+        !(is_unset(name)
+            || COMPACTION_SETTINGS.contains(&&**name)
+                && COMPACTION_SETTINGS.into_iter().any(is_unset))
     });
     if changed.contains_key(retention) {
         let effective = base.with_live_settings(&next)?.live_settings();
@@ -236,7 +253,7 @@ fn apply_request(
         }
         next.insert(name.clone(), values[&name].clone());
     }
-    if json(&next).len() > BYTES_MAX {
+    if to_json(&next).len() > SETTINGS_BYTES_MAX {
         return Err(SettingsEditError::TooLarge);
     }
     Ok(next)
@@ -246,6 +263,7 @@ fn apply_request(
 mod tests {
     use super::*;
 
+    /// Parses `name=value` pairs. In a name, `~` abbreviates `auto-compaction-`.
     fn pairs(text: &str) -> Variables {
         let pairs = text.split_whitespace().filter_map(|pair| pair.split_once('='));
         pairs

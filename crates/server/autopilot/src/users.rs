@@ -2,6 +2,9 @@
 //!
 //! Each certificate gets a record in the registry, the autopilot's replicated state, so that it can
 //! be listed and revoked. The registry's size is limited.
+//!
+//! An *anonymous* certificate has no common name, so only its record links it to a user. A CA pair,
+//! such as `CaState::newest()`, has the client CA at index 0 and the peer CA at index 1.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +17,7 @@ use tonic::Status;
 use tracing::info;
 
 use crate::expiry::unix_seconds;
-use crate::peer_http::json;
+use crate::peer_http::to_json;
 use crate::pilot::{Pilot, check_registry_size, parse_lifetime, unix_time_after};
 
 /// The longest common name that X.509 allows.
@@ -24,6 +27,8 @@ const USER_BYTES_MAX: usize = 64;
 /// reserved for revocations.
 const ROTATING_BYTES_MAX: usize = Registry::BYTES_MAX * 15 / 16;
 
+/// Issues or renews a certificate. `former_pem` in the request is the certificate to replace. If
+/// `confirms` is set, the request only confirms the renewal with that serial number.
 pub(crate) async fn issue(
     pilot: &Pilot,
     request: CertIssueRequest,
@@ -31,58 +36,58 @@ pub(crate) async fn issue(
     if !request.confirms.is_empty() {
         return confirm(pilot, &request.confirms).await;
     }
-    let (name, life) = (&request.user, parse_lifetime(request.life_seconds)?);
+    let (name, lifetime) = (&request.user, parse_lifetime(request.life_seconds)?);
     if !(1..=USER_BYTES_MAX).contains(&name.len()) {
         return Err(Status::invalid_argument(format!("a user needs 1 to {USER_BYTES_MAX} bytes")));
     }
     pilot.keyring()?;
     if request.is_anonymous {
-        pilot.require_upgrade().await?;
+        pilot.require_shared_settings().await?;
     }
     let serial = &pki::new_user_serial();
     let purpose =
         if request.is_anonymous { CertificateUsage::Anonymous } else { CertificateUsage::Client };
-    let subject = CertificateSpec { name, hosts: &[], purpose, serial, life };
+    let subject = CertificateSpec { name, hosts: &[], usage: purpose, serial, lifetime };
     let previous = bundle::parse(&request.former_pem).into_iter().next();
     let issued = pilot.update_registry(|registry, _| {
         let keyring = pilot.complete_keyring()?;
-        let (state, ca) = (&keyring.state, signing_ca_id(&keyring.state)?);
+        let (ca_state, ca_id) = (&keyring.state, signing_ca_id(&keyring.state)?);
         let mut response = message!(CertIssueResponse {
-            authority_pem: state.client_bundle(),
-            retired_pem: state.retired_bundle()
+            authority_pem: ca_state.client_bundle(),
+            retired_pem: ca_state.retired_bundle()
         });
         if request.is_renewal {
             let previous = previous
                 .as_ref()
                 .ok_or_else(|| Status::invalid_argument("there is nothing to renew"))?;
-            let record = renewable_record(registry, state, previous, name)?;
-            let is_valid = previous.verify(&bundle::parse(&state.newest()[0]), None).is_ok()
-                && bundle::has_issuers_from(&request.former_pem, &state.newest()[0]);
-            if is_valid && record.expires > unix_time_after(life / 2) {
+            let record = renewable_record(registry, ca_state, previous, name)?;
+            let is_valid = previous.verify(&bundle::parse(&ca_state.newest()[0]), None).is_ok()
+                && bundle::has_issuers_from(&request.former_pem, &ca_state.newest()[0]);
+            if is_valid && record.expires > unix_time_after(lifetime / 2) {
                 response.certificate = Some(record);
                 return Ok(response);
             }
         }
         let signed = keyring
-            .signers(state.newest())
-            .and_then(|it| it.clients.sign(subject, &request.public_key));
+            .signers(ca_state.newest())
+            .and_then(|entry| entry.clients.sign(subject, &request.public_key));
         response.certificate_pem = signed.map_err(Status::invalid_argument)?;
         response.certificate = Some(message!(Certificate {
             serial: serial.clone(),
             user: name.clone(),
-            expires: unix_time_after(life),
+            expires: unix_time_after(lifetime),
             life_seconds: request.life_seconds,
-            ca: ca.clone(),
+            ca: ca_id.clone(),
             replaces: previous.as_ref().map(ParsedCertificate::serial).unwrap_or_default(),
             is_anonymous: request.is_anonymous,
             is_unconfirmed: request.is_renewal
         }));
         registry.certificates.extend(response.certificate.clone());
-        enforce_size_limit(registry, &ca).map(|()| response)
+        enforce_size_limit(registry, &ca_id).map(|()| response)
     });
     let mut response = issued.await?;
     let ca_expires = chain_expiry(pilot.ca_state()?.newest());
-    if response.certificate.as_ref().is_some_and(|it| ca_expires < it.expires) {
+    if response.certificate.as_ref().is_some_and(|entry| ca_expires < entry.expires) {
         response.ca_expires = ca_expires;
     }
     if !response.certificate_pem.is_empty() {
@@ -95,7 +100,8 @@ pub(crate) async fn issue(
 /// and the expiry warnings assume that the previous certificate is still in use.
 async fn confirm(pilot: &Pilot, serial: &str) -> Result<CertIssueResponse, Status> {
     let confirmed = pilot.update_registry(|registry, _| {
-        let record = registry.certificates.iter_mut().find(|it| it.serial == serial);
+        let record =
+            registry.certificates.iter_mut().find(|certificate| certificate.serial == serial);
         record
             .ok_or_else(|| Status::not_found("no certificate has this serial number"))?
             .is_unconfirmed = false;
@@ -104,30 +110,34 @@ async fn confirm(pilot: &Pilot, serial: &str) -> Result<CertIssueResponse, Statu
     confirmed.await
 }
 
-/// Returns the CA's expiry time for each certificate that would outlive its CA, by serial number.
-pub(crate) fn ca_expiries(registry: &Registry, state: &CaState) -> BTreeMap<String, i64> {
-    let [current, newest] = [&state.current, state.newest()].map(chain_expiry);
-    let new_ca_id = signing_ca_id(state).ok();
-    let expiry = |it: &Certificate| {
-        let end = if new_ca_id.as_ref() == Some(&it.ca) { newest } else { current };
-        (end < it.expires && !it.is_revoked).then(|| (it.serial.clone(), end))
+/// Finds the certificates that would outlive their CA. Returns a map from the serial number of each
+/// to the CA's expiry time.
+pub(crate) fn ca_expiries(registry: &Registry, ca_state: &CaState) -> BTreeMap<String, i64> {
+    let [current, newest] = [&ca_state.current, ca_state.newest()].map(chain_expiry);
+    let new_ca_id = signing_ca_id(ca_state).ok();
+    let expiry = |certificate: &Certificate| {
+        let ca_expiry = if new_ca_id.as_ref() == Some(&certificate.ca) { newest } else { current };
+        (ca_expiry < certificate.expires && !certificate.is_revoked)
+            .then(|| (certificate.serial.clone(), ca_expiry))
     };
     registry.certificates.iter().filter_map(expiry).collect()
 }
 
 /// Fails unless the registry has space to renew every certificate in use, during the rotation that
-/// `state` describes.
-pub(crate) fn check_space_to_rotate(registry: &Registry, state: &CaState) -> Result<(), Status> {
-    let (ca, in_use) = (signing_ca_id(state)?, serials_in_use(registry));
+/// `ca_state` describes.
+pub(crate) fn check_space_to_rotate(registry: &Registry, ca_state: &CaState) -> Result<(), Status> {
+    let (ca_id, in_use) = (signing_ca_id(ca_state)?, serials_in_use(registry));
     let mut renewed = registry.clone();
-    renewed.ca_state = json(state);
-    for old in registry.certificates.iter().filter(|it| in_use.contains(&it.serial)) {
+    renewed.ca_state = to_json(ca_state);
+    for old in
+        registry.certificates.iter().filter(|certificate| in_use.contains(&certificate.serial))
+    {
         let (serial, replaces) = (pki::new_user_serial(), old.serial.clone());
         let mut new = old.clone();
-        (new.serial, new.replaces, new.ca) = (serial, replaces, ca.clone());
+        (new.serial, new.replaces, new.ca) = (serial, replaces, ca_id.clone());
         renewed.certificates.push(new);
     }
-    enforce_size_limit(&mut renewed, &ca).map_err(|_| {
+    enforce_size_limit(&mut renewed, &ca_id).map_err(|_| {
         Status::aborted(format!(
             "the registry has no room to renew {} certificates; delete unused tokens or names, or \
              wait until certificates expire",
@@ -136,21 +146,30 @@ pub(crate) fn check_space_to_rotate(registry: &Registry, state: &CaState) -> Res
     })
 }
 
-/// Checks the registry's size after a certificate was added. A CA rotation renews all certificates
-/// at once, so it may use some of the reserve, and drops the records of replaced certificates.
+/// Checks the registry's size after a certificate was added. `new_ca_id` is empty unless a CA
+/// rotation is in progress.
+///
+/// A rotation renews all certificates at once. If the registry is full during a rotation, this
+/// function drops the records of replaced certificates, and allows the larger
+/// [`ROTATING_BYTES_MAX`].
 fn enforce_size_limit(registry: &mut Registry, new_ca_id: &str) -> Result<(), Status> {
     if new_ca_id.is_empty() || check_registry_size(registry).is_ok() {
         return check_registry_size(registry);
     }
     let in_use = serials_in_use(registry);
-    // A certificate that names its user needs no record, because revoking the user still revokes
-    // it.
-    let is_needed = |it: &Certificate| {
-        it.is_revoked || it.is_unconfirmed || it.is_anonymous || in_use.contains(&it.serial)
+    // A replaced certificate with a common name needs no record, because revoking its user still
+    // revokes it.
+    let is_needed = |record: &Certificate| {
+        record.is_revoked
+            || record.is_unconfirmed
+            || record.is_anonymous
+            || in_use.contains(&record.serial)
     };
-    registry.certificates.retain(|it| it.ca == new_ca_id || is_needed(it));
-    let serials = BTreeSet::from_iter(registry.certificates.iter().map(|it| it.serial.clone()));
-    for certificate in registry.certificates.iter_mut().filter(|it| !serials.contains(&it.replaces))
+    registry.certificates.retain(|record| record.ca == new_ca_id || is_needed(record));
+    let serials =
+        BTreeSet::from_iter(registry.certificates.iter().map(|record| record.serial.clone()));
+    for certificate in
+        registry.certificates.iter_mut().filter(|record| !serials.contains(&record.replaces))
     {
         certificate.replaces.clear();
     }
@@ -162,7 +181,7 @@ fn enforce_size_limit(registry: &mut Registry, new_ca_id: &str) -> Result<(), St
 }
 
 pub(crate) fn serials_in_use(registry: &Registry) -> BTreeSet<String> {
-    registry.certificates_in_use().map(|it| it.serial.clone()).collect()
+    registry.certificates_in_use().map(|certificate| certificate.serial.clone()).collect()
 }
 
 /// Returns the earliest expiry time of the client CA and its issuers.
@@ -172,8 +191,8 @@ fn chain_expiry([chain, _]: &pki::CaPair) -> i64 {
 
 /// Returns the value of [`Certificate::ca`] for newly issued certificates. It is empty outside a
 /// rotation.
-pub(crate) fn signing_ca_id(state: &CaState) -> Result<String, Status> {
-    let Some([next, _]) = &state.next else { return Ok(String::new()) };
+pub(crate) fn signing_ca_id(ca_state: &CaState) -> Result<String, Status> {
+    let Some([next, _]) = &ca_state.next else { return Ok(String::new()) };
     let fingerprint =
         CertificateAuthority::fingerprint(&bundle::first(next)).map_err(Status::internal)?;
     Ok(format!("{fingerprint:.16}"))
@@ -184,14 +203,15 @@ pub(crate) fn signing_ca_id(state: &CaState) -> Result<String, Status> {
 /// record is recreated.
 fn renewable_record(
     registry: &mut Registry,
-    state: &CaState,
+    ca_state: &CaState,
     previous: &ParsedCertificate,
     user: &str,
 ) -> Result<Certificate, Status> {
     let (serial, name) = (previous.serial(), previous.names().common_name);
     let is_issued_by =
         |[chain, _]: &pki::CaPair| previous.verify(&bundle::parse(chain), None).is_ok();
-    let reason = match registry.certificates.iter().find(|it| it.serial == serial) {
+    let reason = match registry.certificates.iter().find(|certificate| certificate.serial == serial)
+    {
         Some(record) if record.is_revoked => "is revoked",
         Some(record) if record.user != user => "belongs to another user",
         Some(record) => return Ok(record.clone()),
@@ -200,7 +220,7 @@ fn renewable_record(
         {
             "is revoked"
         }
-        None if !["", user].contains(&&*name) || !state.trusted().any(is_issued_by) => {
+        None if !["", user].contains(&&*name) || !ca_state.trusted().any(is_issued_by) => {
             "is unknown to this cluster"
         }
         None => {
@@ -209,8 +229,8 @@ fn renewable_record(
                 user: user.to_owned(),
                 expires: unix_seconds(previous.validity()[1]),
                 life_seconds: pki::lifetime_of(previous).as_secs().cast_signed(),
-                ca: if is_issued_by(state.newest()) {
-                    signing_ca_id(state)?
+                ca: if is_issued_by(ca_state.newest()) {
+                    signing_ca_id(ca_state)?
                 } else {
                     String::new()
                 },
@@ -234,7 +254,7 @@ mod tests {
     #[test]
     fn a_rotation_starts_only_if_each_certificate_can_be_renewed() {
         let [old, new] = [(); 2].map(|()| Keyring::from(SigningCas::generate(None).unwrap()).state);
-        let (started, mut registry) = (old.trusting(new.current), Registry::default());
+        let (started, mut registry) = (old.start_rotation(new.current), Registry::default());
         // Anonymous certificates have no common name, so each needs its record to be revocable.
         let certificate = |number: usize| {
             let (serial, user) = (pki::new_user_serial(), format!("{number:064}"));
@@ -244,9 +264,9 @@ mod tests {
         check_space_to_rotate(&registry, &started).unwrap();
         registry.certificates.extend((500..1_500).map(certificate));
         check_registry_size(&registry).unwrap();
-        let refusal = check_space_to_rotate(&registry, &started).unwrap_err();
-        assert!(refusal.message().contains("no room to renew 1500"), "{refusal}");
-        registry.certificates.iter_mut().for_each(|it| it.is_anonymous = false);
+        let error = check_space_to_rotate(&registry, &started).unwrap_err();
+        assert!(error.message().contains("no room to renew 1500"), "{error}");
+        registry.certificates.iter_mut().for_each(|record| record.is_anonymous = false);
         check_space_to_rotate(&registry, &started).unwrap();
     }
 }

@@ -1,5 +1,10 @@
 //! Reclaims memory from clients that have stopped reading their responses or sending their
 //! requests, by evicting their connections.
+//!
+//! Each connection reports its memory use through a [`Holder`], and the [`Reclaimer`] checks all
+//! connections periodically. *Working memory* is the share of the member's budget that is available
+//! for client work, and a [`Grant`] is a reservation of it. An *unreserved* grant goes to a client
+//! that already uses a lot of memory. Such grants have a separate cap.
 
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,23 +22,24 @@ use crate::purpose::{Exhausted, Purpose};
 /// The interval between checks of all connections.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A connection counts as stalled after this many checks without progress. That is longer than
-/// recovering from a few lost packets takes, and shorter than tasks wait for memory.
+/// A connection counts as stalled after this many checks without progress. That time is longer than
+/// the recovery from a few lost packets, and shorter than the timeout of a task that waits for
+/// memory.
 const STALLED_CHECKS: u32 = 4;
 
-/// A connection makes progress when it has transferred the bytes that it holds divided by this. So
-/// pings and small calls cannot mask megabytes of unread responses.
+/// A connection makes progress when it transfers at least 1/64 of the bytes that it holds. Pings
+/// and small calls therefore cannot mask megabytes of unread responses.
 const PROGRESS_DIVISOR: usize = 64;
 
-/// One check evicts connections until their memory adds up to the working memory divided by this.
+/// One check stops evicting connections once it has reclaimed a quarter of the working memory.
 const RECLAIMED_DIVISOR: usize = 4;
 
-/// While memory is short, headers and unread requests may use at most the working memory divided by
-/// this. A quarter fits the largest headers even under the smallest limit.
+/// While memory is short, headers and unread requests may use at most a quarter of the working
+/// memory. That is enough for the largest headers, even with the smallest memory limit.
 const UNREAD_DIVISOR: usize = 4;
 
-/// Tracks the memory of one connection that only its client can free, by reading or by sending.
-/// Clones share the same counters.
+/// Tracks one connection's *held* bytes: memory that cannot be freed until the client reads or
+/// sends. Clones share the same counters.
 #[derive(Clone, Debug)]
 pub struct Holder(Arc<ConnectionUsage>);
 
@@ -42,12 +48,13 @@ struct ConnectionUsage {
     memory: Memory,
     connections: Arc<TrackedConnections>,
     /// The bytes that cannot be freed until the client reads or sends.
-    held: AtomicUsize,
-    /// The bytes of `held` that belong to unreserved grants; see [`Memory::take_unreserved`].
-    unreserved: AtomicUsize,
+    held_bytes: AtomicUsize,
+    /// The subset of `held_bytes` that belongs to unreserved grants; see
+    /// [`Memory::take_unreserved`].
+    unreserved_bytes: AtomicUsize,
     unread: AtomicUsize,
-    /// The number of the connection's [`QueuedRequest`]s. The next field has their total size.
-    queued: AtomicUsize,
+    /// The number of the connection's [`QueuedRequest`]s. `queued_bytes` is their total size.
+    queued_requests: AtomicUsize,
     queued_bytes: AtomicUsize,
     /// The bytes sent or received since the connection last made progress.
     transferred: AtomicUsize,
@@ -64,7 +71,8 @@ pub struct Reclaimer {
     connections: Arc<TrackedConnections>,
 }
 
-/// Holds memory for the bytes that a client can send while its request waits for a grant.
+/// A request that waits for a grant. It reserves memory for the bytes that the client can send
+/// meanwhile.
 #[derive(Debug)]
 pub struct QueuedRequest<'a> {
     holder: &'a Holder,
@@ -73,7 +81,7 @@ pub struct QueuedRequest<'a> {
 
 #[derive(Debug, Default)]
 struct TrackedConnections {
-    holders: Mutex<Vec<TrackedConnection>>,
+    entries: Mutex<Vec<TrackedConnection>>,
     /// The total of the unread bytes of all connections.
     unread: AtomicUsize,
 }
@@ -100,23 +108,23 @@ impl Holder {
 
     /// Adds bytes that cannot be freed until the client reads or sends.
     pub fn hold(&self, bytes: usize) {
-        self.0.held.fetch_add(bytes, Relaxed);
+        self.0.held_bytes.fetch_add(bytes, Relaxed);
     }
 
     /// Undoes [`hold`](Self::hold).
     pub fn release(&self, bytes: usize) {
-        self.0.held.fetch_sub(bytes, Relaxed);
+        self.0.held_bytes.fetch_sub(bytes, Relaxed);
     }
 
-    /// Marks held bytes as belonging to an unreserved grant. If tasks wait for such grants, only
-    /// connections with such bytes are worth evicting.
+    /// Marks held bytes as belonging to an unreserved grant. While tasks wait only for the cap on
+    /// such grants, only connections with marked bytes are evicted.
     pub fn hold_unreserved(&self, bytes: usize) {
-        self.0.unreserved.fetch_add(bytes, Relaxed);
+        self.0.unreserved_bytes.fetch_add(bytes, Relaxed);
     }
 
     /// Undoes [`hold_unreserved`](Self::hold_unreserved).
     pub fn release_unreserved(&self, bytes: usize) {
-        self.0.unreserved.fetch_sub(bytes, Relaxed);
+        self.0.unreserved_bytes.fetch_sub(bytes, Relaxed);
     }
 
     /// Takes memory for the bytes that the client can send while a request waits for a grant.
@@ -126,7 +134,7 @@ impl Holder {
     /// Fails in the same cases as [`Memory::take_for_queued`].
     pub fn queue(&self, purpose: Purpose, bytes: usize) -> Result<QueuedRequest<'_>, Exhausted> {
         let grant = self.0.memory.take_for_queued(purpose, bytes)?;
-        self.0.queued.fetch_add(1, Relaxed);
+        self.0.queued_requests.fetch_add(1, Relaxed);
         self.0.queued_bytes.fetch_add(bytes, Relaxed);
         Ok(QueuedRequest { holder: self, grant })
     }
@@ -134,22 +142,24 @@ impl Holder {
     /// Returns the number of the connection's [`QueuedRequest`]s, and their total size.
     #[must_use]
     pub fn queued(&self) -> (usize, usize) {
-        (self.0.queued.load(Relaxed), self.0.queued_bytes.load(Relaxed))
+        (self.0.queued_requests.load(Relaxed), self.0.queued_bytes.load(Relaxed))
     }
 
-    /// Reports the memory used by the connection's headers and unread requests. HTTP cannot reject
-    /// these bytes. So if the total of all connections exceeds its limit while memory is tight, the
-    /// connections with the most are evicted.
+    /// Reports the memory used by the connection's headers, and by requests that the server has not
+    /// read yet. The HTTP layer cannot reject these bytes. So if their total over all connections
+    /// exceeds its limit while memory is short, the connections with the most such bytes are
+    /// evicted.
     pub fn set_unread(&self, bytes: usize) {
         let ConnectionUsage { memory, connections, unread, .. } = &*self.0;
         if unread.load(Relaxed) == bytes {
             return;
         }
-        let (before, bytes_max) =
+        let (previous_bytes, bytes_max) =
             (unread.swap(bytes, Relaxed), memory.shares().work / UNREAD_DIVISOR);
-        if bytes < before {
-            connections.unread.fetch_sub(before - bytes, Relaxed);
-        } else if connections.unread.fetch_add(bytes - before, Relaxed) + (bytes - before)
+        if bytes < previous_bytes {
+            connections.unread.fetch_sub(previous_bytes - bytes, Relaxed);
+        } else if connections.unread.fetch_add(bytes - previous_bytes, Relaxed)
+            + (bytes - previous_bytes)
             > bytes_max
             && memory.is_tight()
         {
@@ -193,7 +203,7 @@ impl Drop for ConnectionUsage {
 
 impl Drop for QueuedRequest<'_> {
     fn drop(&mut self) {
-        self.holder.0.queued.fetch_sub(1, Relaxed);
+        self.holder.0.queued_requests.fetch_sub(1, Relaxed);
         self.holder.0.queued_bytes.fetch_sub(self.grant.bytes(), Relaxed);
     }
 }
@@ -203,8 +213,8 @@ impl TrackedConnections {
     /// in total. Connections that are already evicted do not count, because their memory is about
     /// to be freed.
     fn evict_unread_above(&self, bytes_max: usize) {
-        let holders = self.holders.lock();
-        let mut open: Vec<_> = holders
+        let entries = self.entries.lock();
+        let mut open: Vec<_> = entries
             .iter()
             .filter_map(|(usage, _)| usage.upgrade())
             .filter(|usage| !usage.is_evicted.load(Relaxed))
@@ -235,17 +245,17 @@ impl Reclaimer {
         let usage = Arc::new(ConnectionUsage {
             memory: self.memory.clone(),
             connections: Arc::clone(&self.connections),
-            held: AtomicUsize::new(0),
-            unreserved: AtomicUsize::new(0),
+            held_bytes: AtomicUsize::new(0),
+            unreserved_bytes: AtomicUsize::new(0),
             unread: AtomicUsize::new(0),
-            queued: AtomicUsize::new(0),
+            queued_requests: AtomicUsize::new(0),
             queued_bytes: AtomicUsize::new(0),
             transferred: AtomicUsize::new(0),
             is_evicted: AtomicBool::new(false),
             evicted: Notify::new(),
             dismissed: Notify::new(),
         });
-        self.connections.holders.lock().push((Arc::downgrade(&usage), 0));
+        self.connections.entries.lock().push((Arc::downgrade(&usage), 0));
         Holder(usage)
     }
 
@@ -259,17 +269,18 @@ impl Reclaimer {
 
     fn check_connections(&self) {
         let mut stalled = Vec::new();
-        self.connections.holders.lock().retain_mut(|(usage, rounds)| {
+        self.connections.entries.lock().retain_mut(|(usage, stalled_checks)| {
             let Some(usage) = usage.upgrade() else { return false };
-            let held = usage.held.load(Relaxed);
-            *rounds = rounds.saturating_add(1);
-            if held <= SMALL_BYTES_MAX || usage.transferred.load(Relaxed) >= held / PROGRESS_DIVISOR
+            let held_bytes = usage.held_bytes.load(Relaxed);
+            *stalled_checks = stalled_checks.saturating_add(1);
+            if held_bytes <= SMALL_BYTES_MAX
+                || usage.transferred.load(Relaxed) >= held_bytes / PROGRESS_DIVISOR
             {
                 usage.transferred.store(0, Relaxed);
-                *rounds = 0;
+                *stalled_checks = 0;
             }
-            if *rounds >= STALLED_CHECKS && !usage.is_evicted.load(Relaxed) {
-                stalled.push((*rounds, held, usage));
+            if *stalled_checks >= STALLED_CHECKS && !usage.is_evicted.load(Relaxed) {
+                stalled.push((*stalled_checks, held_bytes, usage));
             }
             true
         });
@@ -277,15 +288,16 @@ impl Reclaimer {
         if self.memory.was_short() || self.memory.is_tight() {
             self.connections.evict_unread_above(self.memory.shares().work / UNREAD_DIVISOR);
         } else {
-            // Memory is not short overall, so only evicting holders of unreserved grants can help
-            // the waiting tasks.
-            stalled.retain(|(.., usage)| is_capped && usage.unreserved.load(Relaxed) > 0);
+            // Memory is not short overall. Tasks can be waiting only for the cap on unreserved
+            // grants, so evict only connections that have such grants.
+            stalled.retain(|(.., usage)| is_capped && usage.unreserved_bytes.load(Relaxed) > 0);
         }
-        stalled.sort_by_key(|(rounds, held, _)| Reverse((*rounds, *held)));
+        stalled
+            .sort_by_key(|(stalled_checks, held_bytes, _)| Reverse((*stalled_checks, *held_bytes)));
         let mut to_reclaim = self.memory.shares().work / RECLAIMED_DIVISOR;
-        for (_, held, usage) in stalled {
+        for (_, held_bytes, usage) in stalled {
             usage.evict();
-            to_reclaim = to_reclaim.saturating_sub(held);
+            to_reclaim = to_reclaim.saturating_sub(held_bytes);
             if to_reclaim == 0 {
                 break;
             }
@@ -303,27 +315,27 @@ mod tests {
     fn the_longest_stalled_connection_is_evicted_only_when_memory_is_short() {
         let memory = Memory::new(512 << 20);
         let reclaimer = Reclaimer::new(memory.clone());
-        let [idle, reading, later, first] = [(); 4].map(|()| reclaimer.holder());
+        let [idle, reading, stalled_second, stalled_first] = [(); 4].map(|()| reclaimer.holder());
         let bytes = memory.shares().work / 2;
-        let rounds = |count| {
+        let run_checks = |count| {
             for _ in 0..count {
                 reading.transferred(bytes / PROGRESS_DIVISOR);
-                first.transferred(100);
+                stalled_first.transferred(100);
                 reclaimer.check_connections();
             }
         };
-        let evicted = || [&idle, &reading, &later, &first].map(Holder::is_evicted);
+        let evicted = || [&idle, &reading, &stalled_second, &stalled_first].map(Holder::is_evicted);
         reading.hold(bytes);
-        first.hold(bytes);
-        rounds(1);
-        later.hold(bytes);
-        rounds(2 * STALLED_CHECKS);
+        stalled_first.hold(bytes);
+        run_checks(1);
+        stalled_second.hold(bytes);
+        run_checks(2 * STALLED_CHECKS);
         assert_eq!(evicted(), [false; 4]);
         let _all = memory.charge(Purpose::Answer, 3 * bytes);
-        rounds(1);
+        run_checks(1);
         assert_eq!(evicted(), [false, false, false, true]);
-        assert!(first.evicted().now_or_never().is_some());
-        rounds(2 * STALLED_CHECKS);
+        assert!(stalled_first.evicted().now_or_never().is_some());
+        run_checks(2 * STALLED_CHECKS);
         assert_eq!(evicted(), [false, false, true, true]);
     }
 

@@ -1,7 +1,11 @@
-//! Accounts for granted memory, and queues the tasks that wait for a grant.
+//! Accounts for a member's memory, and queues the tasks that wait for memory.
+//!
+//! [`Shares`] divides the memory limit. The share for client work is the *working memory*
+//! (`Shares::work`), and a [`Grant`] is a reservation of some of it.
 //!
 //! Grants are counted in separate pools, so that small requests keep working while large ones use
-//! up the budget.
+//! up the budget. Two pools have a *reserve*, a slice of the working memory that other pools cannot
+//! use.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,10 +29,11 @@ pub const SMALL_BYTES_MAX: usize = 64 << 10;
 /// error still arrives before `etcdctl`'s five-second timeout.
 const WAIT_MAX: Duration = Duration::from_secs(4);
 
-/// Small grants and queued requests each have a reserve: the working memory divided by this.
+/// Small grants and queued requests each have a reserve of 1/8 of the working memory.
 const RESERVE_DIVISOR: usize = 8;
 
-/// The purposes whose memory is held for as long as clients want, so that waiting does not free it.
+/// The purposes whose memory stays in use for as long as clients want. A waiting task cannot expect
+/// this memory to be freed.
 const LONG_LIVED: [Purpose; 3] = [Purpose::Connection, Purpose::Watcher, Purpose::Lease];
 
 /// A member's memory budget. Clones share the same budget.
@@ -46,8 +51,9 @@ pub struct Grant {
 }
 
 struct BudgetState {
-    limit: u64,
-    /// The resident size up to which one read at a time may use memory beyond the shares.
+    limit_bytes: u64,
+    /// The hard limit on resident memory. One oversized read at a time may exceed the shares, up to
+    /// this size.
     ceiling: u64,
     shares: Shares,
     /// The granted bytes in each [`GrantPool`].
@@ -59,11 +65,11 @@ struct BudgetState {
     /// one. Waiters of [`GrantPool::Unreserved`] are served last, in arrival order.
     waiters: Mutex<BTreeMap<WaiterKey, GrantWaiter>>,
     /// The length of `waiters`, so that returning a grant takes no lock if no task is waiting.
-    waiting: AtomicUsize,
+    waiter_count: AtomicUsize,
     /// The sequence number of the next waiter.
     next_waiter_id: AtomicU64,
-    /// Whether a task is waiting because the working memory is used up, rather than only because
-    /// its pool is at its cap.
+    /// Whether a task is waiting because the working memory is used up. This is false if tasks wait
+    /// only because their pool has reached its cap.
     is_short: AtomicBool,
     /// Whether a task has waited or failed for lack of working memory since the last call of
     /// [`Memory::was_short`].
@@ -78,8 +84,9 @@ struct BudgetState {
 enum GrantPool {
     /// Grants of up to [`SMALL_BYTES_MAX`], which have a reserve.
     Small,
-    /// The first bytes of requests that are waiting for a grant. If these counted as large grants,
-    /// they could occupy the very memory that the requests are waiting for.
+    /// The bytes that clients have already sent for requests that are waiting for a grant. If these
+    /// counted as large grants, they could occupy the very memory that the requests are waiting
+    /// for.
     Queued,
     #[default]
     Large,
@@ -94,7 +101,7 @@ type WaiterKey = (GrantPool, usize, u64);
 struct GrantWaiter {
     bytes: usize,
     purpose: Purpose,
-    granted: oneshot::Sender<Grant>,
+    sender: oneshot::Sender<Grant>,
 }
 
 /// Removes a waiter from the queue when its task stops waiting.
@@ -123,14 +130,14 @@ impl Memory {
 
     fn with_shares(limit: u64, ceiling: u64, shares: Shares) -> Self {
         Self(Arc::new(BudgetState {
-            limit,
+            limit_bytes: limit,
             ceiling,
             shares,
             pools: Default::default(),
             purposes: Default::default(),
             refusals: Default::default(),
             waiters: Mutex::default(),
-            waiting: AtomicUsize::new(0),
+            waiter_count: AtomicUsize::new(0),
             next_waiter_id: AtomicU64::new(0),
             is_short: AtomicBool::new(false),
             was_short: AtomicBool::new(false),
@@ -147,7 +154,7 @@ impl Memory {
     /// Returns the limit, in bytes.
     #[must_use]
     pub fn limit(&self) -> u64 {
-        self.0.limit
+        self.0.limit_bytes
     }
 
     /// Returns how the limit is divided.
@@ -214,30 +221,32 @@ impl Memory {
         })
     }
 
-    /// Counts memory that is already allocated, even if that exceeds the limit. It does not use up
-    /// the reserves.
+    /// Counts memory that is already allocated, even if that exceeds the limit. Charged memory does
+    /// not reduce the reserves.
     #[must_use]
     pub fn charge(&self, purpose: Purpose, bytes: usize) -> Grant {
         self.0.pools[GrantPool::Large as usize].fetch_add(bytes, SeqCst);
-        self.grant(GrantPool::Large, purpose, bytes)
+        self.new_grant(GrantPool::Large, purpose, bytes)
     }
 
-    /// Counts a request that is rejected for lack of memory, and returns the error for it.
+    /// Counts a request that is rejected for lack of memory, and returns the error for it. If the
+    /// request could ever fit, this also signals a shortage, which can evict stalled connections.
     #[must_use]
     pub fn refuse(&self, purpose: Purpose, bytes: usize) -> Exhausted {
         self.0.was_short.fetch_or(bytes <= self.largest_grant(), Relaxed);
         self.count_refusal(purpose, bytes)
     }
 
-    /// Like [`refuse`](Self::refuse), for when only one share is used up. This does not cause any
-    /// connection to be evicted.
+    /// Like [`refuse`](Self::refuse), but signals no shortage, and so causes no connection to be
+    /// evicted. Use it if only one share of the memory is used up.
     pub fn count_refusal(&self, purpose: Purpose, bytes: usize) -> Exhausted {
         self.0.refusals[purpose as usize].fetch_add(1, Relaxed);
-        Exhausted { purpose, bytes, limit: self.0.limit }
+        Exhausted { purpose, bytes, limit: self.0.limit_bytes }
     }
 
-    /// Returns whether tasks are waiting for memory, or little is left. If so, postpone any work
-    /// that can wait. Tasks that wait only because of their pool's cap do not make memory tight.
+    /// Returns whether tasks are waiting for memory, or little memory is left. If so, callers
+    /// should postpone any work that can wait. Tasks that wait only because of their pool's cap do
+    /// not count.
     #[must_use]
     pub fn is_tight(&self) -> bool {
         let large = self.0.pools[GrantPool::Large as usize].load(Relaxed);
@@ -270,7 +279,7 @@ impl Memory {
         usize::try_from(unused).unwrap_or(usize::MAX).saturating_sub(PROCESS_OVERHEAD_BYTES)
     }
 
-    /// Returns the most memory that leases may use. They live as long as their clients want, so
+    /// Returns the most memory that leases may use. Leases live as long as their clients want, so
     /// most of the working memory must stay available for requests.
     #[must_use]
     pub fn lease_bytes_max(&self) -> usize {
@@ -286,7 +295,7 @@ impl Memory {
     /// Returns the number of tasks that are waiting for memory.
     #[must_use]
     pub fn waiting(&self) -> usize {
-        self.0.waiting.load(Relaxed)
+        self.0.waiter_count.load(Relaxed)
     }
 
     /// Returns the number of requests for a purpose that were rejected for lack of memory.
@@ -295,8 +304,8 @@ impl Memory {
         self.0.refusals[purpose as usize].load(Relaxed)
     }
 
-    /// Returns whether, since the last call, a task has waited for memory or was denied a grant
-    /// that is small enough to ever fit.
+    /// Returns whether memory was short since the last call: a task has waited for memory, or a
+    /// request that is not too large for the budget was rejected.
     pub(crate) fn was_short(&self) -> bool {
         self.0.was_short.swap(false, Relaxed)
     }
@@ -314,9 +323,9 @@ impl Memory {
     ) -> Result<Grant, Exhausted> {
         let may_skip_queue = pool != GrantPool::Unreserved || self.waiting() == 0;
         if may_skip_queue && bytes <= self.largest_grant() && self.0.try_add(pool, bytes) {
-            return Ok(self.grant(pool, purpose, bytes));
+            return Ok(self.new_grant(pool, purpose, bytes));
         }
-        Err(Exhausted { purpose, bytes, limit: self.0.limit })
+        Err(Exhausted { purpose, bytes, limit: self.0.limit_bytes })
     }
 
     async fn take_from(
@@ -341,13 +350,13 @@ impl Memory {
         purpose: Purpose,
         bytes: usize,
     ) -> Result<Grant, Exhausted> {
-        let (granted, grant) = oneshot::channel();
+        let (sender, grant) = oneshot::channel();
         let rank = if pool == GrantPool::Unreserved { 0 } else { bytes };
         let key = (pool, rank, self.0.next_waiter_id.fetch_add(1, Relaxed));
         {
             let mut waiters = self.0.waiters.lock();
-            waiters.insert(key, GrantWaiter { bytes, purpose, granted });
-            self.0.waiting.store(waiters.len(), SeqCst);
+            waiters.insert(key, GrantWaiter { bytes, purpose, sender });
+            self.0.waiter_count.store(waiters.len(), SeqCst);
         }
         let _guard = WaitGuard(&self.0, key);
         // Memory may have been returned between the failed attempt and joining the queue.
@@ -360,13 +369,13 @@ impl Memory {
     }
 
     /// Creates the grant for bytes that were already added to their pool.
-    fn grant(&self, pool: GrantPool, purpose: Purpose, bytes: usize) -> Grant {
+    fn new_grant(&self, pool: GrantPool, purpose: Purpose, bytes: usize) -> Grant {
         self.0.purposes[purpose as usize].fetch_add(bytes, Relaxed);
         Grant { memory: Some(self.clone()), bytes, purpose, pool }
     }
 
     fn serve_waiters(&self) {
-        if self.0.waiting.load(SeqCst) == 0 {
+        if self.0.waiter_count.load(SeqCst) == 0 {
             return;
         }
         let mut served = Vec::new();
@@ -376,17 +385,17 @@ impl Memory {
                 && key.0 == pool
                 && self.0.try_add(pool, first.bytes)
             {
-                let GrantWaiter { bytes, purpose, granted } =
-                    waiters.remove(&key).expect("it waits");
-                served.push((granted, self.grant(pool, purpose, bytes)));
+                let GrantWaiter { bytes, purpose, sender } =
+                    waiters.remove(&key).expect("the waiter was just found in the queue");
+                served.push((sender, self.new_grant(pool, purpose, bytes)));
             }
         }
         self.0.publish_waiters(&waiters);
         drop(waiters);
-        // Send after unlocking: if a task has stopped waiting, its grant is dropped here, which
-        // takes the lock.
-        for (granted, grant) in served {
-            drop(granted.send(grant));
+        // Send the grants after unlocking. If a task has stopped waiting, its grant is dropped
+        // here, and dropping a grant takes the lock.
+        for (sender, grant) in served {
+            drop(sender.send(grant));
         }
     }
 }
@@ -400,7 +409,7 @@ impl Default for Memory {
 
 impl fmt::Debug for Memory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Memory").field("limit", &self.0.limit).finish_non_exhaustive()
+        f.debug_struct("Memory").field("limit", &self.0.limit_bytes).finish_non_exhaustive()
     }
 }
 
@@ -429,21 +438,21 @@ impl Grant {
     pub fn resize(&mut self, bytes: usize) {
         let Some(memory) = self.memory.as_ref().filter(|_| bytes != self.bytes) else { return };
         let BudgetState { pools, purposes, .. } = &*memory.0;
-        let before = mem::replace(&mut self.bytes, bytes);
-        if bytes < before {
-            purposes[self.purpose as usize].fetch_sub(before - bytes, Relaxed);
-            pools[self.pool as usize].fetch_sub(before - bytes, SeqCst);
+        let previous_bytes = mem::replace(&mut self.bytes, bytes);
+        if bytes < previous_bytes {
+            purposes[self.purpose as usize].fetch_sub(previous_bytes - bytes, Relaxed);
+            pools[self.pool as usize].fetch_sub(previous_bytes - bytes, SeqCst);
             memory.serve_waiters();
             return;
         }
-        purposes[self.purpose as usize].fetch_add(bytes - before, Relaxed);
+        purposes[self.purpose as usize].fetch_add(bytes - previous_bytes, Relaxed);
         if self.pool == GrantPool::Small && bytes > SMALL_BYTES_MAX {
             self.pool = GrantPool::Large;
             pools[GrantPool::Large as usize].fetch_add(bytes, SeqCst);
-            pools[GrantPool::Small as usize].fetch_sub(before, SeqCst);
+            pools[GrantPool::Small as usize].fetch_sub(previous_bytes, SeqCst);
             memory.serve_waiters();
         } else {
-            pools[self.pool as usize].fetch_add(bytes - before, SeqCst);
+            pools[self.pool as usize].fetch_add(bytes - previous_bytes, SeqCst);
         }
     }
 
@@ -472,23 +481,24 @@ impl BudgetState {
         LONG_LIVED.into_iter().map(|purpose| self.purposes[purpose as usize].load(Relaxed)).sum()
     }
 
-    /// Returns the long-lived bytes in excess of five eighths of the working memory. Two eighths
-    /// are reserves, and the last eighth must stay available for large grants, so the excess does
-    /// not count against other grants.
+    /// Returns by how many bytes long-lived memory exceeds 5/8 of the working memory.
+    ///
+    /// Of the other 3/8, two are the reserves, and one must stay available for large grants. To
+    /// guarantee that, `fits` does not count the excess against the budget.
     fn long_lived_excess(&self) -> usize {
         self.long_lived_bytes().saturating_sub(self.shares.work - 3 * self.reserve())
     }
 
-    /// Returns the cap for queued requests. It leaves memory for the running requests that they are
-    /// waiting for.
+    /// Returns the cap on the memory of queued requests. The cap leaves memory for the running
+    /// requests, which must finish before the queued ones can start.
     fn queued_max(&self) -> usize {
         self.shares.work / 2
     }
 
-    /// Publishes how many tasks are waiting, and why. Waiters of [`GrantPool::Unreserved`] sort
-    /// last, so the first waiter determines the reason.
+    /// Updates the counters and flags that say how many tasks are waiting, and why. Waiters of
+    /// [`GrantPool::Unreserved`] sort last, so the first waiter determines the reason.
     fn publish_waiters(&self, waiters: &BTreeMap<WaiterKey, GrantWaiter>) {
-        self.waiting.store(waiters.len(), SeqCst);
+        self.waiter_count.store(waiters.len(), SeqCst);
         let is_short = waiters.first_key_value().is_some_and(|(&(pool, ..), first)| {
             pool != GrantPool::Unreserved
                 || !self.fits(pool, self.pools[pool as usize].load(SeqCst) + first.bytes)
@@ -499,10 +509,11 @@ impl BudgetState {
     }
 
     fn try_add(&self, pool: GrantPool, bytes: usize) -> bool {
-        let half = self.shares.work / 2 - self.reserve();
+        let unreserved_max = self.shares.work / 2 - self.reserve();
         let add = |used: usize| {
-            let is_fair = pool != GrantPool::Unreserved || used == 0 || used + bytes <= half;
-            (is_fair && self.fits(pool, used + bytes)).then_some(used + bytes)
+            let is_within_cap =
+                pool != GrantPool::Unreserved || used == 0 || used + bytes <= unreserved_max;
+            (is_within_cap && self.fits(pool, used + bytes)).then_some(used + bytes)
         };
         self.pools[pool as usize].fetch_update(SeqCst, SeqCst, add).is_ok()
     }
@@ -514,8 +525,9 @@ impl BudgetState {
         if matches!(pool, GrantPool::Small | GrantPool::Queued) && bytes <= reserve {
             return true;
         }
-        let size =
-            |of: GrantPool| if of == pool { bytes } else { self.pools[of as usize].load(SeqCst) };
+        let size = |other_pool: GrantPool| {
+            if other_pool == pool { bytes } else { self.pools[other_pool as usize].load(SeqCst) }
+        };
         let (small, queued) =
             (size(GrantPool::Small).max(reserve), size(GrantPool::Queued).max(reserve));
         queued <= self.queued_max()

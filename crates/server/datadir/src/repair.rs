@@ -118,7 +118,7 @@ impl DataDir {
         if !self.engine.exists() && self.former_engine_dir().exists() {
             return Ok(());
         }
-        let notes = [RepairNote::Damaged, RepairNote::LeftOpen, RepairNote::Removed];
+        let notes = [RepairNote::Damaged, RepairNote::PeersAreEtcddOnly, RepairNote::Removed];
         for note in notes.map(|note| self.note_path(note)) {
             ignore_not_found(&note, fs::remove_file(&note))?;
         }
@@ -157,9 +157,9 @@ impl DataDir {
         for note in [
             RepairNote::Forked,
             RepairNote::Outdated,
-            RepairNote::LeftOpen,
+            RepairNote::PeersAreEtcddOnly,
             RepairNote::Damaged,
-            RepairNote::Stale,
+            RepairNote::BelowHighWaterMark,
             RepairNote::Removed,
         ] {
             if let Some(why) = read_note(&self.note_path(note))? {
@@ -208,10 +208,10 @@ impl DataDir {
         self.repair_dir().join(match note {
             RepairNote::Damaged => "damaged",
             RepairNote::Forked => "forked",
-            RepairNote::LeftOpen => "left-open",
+            RepairNote::PeersAreEtcddOnly => "left-open",
             RepairNote::Outdated => "outdated",
             RepairNote::Removed => "removed",
-            RepairNote::Stale => "stale",
+            RepairNote::BelowHighWaterMark => "stale",
         })
     }
 

@@ -5,8 +5,8 @@ use std::cmp::Reverse;
 
 use urls::Url;
 
-/// Weights are multiplied by this factor, and weight 0 counts as 1. So, as RFC 2782 asks, a record
-/// with weight 0 gets a very small share if other records have a weight.
+/// Weights are multiplied by this factor, and a result of 0 is raised to 1. A record with weight 0
+/// therefore gets a very small share if other records have a weight, as RFC 2782 recommends.
 const WEIGHT_FACTOR: i64 = 100;
 
 /// A member to which connections are forwarded.

@@ -1,4 +1,5 @@
-//! The configuration of a member.
+//! The settings of a member: [`Config`] for the general ones, [`MemberResources`] for memory and
+//! background work, and [`JournalingConfig`] for a member whose log is in an external database.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -43,7 +44,8 @@ pub struct Config {
     pub token_ttl: Duration,
     /// A warning is logged if a batch of entries takes longer than this to apply.
     pub slow_apply: Duration,
-    /// The maximum number of key versions in one compaction step; `None` for the default.
+    /// The maximum number of key versions that one compaction step processes; `None` for the
+    /// default.
     pub compaction_versions_max: Option<usize>,
     /// The pause between two compaction steps; `None` to let the scheduler decide.
     pub compaction_rest: Option<Duration>,
@@ -55,10 +57,12 @@ pub struct Config {
     /// The maximum number of members that the consensus implementation supports; `None` if there is
     /// no limit.
     pub members_max: Option<usize>,
-    /// The interval between engine syncs. After a crash, the member reapplies all entries since the
-    /// last sync. In a cluster with several voters, a member with few writes skips most of these
-    /// syncs. With a Raft log, entries other than key and lease writes are synced within five
-    /// seconds, even if the interval is longer.
+    /// The interval between syncs of the storage engine. After a crash, the member reapplies all
+    /// entries since the last sync.
+    ///
+    /// Two cases deviate from the interval. In a cluster with several voters, a member that applies
+    /// few writes skips most syncs. And a member with a Raft log syncs within five seconds after
+    /// any entry that is not a key or lease write, even if the interval is longer.
     pub sync_every: Duration,
     /// The directory that buffers received snapshots until they are installed. Leftover snapshots
     /// are removed when the member starts.
@@ -67,7 +71,8 @@ pub struct Config {
     pub snapshot_bytes_max: u64,
     /// The maximum number of long reads, such as ranges, that run concurrently.
     pub reads_max: usize,
-    /// Which work the node's thread does inline when the thread that owns that work is idle.
+    /// Which work the consensus thread may run inline, instead of waking the idle thread that
+    /// normally runs it.
     pub inline: Inline,
     /// Whether lease revocations are still accepted when the apply backlog is so large that other
     /// proposals are rejected (etcd: the `PriorityRequest` feature gate).
@@ -77,13 +82,15 @@ pub struct Config {
     pub renewals_wait: bool,
     /// Whether the member removes all other members when it starts, without a quorum.
     pub force_new_cluster: bool,
-    /// The periodic checks that the member runs while it is the leader.
+    /// The intervals of the periodic checks, such as corruption checks, that the member runs while
+    /// it is the leader.
     pub checks: Checks,
-    /// The temporary engine in which a repair verifies the data that it copies from a peer; `None`
-    /// if this member cannot be repaired. An engine of the same kind sorts the records of a
-    /// snapshot from etcd.
+    /// The temporary engine for repairs. A repair replaces this member's damaged data with a copy
+    /// from a peer, which it first verifies in this engine. `None` if this member cannot be
+    /// repaired. Converting a snapshot from etcd also uses an engine of this kind, to sort the
+    /// records.
     pub scratch: Option<Scratch>,
-    /// Whether the member repairs itself when a CORRUPT alarm names it.
+    /// Whether the member repairs itself when a CORRUPT alarm is raised for it.
     pub auto_repair: bool,
 }
 
@@ -93,21 +100,24 @@ pub struct Config {
 pub struct MemberResources {
     /// The memory budget for requests, responses and buffers. By default, it has no limit.
     pub memory: Memory,
-    /// The factor by which background work may increase request latency. 1 is the gentlest value.
-    /// With 0, background work never pauses.
+    /// The factor by which background work may increase request latency. A factor of 1 throttles
+    /// background work the most, and 0 disables throttling.
     pub upkeep_slowdown: u32,
-    /// Whether this is a bootstrap member that ignores peers which have already had a leader, until
-    /// [`Handle::trust`](crate::Handle::trust) is called for them.
+    /// Whether this member ignores each peer that has already had a leader, until
+    /// [`Handle::trust`](crate::Handle::trust) is called for that peer. Set for a member that is
+    /// bootstrapping a cluster.
     pub distrusts_peers: bool,
-    /// The file that records a committed index which the Raft log has synced, so that startup can
-    /// detect a log that was rolled back. Only a durable log can have one.
+    /// The file that records a committed index up to which the Raft log is known to be synced.
+    /// Startup compares the log with it, to detect a log that was rolled back. Only a durable log
+    /// can have one.
     pub high_water_mark: Option<home::HighWaterMark>,
-    /// Collects the claims of peers that this member was removed, if the member has a timeline (an
-    /// ID of its cluster's history) against which they can be checked. With `None`, the member
-    /// stops at the first claim.
+    /// Collects peers' claims that this member was removed from the cluster, so that they can be
+    /// checked against the member's timeline (an ID of its cluster's history, which changes with
+    /// each restore or forced start). `None` if the member has no timeline; it then stops at the
+    /// first claim.
     pub removal_claims: Option<Arc<RemovalClaims>>,
-    /// The maximum bytes of log that a leader retains for lagging peers, beyond [`Config::trim`].
-    /// The size of the store is a second limit.
+    /// The maximum bytes of log that a leader retains for lagging peers, in addition to
+    /// [`Config::trim`]. The leader also retains no more than the size of the store.
     #[doc(hidden)]
     pub catch_up_bytes_max: u64,
     /// The size of the log on disk at startup; 0 if it is unknown.
@@ -133,8 +143,8 @@ impl Default for MemberResources {
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct JournalingConfig {
-    /// Opens a connection to the journal. Consensus uses one connection, and each checkpoint
-    /// another.
+    /// Opens a connection to the journal. Consensus uses one connection, and each transfer of a
+    /// checkpoint (a snapshot stored in the database) opens its own.
     pub open: OpenJournal,
     /// The URLs at which peers reach the member. The member adds them to the member list.
     pub peer_urls: Vec<String>,

@@ -1,4 +1,6 @@
-//! Measures how recent a member's data is, including unapplied log entries, without changing it.
+//! Measures how far a member's data reaches, so that it can be compared with that of other members.
+//! The result covers the applied state and the log entries that are not applied yet. Neither is
+//! modified.
 
 use lifecycle::fencing::DataExtent;
 use raftlog::{LogReader, ReadError};
@@ -8,8 +10,8 @@ use units::{Entry, EntryKind, Index};
 /// How many bytes of entries are read at once. This limits memory use.
 const READ_BYTES_MAX: usize = 4 << 20;
 
-/// Returns the revision of `state`, the number of writes in `log` that it has not applied, the term
-/// of the last entry, and the term of the entry at `index`.
+/// Returns the revision of `state`, the number of writes in `log` that `state` has not applied yet,
+/// the term of the last log entry, and the term of the entry at `index`.
 ///
 /// # Errors
 ///
@@ -19,21 +21,24 @@ pub fn data_extent(
     log: &dyn LogReader,
     index: Index,
 ) -> Result<DataExtent, ReadError> {
-    let (first, end) = log.bounds();
-    let (mut last, mut unapplied_writes) = (state.applied, 0);
-    while last.index < end {
-        for entry in log.read(last.index.next(), end, READ_BYTES_MAX)? {
+    let (first_index, last_index) = log.bounds();
+    let (mut position, mut unapplied_writes) = (state.applied, 0);
+    while position.index < last_index {
+        for entry in log.read(position.index.next(), last_index, READ_BYTES_MAX)? {
             unapplied_writes += u64::from(can_change_keys(&entry));
-            (last.term, last.index) = (entry.term, entry.index);
+            (position.term, position.index) = (entry.term, entry.index);
         }
     }
-    let at_index =
-        if (first..=end).contains(&index) { log.read(index, index, 0)? } else { Vec::new() };
+    let entries_at_index = if (first_index..=last_index).contains(&index) {
+        log.read(index, index, 0)?
+    } else {
+        Vec::new()
+    };
     Ok(DataExtent {
         revision: state.snapshot.revision().0,
         unapplied_writes,
-        last_term: last.term,
-        term_at_index: at_index.first().map(|entry| entry.term),
+        last_term: position.term,
+        term_at_index: entries_at_index.first().map(|entry| entry.term),
     })
 }
 

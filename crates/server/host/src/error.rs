@@ -1,14 +1,15 @@
-//! The errors of requests, and the reasons for which a member stops.
+//! The error types of a member: why a request failed, and why the member stopped.
 
 pub use lifecycle::StopReason;
 use state::Refusal;
 use state::admission::WriteRejection;
 pub use upkeep::{RequestError as Error, TimeoutCause};
 
-/// Why a write failed. Unlike the released [`Error`], this keeps the reason for a rejection.
+/// Why a write failed. [`Error`] cannot gain variants without breaking the API, so it merges
+/// several reasons for rejecting a write. This type keeps them apart.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
-    /// The write was not proposed.
+    /// The member rejected the write before proposing it, so the write has no effect.
     #[error(transparent)]
     Rejected(#[from] WriteRejection),
     /// The write failed for another reason, or its outcome is unknown.

@@ -1,4 +1,13 @@
 //! The interface of a running member, for the code that serves clients.
+//!
+//! These terms are used throughout:
+//!
+//! - The *published* state ([`Published`]) is an immutable view of everything that the member has
+//!   applied. Any thread may read it.
+//! - A [`Verdict`] is the result of a command that was applied. A command is *refused* if it is
+//!   valid but every member rejects it, for example because its lease does not exist.
+//! - A [`Fault`] is a disk or data error, which stops the member.
+//! - A *mixed cluster* is one that etcd members can join, as opposed to an etcdd-only cluster.
 
 mod autopilot;
 
@@ -28,7 +37,7 @@ use crate::error::{Error, StopReason};
 use crate::latest::LeaderStatus;
 use crate::monitoring::Metrics;
 use crate::requests::probes::HealthProber;
-use crate::requests::{LeaseKeys, Proposer, WatchStream};
+use crate::requests::{AllowedLeader, LeaseKeys, WatchStream};
 use crate::running::MemberSubsystems;
 
 /// The reason recorded for cluster events that an API call causes.
@@ -84,10 +93,11 @@ impl Handle {
         self.0.latest.published()
     }
 
-    /// Reads a field of the applied state. This costs less than [`published`](Self::published), but
-    /// holds a lock: `field` must be short, and must not read the applied state again.
-    pub fn peek<T>(&self, field: impl FnOnce(&Published) -> T) -> T {
-        self.0.latest.peek(|published| field(published))
+    /// Calls `read` on the published state, to get a value from it. This is cheaper than
+    /// [`published`](Self::published), but holds a lock: `read` must return quickly, and must not
+    /// access the published state again.
+    pub fn peek<T>(&self, read: impl FnOnce(&Published) -> T) -> T {
+        self.0.latest.peek(|published| read(published))
     }
 
     /// Subscribes to the state that this member has applied.
@@ -102,16 +112,17 @@ impl Handle {
         self.0.latest.journal.is_some()
     }
 
-    /// Returns the journal's current fault. It clears when the kind of call that failed succeeds,
-    /// or when this member follows a leader again.
+    /// Returns the journal's current error, if any. The error is cleared when the same kind of call
+    /// succeeds, or when this member knows a leader again.
     #[must_use]
     pub fn journal_fault(&self) -> Option<journal::Fault> {
         self.0.latest.journal.as_ref()?.fault()
     }
 
-    /// Returns the kind of the journal's fault if it makes the member reject requests, which every
-    /// kind except an unreachable database does. New proposals and linearizable reads then fail
-    /// immediately with [`Error::NoLeader`], and those in flight fail with [`Error::TimedOut`].
+    /// Returns the kind of the journal's current error, if that error makes the member reject
+    /// requests. Every kind does, except an unreachable database. New proposals and linearizable
+    /// reads then fail immediately with [`Error::NoLeader`], and those in flight fail with
+    /// [`Error::TimedOut`].
     #[must_use]
     pub fn journal_refusal(&self) -> Option<FaultKind> {
         self.0.latest.journal_refusal()
@@ -157,26 +168,26 @@ impl Handle {
         self.0.peers.connected_for(peer)
     }
 
-    /// Generates an ID that is unique in the cluster. Request IDs and lease IDs both come from
-    /// here, so they never collide.
+    /// Generates an ID that is unique in the cluster. Request IDs and lease IDs both come from this
+    /// generator, so they never collide.
     #[must_use]
     pub fn draw_id(&self) -> u64 {
         self.0.ids.next_id()
     }
 
-    /// Returns the problems of this member that matter to a call with the requirements `need`.
-    /// `is_limited_learner` is always `false`, because only the API layer knows which learners
-    /// serve a limited set of calls.
+    /// Returns the conditions that could prevent this member from serving a call with these
+    /// `requirements`. `is_limited_learner` is always `false` in the result, because only the API
+    /// layer knows which learners serve a limited set of calls.
     #[doc(hidden)]
     #[inline]
     #[must_use]
-    pub fn condition(&self, need: lifecycle::Requirements) -> lifecycle::ServingStatus {
+    pub fn condition(&self, requirements: lifecycle::Requirements) -> lifecycle::ServingStatus {
         lifecycle::ServingStatus {
             is_out_of_service: self.is_out_of_service(),
             is_limited_learner: false,
-            journal_fault: if need.journal { self.journal_refusal() } else { None },
+            journal_fault: if requirements.journal { self.journal_refusal() } else { None },
             // Check the leader only if the call needs one, because that takes a lock.
-            lacks_leader: need.leader && self.0.latest.lacks_leader(),
+            lacks_leader: requirements.leader && self.0.latest.lacks_leader(),
         }
     }
 
@@ -192,21 +203,21 @@ impl Handle {
     #[doc(hidden)]
     pub async fn run_health_probes(&self, report: impl Fn(lifecycle::ServingHealth)) {
         if self.ready().await.is_ok() {
-            let probes = HealthProber { requests: &self.0.requests, report };
-            self.0.shutdown.unless_stopped(probes.run()).await;
+            let prober = HealthProber { requests: &self.0.requests, report };
+            self.0.shutdown.unless_stopped(prober.run()).await;
         }
     }
 
-    /// Like [`execute`](Self::execute), which supersedes it. A write that exceeds a prefix quota is
-    /// refused with [`NoSpace`](state::Refusal::NoSpace).
+    /// The legacy form of [`execute`](Self::execute). It reports a write that exceeds a prefix
+    /// quota as [`NoSpace`](state::Refusal::NoSpace).
     ///
     /// # Errors
     ///
     /// Returns an error if the request is refused, or if its outcome is unknown.
     #[deprecated(since = "0.1.5", note = "use `execute`")]
     pub fn propose(&self, command: Command) -> impl Future<Output = Result<Outcome, Error>> + Send {
-        let verdict = self.execute(command);
-        async move { Ok(verdict.await?.try_into()?) }
+        let result = self.execute(command);
+        async move { Ok(result.await?.try_into()?) }
     }
 
     /// Proposes a command, and waits until it is applied. Sets the ID in the command's header, and
@@ -219,12 +230,12 @@ impl Handle {
     /// Returns an error if the request is refused, or if its outcome is unknown.
     #[inline]
     pub fn execute(&self, command: Command) -> impl Future<Output = Result<Verdict, Error>> + Send {
-        let urgency = self.urgency(&command);
-        self.0.requests.propose(command, urgency, Proposer::AnyLeader)
+        let priority = self.proposal_priority(&command);
+        self.0.requests.propose(command, priority, AllowedLeader::AnyLeader)
     }
 
-    /// Like [`execute`](Self::execute), for a client's command: also rejects it if it would exceed
-    /// the backend quota, and returns the reason for a rejection.
+    /// Like [`execute`](Self::execute), but for a client's command. It also rejects a command that
+    /// would exceed the backend quota, and its error says why a command was rejected.
     #[doc(hidden)]
     #[inline]
     pub fn write(
@@ -232,11 +243,11 @@ impl Handle {
         command: Command,
     ) -> impl Future<Output = Result<Verdict, WriteError>> + Send {
         let quota = StorageQuota { bytes_max: self.config().state.quota_bytes };
-        let urgency = self.urgency(&command);
-        self.0.requests.write(command, urgency, Proposer::AnyLeader, Some(quota))
+        let priority = self.proposal_priority(&command);
+        self.0.requests.write(command, priority, AllowedLeader::AnyLeader, Some(quota))
     }
 
-    fn urgency(&self, command: &Command) -> ProposalPriority {
+    fn proposal_priority(&self, command: &Command) -> ProposalPriority {
         let is_urgent = matches!(CommandOp::of(command), CommandOp::Revoke(_))
             && self.config().urgent_revocations;
         if is_urgent { ProposalPriority::Urgent } else { ProposalPriority::Normal }
@@ -259,8 +270,9 @@ impl Handle {
         Ok(members)
     }
 
-    /// Promotes a learner to a voter, like [`change`](Self::change). If the leader runs etcd, it is
-    /// sent the client's auth token, because it checks the client's permission itself.
+    /// Promotes a learner to a voter, like [`change`](Self::change). If the leader runs etcd, the
+    /// client's auth token is forwarded with the request, because etcd checks the client's
+    /// permission itself.
     ///
     /// # Errors
     ///
@@ -287,8 +299,8 @@ impl Handle {
         self.0.members.promote_as_leader(id).await
     }
 
-    /// Turns a mixed cluster into an etcdd-only cluster, or back. The inner error lists the
-    /// obstacles that prevent the transition. The work continues if this future is dropped.
+    /// Converts a mixed cluster into an etcdd-only cluster, or back. The inner error lists the
+    /// reasons why the transition is not possible. The work continues if this future is dropped.
     ///
     /// # Errors
     ///
@@ -301,8 +313,8 @@ impl Handle {
     }
 
     /// Queries all members for their etcdd releases. With [`UpgradeAction::Finish`], also raises
-    /// the command level, which enables new replicated features, unless the response lists
-    /// obstacles.
+    /// the command level, which enables new replicated features. If something blocks that, the
+    /// level stays, and the response lists the reasons.
     ///
     /// # Errors
     ///
@@ -323,7 +335,7 @@ impl Handle {
     ///
     /// Fails with [`Error::Stopped`] if the member has stopped.
     pub async fn compare_beside_etcd(&self) -> Result<(), Error> {
-        self.0.peer_rpc.query_upkeep(Event::Compare).await.map(drop)
+        self.0.peer_rpc.query_upkeep(Event::CompareWithPeers).await.map(drop)
     }
 
     /// Whether this member's data must not be served: see [`Published::out_of_service`].
@@ -332,14 +344,15 @@ impl Handle {
         self.0.latest.is_out_of_service()
     }
 
-    /// Queries all members for the server that they run: `etcdd`, `etcd 3.5.33` or `unreachable`.
-    /// The result is sorted by member ID.
+    /// Queries all members for the server software that they run. Returns a name such as `etcdd`,
+    /// `etcd 3.5.33` or `unreachable` for each, sorted by member ID.
     pub async fn programs(&self) -> Vec<(NodeId, String)> {
         self.0.peers.server_names().await
     }
 
-    /// Returns a member that was last seen running an etcd release which does not implement `rule`,
-    /// and that release. Always `None` in an etcdd-only cluster.
+    /// Finds a member whose etcd release does not implement `rule`, a rule for applying entries.
+    /// Returns the member and the release that it was last seen running. Always returns `None` in
+    /// an etcdd-only cluster.
     #[must_use]
     pub fn etcd_without(&self, rule: ApplyRule) -> Option<(NodeId, [u16; 3])> {
         self.0.peers.find_etcd_without(rule)
@@ -352,7 +365,7 @@ impl Handle {
     ///
     /// Returns an error if a leader and a quorum do not confirm the read in time.
     pub async fn linearize(&self) -> Result<(), Error> {
-        self.0.requests.linearize_in_group().await
+        self.0.requests.linearize_batched().await
     }
 
     /// Runs a read that may take long, on a blocking thread. For short reads, see
@@ -370,8 +383,9 @@ impl Handle {
         self.0.reads.read_for_client(self.pace(), read).await
     }
 
-    /// Continues a [`read`](Self::read) that still holds its view. It is never rejected for
-    /// overload, because its client has already received some of the response.
+    /// Runs the next step of a streamed [`read`](Self::read), on the engine view that the caller
+    /// has kept. The step is never rejected for overload, because the client has already received
+    /// some of the response.
     ///
     /// # Errors
     ///
@@ -384,15 +398,15 @@ impl Handle {
         self.0.reads.read(|_| read()).await
     }
 
-    /// Runs `work`, which holds a view of the engine. If the member stops, it drops the work before
-    /// it closes the engine, and this returns `None`.
+    /// Runs `work`, which keeps a view of the engine open. If the member stops first, `work` is
+    /// dropped before the engine is closed, and this returns `None`.
     pub async fn with_view<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         self.0.reads.with_view(work).await
     }
 
-    /// Runs a short read on the calling thread. The read may access only a few records: most of
-    /// them are in the engine's caches, and handing the read to another thread would cost several
-    /// times as much.
+    /// Runs a short read on the calling thread. The read may access only a few records. Those are
+    /// usually in the engine's caches, so passing the read to another thread would cost several
+    /// times as much as the read itself.
     ///
     /// # Errors
     ///
@@ -401,8 +415,8 @@ impl Handle {
         self.pace().run_short_read(|| read(&self.published())).map_err(|fault| self.fault(fault))
     }
 
-    /// Stops the member because a read of the published state hit a fault. Returns the error for
-    /// that request.
+    /// Stops the member because a read of the published state failed with `fault`. Returns the
+    /// error to report for that request.
     pub fn fault(&self, fault: Fault) -> Error {
         self.0.shutdown.fail(fault)
     }
@@ -473,8 +487,8 @@ impl Handle {
             .inspect(|()| self.record_incident(&Incident::Elected(to), OPERATOR_REQUEST))
     }
 
-    /// Returns the space of compacted history to the file system, and waits until that is done.
-    /// Requests are served meanwhile, unless the engine's documentation says that they block.
+    /// Releases the disk space of compacted history to the file system, and waits until that is
+    /// done. Requests are served meanwhile, unless the engine's documentation says that they block.
     ///
     /// # Errors
     ///
@@ -483,8 +497,9 @@ impl Handle {
         self.0.defragmenter.defragment().await
     }
 
-    /// Replaces the data of a running member with a copy that a majority of the voters confirms,
-    /// and clears its CORRUPT alarm. The repair continues if this future is dropped.
+    /// Replaces the data of a running member with a peer's copy, which a majority of the voters
+    /// must confirm, and clears the member's CORRUPT alarm. The repair continues if this future is
+    /// dropped.
     ///
     /// # Errors
     ///
@@ -509,8 +524,8 @@ impl Handle {
     /// # Errors
     ///
     /// Returns an error if the member does not respond, or cannot read the revision.
-    pub async fn hash(&self, of: NodeId, revision: Revision) -> Result<KeyspaceHash, Error> {
-        self.0.peer_rpc.hash(of, revision).await
+    pub async fn hash(&self, member: NodeId, revision: Revision) -> Result<KeyspaceHash, Error> {
+        self.0.peer_rpc.hash(member, revision).await
     }
 
     /// Like [`hash`](Self::hash) for this member, but reads only what has changed since the
@@ -524,11 +539,11 @@ impl Handle {
     }
 
     /// Returns the etcd version that a member implements; `None` if it does not respond.
-    pub async fn version(&self, of: NodeId) -> Option<Version> {
-        if of == self.identity().node {
+    pub async fn version(&self, member: NodeId) -> Option<Version> {
+        if member == self.identity().node {
             return Some(self.config().version);
         }
-        self.0.peers.version_of(of).await
+        self.0.peers.version_of(member).await
     }
 
     /// Waits until the cluster's member list contains this member's name and client URLs. Clients
@@ -539,17 +554,17 @@ impl Handle {
     /// Fails with [`Error::Stopped`] if the member stops first.
     pub async fn ready(&self) -> Result<(), Error> {
         let mut published = self.watch_published();
-        // The channel of published states stays open after the member has stopped, because this
-        // handle keeps its sender.
+        // The watch channel stays open after the member has stopped, because this handle owns the
+        // sender. The wait must therefore also end on shutdown.
         let (node, Config { name, client_urls, .. }) = (self.identity().node, self.config());
-        let published_self = async {
+        let is_listed = async {
             published
-                .wait_for(|seen| is_published(seen, node, name, client_urls))
+                .wait_for(|state| is_published(state, node, name, client_urls))
                 .await
                 .ok()
                 .map(drop)
         };
-        self.0.shutdown.unless_stopped(published_self).await.flatten().ok_or(Error::Stopped)
+        self.0.shutdown.unless_stopped(is_listed).await.flatten().ok_or(Error::Stopped)
     }
 
     /// Whether a disk has no space for more log entries.
@@ -559,14 +574,14 @@ impl Handle {
         self.0.requests.free_space.intake() == node::Intake::Closed
     }
 
-    /// Lets a bootstrap member that [distrusts its peers](crate::MemberResources) vote for and
-    /// follow `peer`, or all peers if it is `None`.
+    /// Lets a bootstrapping member vote for and follow `peer`, or all peers if `peer` is `None`.
+    /// See [`distrusts_peers`](crate::MemberResources::distrusts_peers).
     #[doc(hidden)]
     pub fn trust(&self, peer: Option<NodeId>) {
         self.0.peer_rpc.queues.post(node::Event::Trust { peer });
     }
 
-    /// Makes a cluster that is being bootstrapped a mixed cluster, for etcd of this version. See
+    /// Bootstraps the cluster as a mixed cluster that admits this version of etcd. See
     /// [`state::Machine::bootstrap_as_mixed`].
     #[doc(hidden)]
     pub fn bootstrap_as_mixed(&self, version: Version) {
@@ -587,8 +602,7 @@ impl Handle {
         self.0.shutdown.stopped().await
     }
 
-    /// Like [`stopped`](Self::stopped), but returns the reason as the older type, for
-    /// compatibility.
+    /// Like [`stopped`](Self::stopped), but returns the reason as the legacy type [`Ending`].
     #[deprecated(since = "0.1.5", note = "use `stopped`")]
     pub async fn ended(&self) -> Ending {
         self.stopped().await.into()
@@ -601,8 +615,8 @@ impl Handle {
     /// returns, the engine and the log can be opened again, even if clones of this handle remain.
     /// The member has also dropped its transport.
     ///
-    /// Returns the reason for which the member stopped. If it had already failed, that is the
-    /// earlier reason.
+    /// Returns the reason why the member stopped. If the member had already failed, this returns
+    /// that failure.
     pub async fn stop(&self) -> Ending {
         self.0.stop().await;
         self.stopped().await.into()

@@ -1,4 +1,9 @@
-//! Receives Raft frames, peer RPCs and snapshots from the transport, and passes them to the member.
+//! Receives Raft frames (encoded Raft messages), peer RPCs and snapshots from the transport, and
+//! passes them to the member.
+//!
+//! Frames and other events go into the `orderer` queue, which the consensus thread drains.
+//! Snapshots are written to the *spool*, a directory that buffers them until they are installed. A
+//! `Ticket` or `CallTicket` is the ID of an outgoing peer RPC.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock, Weak};
@@ -67,7 +72,7 @@ pub(crate) struct InboxRecipients {
 impl Inbox {
     /// Starts delivering incoming messages to `member`.
     pub(crate) fn open(&self, member: Weak<InboxRecipients>) {
-        assert!(self.member.set(member).is_ok(), "an inbox belongs to one member");
+        assert!(self.member.set(member).is_ok(), "an inbox must be opened for only one member");
     }
 
     fn member(&self) -> Option<Arc<InboxRecipients>> {
@@ -76,7 +81,7 @@ impl Inbox {
 
     /// Queues an event behind the frames that have arrived. If the queue is full, the event is
     /// dropped, like a message that the network loses.
-    fn offer(&self, event: Event) {
+    fn try_queue_event(&self, event: Event) {
         if let Some(member) = self.member() {
             drop(member.queues.orderer.offer(OrderWork::Event(event), FRAME_WORK_MAX));
         }
@@ -110,17 +115,18 @@ impl Sink for Inbox {
     fn call(&self, _from: NodeId, request: Bytes, responder: Box<dyn Responder>) {
         let Some(member) = self.member() else { return };
         // Ignore peers on another timeline (a history that has diverged through a restore or a
-        // forced start). Their hashes would raise the CORRUPT alarm, or start a repair.
+        // forced start). Comparing hashes with such a peer would raise the CORRUPT alarm, or start
+        // a repair.
         if !member.latest.timeline_gate().accepts(&request) {
             return;
         }
-        let Some(decoded) = PeerRequest::from_wire(&request) else { return };
+        let Some(peer_request) = PeerRequest::from_wire(&request) else { return };
         let Ok(permit) = Arc::clone(&member.peer_request_permits).try_acquire_owned() else {
             return;
         };
         let runtime = member.runtime.clone();
         runtime.spawn(async move {
-            if let Some(response) = member.peer_rpc.serve(decoded).await {
+            if let Some(response) = member.peer_rpc.serve(peer_request).await {
                 responder.give(response.into_wire());
             }
             drop(permit);
@@ -129,7 +135,7 @@ impl Sink for Inbox {
 
     fn called(&self, ticket: CallTicket, result: Result<Bytes, CallError>) {
         if let Some(member) = self.member() {
-            member.peers.calls.complete(Ticket(ticket.0), result);
+            member.peers.pending_calls.complete(Ticket(ticket.0), result);
         }
     }
 
@@ -139,16 +145,19 @@ impl Sink for Inbox {
         header: Bytes,
         source: &mut dyn Source,
     ) -> Result<(), UnreadableSnapshot> {
-        let stopped = || UnreadableSnapshot("the member has not started, or has stopped".into());
-        let member = self.member().ok_or_else(stopped)?;
+        let not_running =
+            || UnreadableSnapshot("the member has not started, or has stopped".into());
+        let member = self.member().ok_or_else(not_running)?;
+        // A copy of a peer's data for a repair goes to a temporary engine, not to Raft.
         if is_repair_copy(&header) {
             return member.effects.second_engine.accept(&(from, header), source);
         }
         if header.starts_with(ETCD_SNAPSHOT) {
             return member.install_from_etcd(from, &header, source);
         }
-        let (began, metrics) = (Instant::now(), &member.metrics);
+        let (started, metrics) = (Instant::now(), &member.metrics);
         metrics.snapshots_received.begin(from);
+        // An image is a copy of the engine's files. Any other snapshot is a stream of records.
         let received = if ImageSnapshots::is_image(&header) {
             member.effects.images.receive(&header, source)
         } else {
@@ -159,7 +168,7 @@ impl Sink for Inbox {
         };
         metrics.snapshots_received.end(from, received.is_ok());
         let (header, spool) = received?;
-        metrics.snapshot_saves.took(began.elapsed());
+        metrics.snapshot_saves.took(started.elapsed());
         // The node will install or discard the snapshot. If the member stops before that, the file
         // is removed at the next start.
         member.queues.post(Event::SnapshotReceived { from, header, spool });
@@ -168,17 +177,17 @@ impl Sink for Inbox {
 
     fn snapshot_sent(&self, to: NodeId, arrived: bool) {
         let Some(member) = self.member() else { return };
-        if let Some(SnapshotPurpose::Repair(report)) = member.peers.finish_snapshot(to) {
-            // The receiver is gone if the member is stopping.
-            _ = report.send(arrived);
+        if let Some(SnapshotPurpose::Repair(arrival_sender)) = member.peers.finish_snapshot(to) {
+            // The send fails if the member is stopping, because the repair task is gone.
+            _ = arrival_sender.send(arrived);
             return;
         }
         let took = member.metrics.snapshots_sent.end(to, arrived);
         if let Some(took) = took.filter(|_| arrived) {
             member.metrics.exports.took(took);
         }
-        // The report must not be dropped, because the node sends this peer no other snapshot until
-        // it knows the outcome of this one.
+        // The node must always be told the outcome, because it sends this peer no other snapshot
+        // until then.
         if arrived {
             member.effects.snapshot_sender.report_arrival(to);
         } else {
@@ -186,21 +195,23 @@ impl Sink for Inbox {
         }
     }
 
-    /// Returns whether an interrupted transfer can be resumed. etcd cannot resume one, and a repair
-    /// switches to another source instead.
+    /// Returns whether an interrupted transfer can be resumed. etcd does not support resuming, and
+    /// a repair switches to another source instead.
     fn resumes_snapshot(&self, header: &[u8]) -> bool {
         let is_running = self.member().is_some_and(|member| !member.shutdown.has_stopped());
         is_running && !is_repair_copy(header) && !header.starts_with(ETCD_SNAPSHOT)
     }
 
     fn unreachable(&self, peer: NodeId) {
-        self.offer(Event::Unreachable { peer });
+        self.try_queue_event(Event::Unreachable { peer });
     }
 
     fn peer_down(&self, peer: NodeId) {
-        self.offer(Event::PeerDown { peer });
+        self.try_queue_event(Event::PeerDown { peer });
     }
 
+    /// Handles a peer's claim that this member was removed. If the member knows its timeline, the
+    /// claim is queued to be verified. Otherwise the member stops.
     fn removed(&self, by: NodeId) {
         let Some(member) = self.member() else { return };
         match &member.removal_claims {
@@ -219,16 +230,16 @@ impl Sink for Inbox {
 }
 
 impl InboxRecipients {
-    /// Converts a snapshot from etcd, and waits until it is installed or discarded. The response
-    /// must be delayed that long, because etcd retains the entries after the snapshot for only 30 s
-    /// after the response, and a large snapshot takes longer to install.
+    /// Converts a snapshot from etcd, and waits until it is installed or discarded, which delays
+    /// the response to the sender. The delay is needed because etcd retains the entries that follow
+    /// the snapshot for only 30 s after the response, and a large snapshot takes longer to install.
     fn install_from_etcd(
         &self,
         from: NodeId,
         header: &[u8],
         source: &mut dyn Source,
     ) -> Result<(), UnreadableSnapshot> {
-        let began = Instant::now();
+        let started = Instant::now();
         self.metrics.snapshots_received.begin(from);
         let received = self.etcd_snapshots.receive(from, header, source);
         self.metrics.snapshots_received.end(from, received.is_ok());
@@ -236,7 +247,7 @@ impl InboxRecipients {
             warn!("remote-peer-id" = %from, "error" = %error, "rejected a snapshot of etcd");
             UnreadableSnapshot(error.to_string())
         })?;
-        self.metrics.snapshot_saves.took(began.elapsed());
+        self.metrics.snapshot_saves.took(started.elapsed());
         let released = self.spool.released(spool);
         self.queues.post(Event::SnapshotReceived { from, header, spool });
         let released = self.runtime.block_on(self.shutdown.unless_stopped(released));

@@ -39,10 +39,10 @@ pub struct LeaderStatus {
 }
 
 impl LeaderStatus {
-    /// Whether a member that knew no leader at `then` has known one since. If so, a proposal may
-    /// have reached that leader, even if the leader is gone again.
-    pub(crate) fn has_had_leader_since(&self, then: Instant) -> bool {
-        self.leadership.leader.is_some() || self.elected.is_some_and(|elected| elected >= then)
+    /// Whether this member has known a leader at any time after `since`, when it knew none. If so,
+    /// a proposal made then may have reached that leader, even if the leader is gone again.
+    pub(crate) fn has_had_leader_since(&self, since: Instant) -> bool {
+        self.leadership.leader.is_some() || self.elected.is_some_and(|elected| elected >= since)
     }
 }
 
@@ -62,17 +62,18 @@ pub(crate) struct LatestState {
     pub(crate) policy: HostConsensusPolicy,
     leader_status: watch::Sender<LeaderStatus>,
     published: watch::Sender<Arc<Published>>,
-    /// Whether the published state is out of service. Cached here because every client call reads
-    /// it.
+    /// Whether the member is out of service, which means that its data must not be served. This is
+    /// copied from the published state, because every client call reads it.
     is_out_of_service: AtomicBool,
     /// How many times a snapshot or a repair has replaced the state.
-    pub(crate) replacements: AtomicU64,
-    /// Whether the member can currently save backups; `None` if this follows from its flags alone.
+    pub(crate) data_replacements: AtomicU64,
+    /// Whether the member can currently save backups; `None` if only its command-line flags decide.
     pub(crate) saves_backups: Mutex<Option<bool>>,
     history: Mutex<ClusterHistory>,
     pub(crate) events: ClusterEventLog,
-    /// Notified when the membership, the autopilot's registry or the timeline changes, and on `auth
-    /// enable` or `auth disable`.
+    /// Notified on `auth enable` and `auth disable`, and when any of these changes: the membership,
+    /// the autopilot's replicated state (the registry), or the ID of the cluster's history (the
+    /// timeline).
     pub(crate) cluster_changed: watch::Sender<()>,
     pub(crate) probe: Mutex<ProbeState>,
     /// Wakes the task that removes expired v2 keys when the v2 store has changed.
@@ -101,7 +102,7 @@ impl LatestState {
             leader_status: status,
             published,
             is_out_of_service,
-            replacements: AtomicU64::new(0),
+            data_replacements: AtomicU64::new(0),
             saves_backups: Mutex::default(),
             history: Mutex::new(history),
             events: ClusterEventLog::default(),
@@ -112,21 +113,23 @@ impl LatestState {
         }
     }
 
-    /// Returns the kind of journal fault that currently makes the member reject requests, if any.
+    /// Returns the kind of journal error that currently makes the member reject requests, if any.
     pub(crate) fn journal_refusal(&self) -> Option<FaultKind> {
         self.journal.as_ref()?.rejecting_fault()
     }
 
-    /// Returns the latest state that can be read.
+    /// Returns the latest published state.
     pub(crate) fn published(&self) -> Arc<Published> {
         self.peek(Arc::clone)
     }
 
-    /// Reads a field of the published state, while holding a lock.
-    pub(crate) fn peek<T>(&self, field: impl FnOnce(&Arc<Published>) -> T) -> T {
-        field(&self.published.borrow())
+    /// Calls `read` on the published state while holding a lock, so `read` must return quickly.
+    pub(crate) fn peek<T>(&self, read: impl FnOnce(&Arc<Published>) -> T) -> T {
+        read(&self.published.borrow())
     }
 
+    /// Returns the filter that tags outgoing peer messages with this member's timeline, and rejects
+    /// incoming messages from another timeline.
     pub(crate) fn timeline_gate(&self) -> TimelineGate {
         self.peek(|state| TimelineGate::new(state.timeline()))
     }
@@ -144,11 +147,12 @@ impl LatestState {
         self.published.subscribe()
     }
 
+    /// Replaces the published state, records what has changed, and notifies the subscribers.
     pub(crate) fn publish(&self, published: Arc<Published>) {
         self.is_out_of_service.store(published.out_of_service().is_some(), Ordering::Release);
         let previous = self.published.send_replace(Arc::clone(&published));
         if !published.descends_from(&previous) {
-            self.replacements.fetch_add(1, Ordering::Release);
+            self.data_replacements.fetch_add(1, Ordering::Release);
         }
         if previous.v2_summary() != published.v2_summary() {
             self.v2_changed.notify_one();
@@ -195,14 +199,18 @@ impl LatestState {
         condition: impl FnMut(&LeaderStatus) -> bool,
     ) -> LeaderStatus {
         let mut status = self.watch_leader_status();
-        *status.wait_for(condition).await.expect("this value holds the sender")
+        *status
+            .wait_for(condition)
+            .await
+            .expect("the channel stays open, because `self` owns the sender")
     }
 
     /// Updates the leadership, and logs a new role or leader.
     pub(crate) fn set_leadership(&self, leadership: Leadership) {
         let node = self.identity.node;
-        // A known leader shows that the journal works, because a member becomes leader only after a
-        // successful write. Followers make no journal calls that could clear their fault.
+        // If there is a leader, the journal works, because a member becomes leader only after a
+        // successful journal write. Clear the error here, because a follower makes no journal calls
+        // that could clear it.
         if let Some(journal) = self.journal.as_ref().filter(|_| leadership.leader.is_some()) {
             journal.note_success(JournalAccess::Write);
         }
@@ -212,8 +220,12 @@ impl LatestState {
             if (term, leader) != (leadership.term, leadership.leader) {
                 log_leader_change(node, leader, leadership);
                 status.ready = false;
-                if let Some(elected) = leadership.leader {
-                    self.events.record_leader(node, elected, &self.published().registry().drained);
+                if let Some(new_leader) = leadership.leader {
+                    self.events.record_leader(
+                        node,
+                        new_leader,
+                        &self.published().registry().drained,
+                    );
                     let (now, is_new_leader) = (Instant::now(), leader != leadership.leader);
                     // The first leader after startup does not count as a recent leader change.
                     if is_new_leader && status.changes > 0 {
@@ -272,14 +284,14 @@ mod tests {
     /// if a leader may have received the write.
     #[test]
     fn a_leader_that_was_elected_and_lost_again_still_counts() {
-        let [before, began, after] = {
+        let [before, proposed_at, after] = {
             let now = Instant::now();
             [0, 1, 2].map(|seconds| now + Duration::from_secs(seconds))
         };
         let leadership = Leadership { term: Term(2), leader: None, role: Role::Follower };
         let had_leader = [None, Some(before), Some(after)].map(|elected| {
             let status = LeaderStatus { leadership, ready: false, elected, changes: 1 };
-            status.has_had_leader_since(began)
+            status.has_had_leader_since(proposed_at)
         });
         assert_eq!(had_leader, [false, false, true]);
     }

@@ -3,29 +3,30 @@
 use budget::{Grant, Memory, Purpose};
 use parking_lot::Mutex;
 
-/// The memory that a lease takes on a leader, assuming half-full map nodes. Followers are charged
-/// the same, because each of them can become the leader.
+/// The memory that one lease takes on the leader, assuming that the nodes of the maps are half
+/// full. Followers are charged the same, because each of them can become the leader.
 const LEASE_BYTES: usize = 256;
 
 /// The share of the memory budget that the current leases occupy.
 pub(crate) struct LeaseMemory {
     grant: Mutex<Grant>,
-    /// The most that leases are charged. A restore, or a member with a higher limit, can add leases
-    /// beyond it. The excess is not charged, because it could leave no memory for requests.
+    /// The maximum charge for all leases together. More leases than that can exist, if they come
+    /// from a restore or were granted through a member with a higher limit. The excess is not
+    /// charged, because that could leave no memory for requests.
     bytes_max: usize,
 }
 
 impl LeaseMemory {
-    pub(crate) fn new(memory: &Memory, leases: usize) -> Self {
+    pub(crate) fn new(memory: &Memory, lease_count: usize) -> Self {
         let grant = Mutex::new(memory.charge(Purpose::Lease, 0));
         let this = Self { grant, bytes_max: memory.lease_bytes_max() };
-        this.set(leases);
+        this.set_lease_count(lease_count);
         this
     }
 
     /// Updates the charge for the current number of leases.
-    pub(crate) fn set(&self, leases: usize) {
-        self.grant.lock().resize(self.bytes_max.min(leases * LEASE_BYTES));
+    pub(crate) fn set_lease_count(&self, lease_count: usize) {
+        self.grant.lock().resize(self.bytes_max.min(lease_count * LEASE_BYTES));
     }
 }
 

@@ -8,22 +8,27 @@
 //!
 //! The inputs are client requests and peer messages. The outputs are responses, and the *published
 //! state*: an immutable view of the applied keyspace that any thread may read. The `pipeline` crate
-//! decides what happens in which order, and the simulator runs the same code. This crate gives the
-//! pipeline its threads and executes its effects. Another thread owns `upkeep`, the state machine
-//! for background maintenance (corruption checks, repairs and version changes), and `upkeep_tasks`
-//! executes its tasks. The clock, the work queues and the snapshot files come from the `hosting`
-//! crate.
+//! decides what happens in which order, and the simulator runs the same code. This crate provides
+//! the pipeline's three threads and executes its effects: "order" runs consensus, "keep" writes the
+//! Raft log, and "apply" applies committed entries.
+//!
+//! A fourth thread owns `upkeep`, the state machine for background maintenance (corruption checks,
+//! repairs and version changes), and the `upkeep_tasks` module executes its tasks. The clock, the
+//! work queues and the snapshot files come from the `hosting` crate.
 //!
 //! A member can use a [journal](start_journaled), a log in an external database, instead of Raft.
-//! Such a member has four more subsystems: `threads::journal_calls` makes the database calls that
-//! consensus requests, `disks::checkpoints` stores and fetches checkpoints,
-//! `requests::registration` maintains the member list, and `requests::full_journal` polls the
-//! leader to detect a full database.
+//! Such a member has four more subsystems:
+//!
+//! - `threads::journal_calls` makes the database calls that consensus requests.
+//! - `disks::checkpoints` stores and fetches checkpoints, which are snapshots in that database.
+//! - `requests::registration` maintains the member list.
+//! - `requests::full_journal` polls the leader to detect a full database.
 //!
 //! # Modules
 //!
-//! Each subsystem is a struct that holds references to the subsystems that it uses. A module
-//! imports only modules in the rows below its own. Work for a higher row goes through a channel.
+//! Each subsystem is a struct with references to the subsystems that it uses. The table lists the
+//! modules in layers: a module may import only modules from lower rows. To trigger work in a higher
+//! row, it sends a message on a channel.
 //!
 //! | modules | responsibility |
 //! |---|---|
@@ -42,7 +47,7 @@
 //!
 //! # Invariants
 //!
-//! - Each request completes exactly once: with its outcome, with a refusal, or with an error that
+//! - Each request completes exactly once: with its result, with a rejection, or with an error that
 //!   says that the outcome is unknown.
 //! - A read after [`Handle::linearize`] sees every write that completed before that call.
 //! - A revision is sent to watchers before it can be read.
@@ -50,12 +55,13 @@
 //!   does not: the member rejects requests that need space before it writes anything for them.
 //! - In a mixed cluster, which etcd members can join, the member proposes only commands that etcd
 //!   applies identically, and exchanges snapshots with etcd as database files.
-//! - The engine holds a snapshot durably before the log drops the entries that the snapshot
+//! - A snapshot is durable in the storage engine before the log drops the entries that the snapshot
 //!   replaces.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! gRPC, etcd's error texts, and which implementations of the pluggable components exist.
+//! This crate does not depend on gRPC, on etcd's error texts, or on any particular implementation
+//! of a pluggable component such as the storage engine.
 //!
 //! # Where to start
 //!

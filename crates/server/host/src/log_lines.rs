@@ -1,5 +1,9 @@
 //! Logs changes to the replicated state with etcd's wording. Every member logs these lines, and
 //! scripts written for etcd wait for them.
+//!
+//! Some lines concern a *mixed cluster*, which etcd members can join. The messages call such a
+//! cluster "open", and an etcdd-only cluster "closed". `Published::open_version` is the etcd
+//! version that a mixed cluster admits.
 
 pub(crate) mod accounts;
 pub(crate) mod compactions;
@@ -14,7 +18,7 @@ use node::Marker;
 use proto::ETCD_VERSION;
 use proto::etcdserverpb::{AlarmMember, AlarmType};
 use state::open::DivergenceRisk;
-use state::{Alarms, AppliedGroup, CommandOp, Level, Published, Refusal, Version, describe};
+use state::{Alarms, AppliedBatch, CommandOp, Level, Published, Refusal, Version, describe};
 use tracing::{error, info, warn};
 use transport::PeerProgram;
 use units::{Entry, EntryKind, NodeId};
@@ -85,19 +89,19 @@ fn log_mixed_cluster(version: Version) {
     info!("etcd-version" = short_version(version), "the cluster is open for etcd");
 }
 
-/// Logs that a peer may have applied an entry differently, because its etcd release lacks a rule
-/// that this member has used.
-pub(crate) fn log_possible_divergence(doubt: &DivergenceRisk, peer: NodeId, release: [u16; 3]) {
+/// Logs that a peer may have applied an entry differently. This member has applied the entry with a
+/// rule that the peer's etcd release does not implement.
+pub(crate) fn log_possible_divergence(risk: &DivergenceRisk, peer: NodeId, release: [u16; 3]) {
     warn!(
-        "index" = doubt.index.0,
+        "index" = risk.index.0,
         "remote-peer-id" = %peer,
         "program" = %PeerProgram::Etcd(release),
-        "difference" = %doubt.rule,
+        "difference" = %risk.rule,
         "etcd may have applied an entry differently; comparing the members"
     );
 }
 
-/// Logs that this member is out of service, or back in service.
+/// Logs that this member is out of service (its data must not be served), or back in service.
 pub(crate) fn log_service_status(node: NodeId, published: &Published) {
     match published.out_of_service_notice(node) {
         Some(notice) => error!("local-member-id" = %node, "{notice}"),
@@ -106,34 +110,39 @@ pub(crate) fn log_service_status(node: NodeId, published: &Published) {
 }
 
 /// Logs that this member starts to install the leader's snapshot.
-pub(crate) fn log_applying_snapshot(latest: &LatestState, marker: &Marker) {
-    log_snapshot(latest, marker, "applying snapshot");
+pub(crate) fn log_applying_snapshot(latest: &LatestState, snapshot_metadata: &Marker) {
+    log_snapshot(latest, snapshot_metadata, "applying snapshot");
 }
 
 /// Logs that the leader's snapshot has replaced this member's state.
-pub(crate) fn log_applied_snapshot(latest: &LatestState, marker: &Marker) {
+pub(crate) fn log_applied_snapshot(latest: &LatestState, snapshot_metadata: &Marker) {
     log_restored_state(latest, &latest.published());
-    log_snapshot(latest, marker, "applied snapshot");
+    log_snapshot(latest, snapshot_metadata, "applied snapshot");
 }
 
-fn log_snapshot(latest: &LatestState, marker: &Marker, message: &str) {
+fn log_snapshot(latest: &LatestState, snapshot_metadata: &Marker, message: &str) {
     info!(
         "current-applied-index" = latest.published().applied.index.0,
-        "incoming-leader-snapshot-index" = marker.position.index.0,
-        "incoming-leader-snapshot-term" = marker.position.term.0,
+        "incoming-leader-snapshot-index" = snapshot_metadata.position.index.0,
+        "incoming-leader-snapshot-term" = snapshot_metadata.position.term.0,
         "{message}"
     );
 }
 
-/// Logs if a batch of entries has scheduled a compaction, or has exceeded the storage quota.
+/// Logs a line if a batch of applied entries has scheduled a compaction, and a warning if it has
+/// exceeded the storage quota.
 pub(crate) fn log_compaction_and_quota(
-    applied: &AppliedGroup,
+    applied: &AppliedBatch,
     quota_bytes: impl Fn() -> Option<u64>,
 ) {
     if let Some(revision) = applied.compacted {
         info!("revision" = revision.0, "compact tree index");
     }
-    if applied.proposals.iter().any(|one| matches!(CommandOp::of(one), CommandOp::Alarm(_))) {
+    if applied
+        .proposals
+        .iter()
+        .any(|proposal| matches!(CommandOp::of(proposal), CommandOp::Alarm(_)))
+    {
         warn!(
             "quota-size-bytes" = quota_bytes(),
             "quota-size" = quota_bytes().map(format_size),
@@ -217,7 +226,7 @@ pub(crate) fn log_cluster_changes(latest: &LatestState, published: &Published) {
 }
 
 /// Logs that entries took longer to apply than expected. They are applied as one batch, so the line
-/// names the largest command.
+/// shows only the largest command.
 pub(crate) fn log_slow_apply(entries: &[Entry], took: Duration, expected: Duration) {
     let commands = entries.iter().filter(|entry| entry.kind == EntryKind::Normal);
     let largest = commands.max_by_key(|entry| entry.data.len());

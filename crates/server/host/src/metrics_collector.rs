@@ -22,11 +22,11 @@ use crate::monitoring::Metrics;
 use crate::peers::PeerNetwork;
 use crate::requests::LocalRequests;
 
-/// How long a scrape waits for each of the member's threads. If one is stuck, the scrape omits what
-/// only that thread knows, so that the other metrics still show the problem.
+/// How long a scrape waits for each of the member's threads. If a thread is stuck, the scrape omits
+/// that thread's metrics, and still returns the others, which show the problem.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Holds the subsystems from which the metrics are read.
+/// Reads the metrics from the member's subsystems.
 pub(crate) struct MetricsCollector {
     pub(crate) config: Arc<Config>,
     pub(crate) free_space: Arc<FreeSpace>,
@@ -47,7 +47,7 @@ impl MetricsCollector {
         let applied = {
             // Drop the state before the first `await`, because its view keeps engine files open.
             let published = self.latest.published();
-            self.add_role(page, &published);
+            self.add_member_status(page, &published);
             self.add_storage(page, &published);
             self.add_peers(page, &published);
             published.applied.index
@@ -69,7 +69,7 @@ impl MetricsCollector {
     }
 
     /// Adds the member's identity, role and version, and the cluster's version and alarms.
-    fn add_role(&self, page: &mut Page, published: &Published) {
+    fn add_member_status(&self, page: &mut Page, published: &Published) {
         let (status, node) = (self.latest.leader_status(), self.latest.identity.node);
         page.add("etcd_server_has_leader", &[], status.leadership.leader.is_some());
         page.add("etcd_server_is_leader", &[], status.leadership.leader == Some(node));
@@ -119,10 +119,11 @@ impl MetricsCollector {
         let size = engine.disk_bytes.max(in_use);
         page.add("etcd_mvcc_db_total_size_in_bytes", &[], size);
         page.add("etcd_mvcc_db_total_size_in_use_in_bytes", &[], in_use);
+        // A cluster-wide quota setting overrides this member's flag.
         let quota = self.config.state.or_shared(published.registry()).quota_bytes;
         let quota = quota.map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
         page.add("etcd_server_quota_backend_bytes", &[], quota);
-        page.add("etcd_mvcc_db_open_read_transactions", &[], self.reads.running_permits());
+        page.add("etcd_mvcc_db_open_read_transactions", &[], self.reads.running_reads());
         page.add("etcd_debugging_mvcc_current_revision", &[], published.snapshot.revision().0);
         page.add("etcd_debugging_mvcc_compact_revision", &[], published.snapshot.compacted().0);
     }
@@ -139,7 +140,9 @@ impl MetricsCollector {
         }
     }
 
-    /// Adds the transport's connection and traffic metrics for each peer.
+    /// Adds the transport's connection and traffic metrics for each peer. Removed members are
+    /// listed too, unless members get a new ID at each start, in which case that list would grow
+    /// without limit.
     fn add_peers(&self, page: &mut Page, published: &Published) {
         let Some(transport) = self.peers.transport() else { return };
         let local = self.latest.identity.node.to_string();
@@ -183,11 +186,11 @@ impl MetricsCollector {
     }
 
     async fn add_key_count(&self, page: &mut Page) {
-        let counting = self.reads.read(|published| {
+        let key_count = self.reads.read(|published| {
             let reader = published.snapshot.reader();
             reader.count(&Interval::all(), reader.newest())
         });
-        if let Ok(Ok(keys)) = timeout(WAIT_MAX, counting).await {
+        if let Ok(Ok(keys)) = timeout(WAIT_MAX, key_count).await {
             page.add("etcd_debugging_mvcc_keys_total", &[], keys);
         }
     }

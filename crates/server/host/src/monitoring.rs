@@ -1,7 +1,8 @@
 //! The counters, gauges and histograms of a member.
 //!
-//! Each metric is a field that the measured code updates in place. The `families` module exports
-//! them under etcd's names.
+//! Each metric is a field that the measured code updates in place. A histogram's `took` method
+//! records a duration, and its `note` method records a number. The `families` module exports the
+//! metrics under etcd's names.
 
 mod families;
 mod journal_metrics;
@@ -28,9 +29,9 @@ const DISK_BUCKETS: (Duration, usize) = (Duration::from_millis(1), 14);
 pub struct Metrics {
     /// The latency of client commands, from request to response.
     pub requests: DurationsByKind,
-    /// The latency of range reads: failed ones first, then successful ones.
+    /// The latency of range reads: index 0 for failed reads, and index 1 for successful ones.
     pub ranges: [Histogram; 2],
-    /// Commands and reads that took longer than expected.
+    /// The number of commands and reads that took longer than expected.
     pub slow_applies: Counter,
     /// The number of range reads served to clients.
     pub range_reads: Counter,
@@ -69,8 +70,8 @@ pub struct Metrics {
     pub(crate) snapshot_installs: Gauge,
 }
 
-// The released API promises this trait. It is sound, because no code panics while it holds one of
-// the locks.
+// The released API guarantees this trait. The implementation is sound, because no code panics while
+// it holds one of the locks in `Metrics`.
 impl RefUnwindSafe for Metrics {}
 
 /// Command latency histograms, by command kind and by success.
@@ -130,19 +131,19 @@ pub(crate) struct LeaseMetrics {
 
 /// Returns a duration histogram, exported in seconds, whose first bucket bound is `tenths_ms`
 /// tenths of a millisecond.
-fn seconds_histogram(tenths_ms: u64, count: usize) -> Histogram {
-    Histogram::new(Buckets::seconds(Duration::from_micros(100 * tenths_ms), count))
+fn seconds_histogram(tenths_ms: u64, bucket_count: usize) -> Histogram {
+    Histogram::new(Buckets::seconds(Duration::from_micros(100 * tenths_ms), bucket_count))
 }
 
 /// Returns a duration histogram that is exported in milliseconds.
-fn milliseconds_histogram(first: u64, count: usize) -> Histogram {
-    Histogram::new(Buckets::milliseconds(Duration::from_millis(first), count))
+fn milliseconds_histogram(first_bound_ms: u64, bucket_count: usize) -> Histogram {
+    Histogram::new(Buckets::milliseconds(Duration::from_millis(first_bound_ms), bucket_count))
 }
 
 /// Returns a histogram with the buckets that etcd uses for disk latencies.
 pub(crate) fn disk_histogram() -> Histogram {
-    let (first, count) = DISK_BUCKETS;
-    Histogram::new(Buckets::seconds(first, count))
+    let (first_bound, bucket_count) = DISK_BUCKETS;
+    Histogram::new(Buckets::seconds(first_bound, bucket_count))
 }
 
 impl Default for Metrics {
@@ -214,33 +215,33 @@ impl DurationsByKind {
 }
 
 impl Metrics {
-    /// Records a batch of applied entries. Its commands become readable together, so each of them
-    /// counts as taking as long as the batch.
-    pub(crate) fn note_applied(&self, tally: &ApplyStats, took: Duration) {
-        for (histograms, counts) in self.applies.0.iter().zip(&tally.commands) {
+    /// Records a batch of applied entries. The commands of a batch become readable together, so the
+    /// batch's duration is recorded for each of them.
+    pub(crate) fn note_applied(&self, stats: &ApplyStats, took: Duration) {
+        for (histograms, counts) in self.applies.0.iter().zip(&stats.commands) {
             for (histogram, count) in histograms.iter().zip(counts) {
                 if *count > 0 {
                     histogram.took_each(took, u64::from(*count));
                 }
             }
         }
-        let (keyspace, operations) = (&self.keyspace, &tally.operations);
+        let (keyspace, operations) = (&self.keyspace, &stats.operations);
         let leases = &self.leases;
         for (counter, count) in [
             (&keyspace.puts, operations.puts),
             (&keyspace.put_bytes, operations.put_bytes),
             (&keyspace.deletes, operations.deletes),
             (&keyspace.ranges, operations.ranges),
-            (&keyspace.transactions, tally.transactions),
-            (&leases.granted, tally.granted_ttls_s.len() as u64),
-            (&leases.revoked, tally.revoked_leases),
+            (&keyspace.transactions, stats.transactions),
+            (&leases.granted, stats.granted_ttls_s.len() as u64),
+            (&leases.revoked, stats.revoked_leases),
         ] {
             // Most batches contain only puts. Skipping the zeros is cheaper than an atomic add.
             if count > 0 {
                 counter.add(count);
             }
         }
-        for ttl_s in &tally.granted_ttls_s {
+        for ttl_s in &stats.granted_ttls_s {
             leases.ttls.note(u64::try_from(*ttl_s).unwrap_or(0));
         }
     }
@@ -259,8 +260,8 @@ impl Metrics {
         let now = Instant::now();
         let (_, dropped) = running.get_or_insert((now.checked_sub(took).unwrap_or(now), 0));
         *dropped += step.dropped;
-        let (began, dropped) = running.take_if(|_| step.finished.is_some())?;
-        let total = began.elapsed();
+        let (started, dropped) = running.take_if(|_| step.finished.is_some())?;
+        let total = started.elapsed();
         compactions.total_durations.took(total);
         let seconds = unix_ms() / 1_000;
         compactions.last_finished_s.set(i64::try_from(seconds).unwrap_or(i64::MAX));
@@ -286,7 +287,7 @@ impl Metrics {
     pub(crate) fn note_promotion(&self, failure: Option<Error>) {
         let Some(error) = failure else { return self.promotions.add(1) };
         let mut failed = self.promotions_failed.lock();
-        match failed.iter_mut().find(|(known, _)| *known == error) {
+        match failed.iter_mut().find(|(counted_error, _)| *counted_error == error) {
             Some((_, count)) => *count += 1,
             None => failed.push((error, 1)),
         }
@@ -315,37 +316,37 @@ struct PeerTransferMetrics {
 impl SnapshotTransferMetrics {
     /// Records the start of a transfer.
     pub(crate) fn begin(&self, peer: NodeId) {
-        let new = || PeerTransferMetrics {
+        let new_metrics = || PeerTransferMetrics {
             started_at: None,
             succeeded: 0,
             failed: 0,
             durations: seconds_histogram(1_000, 10),
         };
-        self.0.lock().entry(peer).or_insert_with(new).started_at = Some(Instant::now());
+        self.0.lock().entry(peer).or_insert_with(new_metrics).started_at = Some(Instant::now());
     }
 
     /// Records the end of the peer's transfer, and returns its duration.
     pub(crate) fn end(&self, peer: NodeId, is_ok: bool) -> Option<Duration> {
         let mut peers = self.0.lock();
-        let known = peers.get_mut(&peer)?;
-        let took = known.started_at.take()?.elapsed();
-        known.durations.took(took);
-        let count = if is_ok { &mut known.succeeded } else { &mut known.failed };
+        let transfers = peers.get_mut(&peer)?;
+        let took = transfers.started_at.take()?.elapsed();
+        transfers.durations.took(took);
+        let count = if is_ok { &mut transfers.succeeded } else { &mut transfers.failed };
         *count += 1;
         Some(took)
     }
 
-    /// Adds the metrics of all peers. `direction` is `send` or `receive` in the metric names, and
-    /// `label` is the name of the peer label.
+    /// Adds the metrics of all peers. `direction` goes into the metric names, and is `send` or
+    /// `receive`. `label` is the name of the label that carries the peer's ID.
     fn add_metrics(&self, page: &mut Page, direction: &str, label: &str) {
-        for (peer, known) in &*self.0.lock() {
-            let family = |what| format!("etcd_network_snapshot_{direction}_{what}");
+        for (peer, transfers) in &*self.0.lock() {
+            let metric_name = |suffix| format!("etcd_network_snapshot_{direction}_{suffix}");
             let peer = peer.to_string();
             let labels = [(label, &*peer)];
-            page.add(&family("success"), &labels, known.succeeded);
-            page.add(&family("failures"), &labels, known.failed);
-            page.add(&family("inflights_total"), &labels, known.started_at.is_some());
-            page.histogram(&family("total_duration_seconds"), &labels, &known.durations);
+            page.add(&metric_name("success"), &labels, transfers.succeeded);
+            page.add(&metric_name("failures"), &labels, transfers.failed);
+            page.add(&metric_name("inflights_total"), &labels, transfers.started_at.is_some());
+            page.histogram(&metric_name("total_duration_seconds"), &labels, &transfers.durations);
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Repairs a member that has no usable engine, before it starts, by fetching a verified copy of the
-//! data from its peers. [`OfflineRepair`] makes the decisions, and this module executes its
-//! effects.
+//! Repairs a member that has no usable storage engine, before the member starts, by fetching a
+//! verified copy of the data from its peers. [`OfflineRepair`] is the I/O-free state machine that
+//! makes the decisions, and this module executes its effects.
 
 use std::fmt;
 use std::sync::Arc;
@@ -29,18 +29,22 @@ type RepairTasks = JoinSet<(TaskId, Result<TaskOutput, TaskError>)>;
 pub struct OfflineRepairDriver {
     /// The peer that most recently sent a frame or a request.
     last_contact: watch::Sender<Option<NodeId>>,
-    calls: Waiters<Result<Bytes, CallError>>,
+    /// The peer RPCs that await a response, by request ID (`Ticket`).
+    pending_calls: Waiters<Result<Bytes, CallError>>,
+    /// The temporary engine that stores the copy.
     second_engine: Arc<SecondEngine>,
-    gate: TimelineGate,
+    /// Tags outgoing requests with this member's timeline, and rejects messages from other
+    /// timelines.
+    timeline_gate: TimelineGate,
 }
 
 impl Default for OfflineRepairDriver {
     fn default() -> Self {
         Self {
             last_contact: watch::Sender::new(None),
-            calls: Waiters::new(),
+            pending_calls: Waiters::new(),
             second_engine: Arc::default(),
-            gate: TimelineGate::default(),
+            timeline_gate: TimelineGate::default(),
         }
     }
 }
@@ -50,12 +54,12 @@ impl OfflineRepairDriver {
     /// a restore or a forced start).
     #[must_use]
     pub fn for_timeline(timeline: &Timeline) -> Self {
-        Self { gate: TimelineGate::new(timeline), ..Self::default() }
+        Self { timeline_gate: TimelineGate::new(timeline), ..Self::default() }
     }
 
-    /// Fetches and verifies a copy of the data for the member `config.node`, and leaves it as a
-    /// closed engine in the scratch directory. Returns the copy's log position. The transport must
-    /// deliver to `self`.
+    /// Fetches and verifies a copy of the data for the member `config.node`. The copy is left as a
+    /// closed engine in the directory of `scratch`. Returns the copy's snapshot metadata: its log
+    /// position and membership. `transport` must have been created with `self` as its sink.
     ///
     /// # Errors
     ///
@@ -78,9 +82,10 @@ impl OfflineRepairDriver {
                 self.second_engine.close().await?;
                 return outcome.clone();
             }
-            let pause = repair.deadline().map_or(Duration::MAX, |at| at.since(clock.now()));
+            let timeout =
+                repair.deadline().map_or(Duration::MAX, |deadline| deadline.since(clock.now()));
             tokio::select! {
-                () = sleep(pause) => repair.handle_timeout(clock.now()),
+                () = sleep(timeout) => repair.handle_timeout(clock.now()),
                 Ok(()) = last_contact.changed() => {
                     let peer = *last_contact.borrow();
                     peer.into_iter().for_each(|peer| repair.peer_seen(clock.now(), peer));
@@ -104,17 +109,17 @@ impl OfflineRepairDriver {
         match effect {
             Effect::SetPeers(peers) => transport.set_peers(&peers),
             Effect::Run { id, task: Task::Call { to, request: peer_request } } => {
-                let response = self.calls.register(Ticket(id.0))?;
-                let request = [&peer_request.into_wire()[..], self.gate.tag()].concat();
+                let response = self.pending_calls.register(Ticket(id.0))?;
+                let request = [&peer_request.into_wire()[..], self.timeline_gate.tag()].concat();
                 transport.call(to, CallTicket(id.0), request.into());
-                let unreachable = Err(CallError::Unreachable);
+                let peer_unreachable = Err(CallError::Unreachable);
                 tasks.spawn(async move {
-                    (id, TaskOutput::from_call(response.await.unwrap_or(unreachable)))
+                    (id, TaskOutput::from_call(response.await.unwrap_or(peer_unreachable)))
                 });
             }
             Effect::Run { id, task: Task::ReceiveCopy { from, header } } => {
-                // No client is served and no log is written meanwhile, so the copy is not throttled
-                // and may use all disk space.
+                // An offline member serves no clients and writes no log, so the copy is not
+                // throttled and may use all disk space.
                 let pace = Arc::new(Pace::new(0));
                 let copy =
                     engine.receive((from, header), scratch.clone(), config, pace, || u64::MAX);
@@ -128,7 +133,7 @@ impl OfflineRepairDriver {
             Effect::Run { id, task: Task::DiscardCopy } => {
                 tasks.spawn(async move { (id, engine.discard().await.map(|()| TaskOutput::Done)) });
             }
-            effect => unreachable!("an offline repair has no effect {effect:?}"),
+            effect => unreachable!("an offline repair must not emit the effect {effect:?}"),
         }
         Ok(())
     }
@@ -136,13 +141,13 @@ impl OfflineRepairDriver {
 
 impl Sink for OfflineRepairDriver {
     fn frame(&self, from: NodeId, _: Lane, frame: Bytes) {
-        if self.gate.accepts(&frame) {
+        if self.timeline_gate.accepts(&frame) {
             self.last_contact.send_replace(Some(from));
         }
     }
 
     fn call(&self, from: NodeId, request: Bytes, responder: Box<dyn transport::Responder>) {
-        if !self.gate.accepts(&request) {
+        if !self.timeline_gate.accepts(&request) {
             return;
         }
         self.last_contact.send_replace(Some(from));
@@ -152,7 +157,7 @@ impl Sink for OfflineRepairDriver {
     }
 
     fn called(&self, ticket: CallTicket, result: Result<Bytes, CallError>) {
-        self.calls.complete(Ticket(ticket.0), result);
+        self.pending_calls.complete(Ticket(ticket.0), result);
     }
 
     fn snapshot(

@@ -1,5 +1,9 @@
 //! Owns the transport: tracks which peers exist and are connected, and sends peer RPCs and
 //! snapshots to them.
+//!
+//! The transport also needs this member's *local status* ([`Standing`]). It says whether the
+//! cluster is *mixed*, which means that etcd members may join, and gives the *command level*, the
+//! set of enabled replicated features.
 
 pub(crate) mod first_election;
 pub(crate) mod probing;
@@ -36,19 +40,20 @@ pub(crate) struct PeerNetwork {
     pub(crate) node: NodeId,
     latest: Arc<LatestState>,
     ids: Arc<RequestIdGenerator>,
-    routes: Mutex<TransportState>,
-    /// Has a receiver for as long as any thread holds the transport.
-    in_use: watch::Sender<()>,
+    transport_state: Mutex<TransportState>,
+    /// Each [`SharedTransport`] has a receiver of this channel, so the channel closes when the
+    /// transport is dropped.
+    transport_in_use: watch::Sender<()>,
     /// Notified whenever a peer may have connected or disconnected.
-    connections: watch::Sender<()>,
+    connection_changes: watch::Sender<()>,
     /// The outgoing peer RPCs that are waiting for a response.
-    pub(crate) calls: Waiters<Result<Bytes, CallError>>,
+    pub(crate) pending_calls: Waiters<Result<Bytes, CallError>>,
     /// The snapshots that are being sent, by receiver.
     snapshots: Mutex<BTreeMap<NodeId, (SnapshotPurpose, Arc<SnapshotTransfer>)>>,
     transfer_started: Notify,
     /// The features that each member last reported.
     features: Mutex<BTreeMap<NodeId, Option<PeerFeatures>>>,
-    /// The number of peer frames that were rejected before they reached the node.
+    /// The number of Raft messages from peers that were rejected before they reached the node.
     frames_rejected: AtomicU64,
     /// Whether this is a mixed cluster with etcd. Cached here for threads that must not wait for a
     /// lock.
@@ -59,12 +64,13 @@ pub(crate) struct PeerNetwork {
 pub(crate) enum SnapshotPurpose {
     /// Raft sends it to a peer that is too far behind.
     CatchUp,
-    /// It is the copy that a peer needs for its repair. The channel reports whether it has arrived.
+    /// The peer is repairing its damaged data, and needs a copy of this member's. The channel
+    /// reports whether the copy has arrived.
     Repair(oneshot::Sender<bool>),
 }
 
-/// The transport, with a guard that is dropped after it, so that shutdown can wait until it is
-/// gone.
+/// The transport, with a guard that is dropped after it. Shutdown waits for the guard, to know that
+/// the transport has been dropped.
 pub(crate) struct SharedTransport {
     transport: Arc<dyn Transport>,
     _in_use: watch::Receiver<()>,
@@ -86,7 +92,7 @@ struct TransportState {
     /// member list stays, because it may be in a later list that this member has not applied yet.
     peers: BTreeMap<NodeId, Peer>,
     members: Option<Arc<Members>>,
-    /// The local status (cluster mode and command level) that was last given to the transport.
+    /// The local status that was last passed to the transport.
     local_status: Standing,
 }
 
@@ -94,10 +100,10 @@ struct TransportState {
 pub(crate) struct SnapshotTransfer {
     /// The snapshot's data, or the reason for which the transfer was aborted.
     content: Mutex<Result<Box<dyn Source>, &'static str>>,
-    /// See [`Source::is_urgent`].
+    /// Whether the cluster cannot commit until this snapshot arrives. See [`Source::is_urgent`].
     pub(crate) is_urgent: AtomicBool,
-    /// The lowest number of obsolete bytes in the engine during the transfer. Growth above it is
-    /// attributed to the files that the transfer keeps open.
+    /// The lowest number of obsolete bytes that the engine has reported during the transfer. Any
+    /// growth above this value is blamed on the transfer, which keeps old engine files open.
     pub(crate) obsolete_bytes_min: AtomicU64,
 }
 
@@ -114,10 +120,10 @@ impl PeerNetwork {
             node: latest.identity.node,
             latest,
             ids,
-            routes: Mutex::default(),
-            in_use: watch::Sender::new(()),
-            connections: watch::Sender::new(()),
-            calls: Waiters::new(),
+            transport_state: Mutex::default(),
+            transport_in_use: watch::Sender::new(()),
+            connection_changes: watch::Sender::new(()),
+            pending_calls: Waiters::new(),
             snapshots: Mutex::default(),
             transfer_started: Notify::new(),
             features: Mutex::default(),
@@ -129,84 +135,91 @@ impl PeerNetwork {
     /// Returns the transport while the member runs. Shutdown waits for it to be dropped, so it must
     /// not be held across an `await`.
     pub(crate) fn transport(&self) -> Option<Arc<SharedTransport>> {
-        self.routes.lock().transport.clone()
+        self.transport_state.lock().transport.clone()
     }
 
     /// Starts using the transport, with these initial peers.
     pub(crate) fn connect(&self, transport: Arc<dyn Transport>, peers: Vec<Peer>) {
         let local_status = local_status(&self.latest.published());
-        let mut routes = self.routes.lock();
-        assert!(routes.transport.is_none(), "member {} already has a transport", self.node);
+        let mut transport_state = self.transport_state.lock();
+        assert!(
+            transport_state.transport.is_none(),
+            "member {} already has a transport",
+            self.node
+        );
         peers.iter().for_each(|peer| self.log_peer_change(None, peer));
-        routes.peers = peers.into_iter().map(|peer| (peer.id, peer)).collect();
-        routes.transport =
-            Some(Arc::new(SharedTransport { transport, _in_use: self.in_use.subscribe() }));
-        self.set_local_status(&mut routes, local_status);
-        routes.update_transport();
+        transport_state.peers = peers.into_iter().map(|peer| (peer.id, peer)).collect();
+        transport_state.transport = Some(Arc::new(SharedTransport {
+            transport,
+            _in_use: self.transport_in_use.subscribe(),
+        }));
+        self.set_local_status(&mut transport_state, local_status);
+        transport_state.update_transport();
     }
 
     /// Stops using the transport: nothing is sent or received any more.
     pub(crate) fn disconnect(&self) {
-        self.calls.close(|| Err(CallError::NoAnswer));
-        let transport = self.routes.lock().transport.take();
+        self.pending_calls.close(|| Err(CallError::NoAnswer));
+        let transport = self.transport_state.lock().transport.take();
         drop(transport);
         self.note_connection_change();
     }
 
     /// After [`disconnect`](Self::disconnect), waits until no thread has the transport.
     pub(crate) async fn wait_for_transport_drop(&self) {
-        self.in_use.closed().await;
+        self.transport_in_use.closed().await;
     }
 
-    /// Whether this is a mixed cluster, in which the proposals of peers need further checks.
+    /// Whether this is a mixed cluster. In that case, proposals that peers forward need extra
+    /// checks.
     pub(crate) fn is_mixed_cluster(&self) -> bool {
         self.is_mixed_cluster.load(Ordering::Relaxed)
     }
 
-    /// Passes changes in `published` on to the transport: the local status, and members that were
-    /// added, removed or given new URLs.
+    /// Updates the transport from the applied state `published`: passes on a changed local status,
+    /// and members that were added, removed or have new URLs.
     pub(crate) fn update(&self, published: &Published) {
         let (members, local_status) = (&published.members, local_status(published));
-        let mut routes = self.routes.lock();
-        if routes.local_status != local_status {
-            self.set_local_status(&mut routes, local_status);
+        let mut transport_state = self.transport_state.lock();
+        if transport_state.local_status != local_status {
+            self.set_local_status(&mut transport_state, local_status);
         }
         // This function runs after each batch of entries, but the membership rarely changes.
-        if routes.members.as_ref().is_some_and(|known| Arc::ptr_eq(known, members)) {
+        if transport_state.members.as_ref().is_some_and(|previous| Arc::ptr_eq(previous, members)) {
             return;
         }
-        routes.members = Some(Arc::clone(members));
+        transport_state.members = Some(Arc::clone(members));
         for (id, member) in &members.current {
             if *id != self.node {
                 let peer = Peer { id: *id, urls: member.peer_urls.clone() };
-                self.log_peer_change(routes.peers.get(id), &peer);
-                routes.peers.insert(*id, peer);
+                self.log_peer_change(transport_state.peers.get(id), &peer);
+                transport_state.peers.insert(*id, peer);
             }
         }
-        for id in members.removed.iter().filter(|id| routes.peers.remove(id).is_some()) {
+        for id in members.removed.iter().filter(|id| transport_state.peers.remove(id).is_some()) {
             info!(
                 "local-member-id" = %self.node,
                 "removed-remote-peer-id" = %id,
                 "removed remote peer"
             );
         }
-        routes.update_transport();
+        transport_state.update_transport();
         self.note_connection_change();
     }
 
     /// Subscribes to notifications that a peer may have connected or disconnected.
     pub(crate) fn watch_connections(&self) -> watch::Receiver<()> {
-        self.connections.subscribe()
+        self.connection_changes.subscribe()
     }
 
     pub(crate) fn note_connection_change(&self) {
-        self.connections.send_replace(());
+        self.connection_changes.send_replace(());
     }
 
     /// Waits until `condition` holds. It is checked after each connection or membership change.
     pub(crate) async fn wait_for_connections(&self, condition: impl Fn() -> bool) {
-        let mut connections = self.watch_connections();
-        while !condition() && connections.changed().await.is_ok() {}
+        let mut connection_changes = self.watch_connections();
+        while !condition() && connection_changes.changed().await.is_ok() {}
     }
 
     /// Polls for connection changes if the transport does not
@@ -214,7 +227,8 @@ impl PeerNetwork {
     pub(crate) async fn poll_connections(&self) {
         let mut previous = Vec::new();
         while self.transport().is_some_and(|transport| !transport.reports_connections()) {
-            let mut connected: Vec<NodeId> = self.routes.lock().peers.keys().copied().collect();
+            let mut connected: Vec<NodeId> =
+                self.transport_state.lock().peers.keys().copied().collect();
             connected.retain(|id| self.is_connected(*id));
             if connected != previous {
                 previous = connected;
@@ -239,8 +253,9 @@ impl PeerNetwork {
     pub(crate) fn count_connected(&self, members: &[NodeId], duration_min: Duration) -> usize {
         let transport = self.transport();
         let is_connected = |id: &&NodeId| {
-            let known = transport.as_ref().and_then(|transport| transport.connected(**id));
-            **id == self.node || known.is_some_and(|known| known >= duration_min)
+            let connected_for = transport.as_ref().and_then(|transport| transport.connected(**id));
+            **id == self.node
+                || connected_for.is_some_and(|connected_for| connected_for >= duration_min)
         };
         members.iter().filter(is_connected).count()
     }
@@ -254,10 +269,10 @@ impl PeerNetwork {
         self.frames_rejected.load(Ordering::Relaxed)
     }
 
-    fn set_local_status(&self, routes: &mut TransportState, local_status: Standing) {
-        routes.local_status = local_status;
+    fn set_local_status(&self, transport_state: &mut TransportState, local_status: Standing) {
+        transport_state.local_status = local_status;
         self.is_mixed_cluster.store(local_status.open_at.is_some(), Ordering::Relaxed);
-        if let Some(transport) = &routes.transport {
+        if let Some(transport) = &transport_state.transport {
             transport.set_standing(local_status);
         }
     }
@@ -292,15 +307,17 @@ impl TransportState {
     }
 }
 
-/// Derives the status from which the transport decides whether peers may run etcd, and which
-/// entries they may be sent.
+/// Derives the local status from the applied state. The transport uses it to decide whether peers
+/// may run etcd, and which entries they may be sent.
 fn local_status(published: &Published) -> Standing {
     let mut local_status = Standing::default();
     local_status.open_at = ClusterPolicy::of(published)
         .admitted_etcd
         .map(|Version { major, minor, patch }| [major, minor, patch]);
     local_status.level = published.level.0;
+    // Whether the cluster can switch between mixed and etcdd-only.
     local_status.can_reopen = published.level >= Level::MIGRATION;
+    // Entries up to this index must not be sent to etcd.
     local_status.floor = published.floor().map_or(Index(0), |floor| floor.index);
     local_status
 }

@@ -1,19 +1,22 @@
-//! Policies that capture how a member's behavior differs with a journal (a log in an external
-//! database, instead of Raft), and in a mixed cluster with etcd.
+//! Policies for the two modes that change a member's behavior: using a journal (a log in an
+//! external database) instead of Raft, and running in a mixed cluster (one that etcd members can
+//! join).
 
 use state::{Published, Version};
 
 /// The behavior that depends on whether consensus uses a journal. It is fixed at startup.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HostConsensusPolicy {
-    /// Whether each start registers a member with a new ID. Some IDs then share their low bits, and
-    /// the metrics of former members would accumulate without limit.
+    /// Whether a process adds itself to the member list, with a new ID, each time it starts. The
+    /// number of IDs then grows without limit, so metrics must not be kept for removed members, and
+    /// different IDs can have the same low bits.
     pub(crate) members_self_register: bool,
     /// Whether the leader needs other members to commit an entry.
     pub(crate) needs_quorum: bool,
     /// Whether the next start reuses the engine, even if this member was removed from the cluster.
     pub(crate) reuses_engine: bool,
-    /// Whether a restart can replay the entries that the engine has not synced from a local log.
+    /// Whether the member has a local log, from which a restart replays the entries that the
+    /// storage engine had not synced.
     pub(crate) restarts_from_log: bool,
     /// Whether the cluster can become a mixed cluster.
     pub(crate) can_admit_etcd: bool,
@@ -42,15 +45,20 @@ pub(crate) struct ClusterPolicy {
     /// Whether commands must be checked before they are proposed, because etcd may apply them
     /// differently.
     pub(crate) checks_proposals: bool,
-    /// Whether v2 keys must be polled for expiry. In a mixed cluster, a key can get a TTL without a
-    /// change to the v2 store's summary, and only such a change wakes the expiry task.
+    /// Whether keys of the v2 API must be polled for expiry. Normally the expiry task is woken when
+    /// the v2 store's summary changes. In a mixed cluster, a key can get a TTL without such a
+    /// change.
     pub(crate) polls_v2_expiry: bool,
 }
 
 impl ClusterPolicy {
     pub(crate) fn of(state: &Published) -> Self {
         let admitted_etcd = state.open_version();
-        let is_open = admitted_etcd.is_some();
-        Self { admitted_etcd, checks_proposals: is_open, polls_v2_expiry: is_open }
+        let is_mixed_cluster = admitted_etcd.is_some();
+        Self {
+            admitted_etcd,
+            checks_proposals: is_mixed_cluster,
+            polls_v2_expiry: is_mixed_cluster,
+        }
     }
 }

@@ -1,4 +1,9 @@
 //! The queues between a member's threads and its clients: work goes in, and responses come out.
+//!
+//! Each thread has one queue. `orderer` feeds the Raft node, `log_writer` the Raft log, `applier`
+//! the state machine, and `upkeep` the background maintenance, such as corruption checks and
+//! repairs. The `post` methods always enqueue, and the `offer` methods fail if the queue is too
+//! long.
 
 pub(crate) mod streams;
 
@@ -12,22 +17,22 @@ use upkeep::{Upkeep, peer_rpc};
 use self::streams::WatchChannels;
 use crate::error::{Error, StopReason};
 
-/// The result of a proposal or a linearizable read: `Some` with the outcome of a command, or `None`
-/// once the published state is recent enough for the read.
+/// The result of a proposal or a linearizable read. For a proposal, it is `Some` with the command's
+/// result (the [`Verdict`]). For a read, it is `None`, and means that the applied state is now
+/// recent enough to be read.
 pub(crate) type ProposalOrReadResult = Result<Option<Verdict>, Error>;
 
 /// The state machine of a member.
 pub(crate) type HostedMachine = EtcdMachine<StopReason>;
 
-/// The work queues of the four threads that own the node, the log, the state machine and `upkeep`,
-/// and the callers that wait for their results.
+/// The work queues of the member's four threads, and the callers that wait for their results.
 pub(crate) struct WorkQueues {
     pub(crate) orderer: BlockingQueue<Orderer<HostedMachine>>,
     pub(crate) log_writer: BlockingQueue<LogWriter>,
     pub(crate) applier: BlockingQueue<Applier<HostedMachine>>,
     pub(crate) upkeep: BlockingQueue<Upkeep>,
     /// The proposals and linearizable reads in flight.
-    pub(crate) waiters: Waiters<ProposalOrReadResult>,
+    pub(crate) pending_requests: Waiters<ProposalOrReadResult>,
     /// The queries to this member's state machine, such as lease renewals. They have their own
     /// limit, so that leases can be renewed however many writes are in flight.
     pub(crate) machine_requests: Waiters<Result<MachineResponse, Error>>,
@@ -52,7 +57,7 @@ impl WorkQueues {
             applier: BlockingQueue::new(applier, clock),
             upkeep: BlockingQueue::new(upkeep, clock),
             upkeep_requests: Waiters::new(),
-            waiters: Waiters::new(),
+            pending_requests: Waiters::new(),
             machine_requests: Waiters::new(),
             status_requests: Waiters::new(),
             streams: WatchChannels::default(),
@@ -85,7 +90,7 @@ impl WorkQueues {
         self.applier.abort();
         self.upkeep.abort();
         self.upkeep_requests.close(|| None);
-        self.waiters.close(|| Err(Error::Stopped));
+        self.pending_requests.close(|| Err(Error::Stopped));
         self.machine_requests.close(|| Err(Error::Stopped));
         self.status_requests.close(|| Err(Error::Stopped));
         self.streams.clear();

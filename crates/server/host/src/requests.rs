@@ -1,5 +1,12 @@
-//! Submits proposals, linearizable reads and queries to this member's node and state machine, and
-//! waits for their results.
+//! Submits proposals, linearizable reads and queries to this member's Raft node and state machine,
+//! and waits for their results.
+//!
+//! - A [`Ticket`] is a request ID. The caller registers the ticket, and the result is delivered by
+//!   that ID.
+//! - A [`Verdict`] is the result of an applied command.
+//! - The *published* state is the latest applied state, which any thread may read.
+//! - The cluster's *command level* is the set of replicated features that it has enabled. Each
+//!   command needs some minimum level.
 
 pub(crate) mod checkpointing;
 pub(crate) mod full_journal;
@@ -54,26 +61,26 @@ use crate::queues::{ProposalOrReadResult, WorkQueues};
 use crate::shutdown::Shutdown;
 use crate::threads::EffectExecutor;
 
-/// With more requests than this in flight, the node's thread is woken only once for all requests
-/// that arrive together.
+/// When more requests than this are in flight, wake-ups of the node's thread are batched: one
+/// wake-up covers all requests that arrive together.
 const BATCHING_THRESHOLD: usize = 32;
 
-/// How long a command waits for the cluster to reach the command level (the set of enabled
-/// replicated features) that it needs. The leader of a new cluster raises the level sooner. During
-/// a rolling upgrade, the command is rejected after this time.
+/// How long a command waits for the cluster to reach the command level that the command needs. A
+/// new cluster reaches its level within this time. During a rolling upgrade the level stays low,
+/// and the command is rejected after this time.
 const LEVEL_WAIT: Duration = Duration::from_secs(1);
 
 /// Which leader may append a proposal to the log.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Proposer {
+pub(crate) enum AllowedLeader {
     /// Any leader, so the proposal may be forwarded.
     AnyLeader,
-    /// Only this member, as the leader of this term, because the command is based on what it knew
-    /// as the leader.
+    /// Only this member, and only while it is the leader of this term. For commands that are based
+    /// on information that only that leader has.
     LeaderOf(Term),
 }
 
-impl Proposer {
+impl AllowedLeader {
     fn term(self) -> Option<Term> {
         match self {
             Self::AnyLeader => None,
@@ -97,16 +104,16 @@ pub(crate) struct LocalRequests {
 }
 
 impl LocalRequests {
-    /// Proposes a command for this member itself, and waits until it is applied.
+    /// Proposes a command without checking the backend quota, and waits until it is applied.
     pub(crate) fn propose(
         &self,
         command: Command,
-        urgency: ProposalPriority,
-        proposer: Proposer,
+        priority: ProposalPriority,
+        allowed_leader: AllowedLeader,
     ) -> impl Future<Output = Result<Verdict, Error>> + Send {
-        let written = self.write(command, urgency, proposer, None);
+        let result = self.write(command, priority, allowed_leader, None);
         async move {
-            written.await.map_err(|error| {
+            result.await.map_err(|error| {
                 if let WriteError::Rejected(WriteRejection::MixedCluster(forbidden)) = &error {
                     debug!("error" = %forbidden, "rejecting a command");
                 }
@@ -115,27 +122,30 @@ impl LocalRequests {
         }
     }
 
-    /// Admits and proposes a command, and waits until it is applied.
+    /// Checks that a command is admissible, proposes it, and waits until it is applied.
     ///
-    /// Normally the command is encoded before this returns. A `Command` is large, and would
-    /// otherwise enlarge every future that awaits this one. Only if the cluster's command level is
-    /// too low does the future keep the command, in a box, while it waits for that level.
+    /// This is not an `async fn`, so that it can usually encode the command before it returns the
+    /// future. A `Command` is large, and storing it would enlarge every future that awaits this
+    /// one. The future stores the command, in a box, only if it must wait for the cluster's command
+    /// level to rise.
     #[inline]
     pub(crate) fn write(
         &self,
         mut command: Command,
-        urgency: ProposalPriority,
-        proposer: Proposer,
+        priority: ProposalPriority,
+        allowed_leader: AllowedLeader,
         quota: Option<StorageQuota>,
     ) -> impl Future<Output = Result<Verdict, WriteError>> + Send {
-        let (needed, kind) = (required_level(&command), CommandKind::of(&command));
-        let admitted = self.latest.peek(|state| {
-            let has_level = needed.max(Level::IMPORTED) <= state.level;
+        let (needed_level, kind) = (required_level(&command), CommandKind::of(&command));
+        let admission_result = self.latest.peek(|state| {
+            let has_level = needed_level.max(Level::IMPORTED) <= state.level;
             has_level.then(|| self.check_proposal(state, &command, quota))
         });
-        let proposal = match admitted {
+        // `Ok` contains the prepared proposal or its rejection. `Err` contains a command that
+        // cannot be checked yet, because the command level is too low.
+        let proposal = match admission_result {
             Some(Ok(())) => Ok(self
-                .prepare_proposal(&mut command, urgency, proposer, encode)
+                .prepare_proposal(&mut command, priority, allowed_leader, encode)
                 .map_err(WriteError::from)),
             Some(Err(rejection)) => Ok(Err(rejection.into())),
             None => Err(Box::new(command)),
@@ -148,23 +158,23 @@ impl LocalRequests {
                     Box::pin(self.admit_at_low_level(&command, quota)).await?;
                     let published = self.latest.published();
                     let encode = |command: &Command| published.encode(command);
-                    Ok(self.prepare_proposal(&mut command, urgency, proposer, encode)?)
+                    Ok(self.prepare_proposal(&mut command, priority, allowed_leader, encode)?)
                 }
             };
             let (ticket, event) = proposal?;
-            let began = Instant::now();
-            let outcome = self.send_proposal(ticket, event, began).await;
-            let took = began.elapsed();
-            self.metrics.requests.took(kind, outcome.is_ok(), took);
-            // A failed proposal may have waited for a leader, so its latency says nothing about the
-            // cost of background work.
-            match outcome {
+            let started = Instant::now();
+            let result = self.send_proposal(ticket, event, started).await;
+            let took = started.elapsed();
+            self.metrics.requests.took(kind, result.is_ok(), took);
+            // A failed proposal may have waited for a leader, so its latency does not show how much
+            // background work slows requests. Report only that there was a request.
+            match result {
                 Ok(_) => {
-                    self.effects.stores.pace.report_latency(LatencySignal::Proposal, began, took)
+                    self.effects.stores.pace.report_latency(LatencySignal::Proposal, started, took)
                 }
                 Err(_) => self.effects.stores.pace.note_request(),
             }
-            Ok(outcome?)
+            Ok(result?)
         }
     }
 
@@ -179,8 +189,10 @@ impl LocalRequests {
         admission::admit(state, ProposedWrite::Command(command, space))
     }
 
-    /// Waits for the command level that a command needs, and then admits it. A mixed cluster stays
-    /// at the lowest level, so all its commands come here, and are checked instead of waiting.
+    /// Waits for the command level that a command needs, and then checks that the command is
+    /// admissible. A mixed cluster (one that etcd members can join) stays at the lowest level, so
+    /// all its commands take this path. They do not wait; instead they are checked for
+    /// compatibility with etcd.
     async fn admit_at_low_level(
         &self,
         command: &Command,
@@ -191,7 +203,7 @@ impl LocalRequests {
             self.wait_for_level(command).await?;
         }
         self.latest.peek(|state| self.check_proposal(state, command, quota))?;
-        // The cluster may have been reopened for etcd during the wait.
+        // The cluster may have become a mixed cluster during the wait, so evaluate this again.
         if is_mixed() {
             let linearize = self.linearize(self.config.request_timeout);
             mixed_cluster::precheck(command, &self.latest, &self.shutdown, linearize).await?;
@@ -219,8 +231,8 @@ impl LocalRequests {
     fn prepare_proposal(
         &self,
         command: &mut Command,
-        urgency: ProposalPriority,
-        proposer: Proposer,
+        priority: ProposalPriority,
+        allowed_leader: AllowedLeader,
         encode: impl FnOnce(&Command) -> Bytes,
     ) -> Result<(Ticket, Event), Error> {
         let ticket = Ticket(self.ids.next_id());
@@ -233,44 +245,48 @@ impl LocalRequests {
         let command = encode(command);
         Ok((
             ticket,
-            Event::Propose { ticket, command, priority: urgency, required_term: proposer.term() },
+            Event::Propose { ticket, command, priority, required_term: allowed_leader.term() },
         ))
     }
 
-    /// Proposes a membership change, and waits until it is applied and consensus has been told so.
+    /// Proposes a membership change. Waits until the change is applied, and until the state machine
+    /// has reported it to consensus.
     pub(crate) async fn propose_change(
         &self,
         change: &MemberChange,
-        proposer: Proposer,
+        allowed_leader: AllowedLeader,
     ) -> Result<Arc<Members>, Error> {
         let ticket = Ticket(self.ids.next_id());
         let change = change.to_conf_change(ticket.0);
-        let event = Event::ProposeChange { ticket, change, required_term: proposer.term() };
+        let event = Event::ProposeChange { ticket, change, required_term: allowed_leader.term() };
         let outcome = self.send_proposal(ticket, event, Instant::now()).await;
         if matches!(outcome, Ok(_) | Err(Error::Refused(_))) {
-            // The state machine completes the request before it reports the change to consensus,
-            // and until that report a leader silently drops the next change. The change is already
-            // decided, so its outcome is returned even if the barrier fails.
+            // The state machine completes the request first, and reports the change to consensus
+            // afterwards. Until then, a leader silently drops any further change, so wait for the
+            // report with a barrier. This change is already decided, so its outcome is returned
+            // even if the barrier fails.
             let barrier = self.query_machine(|ticket| MachineRequest::Barrier { ticket });
-            let _is_reported = timeout(self.config.request_timeout, barrier).await;
+            let _barrier_result = timeout(self.config.request_timeout, barrier).await;
         }
         match outcome? {
             Verdict::Members(members) => Ok(members),
-            outcome => unreachable!("expected a change of members, got {outcome:?}"),
+            outcome => {
+                unreachable!("a membership change must return the member list, got {outcome:?}")
+            }
         }
     }
 
     /// Waits until the published state contains every write that was completed before this call.
     pub(crate) async fn linearize(&self, time_limit: Duration) -> Result<(), Error> {
         let ticket = Ticket(self.ids.next_id());
-        let began = Instant::now();
+        let started = Instant::now();
         let sent = self.send(ticket, Event::Read { ticket });
         match wait_for_result(sent, time_limit).await {
             Some(Ok(_)) => {
                 self.effects.stores.pace.report_latency(
                     LatencySignal::Read,
-                    began,
-                    began.elapsed(),
+                    started,
+                    started.elapsed(),
                 );
                 Ok(())
             }
@@ -287,7 +303,7 @@ impl LocalRequests {
 
     /// Like [`linearize`](Self::linearize), but reads that arrive together share one read index
     /// request.
-    pub(crate) async fn linearize_in_group(self: &Arc<Self>) -> Result<(), Error> {
+    pub(crate) async fn linearize_batched(self: &Arc<Self>) -> Result<(), Error> {
         let request = || {
             let requests = Arc::clone(self);
             async move { requests.linearize(requests.config.request_timeout).await }
@@ -315,18 +331,18 @@ impl LocalRequests {
     pub(crate) async fn watcher_counts(&self) -> Result<watch::WatcherCounts, Error> {
         match self.query_machine(|ticket| MachineRequest::Watchers { ticket }).await? {
             MachineResponse::Watchers(counts) => Ok(counts),
-            response => unreachable!("expected numbers of watchers, got {response:?}"),
+            response => unreachable!("expected watcher counts, got {response:?}"),
         }
     }
 
     /// Sends a query to the state machine's thread, and waits for the response.
     async fn query_machine(
         &self,
-        work: impl FnOnce(Ticket) -> MachineRequest,
+        make_request: impl FnOnce(Ticket) -> MachineRequest,
     ) -> Result<MachineResponse, Error> {
         let ticket = Ticket(self.ids.next_id());
         let receiver = self.queues.machine_requests.register(ticket)?;
-        if let Err(error) = self.queues.offer_request(work(ticket), STATE_WORK_MAX) {
+        if let Err(error) = self.queues.offer_request(make_request(ticket), STATE_WORK_MAX) {
             self.queues.machine_requests.take(ticket);
             return Err(error);
         }
@@ -336,24 +352,27 @@ impl LocalRequests {
         response
     }
 
-    /// Submits a proposal immediately, so that the returned future need not contain the event. The
-    /// future resolves to the outcome. `began` is the current time.
+    /// Submits a proposal, and returns a future that resolves to its result. The proposal is
+    /// submitted before this returns, so that the future need not store the event. `started` is the
+    /// current time.
     fn send_proposal(
         &self,
         ticket: Ticket,
         event: Event,
-        began: Instant,
+        started: Instant,
     ) -> impl Future<Output = Result<Verdict, Error>> + Send {
-        let leaderless = self.latest.leader_status().leadership.leader.is_none();
+        let was_leaderless = self.latest.leader_status().leadership.leader.is_none();
         let pending = PendingProposal::new(&self.metrics);
         let sent = self.send(ticket, event);
         async move {
             let result = wait_for_result(sent, self.config.request_timeout).await;
             drop(pending);
             let error = match result {
-                Some(Ok(outcome)) => return Ok(outcome.expect("a command has an outcome")),
+                Some(Ok(outcome)) => {
+                    return Ok(outcome.expect("a completed proposal must have a result"));
+                }
                 Some(Err(error)) => error,
-                None => self.timeout_error(began, leaderless),
+                None => self.timeout_error(started, was_leaderless),
             };
             // As in etcd, a proposal does not count as failed if the state machine has refused it,
             // or if this member has not proposed it at all.
@@ -369,57 +388,61 @@ impl LocalRequests {
         if self.latest.journal_refusal().is_some() {
             return Err(Error::NoLeader);
         }
-        let receiver = self.queues.waiters.register(ticket)?;
+        let receiver = self.queues.pending_requests.register(ticket)?;
         if let Err(error) = self.submit(OrderWork::Event(event)) {
-            // The node has not received the request, so only unregister it. A withdrawal would go
-            // into a queue that may be full.
-            self.queues.waiters.take(ticket);
+            // The node has not received the request, so only unregister the ticket. Sending a
+            // withdrawal would add to a queue that may be full.
+            self.queues.pending_requests.take(ticket);
             return Err(error);
         }
         Ok((receiver, WithdrawOnDrop { queues: &self.queues, ticket }))
     }
 
-    /// Queues a request for the node. Under load, a spawned task wakes the node's thread. That task
-    /// runs only after this thread has submitted the other requests that it has read, so one
-    /// wake-up covers them all.
+    /// Queues a request for the node. Under load, this does not wake the node's thread directly,
+    /// but spawns a task to do so. Tokio runs that task after the current thread has submitted the
+    /// other requests that it has read, so one wake-up covers them all.
     fn submit(&self, work: OrderWork) -> Result<(), Error> {
-        if self.queues.waiters.len() <= BATCHING_THRESHOLD {
+        if self.queues.pending_requests.len() <= BATCHING_THRESHOLD {
             return self.effects.run_or_queue(work, CLIENT_WORK_MAX);
         }
-        let offered = self.queues.orderer.offer_deferred(work, CLIENT_WORK_MAX);
-        if offered? {
+        let needs_wake = self.queues.orderer.offer_deferred(work, CLIENT_WORK_MAX);
+        if needs_wake? {
             let wake = WakeOnDrop(Arc::clone(&self.queues));
             tokio::spawn(async move { drop(wake) });
         }
         Ok(())
     }
 
-    /// Returns the error for a proposal that has timed out. `leaderless` is whether no leader was
-    /// known when the proposal started. The causes are checked in etcd's order: no leader at any
-    /// time, a leader failure meanwhile, and a lost connection.
-    fn timeout_error(&self, began: Instant, leaderless: bool) -> Error {
+    /// Returns the error for a proposal that has timed out. `was_leaderless` says whether no leader
+    /// was known when the proposal started. The causes are checked in etcd's order: there never was
+    /// a leader, the leader failed meanwhile, or a connection was lost.
+    fn timeout_error(&self, started: Instant, was_leaderless: bool) -> Error {
         let status = self.latest.leader_status();
         let leader = status.leadership.leader;
-        if leaderless && !status.has_had_leader_since(began) {
+        if was_leaderless && !status.has_had_leader_since(started) {
             return Error::NoLeader;
         }
-        let two_timeouts = 2 * self.config.consensus.election_timeout;
+        let two_election_timeouts = 2 * self.config.consensus.election_timeout;
         // As in etcd, the previous leader is assumed to have failed two election timeouts before
         // the new one was elected.
         let leader_failed = status.elected.is_some_and(|elected| {
-            began < elected && elected.checked_sub(two_timeouts).is_some_and(|lost| began > lost)
+            started < elected
+                && elected
+                    .checked_sub(two_election_timeouts)
+                    .is_some_and(|failed_at| started > failed_at)
         });
-        // As in etcd, a connection that was established after the request started counts as lost.
-        let connected = match leader {
+        // As in etcd, a connection that is younger than the request means that the previous
+        // connection was lost.
+        let is_connected = match leader {
             None => true,
             Some(_) if self.latest.is_leader() && !self.latest.policy.needs_quorum => true,
             Some(leader) if leader == self.latest.identity.node => {
                 let voters = &self.latest.published().conf_state.voters;
-                self.peers.count_connected(voters, began.elapsed()) > voters.len() / 2
+                self.peers.count_connected(voters, started.elapsed()) > voters.len() / 2
             }
-            Some(leader) => self.peers.count_connected(&[leader], began.elapsed()) == 1,
+            Some(leader) => self.peers.count_connected(&[leader], started.elapsed()) == 1,
         };
-        Error::TimedOut(match (leader_failed, connected) {
+        Error::TimedOut(match (leader_failed, is_connected) {
             (true, _) => TimeoutCause::LeaderFailed,
             (false, false) => TimeoutCause::ConnectionLost,
             (false, true) => TimeoutCause::Unknown,
@@ -459,13 +482,14 @@ struct WithdrawOnDrop<'a> {
 impl Drop for WithdrawOnDrop<'_> {
     fn drop(&mut self) {
         let Self { queues, ticket } = *self;
-        if queues.waiters.take(ticket).is_some() {
+        if queues.pending_requests.take(ticket).is_some() {
             queues.post(Event::Withdraw { ticket });
         }
     }
 }
 
-/// Wakes the node's thread when dropped, which also happens if the task that holds it never runs.
+/// Wakes the node's thread when dropped. Using `Drop` ensures the wake-up even if the spawned task
+/// never runs.
 struct WakeOnDrop(Arc<WorkQueues>);
 
 impl Drop for WakeOnDrop {

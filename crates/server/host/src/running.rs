@@ -48,8 +48,8 @@ pub(crate) struct MemberSubsystems {
     pub(crate) upkeep: Arc<UpkeepTasks>,
     pub(crate) defragmenter: Defragmenter,
     pub(crate) collector: MetricsCollector,
-    /// The inbox has only a weak reference, so it delivers messages for as long as this field
-    /// exists.
+    /// Keeps the inbox's recipients alive. The inbox has only a weak reference to them, so it
+    /// delivers messages for as long as this field exists.
     pub(crate) _recipients: Arc<InboxRecipients>,
     /// Taken by the first call of `stop`.
     pub(crate) teardown: Mutex<Option<Teardown>>,
@@ -72,10 +72,15 @@ pub(crate) struct Teardown {
 }
 
 impl MemberSubsystems {
-    /// Stops the member, in this order: a leader transfers leadership; a member with a journal
-    /// unregisters; the node stops accepting work; the log writes its queued entries; the state
-    /// machine applies its queued entries; the engine is synced. After the last read has finished,
-    /// the engine and the log are closed.
+    /// Stops the member gracefully, in this order:
+    ///
+    /// 1. A leader transfers leadership.
+    /// 2. A member with a journal (a log in an external database) removes itself from the member
+    ///    list.
+    /// 3. The node stops accepting work.
+    /// 4. The log writes its queued entries, and the state machine applies its queued entries.
+    /// 5. The storage engine is synced.
+    /// 6. After the last read has finished, the engine and the log are closed.
     pub(crate) async fn stop(&self) {
         // If several callers stop the member, all of them return after it has stopped.
         let mut teardown = self.teardown.lock().await;
@@ -103,7 +108,7 @@ impl Teardown {
     async fn run(self) {
         let shutdown = Arc::clone(&self.shutdown);
         drop(self.runtime.spawn_blocking(move || self.threads.join(&self.queues, &shutdown)).await);
-        // Only now: an earlier call would have dropped the work that the threads still had to do.
+        // Call this only after the threads have exited, because it drops all queued work.
         self.shutdown.stop(StopReason::Requested);
         // Closing the engine waits for a running defragmentation, so tell the engine to cut it
         // short.
@@ -118,8 +123,8 @@ impl Teardown {
         self.hashes.close().await;
         // Use a blocking thread, because closing may write files.
         let closed = self.runtime.spawn_blocking(move || {
-            // Handles can outlive the member. The view in their published state would keep the
-            // engine's files open.
+            // A `Handle` can outlive the member, and its published state would keep the engine's
+            // files open. Replace that state with one that does not refer to the engine.
             self.latest.publish(Arc::new(self.latest.published().closed()));
             self.peers.abort_snapshots();
             self.stores.close();

@@ -15,7 +15,7 @@ use crate::peers::PeerNetwork;
 use crate::queues::WorkQueues;
 
 /// How long a removed member keeps running, so that its last messages are sent. Same as in etcd.
-const REMOVED_GRACE: Duration = Duration::from_secs(1);
+const REMOVAL_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Records whether and why the member has stopped, and cancels its work when it does.
 pub(crate) struct Shutdown {
@@ -24,11 +24,11 @@ pub(crate) struct Shutdown {
     peers: Arc<PeerNetwork>,
     runtime: Runtime,
     /// The interruptible sleep of the thread that syncs the engine.
-    pub(crate) sync_pause: Sleeper,
+    pub(crate) sync_sleeper: Sleeper,
     /// The interruptible sleep of the thread that checks disk space.
-    pub(crate) space_pause: Sleeper,
-    /// Whether the member is removing itself from the cluster, as a member with a journal does in a
-    /// graceful stop.
+    pub(crate) space_sleeper: Sleeper,
+    /// Whether the member is removing itself from the cluster. A member with a journal (a log in an
+    /// external database) does that during a graceful stop.
     is_leaving: AtomicBool,
     /// Notified when a leaving member learns that its removal is complete.
     pub(crate) removal_confirmed: Notify,
@@ -36,14 +36,15 @@ pub(crate) struct Shutdown {
 
 impl Shutdown {
     pub(crate) fn new(queues: Arc<WorkQueues>, peers: Arc<PeerNetwork>, runtime: Runtime) -> Self {
-        let (reason, sync_pause, space_pause, is_leaving, removal_confirmed) = Default::default();
+        let (reason, sync_sleeper, space_sleeper, is_leaving, removal_confirmed) =
+            Default::default();
         Self {
             reason,
             queues,
             peers,
             runtime,
-            sync_pause,
-            space_pause,
+            sync_sleeper,
+            space_sleeper,
             is_leaving,
             removal_confirmed,
         }
@@ -65,19 +66,21 @@ impl Shutdown {
             is_first
         });
         self.queues.abort();
-        self.sync_pause.close();
-        self.space_pause.close();
+        self.sync_sleeper.close();
+        self.space_sleeper.close();
         self.peers.disconnect();
     }
 
-    /// Stops the member because of a fault. Returns the error for the request that hit the fault.
+    /// Stops the member because of a fatal error, such as a disk failure. Returns the error for the
+    /// request that encountered it.
     pub(crate) fn fail(&self, fault: impl Into<StopReason>) -> Error {
         self.stop(fault.into());
         Error::Stopped
     }
 
-    /// Handles a task that did not complete, and returns the error for its request. A panic stops
-    /// the member. Otherwise the runtime is shutting down, and takes the member with it.
+    /// Handles a task that did not complete, and returns the error for its request. If the task
+    /// panicked, this stops the member. Otherwise the task was cancelled because the runtime is
+    /// shutting down, which stops the member anyway.
     pub(crate) fn on_join_error(&self, error: JoinError) -> Error {
         error
             .try_into_panic()
@@ -91,7 +94,7 @@ impl Shutdown {
         }
         let shutdown = Arc::clone(self);
         self.spawn(async move {
-            sleep(REMOVED_GRACE).await;
+            sleep(REMOVAL_GRACE_PERIOD).await;
             shutdown.stop(StopReason::Removed);
         });
     }
@@ -118,7 +121,7 @@ impl Shutdown {
     /// Runs `work`. Returns `None` if the member stops first.
     pub(crate) async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
-            done = work => Some(done),
+            result = work => Some(result),
             _ = self.stopped() => None,
         }
     }

@@ -1,5 +1,14 @@
-//! Starts a member: checks that its Raft log, engine and configuration are consistent, and creates
-//! its state machines.
+//! Starts a member: checks that its Raft log, storage engine and configuration are consistent, and
+//! creates its state machines.
+//!
+//! These terms are used throughout:
+//!
+//! - [`Opened`] is an opened Raft log, with the state that was read from it.
+//! - A [`Marker`] is Raft's snapshot metadata: a log position and the membership at that position.
+//! - The *published* state is the applied state that readers see.
+//! - The *spool* is the directory for received snapshots.
+//! - `upkeep` is the state machine for background maintenance, and the *hub* the one for watchers.
+//! - `StopReason::Unfit` means that the configuration or the data is incompatible with the cluster.
 
 mod recovery;
 mod wiring;
@@ -39,18 +48,19 @@ use crate::queues::{HostedMachine, WorkQueues};
 
 /// The limits of the smallest compaction step. Such a step takes about as long as a log sync, so
 /// requests hardly notice it.
-const COMPACTION_BUDGET: Budget = Budget { versions_max: 64, bytes_max: 128 << 10 };
+const SMALLEST_COMPACTION_STEP: Budget = Budget { versions_max: 64, bytes_max: 128 << 10 };
 
-/// The byte limit of a compaction step whose number of versions is configured. A step is one batch
-/// in memory.
+/// The byte limit of a compaction step, if the operator has configured the number of versions per
+/// step. A limit is needed because a step is built as one batch in memory.
 const CONFIGURED_STEP_BYTES_MAX: usize = 16 << 20;
 
 /// The number of versions in a compaction step if only the pause between steps is configured. Same
 /// as in etcd.
 const ETCD_STEP_VERSIONS: usize = 1000;
 
-/// A follower applies entries in larger batches once they have been arriving for this long. A
-/// script that writes a few keys and then reads them finishes sooner.
+/// A follower starts to apply entries in larger batches once they have been arriving for this long.
+/// The delay is longer than a script that writes a few keys and then reads them, so batching does
+/// not slow such a script.
 const APPLY_BATCHING_AFTER: Duration = Duration::from_millis(500);
 
 /// The pluggable components of a member, and the resources that it runs on.
@@ -75,8 +85,8 @@ pub struct MemberComponents {
 pub type MakeConsensus =
     Box<dyn FnOnce(Time, consensus::Config, consensus::Start) -> Box<dyn Consensus>>;
 
-/// Starts a member. `peers` are the peers that it must know from the start. It learns of all others
-/// from its own state.
+/// Starts a member. `peers` are the peers that the member must know before it has applied its log.
+/// It reads all others from its own state.
 ///
 /// # Errors
 ///
@@ -109,13 +119,13 @@ pub fn start_with(
 /// must have a member ID that was never used before. The member adds itself to the member list, and
 /// is then [ready](Handle::ready).
 ///
-/// Such a cluster has no quorum, so the quorum settings have no effect. The member is never
-/// repaired, because it can restart with an empty engine instead.
+/// Such a cluster has no quorum, so the quorum settings have no effect. Repairs are disabled too,
+/// because a damaged member can restart with an empty engine instead.
 ///
 /// # Errors
 ///
-/// Fails in the same cases as [`start()`], and also if the state is that of a mixed cluster, or if
-/// `force_new_cluster` is set.
+/// Fails in the same cases as [`start()`]. Also fails if the data belongs to a mixed cluster (one
+/// that etcd members can join), or if `force_new_cluster` is set.
 pub fn start_journaled(
     components: MemberComponents,
     config: Config,
@@ -154,13 +164,14 @@ fn launch(
     let identity = opened.identity;
     (config.consensus.id, config.consensus.seed) = (identity.node, entropy());
     (config.state.node, config.watch.seed) = (identity.node, entropy());
-    let (spool, installing) = Spool::open(config.spool.clone(), config.snapshot_bytes_max)
+    let (spool, installing_index) = Spool::open(config.spool.clone(), config.snapshot_bytes_max)
         .map_err(|error| io_failure("opening the folder for snapshots", &error))?;
     let (machine, consensus_start) =
-        open_state(&mut opened, &backend, &*transport, &config, installing)?;
+        open_state(&mut opened, &backend, &*transport, &config, installing_index)?;
     let published = Arc::clone(machine.published());
-    // Remove the file of an interrupted snapshot installation only after `reconcile`. If startup
-    // fails before that, the next one needs the file to explain why the engine is ahead of the log.
+    // An interrupted snapshot installation leaves a file, which explains why the engine is ahead of
+    // the log. Remove the file only now that `open_state` has reconciled the two, because the next
+    // start would need it if this one had failed earlier.
     spool.finish_install().map_err(|error| io_failure("removing an installed snapshot", &error))?;
     if let Some(mark) = &resources.high_water_mark {
         check_high_water_mark(mark, &opened, &config)?;
@@ -176,8 +187,8 @@ fn launch(
     let consensus_machine = consensus(clock.now(), config.consensus.clone(), consensus_start);
     check_journal(journaling.as_ref(), &*consensus_machine, &published)?;
     let term = consensus_machine.status().term;
-    // The node numbers its reads from this ticket upward. A ticket must never be reused across
-    // restarts or members, so the first one is generated like a request ID.
+    // The node numbers its reads consecutively, starting with this ID. A read ID must never be
+    // reused across restarts or members, so the first one is generated like a request ID.
     let first_read = ReadTicket(ids.next_id());
     let node = node::Config { id: identity.node, first_read, trim: config.trim };
     let node = Node::new(node, start, consensus_machine);
@@ -212,8 +223,9 @@ fn launch(
     Ok(Handle(Arc::new(context.start(space, &inbox, transport, peers))))
 }
 
-/// With a journal, many members come and go, and some have the same low bits in their member IDs.
-/// Their request IDs are therefore random.
+/// Creates the request ID generator. Request IDs normally contain the low bits of the member ID.
+/// With a journal, many members come and go, and some of them share those bits, so their request
+/// IDs are random instead.
 fn request_ids(node: NodeId, journaling: Option<&JournalingConfig>) -> RequestIdGenerator {
     match journaling {
         Some(_) => RequestIdGenerator::random(node),
@@ -221,7 +233,9 @@ fn request_ids(node: NodeId, journaling: Option<&JournalingConfig>) -> RequestId
     }
 }
 
-/// Gives a new node its limits, and the timeline and replication floor of the stored state.
+/// Passes a new node its limits, and two values from the stored state. The *timeline* identifies
+/// the cluster's history, and the node ignores peers on another timeline. The *floor* is a log
+/// position: a peer that lacks the entry there must be sent a snapshot instead of entries.
 fn configure_node(
     node: Node,
     clock: Clock,
@@ -241,12 +255,13 @@ fn configure_node(
 }
 
 /// Opens the state machine, and determines the state from which consensus starts.
+/// `installing_index` is the index of a snapshot whose installation was interrupted, if any.
 fn open_state(
     opened: &mut Opened,
     backend: &Arc<dyn Backend>,
     transport: &dyn Transport,
     config: &Config,
-    installing: Option<Index>,
+    installing_index: Option<Index>,
 ) -> Result<(Machine, consensus::Start), StopReason> {
     let mut machine = Machine::open(Arc::clone(backend), config.state)?;
     if machine.published().members.removed.contains(&opened.identity.node) {
@@ -265,19 +280,19 @@ fn open_state(
         crate::log_lines::log_service_status(opened.identity.node, machine.published());
     }
     if config.force_new_cluster {
-        reconcile(opened, &marker(machine.published()), installing)?;
+        reconcile(opened, &marker(machine.published()), installing_index)?;
         force_new_cluster(opened, &mut machine, config)?;
         // Sync, because the node assumes that its initial applied index is durable.
         backend.sync()?;
     }
     check_members(config.members_max, machine.published())?;
-    let consensus_start = reconcile(opened, &marker(machine.published()), installing)?;
+    let consensus_start = reconcile(opened, &marker(machine.published()), installing_index)?;
     Ok((machine, consensus_start))
 }
 
-/// Rejects a log that ends before the high-water mark, which means that it has lost entries that it
-/// had synced. Otherwise writes the mark, so that it exists before the member acknowledges
-/// anything.
+/// Checks the log against the high-water mark, a separately stored index up to which the log was
+/// synced. A log that ends before the mark has lost entries, and is rejected. Otherwise this writes
+/// the mark, so that it exists before the member acknowledges anything.
 fn check_high_water_mark(
     mark: &HighWaterMark,
     log: &Opened,
@@ -293,8 +308,8 @@ fn check_high_water_mark(
     raise_high_water_mark(mark, log.hard_state.commit.min(last))
 }
 
-/// Rejects a consensus implementation that supports fewer members than the cluster has. It would
-/// commit entries without the other members, and they would commit entries without this one.
+/// Rejects a consensus implementation that supports fewer members than the cluster has. This member
+/// would commit entries without the others, and they would commit entries without it.
 fn check_members(max: Option<usize>, published: &Published) -> Result<(), StopReason> {
     let members = published.members.current.len();
     match max {
@@ -305,8 +320,8 @@ fn check_members(max: Option<usize>, published: &Published) -> Result<(), StopRe
     }
 }
 
-/// Rejects a consensus implementation that needs a journal and has none, or the reverse, and a
-/// journal in a mixed cluster.
+/// Checks that a journal is configured if and only if the consensus implementation needs one, and
+/// that a mixed cluster uses none.
 fn check_journal(
     journaling: Option<&JournalingConfig>,
     consensus: &dyn Consensus,
@@ -323,33 +338,33 @@ fn check_journal(
     Err(StopReason::Unfit(reason.into()))
 }
 
-/// Brings the log in line with the engine, or returns an error that explains why they do not belong
-/// together.
+/// Makes the log consistent with the engine's applied position, or returns an error that explains
+/// why the two do not match.
 fn reconcile(
     opened: &mut Opened,
-    engine: &Marker,
-    installing: Option<Index>,
+    engine_metadata: &Marker,
+    installing_index: Option<Index>,
 ) -> Result<consensus::Start, StopReason> {
-    let applied = engine.position.index;
-    pipeline::reconcile(opened, engine, installing)?.map_err(|mismatch| match mismatch {
+    let applied = engine_metadata.position.index;
+    pipeline::reconcile(opened, engine_metadata, installing_index)?.map_err(|mismatch| match mismatch {
         StartMismatch::LogAhead => {
-            let begin = opened.marker.position.index;
+            let log_start = opened.marker.position.index;
             StopReason::LogAndEngineMismatch(format!(
-                "the engine has applied entries up to {applied}, but the log begins after {begin}"
+                "the engine has applied entries up to {applied}, but the log begins after {log_start}"
             ))
         }
         StartMismatch::EngineAhead => {
-            let end = opened.last.index;
+            let log_end = opened.last.index;
             StopReason::LogAndEngineMismatch(format!(
-                "the engine has applied entries up to {applied}, but the log ends at {end}"
+                "the engine has applied entries up to {applied}, but the log ends at {log_end}"
             ))
         }
     })
 }
 
-/// Writes the first entries of a new cluster into a new log. They add the bootstrap members and are
-/// committed from the start, as in etcd. Every bootstrap member writes the same entries from the
-/// same list. A member that joins a running cluster starts with an empty log instead.
+/// Writes the first entries of a new cluster into a new log. The entries add the bootstrap members,
+/// and are committed from the start, as in etcd. Every bootstrap member writes the same entries
+/// from the same list. A member that joins a running cluster starts with an empty log instead.
 ///
 /// # Errors
 ///
@@ -359,7 +374,10 @@ fn reconcile(
 ///
 /// Panics if the log has committed entries.
 pub fn bootstrap(opened: &mut Opened, members: &[Member]) -> Result<(), raftlog::Fault> {
-    assert_eq!(opened.hard_state.commit.0, 0, "a cluster is founded in an unused log");
+    assert_eq!(
+        opened.hard_state.commit.0, 0,
+        "a cluster must be bootstrapped in a log without committed entries"
+    );
     pipeline::bootstrap(opened, &state::bootstrap(members))
 }
 
@@ -370,11 +388,12 @@ fn new_applier(
     pace: Arc<Pace>,
     cache_bytes_max: usize,
 ) -> Applier<HostedMachine> {
-    let configured = |versions_max| Budget { versions_max, bytes_max: CONFIGURED_STEP_BYTES_MAX };
+    let budget_with_versions =
+        |versions_max| Budget { versions_max, bytes_max: CONFIGURED_STEP_BYTES_MAX };
     let etcd_default = config.compaction_rest.map(|_| ETCD_STEP_VERSIONS);
     let machine = match config.compaction_versions_max.or(etcd_default) {
-        Some(versions_max) => EtcdMachine::new(machine, hub, configured(versions_max)),
-        None => EtcdMachine::new(machine, hub, COMPACTION_BUDGET).with_growing_steps(),
+        Some(versions_max) => EtcdMachine::new(machine, hub, budget_with_versions(versions_max)),
+        None => EtcdMachine::new(machine, hub, SMALLEST_COMPACTION_STEP).with_growing_steps(),
     };
     let machine = machine.with_cache_bytes_max(cache_bytes_max);
     Applier::new(machine.with_pacer(pace).with_compaction_pause(config.compaction_rest))
@@ -387,8 +406,8 @@ fn new_upkeep(
     transport: &dyn Transport,
 ) -> Upkeep {
     let node = config.state.node;
-    if let Some(pause) = config.checks.keyspace {
-        let interval = go::format_duration(pause);
+    if let Some(check_interval) = config.checks.keyspace {
+        let interval = go::format_duration(check_interval);
         info!("local-member-id" = %node, "interval" = interval, "enabled corruption checking");
     }
     let config = upkeep::Config {

@@ -23,7 +23,8 @@ pub const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
 /// The interval between engine syncs. It is short, so that logs are trimmed while a test runs.
 pub const SYNC_EVERY: Duration = Duration::from_millis(20);
 
-/// Returns a configuration with limits that are small enough for a test to reach.
+/// Returns a member configuration with limits that are small enough for a test to reach. `spool` is
+/// the directory for received snapshots.
 #[must_use]
 pub fn config(id: NodeId, spool: PathBuf) -> Config {
     Config {

@@ -1,6 +1,16 @@
-//! Starts and joins a member's six threads. Four of them own the node, the Raft log, the state
-//! machine and `upkeep` (background maintenance). The other two sync the engine and check disk
-//! space. A member with a journal has a seventh for its database calls.
+//! Starts and joins a member's six threads:
+//!
+//! | field | thread name | job |
+//! |---|---|---|
+//! | `orderer` | order | runs the Raft node |
+//! | `log_writer` | keep | writes the Raft log |
+//! | `applier` | apply | applies committed entries to the state machine |
+//! | `upkeep` | upkeep | runs background maintenance |
+//! | `engine_sync` | durable | syncs the storage engine |
+//! | `space` | space | checks free disk space |
+//!
+//! A member with a journal (a log in an external database) has a seventh thread for its database
+//! calls.
 
 mod effects;
 pub(crate) mod journal_calls;
@@ -58,14 +68,19 @@ impl MemberThreads {
                 effects.engine_sync.run(effects.config.sync_every)
             }),
             space: spawn(effects, "space", |effects| {
-                space::run(space, &effects.stores, &effects.queues, &effects.shutdown.space_pause);
+                space::run(
+                    space,
+                    &effects.stores,
+                    &effects.queues,
+                    &effects.shutdown.space_sleeper,
+                );
                 Ok(())
             }),
         }
     }
 
     /// Lets the threads finish their work, and joins them. The order matters, because each thread
-    /// leaves work to the next one.
+    /// passes work to the next one.
     pub(crate) fn join(self, queues: &WorkQueues, shutdown: &Shutdown) {
         queues.upkeep.close();
         drop(self.upkeep.join());
@@ -80,9 +95,9 @@ impl MemberThreads {
         drop(self.log_writer.join());
         queues.applier.close();
         drop(self.applier.join());
-        shutdown.sync_pause.close();
+        shutdown.sync_sleeper.close();
         drop(self.engine_sync.join());
-        shutdown.space_pause.close();
+        shutdown.space_sleeper.close();
         drop(self.space.join());
     }
 }
@@ -100,5 +115,8 @@ fn spawn(
             effects.shutdown.stop(reason);
         }
     };
-    Builder::new().name(name).spawn(run).expect("a process can have six more threads")
+    Builder::new()
+        .name(name)
+        .spawn(run)
+        .expect("the operating system must be able to spawn a thread")
 }

@@ -12,8 +12,8 @@ use parking_lot::RwLock;
 use state::TokenChange;
 
 /// The maximum number of tokens. Each login costs a password check, so with etcd's defaults it
-/// takes an hour of logins to reach this number, and tokens expire sooner. At the limit, the token
-/// that expires next is evicted.
+/// takes an hour of continuous logins to create this many, and tokens expire before that. At the
+/// limit, the token that expires first is evicted.
 const TOKENS_MAX: usize = 1 << 18;
 
 /// How often expired tokens are removed. Same as in etcd.
@@ -84,13 +84,14 @@ impl SimpleTokens {
     }
 
     fn millis_since_origin(&self, time: Instant) -> u64 {
-        let since = time.saturating_duration_since(self.origin);
-        u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+        let elapsed = time.saturating_duration_since(self.origin);
+        u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
     }
 }
 
 impl TokenTable {
-    /// Removes expired tokens periodically, and evicts one more if the table is full.
+    /// Removes the expired tokens, at most once per [`SWEEP_INTERVAL`]. If the table is still full,
+    /// also evicts the token that expires first.
     fn evict(&mut self, now_ms: u64) {
         let expiry = |token: &TokenEntry| token.expires_ms.load(Ordering::Relaxed);
         if now_ms.saturating_sub(self.swept_ms) >= SWEEP_INTERVAL.as_millis() as u64 {
@@ -100,9 +101,9 @@ impl TokenTable {
         if self.tokens.len() < TOKENS_MAX {
             return;
         }
-        let next = self.tokens.iter().min_by_key(|(_, token)| expiry(token));
-        if let Some(next) = next.map(|(token, _)| token.clone()) {
-            self.tokens.remove(&next);
+        let first_to_expire = self.tokens.iter().min_by_key(|(_, token)| expiry(token));
+        if let Some(first_to_expire) = first_to_expire.map(|(token, _)| token.clone()) {
+            self.tokens.remove(&first_to_expire);
         }
     }
 }
@@ -134,12 +135,12 @@ mod tests {
     #[test]
     fn tokens_are_invalidated_per_user_or_all_at_once() {
         let tokens = SimpleTokens::new(TTL);
-        let known = || ["a", "b"].map(|token| tokens.user(token).is_some());
+        let validity = || ["a", "b"].map(|token| tokens.user(token).is_some());
         tokens.apply(vec![granted("ann", "a"), granted("bob", "b")]);
-        assert_eq!(known(), [true, true]);
+        assert_eq!(validity(), [true, true]);
         tokens.apply(vec![TokenChange::UserEnded("ann".into())]);
-        assert_eq!(known(), [false, true]);
+        assert_eq!(validity(), [false, true]);
         tokens.apply(vec![granted("ann", "a"), TokenChange::AllEnded]);
-        assert_eq!(known(), [false, false]);
+        assert_eq!(validity(), [false, false]);
     }
 }

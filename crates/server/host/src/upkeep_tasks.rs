@@ -1,5 +1,8 @@
 //! Executes the tasks of [`upkeep`], the I/O-free state machine for background maintenance such as
 //! corruption checks, repairs and learner promotions.
+//!
+//! A *repair* replaces a member's damaged data with a *copy* from a peer. The member stores the
+//! copy in a temporary *second engine*, and verifies it there before it replaces its own data.
 
 use std::sync::Arc;
 
@@ -14,7 +17,7 @@ use state::{MemberChange, Refusal};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use units::{NodeId, Revision};
-use upkeep::peer_rpc::Hashed;
+use upkeep::peer_rpc::HashReport;
 use upkeep::{Digest, Effect, Event, RepairError, Task, TaskError, TaskOutput};
 
 use crate::config::Config;
@@ -24,7 +27,7 @@ use crate::error::Error;
 use crate::latest::LatestState;
 use crate::peers::PeerNetwork;
 use crate::queues::WorkQueues;
-use crate::requests::{LeadershipHandover, LocalRequests, MembershipChanges, Proposer};
+use crate::requests::{AllowedLeader, LeadershipHandover, LocalRequests, MembershipChanges};
 use crate::shutdown::Shutdown;
 
 type RepairOutcome = Result<(), RepairError>;
@@ -58,10 +61,11 @@ impl UpkeepTasks {
         self.shutdown.unless_stopped(outcome).await.and_then(Result::ok).ok_or(Error::Stopped)?
     }
 
-    /// Executes effects until the member stops. No task holds an engine view after this returns.
+    /// Executes effects until the member stops. When this returns, no task is reading from the
+    /// storage engine.
     pub(crate) async fn run(self: Arc<Self>, mut effects: mpsc::UnboundedReceiver<Effect>) {
         let mut tasks = JoinSet::new();
-        let serve = async {
+        let run_tasks = async {
             loop {
                 tokio::select! {
                     Some(effect) = effects.recv() => self.spawn_effect(effect, &mut tasks),
@@ -73,7 +77,7 @@ impl UpkeepTasks {
             }
         };
         self.shutdown
-            .unless_stopped(async { tokio::join!(serve, self.report_connections()) })
+            .unless_stopped(async { tokio::join!(run_tasks, self.report_connections()) })
             .await;
         drop(effects);
         tasks.shutdown().await;
@@ -85,8 +89,8 @@ impl UpkeepTasks {
     fn spawn_effect(self: &Arc<Self>, effect: Effect, tasks: &mut JoinSet<()>) {
         let this = Arc::clone(self);
         match effect {
-            // Set up the receiver before spawning, because it must be ready before the next task
-            // requests the copy from the peer.
+            // Set up the receiver before spawning the task. The next task requests the copy from
+            // the peer, and the receiver must be ready by then.
             Effect::Run { id, task: Task::ReceiveCopy { from, header } } => {
                 let received = self.receive_copy(from, header);
                 tasks.spawn(async move {
@@ -104,17 +108,17 @@ impl UpkeepTasks {
                 self.latest.events.record_caused(&incident, &reason)
             }
             Effect::RepairEnded { member, outcome } => {
-                for (_, operator) in self.repairs.lock().extract_if(.., |(id, _)| *id == member) {
+                for (_, caller) in self.repairs.lock().extract_if(.., |(id, _)| *id == member) {
                     // The caller may have stopped waiting.
-                    drop(operator.send(outcome.clone()));
+                    drop(caller.send(outcome.clone()));
                 }
             }
-            effect => unreachable!("`run_upkeep` or `threads::effects` takes {effect:?}"),
+            effect => unreachable!("`run_upkeep` or `threads::effects` must handle {effect:?}"),
         }
     }
 
     /// Waits for a membership change, but gives up when this member loses leadership. The next
-    /// leader decides for itself.
+    /// leader then decides whether to make the change.
     async fn while_leading<T>(
         &self,
         change: impl Future<Output = Result<T, Error>>,
@@ -122,7 +126,7 @@ impl UpkeepTasks {
         tokio::select! {
             biased;
             _ = self.latest.wait_for_leader_status(|status| !status.ready) => Err(Error::NotLeader),
-            changed = change => changed.map(drop),
+            result = change => result.map(drop),
         }
     }
 
@@ -136,24 +140,33 @@ impl UpkeepTasks {
                 return Ok(TaskOutput::Digest(self.reads.read(move |_| Digest::of(&state)).await?));
             }
             Task::DiscardCopy => self.second_engine.discard().await?,
-            Task::Hash(at) => return Ok(TaskOutput::Hashed(self.hash(at, audited_hash).await?)),
-            Task::HashAsEtcd(at) => return Ok(TaskOutput::Hashed(self.hash(at, hash_kv).await?)),
+            Task::Hash(at) => {
+                return Ok(TaskOutput::HashReport(self.hash(at, hash_with_index_check).await?));
+            }
+            Task::HashAsEtcd(at) => {
+                return Ok(TaskOutput::HashReport(self.hash(at, hash_kv).await?));
+            }
             Task::HashOfCompaction(revision) => {
                 let hash =
                     self.hashes.find(revision).await.ok_or(Error::from(Refusal::Compacted))?;
-                return Ok(TaskOutput::Hashed(hash));
+                return Ok(TaskOutput::HashReport(hash));
             }
             Task::Linearize => self.requests.linearize(self.config.request_timeout).await?,
             Task::Promote(id, term) => {
-                self.while_leading(self.members.promote_as(id, Proposer::LeaderOf(term))).await?
+                self.while_leading(
+                    self.members.promote_and_count(id, AllowedLeader::LeaderOf(term)),
+                )
+                .await?
             }
-            Task::Propose { command, urgency, by_leader_of } => {
-                let proposer = by_leader_of.map_or(Proposer::AnyLeader, Proposer::LeaderOf);
-                self.requests.propose(*command, urgency, proposer).await?;
+            Task::Propose { command, priority: urgency, leader_term: by_leader_of } => {
+                let allowed_leader =
+                    by_leader_of.map_or(AllowedLeader::AnyLeader, AllowedLeader::LeaderOf);
+                self.requests.propose(*command, urgency, allowed_leader).await?;
             }
             Task::Remove(id, term) => {
-                let (change, proposer) = (MemberChange::Remove { id }, Proposer::LeaderOf(term));
-                self.while_leading(self.members.change_if_safe(&change, proposer)).await?
+                let (change, allowed_leader) =
+                    (MemberChange::Remove { id }, AllowedLeader::LeaderOf(term));
+                self.while_leading(self.members.change_if_safe(&change, allowed_leader)).await?
             }
             Task::ReplayOnCopy => {
                 let (stores, to) = (
@@ -173,7 +186,7 @@ impl UpkeepTasks {
             | Task::ReplaceData
             | Task::ReportState
             | Task::ConsensusStatus => {
-                unreachable!("`begin` or `run_upkeep` takes {task:?}")
+                unreachable!("`spawn_effect` or `run_upkeep` must handle {task:?}")
             }
         }
         Ok(TaskOutput::Done)
@@ -186,22 +199,30 @@ impl UpkeepTasks {
     ) -> Result<impl Future<Output = Result<TaskOutput, TaskError>> + use<>, TaskError> {
         let scratch = self.config.scratch.clone().ok_or(Error::NotCapable)?;
         let free_space = Arc::clone(&self.free_space);
-        let spare = move || free_space.spare_bytes();
+        let spare_bytes = move || free_space.spare_bytes();
         let pace = Arc::clone(&self.stores.pace);
-        Ok(self.second_engine.receive((from, header), scratch, self.config.state, pace, spare))
+        Ok(self.second_engine.receive(
+            (from, header),
+            scratch,
+            self.config.state,
+            pace,
+            spare_bytes,
+        ))
     }
 
-    async fn hash(&self, revision: Revision, hash: HashKvFn) -> Result<Hashed, Error> {
+    /// Hashes the keyspace with the function `hash`, at `revision` or at the latest revision if
+    /// that is lower.
+    async fn hash(&self, revision: Revision, hash: HashKvFn) -> Result<HashReport, Error> {
         let (pace, shutdown) = (Arc::clone(&self.stores.pace), Arc::clone(&self.shutdown));
-        // Run at the priority of awaited work, because the leader that compares the hashes waits
-        // only for the request timeout.
+        // Run at a higher priority than other background work, because the leader that compares the
+        // hashes waits only until the request timeout.
         let priority = move || (!shutdown.has_stopped()).then_some(Priority::Awaited);
-        let hashed = self.reads.read(move |state| {
+        let hash_result = self.reads.read(move |state| {
             hash(&pace.paced_state(state, priority), revision.min(state.snapshot.revision()))
         });
-        let hashed = hashed.await??;
+        let hash_result = hash_result.await??;
         // If the member has stopped, the scan may have been cut short, and the hash is wrong.
-        if self.shutdown.has_stopped() { Err(Error::Stopped) } else { Ok(hashed.into()) }
+        if self.shutdown.has_stopped() { Err(Error::Stopped) } else { Ok(hash_result.into()) }
     }
 
     /// Reports each member's connection state to `upkeep`, whenever a connection may have changed.
@@ -209,26 +230,31 @@ impl UpkeepTasks {
     async fn report_connections(&self) {
         let report = || {
             for &peer in self.latest.peek(|state| Arc::clone(&state.members)).current.keys() {
-                let since =
+                let connected_since =
                     self.peers.connected_for(peer).map(|duration| self.clock.now() - duration);
-                self.queues.upkeep.post(Event::Connection { peer, since });
+                self.queues.upkeep.post(Event::Connection { peer, since: connected_since });
             }
             false
         };
+        // `report` runs after each connection change. It always returns `false`, so the wait never
+        // ends.
         self.peers.wait_for_connections(report).await;
     }
 }
 
-/// Computes the hash for the periodic corruption check. If the index of current keys disagrees with
-/// the history, the hash is inverted, so that this member differs from the others and gets the
-/// CORRUPT alarm.
-fn audited_hash(state: &Published, at: Revision) -> Result<Result<HashKvResponse, Refusal>, Fault> {
-    let mut hashed = legacy_hash_kv(state, at)?;
-    if let Ok(hashed) = &mut hashed
+/// Computes the hash for the periodic corruption check, and also checks the index of current keys
+/// against the history. If the two disagree, the hash is inverted, so that it differs from that of
+/// the other members and the leader raises the CORRUPT alarm for this one.
+fn hash_with_index_check(
+    state: &Published,
+    revision: Revision,
+) -> Result<Result<HashKvResponse, Refusal>, Fault> {
+    let mut hash_result = legacy_hash_kv(state, revision)?;
+    if let Ok(hash_result) = &mut hash_result
         && !state.snapshot.reader().heads_match_history()?
     {
         tracing::warn!("the index of current keys differs from the history");
-        hashed.hash = !hashed.hash;
+        hash_result.hash = !hash_result.hash;
     }
-    Ok(hashed)
+    Ok(hash_result)
 }

@@ -4,13 +4,13 @@
 /// An error from parsing token options, loading a key, signing a token or hashing a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The value of `--auth-token` is malformed, or names a file that cannot be read.
+    /// The value of `--auth-token` is malformed, or refers to a file that cannot be read.
     #[error("auth: invalid auth options ({0})")]
     Options(String),
     /// A file does not contain a key for the signing method.
     #[error("{0}")]
     Key(String),
-    /// The signing method needs a key, but the options name no file that contains one.
+    /// The signing method needs a key, but the options specify no key file for it.
     #[error("auth: missing key data ({0})")]
     MissingKey(String),
     /// The private key does not match the public key.

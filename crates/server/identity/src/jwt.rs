@@ -14,12 +14,13 @@ use crate::Error;
 use crate::keys::JwtKey;
 use crate::method::SigningMethod;
 
-/// Base64 without padding. The unused bits of the last character can have any value.
+/// URL-safe Base64 without padding. When decoding, the unused bits of the last character may have
+/// any value.
 const BASE64: GeneralPurpose =
     GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
 /// The maximum number of verified tokens to cache. This many use about 2 MB.
-const VERIFIED_MAX: usize = 1_024;
+const CACHED_TOKENS_MAX: usize = 1_024;
 
 /// Signs and verifies tokens.
 pub struct Jwt {
@@ -30,8 +31,9 @@ pub struct Jwt {
     header: String,
     ttl: Duration,
     /// The claims of recently verified tokens. They are cached because a signature check costs more
-    /// than a request, and because rate limits and the audit log each identify the caller again.
-    verified: RwLock<HashMap<Box<str>, Map<String, Value>>>,
+    /// than serving a request, and because one request can verify its token several times, for rate
+    /// limits and for the audit log.
+    claims_cache: RwLock<HashMap<Box<str>, Map<String, Value>>>,
 }
 
 /// The claims of a valid token.
@@ -51,7 +53,7 @@ impl Jwt {
             method: method.name,
             header: BASE64.encode(header.to_string()),
             ttl,
-            verified: RwLock::default(),
+            claims_cache: RwLock::default(),
         }
     }
 
@@ -73,7 +75,7 @@ impl Jwt {
     /// Returns the claims of `token`, or `None` if it is invalid.
     #[must_use]
     pub fn verify(&self, token: &str, now: SystemTime) -> Option<Claims> {
-        if let Some(claims) = self.verified.read().get(token) {
+        if let Some(claims) = self.claims_cache.read().get(token) {
             return Claims::validate(claims, now);
         }
         let (signing_input, signature) = token.rsplit_once('.')?;
@@ -88,13 +90,13 @@ impl Jwt {
             return None;
         }
         let claims = decode_segment(claims)?;
-        let valid = Claims::validate(&claims, now)?;
-        let mut verified = self.verified.write();
-        if verified.len() >= VERIFIED_MAX {
-            verified.clear();
+        let validated = Claims::validate(&claims, now)?;
+        let mut claims_cache = self.claims_cache.write();
+        if claims_cache.len() >= CACHED_TOKENS_MAX {
+            claims_cache.clear();
         }
-        verified.insert(token.into(), claims);
-        Some(valid)
+        claims_cache.insert(token.into(), claims);
+        Some(validated)
     }
 }
 

@@ -50,12 +50,14 @@ impl JwtKey {
         private: Option<KeyFile<'_>>,
         public: Option<KeyFile<'_>>,
     ) -> Result<Self, Error> {
-        let missing = |files: &str| Error::MissingKey(format!("{} needs {files}", method.name));
+        let missing_key_error =
+            |files: &str| Error::MissingKey(format!("{} needs {files}", method.name));
         let algorithm = match method.scheme {
             SigningScheme::Pair(algorithm) => algorithm,
             // As in etcd, the secret is the whole file, including any trailing newline.
             SigningScheme::Secret(algorithm) => {
-                let secret = private.ok_or_else(|| missing("a secret in the file priv-key"))?;
+                let secret =
+                    private.ok_or_else(|| missing_key_error("a secret in the file priv-key"))?;
                 return Ok(Self::Secret(hmac::Key::new(algorithm, &secret.bytes)));
             }
         };
@@ -75,7 +77,7 @@ impl JwtKey {
             })
             .transpose()?;
         let (private, public) = match (private, public) {
-            (None, None) => return Err(missing("a key in the file priv-key or pub-key")),
+            (None, None) => return Err(missing_key_error("a key in the file priv-key or pub-key")),
             (None, Some(public)) => (None, public),
             (Some((_, derived)), Some(public)) if !is_same_key(&derived, &public) => {
                 return Err(Error::KeyMismatch);
@@ -103,13 +105,14 @@ impl JwtKey {
     pub(crate) fn is_valid_signature(&self, message: &[u8], signature: &[u8]) -> bool {
         match self {
             Self::Secret(key) => hmac::verify(key, message, signature).is_ok(),
-            // Try the parsed key first: it is faster, and accepts the PSS salt length that members
-            // use. Then fall back to accepting any salt length.
+            // Try the parsed key first. It is faster, but for RSA-PSS it accepts only the salt
+            // length that members use when they sign. Then fall back to accepting any salt length.
             Self::Pair { public, pss, .. } => {
-                let any_salt = |(hash, key): &(PssHash, Vec<u8>)| {
+                let is_valid_with_any_salt = |(hash, key): &(PssHash, Vec<u8>)| {
                     pss::is_valid_signature(key, *hash, message, signature)
                 };
-                public.verify_sig(message, signature).is_ok() || pss.as_ref().is_some_and(any_salt)
+                public.verify_sig(message, signature).is_ok()
+                    || pss.as_ref().is_some_and(is_valid_with_any_salt)
             }
         }
     }
@@ -122,15 +125,15 @@ impl KeyFile<'_> {
         key_role: &str,
         method: &str,
         algorithm: KeyPairAlgorithm,
-        read: fn(KeyPairAlgorithm, &[u8]) -> Option<T>,
+        parse: fn(KeyPairAlgorithm, &[u8]) -> Option<T>,
     ) -> Result<T, Error> {
         let Self { option, path, bytes } = self;
         let block = pem::parse(bytes).map_err(|_| {
             let text = "invalid key: Key must be a PEM encoded PKCS1 or PKCS8 key";
             Error::Key(format!("{text} ({option} {path})"))
         })?;
-        read(algorithm, block.contents()).ok_or_else(|| {
-            let (kind, needed) = match algorithm {
+        parse(algorithm, block.contents()).ok_or_else(|| {
+            let (kind, requirement) = match algorithm {
                 KeyPairAlgorithm::Rsa { .. } => {
                     ("RSA", "an RSA key with 2048 to 8192 bits".to_owned())
                 }
@@ -141,7 +144,7 @@ impl KeyFile<'_> {
             };
             Error::Key(format!(
                 "key is not a valid {kind} {key_role} key ({option} {path}: {method} needs \
-                 {needed}, and the first PEM block has the label {})",
+                 {requirement}, and the first PEM block has the label {})",
                 go::quote(block.tag().as_bytes())
             ))
         })
@@ -149,13 +152,13 @@ impl KeyFile<'_> {
 }
 
 impl KeyPairAlgorithm {
-    /// Parses a private key in PKCS #8 format, or in PKCS #1 for RSA or SEC 1 for ECDSA. Returns it
-    /// with its public key.
+    /// Parses a private key, and returns it with its public key. The format can be PKCS #8, or else
+    /// PKCS #1 for RSA and SEC 1 for ECDSA.
     fn parse_private_key(self, der: &[u8]) -> Option<(JwtPrivateKey, ParsedPublicKey)> {
         let private = match self {
-            Self::Rsa { signing: signs, .. } => {
+            Self::Rsa { signing: encoding, .. } => {
                 let key = RsaKeyPair::from_pkcs8(der).or_else(|_| RsaKeyPair::from_der(der));
-                JwtPrivateKey::Rsa(key.ok()?, signs)
+                JwtPrivateKey::Rsa(key.ok()?, encoding)
             }
             Self::Ecdsa(algorithm) => {
                 JwtPrivateKey::Ecdsa(EcdsaKeyPair::from_private_key_der(algorithm, der).ok()?)
@@ -166,16 +169,19 @@ impl KeyPairAlgorithm {
         Some((private, public))
     }
 
-    /// Parses a public key in PKIX format, from a certificate, or in PKCS #1 for RSA.
+    /// Parses a public key. The input can be a PKIX public key, an X.509 certificate, or a PKCS #1
+    /// key for RSA.
     fn parse_public_key(self, der: &[u8]) -> Option<ParsedPublicKey> {
+        // Check the lengths first, because the certificate parser allocates each declared length
+        // before it reads the element.
         let certificate =
             Certificate::from_der(if tls::has_valid_lengths(der) { der } else { &[] });
         let certificate_key =
-            certificate.and_then(|read| read.tbs_certificate.subject_public_key_info.to_der());
+            certificate.and_then(|parsed| parsed.tbs_certificate.subject_public_key_info.to_der());
         let der = certificate_key.as_deref().unwrap_or(der);
         match self {
-            Self::Rsa { verification: verifies, .. } => {
-                let key = ParsedPublicKey::new(verifies, der).ok()?;
+            Self::Rsa { verification: parameters, .. } => {
+                let key = ParsedPublicKey::new(parameters, der).ok()?;
                 // `ParsedPublicKey` checks the key size only when it verifies. Parse the key as
                 // `PublicEncryptingKey` too, to check the size now.
                 PublicEncryptingKey::from_der(to_pkix(&key)?.as_ref()).ok()?;
@@ -212,9 +218,9 @@ impl JwtPrivateKey {
     }
 }
 
-fn is_same_key(one: &ParsedPublicKey, other: &ParsedPublicKey) -> bool {
-    match (to_pkix(one), to_pkix(other)) {
-        (Some(one), Some(other)) => one.as_ref() == other.as_ref(),
+fn is_same_key(first: &ParsedPublicKey, second: &ParsedPublicKey) -> bool {
+    match (to_pkix(first), to_pkix(second)) {
+        (Some(first), Some(second)) => first.as_ref() == second.as_ref(),
         _ => false,
     }
 }

@@ -185,7 +185,7 @@ pub struct Listeners {
     listeners: Vec<(AnyListener, TlsMode)>,
     memory: Option<Memory>,
     spare_bytes: usize,
-    with_startup_gate: Option<StartupGate>,
+    startup_gate: Option<StartupGate>,
 }
 
 impl BoundSockets {
@@ -223,7 +223,7 @@ impl BoundSockets {
     pub fn listen(self) -> Result<Listeners, BindError> {
         let listeners =
             self.sockets.into_iter().map(BoundAddress::listen).collect::<Result<_, _>>()?;
-        Ok(Listeners { listeners, memory: None, spare_bytes: 0, with_startup_gate: None })
+        Ok(Listeners { listeners, memory: None, spare_bytes: 0, startup_gate: None })
     }
 }
 
@@ -257,7 +257,7 @@ impl Listeners {
     /// Holds new connections until the server has started. Their services are created only then.
     #[must_use]
     pub fn with_startup_gate(self, starting: StartupGate) -> Self {
-        Self { with_startup_gate: Some(starting), ..self }
+        Self { startup_gate: Some(starting), ..self }
     }
 
     /// Returns the TCP address of the first listener, with the port that the OS assigned if the URL
@@ -340,7 +340,7 @@ impl Listeners {
             assert!(is_plain || options.handshaker.is_some(), "a listener with TLS has a guard");
             let (workers, permits) = (Arc::clone(&workers), Arc::clone(&permits));
             let (limiter, reclaimer) = (limiter.clone(), reclaimer.clone());
-            let starting = self.with_startup_gate.clone();
+            let starting = self.startup_gate.clone();
             let accept_loop =
                 AcceptLoop { listener, encryption, workers, permits, limiter, reclaimer, starting };
             accept_loop.serve(service.clone(), options, stop.clone(), drain)

@@ -123,7 +123,7 @@ fn exit_or_restart(MemberExit { error, next }: MemberExit, log: &Logger) -> Exit
             log_exit(log, LogLevel::Fatal, "failed to restart", ("error", &error));
             return ExitCode::FAILURE;
         }
-        ExitAction::Retire => {
+        ExitAction::Succeed => {
             warn!("the member has been permanently removed from the cluster");
             return ExitCode::SUCCESS;
         }

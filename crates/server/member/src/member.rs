@@ -73,7 +73,7 @@ impl Member {
             started = Box::pin(start::run(&plan, peer_listeners, &mut servers)) => started,
             revoked = Box::pin(certificates::maintain(&plan.config, None)) => {
                 warn!("{revoked}");
-                Err(MemberExit { error: Error::Ended(Ending::Removed), next: ExitAction::Retire })
+                Err(MemberExit { error: Error::Ended(Ending::Removed), next: ExitAction::Succeed })
             }
         };
         let (mut running, lifecycle) = match started {
@@ -83,7 +83,7 @@ impl Member {
                 if let Some(audit) = &plan.audit {
                     audit.stop().await;
                 }
-                if exit.next == ExitAction::Retire {
+                if exit.next == ExitAction::Succeed {
                     Box::pin(certificates::release_ca_keys(&plan.config)).await;
                 }
                 return Err(exit);
@@ -148,7 +148,7 @@ impl Member {
         let conclude =
             || start::handle_failure(&mut self.lifecycle.lock(), &self.plan, handle, reason);
         let exit = self.exit.get_or_init(conclude);
-        if exit.next != ExitAction::Retire {
+        if exit.next != ExitAction::Succeed {
             return Err(exit.clone());
         }
         let error = "the member has been permanently removed from the cluster";

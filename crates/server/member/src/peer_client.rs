@@ -249,12 +249,12 @@ async fn probe(
             Err(ProbeError::Unavailable(status))
                 if status == status_text(ConversionStatus::ToEtcddOnly) =>
             {
-                ProbeOutcome::ToEtcddOnly
+                ProbeOutcome::ConvertingToEtcddOnly
             }
             Err(ProbeError::Unavailable(status))
                 if status == status_text(ConversionStatus::ToMixed) =>
             {
-                ProbeOutcome::ToMixed
+                ProbeOutcome::ConvertingToMixed
             }
             Err(ProbeError::Absent(why) | ProbeError::Unavailable(why)) => {
                 ProbeOutcome::Absent(why)

@@ -183,11 +183,11 @@ impl MemberPlan {
     pub(crate) fn flags(&self) -> StartFlags {
         let Self { config, chosen, .. } = self;
         StartFlags {
-            joins: config.initial_cluster_state == ClusterState::Existing,
+            joins_existing: config.initial_cluster_state == ClusterState::Existing,
             has_journal: chosen.journal.is_some(),
             auto_repair: config.cluster.auto_repair,
             autopilot: config.cluster.autopilot.is_on,
-            restores: config.cluster.autopilot.restores,
+            autopilot_restore: config.cluster.autopilot.restores,
             force_new: false,
             initial_corrupt_check: config.initial_corrupt_check,
             allows_outdated_etcd: config.cluster.allow_outdated_etcd,

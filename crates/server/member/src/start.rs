@@ -138,7 +138,7 @@ pub(crate) fn handle_failure(
             }
             Effect::MeasureData(index) => {
                 let extent = handle.and_then(|handle| handle.data_extent(index));
-                event = Event::Measured(extent.and_then(files::extent_or_warn));
+                event = Event::DataMeasured(extent.and_then(files::extent_or_warn));
                 continue;
             }
             Effect::WriteNote(note) => write_repair_note(plan, note, &failure),
@@ -205,14 +205,14 @@ impl StartupDriver<'_> {
                 repair::run(plan, self.peer_port.take().await?).await?;
                 self.is_repaired = true;
             }
-            Effect::FindCluster(_)
+            Effect::RunDiscoveryRound(_)
             | Effect::RequestJoin(_)
             | Effect::ListBackups
             | Effect::GenerateIds(_)
             | Effect::Restore(_) => {
                 return Ok(autopilot_effects::execute(plan, &mut self.peer_port, effect).await?);
             }
-            Effect::Discover => return self.discover().await,
+            Effect::ResolveInitialCluster => return self.discover().await,
             Effect::FetchMembers => return Ok(self.fetch_members().await),
             Effect::MatchMembers(known) => {
                 return Ok(bootstrap::match_members(&self.discovered, known).await);
@@ -251,7 +251,7 @@ impl StartupDriver<'_> {
 
     async fn discover(&mut self) -> Result<Event, MemberFailure> {
         self.discovered = discovery::discover(self.plan).await?;
-        Ok(Event::Discovered(bootstrap::initial_cluster(&self.discovered).await?))
+        Ok(Event::InitialClusterResolved(bootstrap::initial_cluster(&self.discovered).await?))
     }
 
     /// Fetches the member list from a peer. A bootstrap member does not wait for slow peers,

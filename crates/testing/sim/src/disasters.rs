@@ -262,13 +262,16 @@ impl DisasterRun<'_> {
             };
             let responses = vec![(peer.to_string(), Ok(MachinePresence::Running(report)))];
             let round = DiscoveryRound {
-                urls: Vec::new(),
+                local_urls: Vec::new(),
                 timeline: own.timeline.clone(),
                 bootstrap_urls: Vec::new(),
                 responses,
             };
             let identity = Identity { node: NodeId(at as u64), cluster: ClusterId(CLUSTER) };
-            ensure!(!round.excludes(identity), "machine {at} sets its data aside for {peer}");
+            ensure!(
+                !round.is_member_removed(identity),
+                "machine {at} sets its data aside for {peer}"
+            );
             ensure!(!accepts_removal(&own.timeline, &other.timeline), "{peer} stops machine {at}");
         }
         Ok(())

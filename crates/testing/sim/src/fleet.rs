@@ -81,7 +81,7 @@ pub(crate) fn run(
         flags: StartFlags {
             autopilot: true,
             auto_repair: true,
-            restores,
+            autopilot_restore: restores,
             learners_max,
             ..StartFlags::default()
         },
@@ -146,7 +146,7 @@ impl Fleet<'_> {
             98.. => {
                 self.machines.fill_with(Machine::default);
                 self.cluster = ClusterReport::default();
-                self.needs_operator = self.has_backups && !self.flags.restores;
+                self.needs_operator = self.has_backups && !self.flags.autopilot_restore;
                 "all disks lost"
             }
             _ => return,
@@ -195,7 +195,7 @@ impl Fleet<'_> {
         let event = match machine.process.as_ref().map(|(_, effect)| effect.clone()) {
             None => Event::Done,
             Some(Effect::Exit { refusal, next }) => {
-                ensure!(next != ExitAction::Retire, "machine {at} ends for good: {refusal:?}");
+                ensure!(next != ExitAction::Succeed, "machine {at} ends for good: {refusal:?}");
                 machine.exit();
                 return Ok(());
             }
@@ -292,8 +292,8 @@ impl Fleet<'_> {
             Effect::ReadIdentity => return Ok(Event::IdentityRead(files.summary().identity)),
             Effect::Open => return Ok(Event::Opened(files.summary())),
             Effect::OpenEngine => return Ok(Event::EngineOpened(files.last().index)),
-            Effect::FindCluster(dir_state) => {
-                return Ok(Event::RoundFinished(self.discover(at, dir_state)));
+            Effect::RunDiscoveryRound(dir_state) => {
+                return Ok(Event::DiscoveryFinished(self.discover(at, dir_state)));
             }
             Effect::RequestJoin(_) => return Ok(self.add_learner(at)),
             Effect::ListBackups => return Ok(Event::BackupsListed(self.has_backups)),
@@ -305,7 +305,10 @@ impl Fleet<'_> {
                 return self.bootstrap_cluster(at, bootstrap).map(Event::IdsGenerated);
             }
             Effect::Restore(bootstrap) => {
-                ensure!(self.flags.restores, "machine {at} restores a backup without the flag");
+                ensure!(
+                    self.flags.autopilot_restore,
+                    "machine {at} restores a backup without the flag"
+                );
                 self.tally.count("fleet: restored");
                 let log = Some(self.bootstrap_cluster(at, bootstrap)?.identity);
                 let data = Some(self.cluster.clone());
@@ -316,7 +319,7 @@ impl Fleet<'_> {
             Effect::CreateLog(identity) => files.log = Some(identity),
             Effect::Bootstrap(_) => files.data = Some(self.cluster.clone()),
             Effect::WriteNote(note) => files.note = Some(note),
-            Effect::NoteWiped(_) => files.note = Some(RepairNote::Outdated),
+            Effect::WriteWipedNote(_) => files.note = Some(RepairNote::Outdated),
             Effect::MakeDirectory | Effect::Pause(_) | Effect::ServePeers => {}
             effect => unreachable!("no start with the autopilot has {effect:?}"),
         }
@@ -345,7 +348,7 @@ impl Fleet<'_> {
             )
         });
         DiscoveryRound {
-            urls: vec![at.to_string()],
+            local_urls: vec![at.to_string()],
             timeline: Timeline::default(),
             bootstrap_urls,
             responses: responses.collect(),

@@ -204,7 +204,7 @@ impl MemberStore {
 /// Returns all changes of a batch of applied entries. Those that are not in memory are read from
 /// the engine.
 pub(crate) fn all_events(
-    applied: &state::AppliedGroup,
+    applied: &state::AppliedBatch,
 ) -> Result<Vec<Arc<mvcc::Changes>>, MemberStop> {
     let mut events = applied.events.clone();
     if let Some(mvcc::LargeRevision { revision, lowest, highest }) = &applied.large_revision {

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use state::Refusal;
 use tracing::{debug, warn};
 use transport::CallError;
-use upkeep::peer_rpc::{Hashed, LeaseTtlQuery, LeaseTtlReply, PeerRequest, PeerResponse};
+use upkeep::peer_rpc::{HashReport, LeaseTtlQuery, LeaseTtlReply, PeerRequest, PeerResponse};
 use upkeep::{RequestError, TimeoutCause};
 
 use crate::connection::HttpReply;
@@ -116,7 +116,7 @@ pub(crate) fn decode_response(rpc: PeerRequest, reply: &HttpReply) -> Option<Pee
         PeerRequest::Version(()) => {
             Some(PeerResponse::Version(wire::format_version(wire::read_versions(&body)?.server)))
         }
-        PeerRequest::Hash(revision) => parse_hash(&body, revision).map(PeerResponse::Hashed),
+        PeerRequest::Hash(revision) => parse_hash(&body, revision).map(PeerResponse::HashReport),
         _ => None,
     }
 }
@@ -159,7 +159,7 @@ fn parse_error_text(text: &str) -> Option<RequestError> {
     })
 }
 
-fn parse_hash(json: &[u8], requested_revision: i64) -> Option<Hashed> {
+fn parse_hash(json: &[u8], requested_revision: i64) -> Option<HashReport> {
     let json: Value = serde_json::from_slice(json).ok()?;
     // Go's JSON encoder omits fields that are 0.
     let field = |name: &str| json.get(name).map_or(Some(0), Value::as_i64);
@@ -171,7 +171,7 @@ fn parse_hash(json: &[u8], requested_revision: i64) -> Option<Hashed> {
         reported => reported,
     };
     let hash = u32::try_from(field("hash")?).ok()?;
-    Some(Hashed { hash, revision, compacted: field("compact_revision")?, newest })
+    Some(HashReport { hash, revision, compacted: field("compact_revision")?, newest })
 }
 
 /// Decodes an incoming request to one of the two lease endpoints.

@@ -1,4 +1,7 @@
 //! The `diff` command, which lists the keys that differ between two revisions, clusters or files.
+//!
+//! The global flags and `--from-*` select the old side, and `--to-*` selects the new side. Either
+//! side can be an *offline source*, such as a snapshot file or a stopped member's data directory.
 
 use go::format_size;
 use tools::inspect::{Cell, Diff, DiffOptions, KeyDiff, RevisionView, describe_object, escape};
@@ -52,37 +55,42 @@ pub(crate) fn diff(call: &CommandCall) -> Result<(), CliFailure> {
     let [from, to] = ["from-rev", "to-rev"].map(|flag| int_flag(call, flag, 0..=i64::MAX));
     let (from, to) = (from?, to?);
     let (from_time, to_time) = (TimeFlag::read(call, "from-")?, TimeFlag::read(call, "to-")?);
-    let new_file = OfflineSource::from_flags(&call.flags, "to-")?;
-    let are_current = (from, to) == (0, 0) && from_time.or(to_time).is_none();
-    if are_current && new_file.is_none() && !call.flags.is_set("to-endpoints") {
+    let new_offline = OfflineSource::from_flags(&call.flags, "to-")?;
+    let both_are_current = (from, to) == (0, 0) && from_time.or(to_time).is_none();
+    if both_are_current && new_offline.is_none() && !call.flags.is_set("to-endpoints") {
         return Err(CliFailure::bad_arguments("diff needs --from-rev, --to-rev or --to-endpoints"));
     }
-    let mut report = RowPrinter::new(call, COLUMNS)?;
+    let mut printer = RowPrinter::new(call, COLUMNS)?;
     let old_side = call.settings()?;
-    let new_side = new_side(call, new_file)?;
+    let new_side = new_side(call, new_offline)?;
     let opened = times::open(call, &new_side, to, to_time);
-    let (new, to) = opened.map_err(|failure| match call.flags.is_set("to-endpoints") {
+    let (new_client, to) = opened.map_err(|failure| match call.flags.is_set("to-endpoints") {
         true => with_context("--to-endpoints", failure),
         false => failure,
     })?;
-    // Opening an offline source copies it, so share one client if it can serve both revisions.
+    // Opening an offline source copies its data, so use one client for both sides if possible. A
+    // backup directory is opened once per side, because the two revisions may be in different
+    // backups.
     let is_shared = *old_side == new_side
         && from_time.is_none()
         && old_side.offline.as_ref().map_or(Ok(None), OfflineSource::backups)?.is_none();
-    let (old, from) =
-        if is_shared { (new.clone(), from) } else { times::open(call, old_side, from, from_time)? };
-    let from = read(call, RevisionView::open(old, old_side.source_name(), &prefix, from))?;
-    let to = read(call, RevisionView::open(new, new_side.source_name(), &prefix, to))?;
+    let (old_client, from) = if is_shared {
+        (new_client.clone(), from)
+    } else {
+        times::open(call, old_side, from, from_time)?
+    };
+    let from = read(call, RevisionView::open(old_client, old_side.source_name(), &prefix, from))?;
+    let to = read(call, RevisionView::open(new_client, new_side.source_name(), &prefix, to))?;
     let mut options = DiffOptions::default();
     options.ignores_leases = call.flags.bool("ignore-leases");
     options.is_one_cluster = *old_side == new_side && new_side.offline.is_none();
-    let (mut changes, mut differs) = (Diff::new(&from, &to, &prefix, options), false);
+    let (mut changes, mut has_differences) = (Diff::new(&from, &to, &prefix, options), false);
     while let Some(change) = read(call, changes.next())? {
-        differs = true;
-        print_change(call, &mut report, &change)?;
+        has_differences = true;
+        print_change(call, &mut printer, &change)?;
     }
-    report.finish()?;
-    if differs && call.flags.bool("exit-code") {
+    printer.finish()?;
+    if has_differences && call.flags.bool("exit-code") {
         Err(CliFailure::silent(ExitKind::Error))
     } else {
         Ok(())
@@ -105,7 +113,7 @@ fn new_side(
             }
             flags
                 .assign(name, call.flags.string(&to_flag))
-                .map_err(|why| CliFailure::bad_arguments(why.to_string()))?;
+                .map_err(|error| CliFailure::bad_arguments(error.to_string()))?;
         }
     }
     let old_side = call.settings()?.clone();
@@ -121,10 +129,10 @@ fn new_side(
     Ok(GlobalSettings { offline: None, endpoints, tls, credentials, ..old_side })
 }
 
-/// Prints a key with its old and its new record.
+/// Prints one changed key with its old and its new record.
 fn print_change(
     call: &CommandCall,
-    report: &mut RowPrinter<9>,
+    printer: &mut RowPrinter<9>,
     change: &KeyDiff,
 ) -> Result<(), CliFailure> {
     let (key, sides) = (&change.key[..], [change.old.as_ref(), change.new.as_ref()]);
@@ -141,11 +149,11 @@ fn print_change(
         let lease = lease.as_ref().map(|lease| format!(", lease {lease}")).unwrap_or_default();
         side.map(|side| format_size(side.value.len() as u64) + &lease)
     });
-    let mut simple = format!("{sign} {}", report.format_key(key));
+    let mut simple = format!("{sign} {}", printer.format_key(key));
     simple.extend(object.iter().map(|object| format!("  ({})", escape(object.as_bytes()))));
     simple += &format!("  [{}]", summaries.collect::<Vec<_>>().join(" -> "));
     for (sign, side) in ['-', '+'].into_iter().zip(values) {
-        let lines = side.map(|side| report.format_value(&side.value)).unwrap_or_default();
+        let lines = side.map(|side| printer.format_value(&side.value)).unwrap_or_default();
         simple.extend(lines.iter().map(|line| format!("\n    {sign} {line}")));
     }
     let [old_bytes, new_bytes] =
@@ -154,5 +162,6 @@ fn print_change(
         .map(|text| text.as_deref().map_or(Cell::Absent, Cell::Text));
     let [old, new] = values.map(|side| side.map_or(Cell::Absent, |side| Cell::Bytes(&side.value)));
     let (change, key) = (Cell::Text(change), Cell::Bytes(key));
-    report.row(&simple, [change, key, object, old_bytes, new_bytes, old_lease, new_lease, old, new])
+    printer
+        .row(&simple, [change, key, object, old_bytes, new_bytes, old_lease, new_lease, old, new])
 }

@@ -36,11 +36,12 @@ pub(crate) fn export(call: &CommandCall) -> Result<(), CliFailure> {
         None => write_stdout(lines.as_bytes()),
     };
     let view = open_view(call, &prefix, revision, TimeFlag::read(call, "")?)?;
-    let (mut records, mut lines, mut keys) = (Export::new(&view, &prefix), String::new(), 0_u64);
-    call.wait(async {
+    let (mut records, mut lines, mut key_count) =
+        (Export::new(&view, &prefix), String::new(), 0_u64);
+    call.block_on(async {
         while let Some(record) = records.next().await.map_err(read_failure)? {
             lines += &record.to_line();
-            keys += 1;
+            key_count += 1;
             if lines.len() >= BUFFER_BYTES {
                 write(&lines)?;
                 lines.clear();
@@ -51,6 +52,6 @@ pub(crate) fn export(call: &CommandCall) -> Result<(), CliFailure> {
     if let Some(file) = file {
         file.replace(target)?;
     }
-    eprintln!("Exported revision {}, keys: {keys}", view.revision());
+    eprintln!("Exported revision {}, keys: {key_count}", view.revision());
     Ok(())
 }

@@ -42,7 +42,7 @@ const COLUMNS: [&str; 9] =
 
 /// Prints changes with their times.
 struct HistoryPrinter {
-    report: RowPrinter<9>,
+    rows: RowPrinter<9>,
     /// Each member's mapping from revisions to wall-clock times. Empty for etcd, which records
     /// none.
     times: Vec<RevisionTimes>,
@@ -56,7 +56,7 @@ fn history(call: &CommandCall) -> Result<(), CliFailure> {
     let (from, to) =
         (int_flag(call, "from-rev", 0..=i64::MAX)?, int_flag(call, "to-rev", 0..=i64::MAX)?);
     let (from_time, to_time) = (TimeFlag::read(call, "from-")?, TimeFlag::read(call, "to-")?);
-    let (key, report) = (Bytes::from(key.clone()), RowPrinter::new(call, COLUMNS)?);
+    let (key, rows) = (Bytes::from(key.clone()), RowPrinter::new(call, COLUMNS)?);
     let (client, to) = times::open(call, call.settings()?, to, to_time)?;
     let from = from_time.map_or(Ok(from), |time| first_revision_since(call, &client, time))?;
     let view = read(
@@ -74,15 +74,19 @@ fn history(call: &CommandCall) -> Result<(), CliFailure> {
             "the start, revision {from}, is after the end, revision {end}"
         )));
     }
-    let maps = call
+    // Collect the revision times of the endpoint first, and then those of the other members.
+    let time_maps = call
         .request(client.revision_times())?
         .into_iter()
         .chain(times::fetch_all_time_maps(call, &client)?);
-    let times = maps.map(|it| RevisionTimes::new(&TimeMap::decode(&it.time_map))).collect();
+    let times = time_maps
+        .map(|response| RevisionTimes::new(&TimeMap::decode(&response.time_map)))
+        .collect();
     let mut printer =
-        HistoryPrinter { report, times, shows_values: call.flags.bool("values"), is_empty: true };
-    let result = call.wait(KeyHistory::new(&view, &key, from).list(|item| printer.show(item)))?;
-    printer.report.finish()?;
+        HistoryPrinter { rows, times, shows_values: call.flags.bool("values"), is_empty: true };
+    let result =
+        call.block_on(KeyHistory::new(&view, &key, from).list(|item| printer.show(item)))?;
+    printer.rows.finish()?;
     if printer.is_empty && result.is_ok() {
         let hint = if scope == KeyScope::Exact { "; for a prefix, pass --prefix" } else { "" };
         eprintln!("No changes found up to revision {}{hint}", view.revision());
@@ -97,23 +101,26 @@ fn first_revision_since(
     time: TimeFlag,
 ) -> Result<i64, CliFailure> {
     let lookup = time.resolve_in_cluster(call, client)?;
-    if lookup.revision.as_ref().is_err_and(|it| it.cause == AmbiguityCause::BeforeStart) {
+    if lookup.revision.as_ref().is_err_and(|error| error.cause == AmbiguityCause::BeforeStart) {
         eprintln!("--from-time is before the first recorded time, so all changes are listed");
         return Ok(0);
     }
+    // `report` prints and returns the revision that was current at `time`.
     Ok(lookup.report()? + 1)
 }
 
 impl HistoryPrinter {
     fn show(&mut self, item: HistoryItem) -> Result<(), CliFailure> {
         match item {
-            HistoryItem::Put(record) if record.version == 1 => self.row("created", &record)?,
-            HistoryItem::Put(record) => self.row("updated", &record)?,
-            HistoryItem::Delete(record) => self.row("deleted", &record)?,
+            HistoryItem::Put(record) if record.version == 1 => {
+                self.print_row("created", &record)?
+            }
+            HistoryItem::Put(record) => self.print_row("updated", &record)?,
+            HistoryItem::Delete(record) => self.print_row("deleted", &record)?,
             HistoryItem::Compacted(revision) => eprintln!(
                 "The history before revision {revision}{} is compacted; only the versions that \
                  were current then are left",
-                self.time(revision).map(|time| format!(" ({time})")).unwrap_or_default()
+                self.format_time_of(revision).map(|time| format!(" ({time})")).unwrap_or_default()
             ),
             HistoryItem::UnconfirmedEnd(version) => {
                 eprintln!(
@@ -121,33 +128,34 @@ impl HistoryPrinter {
                     escape(version.as_bytes())
                 );
             }
-            other => unreachable!("etcdctl is built with this library, but lacks {other:?}"),
+            other => unreachable!("etcdctl must handle every history item, but got {other:?}"),
         }
         Ok(())
     }
 
-    fn time(&self, revision: i64) -> Option<String> {
-        self.times.iter().find_map(|times| times.second_of(revision)).map(times::format)
+    fn format_time_of(&self, revision: i64) -> Option<String> {
+        self.times.iter().find_map(|times| times.second_of(revision)).map(times::format_time)
     }
 
-    fn row(&mut self, change: &str, record: &KeyValue) -> Result<(), CliFailure> {
+    fn print_row(&mut self, change: &str, record: &KeyValue) -> Result<(), CliFailure> {
         self.is_empty = false;
         let KeyValue { key, value, mod_revision: revision, version, lease, .. } = record;
-        let (time, object, exists) = (self.time(*revision), describe_object(value), *version > 0);
+        let (time, object, exists) =
+            (self.format_time_of(*revision), describe_object(value), *version > 0);
         let lease = (*lease != 0).then(|| format!("{lease:016x}"));
         let shown_value = (exists && self.shows_values).then_some(&value[..]);
 
         let mut simple = format!(
             "{revision}  {}  {change}  {}",
             time.as_deref().unwrap_or("-"),
-            self.report.format_key(key)
+            self.rows.format_key(key)
         );
         simple.extend(object.iter().map(|object| format!("  ({})", escape(object.as_bytes()))));
         if exists {
             let lease = lease.as_ref().map(|id| format!(", lease {id}")).unwrap_or_default();
             simple += &format!("  [{}{lease}]", format_size(value.len() as u64));
         }
-        let lines = shown_value.into_iter().flat_map(|value| self.report.format_value(value));
+        let lines = shown_value.into_iter().flat_map(|value| self.rows.format_value(value));
         simple.extend(lines.map(|line| format!("\n    {line}")));
 
         let [time, lease, object] =
@@ -156,7 +164,7 @@ impl HistoryPrinter {
             .map(|number| if exists { Cell::Number(number) } else { Cell::Absent });
         let (revision, value) =
             (Cell::Number(revision.unsigned_abs()), shown_value.map_or(Cell::Absent, Cell::Bytes));
-        self.report.row(
+        self.rows.row(
             &simple,
             [
                 revision,

@@ -23,7 +23,7 @@ pub(crate) static FLAGS: [Flag; 3] = [
 
 pub(crate) fn import(call: &CommandCall) -> Result<(), CliFailure> {
     let [file] = call.exact_arguments("import expects one argument <filename>, or - for stdin")?;
-    let mut report =
+    let mut printer =
         RowPrinter::new(call, ["created", "updated", "unchanged", "expired", "dry_run"])?;
     let bytes_max = call.settings()?.send_bytes_max;
     let input = CheckedInput::read(BufReader::new(open(file)?), bytes_max);
@@ -40,15 +40,15 @@ pub(crate) fn import(call: &CommandCall) -> Result<(), CliFailure> {
     options.ignores_leases = call.flags.bool("ignore-leases");
     options.keeps_existing = call.flags.bool("keep-existing");
     let ImportStats { created, updated, unchanged, expired, .. } =
-        call.wait(inspect::import(&client, input, options))?.map_err(import_failure)?;
+        call.block_on(inspect::import(&client, input, options))?.map_err(import_failure)?;
     let simple = format!(
         "{}: {created} created, {updated} updated, {unchanged} unchanged, {expired} expired",
         if is_dry_run { "Dry run" } else { "Imported" }
     );
     let [created, updated, unchanged, expired] =
         [created, updated, unchanged, expired].map(Cell::Number);
-    report.row(&simple, [created, updated, unchanged, expired, Cell::Bool(is_dry_run)])?;
-    report.finish()
+    printer.row(&simple, [created, updated, unchanged, expired, Cell::Bool(is_dry_run)])?;
+    printer.finish()
 }
 
 fn open(file: &[u8]) -> Result<Box<dyn Read>, CliFailure> {

@@ -75,8 +75,8 @@ static FLAGS: [Flag; 19] = [
 ];
 
 fn rollback(call: &CommandCall) -> Result<(), CliFailure> {
-    let txn_ops_max =
-        NonZero::new(int_flag(call, "max-txn-ops", 1..=i64::MAX)?).expect("it is positive");
+    let txn_ops_max = NonZero::new(int_flag(call, "max-txn-ops", 1..=i64::MAX)?)
+        .expect("--max-txn-ops is at least 1");
     let (resume_file, plan_file) =
         (text_flag(call, "resume")?, text_flag(call, "plan-file")?.map(Path::new));
     if let Some(path) = plan_file.filter(|path| path.symlink_metadata().is_ok()) {
@@ -84,24 +84,24 @@ fn rollback(call: &CommandCall) -> Result<(), CliFailure> {
             "{path:?} exists; to apply that plan, pass --resume"
         )));
     }
-    let mut output = RollbackPrinter::new(call)?;
+    let mut printer = RollbackPrinter::new(call)?;
     let mut plan = planning::plan(call)?;
-    let (client, mut tally) = (cluster_client(call)?, RollbackCounts::new(plan.writes()));
+    let (client, mut counts) = (cluster_client(call)?, RollbackCounts::new(plan.writes()));
     if resume_file.is_some() {
-        call.wait(
-            plan.for_each_unrestored(&client, |step| output.print_conflict(&step, &mut tally)),
+        call.block_on(
+            plan.for_each_unrestored(&client, |step| printer.print_conflict(&step, &mut counts)),
         )??;
     }
-    let skipped = output.print_plan(&mut plan, &mut tally)?;
+    let skipped = printer.print_plan(&mut plan, &mut counts)?;
     if plan.writes() == 0 {
-        match (skipped, tally.not_rolled_back) {
+        match (skipped, counts.not_rolled_back) {
             (0, 0) => eprintln!(
                 "Nothing to roll back: no selected key differs from revision {}",
                 plan.target_revision()
             ),
             _ => eprintln!("No key was changed"),
         }
-        return tally.require_complete();
+        return counts.require_complete();
     }
     let is_atomic = plan.is_atomic(txn_ops_max);
     explain_atomicity(call, &client, &mut plan, txn_ops_max)?;
@@ -126,19 +126,19 @@ fn rollback(call: &CommandCall) -> Result<(), CliFailure> {
             plan_file_command(call, "--resume", file)?
         );
     }
-    let applied = call.wait(async {
+    let apply_result = call.block_on(async {
         let mut rollback = plan.apply(&client, txn_ops_max).map_err(rollback_failure)?;
         while let Some(batch) = rollback.next().await.map_err(rollback_failure)? {
-            output.print_batch(batch, &mut tally)?;
+            printer.print_batch(batch, &mut counts)?;
         }
         Ok(())
     })?;
-    if applied.is_err() && file.is_none() && call.flags.is_set("time") {
-        // At a later retry, a relative `--time` could select a revision after the mistake that is
-        // being rolled back.
+    if apply_result.is_err() && file.is_none() && call.flags.is_set("time") {
+        // Suggest a fixed revision for the retry. A relative `--time` such as `10m` moves with the
+        // clock, and could then select a revision that already contains the unwanted change.
         eprintln!("To retry, replace --time with --rev {}", plan.target_revision());
     }
-    print_summary(call, applied, &tally, file.as_deref())
+    print_summary(call, apply_result, &counts, file.as_deref())
 }
 
 /// Tells the user whether the plan is applied atomically, and warns about Kubernetes objects.
@@ -148,34 +148,35 @@ fn explain_atomicity(
     plan: &mut RollbackPlan,
     txn_ops_max: NonZero<usize>,
 ) -> Result<(), CliFailure> {
-    let (objects, mut keys) = (plan.kubernetes_objects(), EncryptionKeys::default());
+    let (object_count, mut encryption_keys) =
+        (plan.kubernetes_objects(), EncryptionKeys::default());
     if plan.is_atomic(txn_ops_max) {
         eprintln!("These writes are atomic: they fit one transaction");
     } else {
         eprintln!("These writes are not atomic: clients will see them in several transactions");
-        if plan.writes() > objects && plan.non_kubernetes_writes_fit(txn_ops_max) {
+        if plan.writes() > object_count && plan.non_kubernetes_writes_fit(txn_ops_max) {
             eprintln!("The keys that do not belong to Kubernetes share one transaction");
         }
     }
     let result = plan.for_each::<RollbackError>(|step| {
         if let Some(target) = step.target.as_ref().filter(|_| step.is_write()) {
-            keys.add(&step.key, &target.value);
+            encryption_keys.add(&step.key, &target.value);
         }
         Ok(())
     });
     result.map_err(rollback_failure)?;
-    warn_about_objects(call, client, objects, &keys)
+    warn_about_objects(call, client, object_count, &encryption_keys)
 }
 
 /// Prints the result, and the commands that undo or resume the rollback.
 fn print_summary(
     call: &CommandCall,
-    applied: Result<(), CliFailure>,
-    tally: &RollbackCounts,
+    apply_result: Result<(), CliFailure>,
+    counts: &RollbackCounts,
     file: Option<&Path>,
 ) -> Result<(), CliFailure> {
-    eprintln!("{}: {tally}", if applied.is_ok() { "Rolled back" } else { "Stopped" });
-    match (file, tally.revision) {
+    eprintln!("{}: {counts}", if apply_result.is_ok() { "Rolled back" } else { "Stopped" });
+    match (file, counts.revision) {
         (Some(file), _) => eprintln!("To undo: {}", plan_file_command(call, "--undo", file)?),
         (None, Some(revision)) => {
             eprintln!("To undo: {}", undo_revision_command(call, revision)?);
@@ -183,13 +184,13 @@ fn print_summary(
         }
         (None, None) => {}
     }
-    if let Err(failure) = applied {
+    if let Err(failure) = apply_result {
         if let Some(file) = file {
             eprintln!("To continue: {}", plan_file_command(call, "--resume", file)?);
         }
         return Err(failure);
     }
-    tally.require_complete()
+    counts.require_complete()
 }
 
 fn confirm(call: &CommandCall) -> Result<(), CliFailure> {
@@ -205,19 +206,21 @@ fn confirm(call: &CommandCall) -> Result<(), CliFailure> {
 
 /// Saves the plan, by default under an unused name in the current directory.
 fn save_plan(plan: &mut RollbackPlan, plan_file: Option<&Path>) -> Result<PathBuf, CliFailure> {
-    let mut names =
-        (1_u64..).map(|at| PathBuf::from(format!("rollback-{}-{at}.plan", plan.revision())));
-    let path =
-        plan_file.map(Path::to_owned).or_else(|| names.find(|it| it.symlink_metadata().is_err()));
-    let path = path::absolute(path.expect("some name is unused"))?;
+    let mut names = (1_u64..)
+        .map(|number| PathBuf::from(format!("rollback-{}-{number}.plan", plan.revision())));
+    let path = plan_file
+        .map(Path::to_owned)
+        .or_else(|| names.find(|name| name.symlink_metadata().is_err()));
+    let path = path::absolute(path.expect("an endless sequence has an unused file name"))?;
     let saved =
         plan.save(&path).and_then(|()| Ok(home::fsync_dir(path.parent().unwrap_or(&path))?));
-    let what = format!("no key was changed; pass a --plan-file other than {path:?}");
-    saved.map_err(|error| with_context(&what, rollback_failure(error)))?;
+    let context = format!("no key was changed; pass a --plan-file other than {path:?}");
+    saved.map_err(|error| with_context(&context, rollback_failure(error)))?;
     eprintln!("Saved the plan, which contains the values, to {path:?}");
     Ok(path)
 }
 
+/// Returns the command line that passes a plan file to `--resume` or `--undo`.
 fn plan_file_command(call: &CommandCall, flag: &str, file: &Path) -> Result<String, CliFailure> {
     command_line(call, &[flag.as_bytes(), file.as_os_str().as_bytes()])
 }
@@ -225,16 +228,19 @@ fn plan_file_command(call: &CommandCall, flag: &str, file: &Path) -> Result<Stri
 /// Returns the command line that undoes `revision` within the same prefixes.
 fn undo_revision_command(call: &CommandCall, revision: i64) -> Result<String, CliFailure> {
     let revision = format!("--undo-rev={revision}");
-    let flags =
-        ["--all", "--exact", "--include-leased"].into_iter().filter(|it| call.flags.bool(&it[2..]));
-    let separator = call.arguments().iter().any(|it| it.starts_with(b"-")).then_some("--");
+    let flags = ["--all", "--exact", "--include-leased"]
+        .into_iter()
+        .filter(|word| call.flags.bool(&word[2..]));
+    let separator = call.arguments().iter().any(|word| word.starts_with(b"-")).then_some("--");
     let words = [&revision[..]].into_iter().chain(flags).chain(separator).map(str::as_bytes);
     command_line(call, &Vec::from_iter(words.chain(call.arguments().iter().map(Vec::as_slice))))
 }
 
+/// Returns an `etcdctl rollback` command line with `words`, and with the connection flags and size
+/// limits of this invocation.
 fn command_line(call: &CommandCall, words: &[&[u8]]) -> Result<String, CliFailure> {
     let limits =
-        ["max-request-bytes", "max-txn-ops"].into_iter().filter(|it| call.flags.is_set(it));
+        ["max-request-bytes", "max-txn-ops"].into_iter().filter(|flag| call.flags.is_set(flag));
     let limits: Vec<_> = limits.map(|name| format!("--{name}={}", call.flags.int(name))).collect();
     let limits: Vec<_> = limits.iter().map(String::as_bytes).collect();
     Ok(tools::command_line(

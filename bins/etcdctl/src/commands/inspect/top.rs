@@ -44,7 +44,8 @@ const COLUMNS: [&str; 8] = [
 const CLEAR_SCREEN: &[u8] = b"\x1b[H\x1b[J";
 
 pub(crate) fn top(call: &CommandCall) -> Result<(), CliFailure> {
-    let (mut options, count) = (TopOptions::new(request(call)?), limit(call, "count")?);
+    let (mut options, report_count) =
+        (TopOptions::new(build_request(call)?), limit(call, "count")?);
     options.rank_by = match &*call.flags.string("sort-by").to_lowercase() {
         "bytes" => RankBy::Bytes,
         "requests" => RankBy::Requests,
@@ -54,27 +55,27 @@ pub(crate) fn top(call: &CommandCall) -> Result<(), CliFailure> {
         }
     };
     options.limit = limit(call, "limit")?;
-    let mut screen =
-        TopScreen { report: RowPrinter::new(call, COLUMNS)?, number: 0, elapsed_ms: 0 };
+    let mut printer =
+        TopPrinter { rows: RowPrinter::new(call, COLUMNS)?, report_number: 0, elapsed_ms: 0 };
     let is_human_readable =
         matches!(call.settings()?.format, OutputFormat::Simple | OutputFormat::Table);
     let mut monitor = TrafficMonitor::new(options);
     for endpoint in endpoint::endpoints(call)? {
         let client =
             call.client_at(&endpoint).map_err(|failure| with_context(&endpoint, failure))?;
-        call.wait(monitor.add(&endpoint, client))?.map_err(top_failure)?;
+        call.block_on(monitor.add(&endpoint, client))?.map_err(top_failure)?;
     }
-    for _ in 0..count {
-        let period = call.wait(monitor.next())?.map_err(top_failure)?;
-        if is_human_readable && count > 1 && stdout().is_terminal() {
+    for _ in 0..report_count {
+        let report = call.block_on(monitor.next())?.map_err(top_failure)?;
+        if is_human_readable && report_count > 1 && stdout().is_terminal() {
             write_stdout(CLEAR_SCREEN)?;
         }
-        screen.show(period)?;
+        printer.show(report)?;
     }
     Ok(())
 }
 
-fn request(call: &CommandCall) -> Result<TopRequest, CliFailure> {
+fn build_request(call: &CommandCall) -> Result<TopRequest, CliFailure> {
     let [] = call.exact_arguments("top accepts no arguments")?;
     let Ok(interval_ms @ 100..=3_600_000) = call.flags.duration("interval").as_millis().try_into()
     else {
@@ -91,48 +92,52 @@ fn request(call: &CommandCall) -> Result<TopRequest, CliFailure> {
 fn top_failure(error: TopError) -> CliFailure {
     match &error {
         TopError::Request { source, .. } => {
-            let logged = timeout_cause(source);
-            CliFailure { log_lines: logged, ..CliFailure::from(error) }
+            let cause = timeout_cause(source);
+            CliFailure { log_lines: cause, ..CliFailure::from(error) }
         }
         _ => CliFailure::bad_feature(error.to_string()),
     }
 }
 
-struct TopScreen {
-    report: RowPrinter<8>,
+struct TopPrinter {
+    rows: RowPrinter<8>,
     /// The sequence number of the current report.
-    number: u64,
+    report_number: u64,
     elapsed_ms: u64,
 }
 
-impl TopScreen {
-    fn show(&mut self, period: TrafficReport) -> Result<(), CliFailure> {
-        self.number += 1;
-        self.elapsed_ms = period.elapsed_ms;
+impl TopPrinter {
+    fn show(&mut self, report: TrafficReport) -> Result<(), CliFailure> {
+        self.report_number += 1;
+        self.elapsed_ms = report.elapsed_ms;
         let elapsed = format_duration(Duration::from_millis(self.elapsed_ms));
-        self.report.heading(&format!("Members: {}, period: {elapsed}", period.members))?;
-        self.section("prefix", period.prefixes)?;
-        self.section("client", period.clients)?;
-        self.report.finish()
+        self.rows.heading(&format!("Members: {}, period: {elapsed}", report.members))?;
+        self.print_section("prefix", report.prefixes)?;
+        self.print_section("client", report.clients)?;
+        self.rows.finish()
     }
 
-    fn section(&mut self, kind: &str, sources: Vec<(Bytes, Traffic)>) -> Result<(), CliFailure> {
+    fn print_section(
+        &mut self,
+        kind: &str,
+        sources: Vec<(Bytes, Traffic)>,
+    ) -> Result<(), CliFailure> {
         let titles = ["REQUESTS/S", "RECEIVED/S", "SENT/S", "WATCHERS"].map(str::to_owned);
-        self.report.heading(&format_line(titles, &kind.to_uppercase()))?;
+        self.rows.heading(&format_line(titles, &kind.to_uppercase()))?;
         for (name, traffic) in sources {
             let Traffic { requests, received_bytes, sent_bytes, watchers } = traffic;
             let client = text(&name);
             let (label, name) = match kind {
                 _ if name.is_empty() => ("(others)".to_owned(), Cell::Absent),
                 "client" => (escape(&name), Cell::Text(&client)),
-                _ => (self.report.format_key(&name), Cell::Bytes(&name)),
+                _ => (self.rows.format_key(&name), Cell::Bytes(&name)),
             };
             let rate = |count: u64| count as f64 * 1000.0 / self.elapsed_ms as f64;
             let [received, sent] =
                 [received_bytes, sent_bytes].map(|bytes| format_size(rate(bytes).ceil() as u64));
             let columns = [format!("{:.1}", rate(requests)), received, sent, watchers.to_string()];
             let cells = [
-                Cell::Number(self.number),
+                Cell::Number(self.report_number),
                 Cell::Number(self.elapsed_ms),
                 Cell::Text(kind),
                 name,
@@ -141,9 +146,9 @@ impl TopScreen {
                 Cell::Number(sent_bytes),
                 Cell::Number(watchers),
             ];
-            self.report.row(&format_line(columns, &label), cells)?;
+            self.rows.row(&format_line(columns, &label), cells)?;
         }
-        self.report.heading("")
+        self.rows.heading("")
     }
 }
 

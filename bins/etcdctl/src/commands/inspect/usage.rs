@@ -25,14 +25,14 @@ const LIMIT: Flag =
 const COLUMNS: [&str; 7] = ["name", "type", "depth", "keys", "bytes", "estimated", "object"];
 
 pub(crate) fn du(call: &CommandCall) -> Result<(), CliFailure> {
-    run(call, "du", |report, root| {
-        report.heading(&format!("{:>9} {:>10}  NAME", "SIZE", "KEYS"))?;
-        print_du(root, report)
+    run(call, "du", |printer, root| {
+        printer.heading(&format!("{:>9} {:>10}  NAME", "SIZE", "KEYS"))?;
+        print_du(root, printer)
     })
 }
 
 pub(crate) fn tree(call: &CommandCall) -> Result<(), CliFailure> {
-    run(call, "tree", |report, root| print_tree(root, report, 0, ["", ""]))
+    run(call, "tree", |printer, root| print_tree(root, printer, 0, ["", ""]))
 }
 
 fn run(
@@ -46,11 +46,11 @@ fn run(
     options.depth = int_flag(call, "depth", 0..=DEPTH_MAX)?;
     options.limit = limit(call, "limit")?;
     options.is_exact = call.flags.bool("exact");
-    let mut report = RowPrinter::new(call, COLUMNS)?;
+    let mut printer = RowPrinter::new(call, COLUMNS)?;
     let view = open_view(call, &prefix, 0, None)?;
     let root = read(call, usage(&view, prefix, options))?;
-    print(&mut report, &root)?;
-    report.finish()?;
+    print(&mut printer, &root)?;
+    printer.finish()?;
     match root.size.accuracy {
         Accuracy::Exact => {}
         Accuracy::Estimated => eprintln!("Some sizes are estimated (~); --exact reads all values"),
@@ -62,19 +62,20 @@ fn run(
 }
 
 /// Prints the children of `entry` in order of increasing size, and then `entry` itself.
-fn print_du(entry: &UsageEntry, report: &mut RowPrinter<7>) -> Result<(), CliFailure> {
+fn print_du(entry: &UsageEntry, printer: &mut RowPrinter<7>) -> Result<(), CliFailure> {
     let mut entries: Vec<_> = entry.entries().iter().collect();
     entries.sort_by_key(|entry| (entry.size.known_bytes().unwrap_or(u64::MAX), entry.size.keys));
-    entries.into_iter().try_for_each(|entry| print_du(entry, report))?;
-    let (size, label) = (entry.size, label(entry, report, 0));
-    report.row(&format!("{:>9} {:>10}  {label}", size_text(size), size.keys), cells(entry))
+    entries.into_iter().try_for_each(|entry| print_du(entry, printer))?;
+    let (size, label) = (entry.size, label(entry, printer, 0));
+    printer.row(&format!("{:>9} {:>10}  {label}", size_text(size), size.keys), cells(entry))
 }
 
 /// Prints `entry` and then its children as a tree, omitting the first `parent_len` bytes of the
-/// name. `branch` precedes the first line, and `indent` precedes the others.
+/// name. `branch` is the tree drawing before the entry's own line, and `indent` the one before its
+/// children.
 fn print_tree(
     entry: &UsageEntry,
-    report: &mut RowPrinter<7>,
+    printer: &mut RowPrinter<7>,
     parent_len: usize,
     [branch, indent]: [&str; 2],
 ) -> Result<(), CliFailure> {
@@ -83,19 +84,19 @@ fn print_tree(
         (_, 1) => "1 key, ".to_owned(),
         (_, keys) => format!("{keys} keys, "),
     };
-    let label = label(entry, report, parent_len);
-    report.row(&format!("{branch}{label}  [{keys}{}]", size_text(entry.size)), cells(entry))?;
+    let label = label(entry, printer, parent_len);
+    printer.row(&format!("{branch}{label}  [{keys}{}]", size_text(entry.size)), cells(entry))?;
     for (index, child) in entry.entries().iter().enumerate() {
         let is_last = index + 1 == entry.entries().len();
         let lines = if is_last { ["└── ", "    "] } else { ["├── ", "│   "] };
         let [branch, indent] = lines.map(|line| format!("{indent}{line}"));
-        print_tree(child, report, entry.name.len(), [&branch, &indent])?;
+        print_tree(child, printer, entry.name.len(), [&branch, &indent])?;
     }
     Ok(())
 }
 
-fn label(entry: &UsageEntry, report: &RowPrinter<7>, parent_len: usize) -> String {
-    let name = report.format_key(&entry.name[parent_len..]);
+fn label(entry: &UsageEntry, printer: &RowPrinter<7>, parent_len: usize) -> String {
+    let name = printer.format_key(&entry.name[parent_len..]);
     match &entry.kind {
         UsageEntryKind::Key(Some(object)) => format!("{name}  ({})", escape(object.as_bytes())),
         UsageEntryKind::Key(None) if name.is_empty() => "(this key)".to_owned(),

@@ -1,4 +1,5 @@
-//! A minimal client for the Kubernetes API server, for use from inside a pod.
+//! A minimal client for the Kubernetes API server. The Helm chart's upgrade hooks use it from
+//! inside a pod.
 
 use std::env;
 use std::error::Error;
@@ -30,8 +31,8 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) struct KubernetesApi<'a> {
     call: &'a CommandCall,
     namespace: String,
-    /// A separate runtime. Using that of `call` would also load the TLS files, which do not exist
-    /// before the chart is installed.
+    /// A separate runtime. Using the runtime of `call` would also load etcdd's TLS files, which do
+    /// not exist before the chart is installed.
     runtime: Runtime,
 }
 

@@ -1,4 +1,5 @@
-//! Parses the lines of a transaction. Invalid lines are reported with etcd's error messages.
+//! Parses the input lines of the `txn` command. Invalid lines are reported with etcd's error
+//! messages.
 //!
 //! ```text
 //! comparison   target("key") relation "value"
@@ -102,14 +103,15 @@ pub(super) fn parse_operation(line: &[u8]) -> Result<Operation, CliFailure> {
     }
     let parse = |flags: &'static [Flag]| {
         ParsedArgs::new(flags).parse(rest).map_err(|error| {
-            let why = match error {
+            let reason = match error {
                 FlagError::Help => "--help is not supported in a transaction".to_owned(),
                 error => error.to_string(),
             };
-            CliFailure::invalid_input(format!("invalid txn request: {line_text} ({why})"))
+            CliFailure::invalid_input(format!("invalid txn request: {line_text} ({reason})"))
         })
     };
     match &name[..] {
+        // Omit the last flag, `--time`, which a transaction does not support.
         b"get" => Ok(kv::parse_get(&parse(&kv::GET_FLAGS[..kv::GET_FLAGS.len() - 1])?)?.into()),
         // Standard input holds the transaction, so `put` cannot read its value from there.
         b"put" => Ok(kv::parse_put(&parse(&kv::PUT_FLAGS)?, &[])?.into()),
@@ -145,12 +147,12 @@ pub(crate) fn split_words(line: &[u8]) -> Result<Vec<Vec<u8>>, CliFailure> {
 }
 
 /// Returns the position just after the quote that matches the one at the start of `text`.
-fn find_closing_quote(text: &[u8], quote: u8, escapes: bool) -> Option<usize> {
+fn find_closing_quote(text: &[u8], quote: u8, allows_escapes: bool) -> Option<usize> {
     let mut position = 1;
     while let Some(byte) = text.get(position) {
         match byte {
             byte if *byte == quote => return Some(position + 1),
-            b'\\' if escapes => position += 2,
+            b'\\' if allows_escapes => position += 2,
             _ => position += 1,
         }
     }

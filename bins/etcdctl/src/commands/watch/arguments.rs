@@ -1,4 +1,5 @@
-//! Parses what to watch from the arguments, the environment, or a line of interactive input.
+//! Parses the keys and options of the `watch` command from its arguments, the environment, or a
+//! line of interactive input.
 
 use std::env;
 use std::os::unix::ffi::OsStringExt;
@@ -53,7 +54,8 @@ impl InteractiveLine {
     /// [`Self::Invalid`].
     pub(super) fn parse(line: &[u8], env: &WatchEnv) -> Result<Self, CliFailure> {
         let line_text = String::from_utf8_lossy(line);
-        let invalid = |why: &str| Ok(Self::Invalid(format!("Invalid command {line_text} ({why})")));
+        let invalid =
+            |reason: &str| Ok(Self::Invalid(format!("Invalid command {line_text} ({reason})")));
         let Ok(words) = split_words(line) else { return invalid("invalid syntax") };
         let Some((name, rest)) = words.split_first() else {
             let message = format!("Invalid command: {line_text} (watch and progress supported)");
@@ -80,8 +82,8 @@ impl InteractiveLine {
 
 type WordList = Vec<Vec<u8>>;
 
-/// Splits the arguments at `--` into the key with its optional range end, and the command. If the
-/// environment sets a key, that is used, and the arguments must not contain one.
+/// Splits the arguments at `--` into two lists: the key with its optional range end, and the
+/// command. If the environment sets a key, the arguments must not contain one.
 fn split_arguments(flags: &ParsedArgs, env: &WatchEnv) -> Result<(WordList, WordList), CliFailure> {
     let WatchEnv { key, range_end } = env;
     if key.is_empty() && !range_end.is_empty() {
@@ -95,13 +97,13 @@ fn split_arguments(flags: &ParsedArgs, env: &WatchEnv) -> Result<(WordList, Word
         None => (&flags.arguments[..], &[][..]),
     };
     if flags.dash_position.is_some() && command.is_empty() {
-        let why = "bad number of arguments (found separator --, but no commands)";
-        return Err(CliFailure::bad_arguments(why));
+        let message = "bad number of arguments (found separator --, but no commands)";
+        return Err(CliFailure::bad_arguments(message));
     }
     if !key.is_empty() {
         if !arguments.is_empty() {
-            let why = "bad number of arguments (found conflicting environment key)";
-            return Err(CliFailure::bad_arguments(why));
+            let message = "bad number of arguments (found conflicting environment key)";
+            return Err(CliFailure::bad_arguments(message));
         }
         let keys = [key, range_end].into_iter().filter(|word| !word.is_empty()).cloned();
         return Ok((keys.collect(), command.to_vec()));

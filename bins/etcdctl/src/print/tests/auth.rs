@@ -32,7 +32,7 @@ fn user_change_output_matches_etcd() {
     assert_eq!(simple(added), "User u1 created\n");
     assert_eq!(json(added), format!("{JSON_HEADER}}}\n"));
     assert_eq!(fields(added), HEADER_FIELDS);
-    let bytes = render(OutputFormat::Protobuf, false, added).out;
+    let bytes = render(OutputFormat::Protobuf, false, added).stdout;
     assert_eq!(bytes, [10, 10, 8, 215, 8, 16, 174, 17, 24, 7, 32, 2]);
     assert_unsupported(OutputFormat::Table, added);
 }

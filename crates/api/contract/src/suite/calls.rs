@@ -48,24 +48,24 @@ pub(super) fn operation_txn(nested: TxnRequest) -> RequestOp {
 }
 
 pub(super) fn revision(header: Option<ResponseHeader>) -> i64 {
-    header.expect("an answer has a header").revision
+    header.expect("every response must have a header").revision
 }
 
 /// Formats records as space-separated `name=value` pairs, where `name` is the last path segment of
 /// the key.
 pub(super) fn format_records<'a>(records: impl IntoIterator<Item = &'a KeyValue>) -> String {
-    let show = |record: &KeyValue| {
+    let format_record = |record: &KeyValue| {
         let key = String::from_utf8_lossy(&record.key);
-        assert!(key.starts_with("suite/"), "{key} is a key of the suite");
+        assert!(key.starts_with("suite/"), "the key {key} must be under `suite/`");
         let name = key.rsplit('/').next().unwrap_or_default();
         format!("{name}={}", String::from_utf8_lossy(&record.value))
     };
-    records.into_iter().map(show).collect::<Vec<_>>().join(" ")
+    records.into_iter().map(format_record).collect::<Vec<_>>().join(" ")
 }
 
 #[track_caller]
 pub(super) fn assert_rejected<T>(result: Result<T, Status>, reason: Reason) {
-    let (actual, expected) = (result.err().expect("the call is refused"), status(reason));
+    let (actual, expected) = (result.err().expect("the call must be rejected"), status(reason));
     assert_eq!((actual.code(), actual.message()), (expected.code(), expected.message()));
 }
 
@@ -74,26 +74,32 @@ pub(super) async fn read(services: &Services, request: RangeRequest) -> RangeRes
     let caller = Caller::default();
     let plain = services.kv.range(&caller, request.clone()).await.expect("the range is valid");
     let spliced = services.kv.range_spliced(&caller, request).await.expect("the range is valid");
-    let other = spliced.decoded().await.expect("the records are well-formed");
-    assert_eq!((&other.kvs, other.more, other.count), (&plain.kvs, plain.more, plain.count));
+    let decoded = spliced.decoded().await.expect("the records are well-formed");
+    assert_eq!((&decoded.kvs, decoded.more, decoded.count), (&plain.kvs, plain.more, plain.count));
     plain
 }
 
 /// Executes a put, and returns its revision.
 pub(super) async fn write(services: &Services, request: PutRequest) -> i64 {
-    revision(services.kv.put(&Caller::default(), request).await.expect("a put succeeds").header)
+    revision(
+        services.kv.put(&Caller::default(), request).await.expect("the put must succeed").header,
+    )
 }
 
 pub(super) async fn compact(services: &Services, revision: i64) {
     let request = CompactionRequest { revision, physical: true };
-    services.kv.compact(&Caller::default(), request).await.expect("the revision exists");
+    services
+        .kv
+        .compact(&Caller::default(), request)
+        .await
+        .expect("compacting at an existing revision must succeed");
 }
 
 /// Grants a lease, and returns its ID.
 pub(super) async fn grant(services: &Services, id: i64) -> i64 {
     let request = LeaseGrantRequest { ttl: TTL_S, id };
     let granted = services.lease.lease_grant(&Caller::default(), request).await;
-    let granted = granted.expect("the id is free");
+    let granted = granted.expect("granting an unused lease ID must succeed");
     assert_eq!(granted.ttl, TTL_S);
     granted.id
 }

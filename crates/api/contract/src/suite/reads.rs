@@ -35,32 +35,33 @@ fn all_keys() -> RangeRequest {
 pub(super) async fn fill(services: &Services) {
     assert_eq!(grant(services, LEASE).await, LEASE);
     write(services, put("suite/data/b", "old")).await;
-    let second = write(services, put("suite/data/a", "3")).await;
+    let second_revision = write(services, put("suite/data/a", "3")).await;
     write(services, PutRequest { lease: LEASE, ..put("suite/data/c", "1") }).await;
     write(services, put("suite/data/d", "gone")).await;
     write(services, put("suite/data/b", "2")).await;
     let deleted = services.kv.delete_range(&Caller::default(), delete("suite/data/d", "")).await;
-    assert_eq!(deleted.expect("a deletion succeeds").deleted, 1);
-    compact(services, second).await;
+    assert_eq!(deleted.expect("the delete must succeed").deleted, 1);
+    compact(services, second_revision).await;
 }
 
 /// Checks reads of the data written by [`fill`], and returns the current revision.
 pub(super) async fn check(services: &Services) -> i64 {
     let full_range = read(services, all_keys()).await;
     assert_eq!(format_records(&full_range.kvs), "a=3 b=2 c=1");
-    let first = full_range.kvs[1].create_revision;
-    let metadata = full_range.kvs.iter().map(|it| (it.mod_revision - first, it.version, it.lease));
+    let first_revision = full_range.kvs[1].create_revision;
+    let metadata =
+        full_range.kvs.iter().map(|it| (it.mod_revision - first_revision, it.version, it.lease));
     assert_eq!(metadata.collect::<Vec<_>>(), [(1, 1, 0), (4, 2, 0), (2, 1, LEASE)]);
-    let current = revision(full_range.header);
-    assert!(current >= first + 5, "the header has the current revision");
-    check_options(services, first).await;
-    check_errors(services, first, current).await;
+    let current_revision = revision(full_range.header);
+    assert!(current_revision >= first_revision + 5, "the header must have the current revision");
+    check_options(services, first_revision).await;
+    check_errors(services, first_revision, current_revision).await;
     check_streams(services, &full_range).await;
-    transactions(services, Nesting::Flat).await;
-    current
+    check_transactions(services, Nesting::Flat).await;
+    current_revision
 }
 
-async fn check_options(services: &Services, first: i64) {
+async fn check_options(services: &Services, first_revision: i64) {
     let sorted = |order: SortOrder, target: SortTarget| RangeRequest {
         sort_order: order.into(),
         sort_target: target.into(),
@@ -75,12 +76,12 @@ async fn check_options(services: &Services, first: i64) {
         (RangeRequest { limit: 2, ..all_keys() }, "a=3 b=2", 3),
         (RangeRequest { keys_only: true, ..all_keys() }, "a= b= c=", 3),
         (RangeRequest { count_only: true, ..all_keys() }, "", 3),
-        (RangeRequest { revision: first + 1, ..all_keys() }, "a=3 b=old", 2),
-        (RangeRequest { revision: first + 3, ..all_keys() }, "a=3 b=old c=1 d=gone", 4),
-        (RangeRequest { min_mod_revision: first + 2, ..all_keys() }, "b=2 c=1", 3),
-        (RangeRequest { max_mod_revision: first + 2, ..all_keys() }, "a=3 c=1", 3),
-        (RangeRequest { min_create_revision: first + 1, ..all_keys() }, "a=3 c=1", 3),
-        (RangeRequest { max_create_revision: first + 1, ..all_keys() }, "a=3 b=2", 3),
+        (RangeRequest { revision: first_revision + 1, ..all_keys() }, "a=3 b=old", 2),
+        (RangeRequest { revision: first_revision + 3, ..all_keys() }, "a=3 b=old c=1 d=gone", 4),
+        (RangeRequest { min_mod_revision: first_revision + 2, ..all_keys() }, "b=2 c=1", 3),
+        (RangeRequest { max_mod_revision: first_revision + 2, ..all_keys() }, "a=3 c=1", 3),
+        (RangeRequest { min_create_revision: first_revision + 1, ..all_keys() }, "a=3 c=1", 3),
+        (RangeRequest { max_create_revision: first_revision + 1, ..all_keys() }, "a=3 b=2", 3),
         (sorted(SortOrder::Descend, SortTarget::Key), "c=1 b=2 a=3", 3),
         (sorted(SortOrder::Ascend, SortTarget::Value), "c=1 b=2 a=3", 3),
         (sorted(SortOrder::Ascend, SortTarget::Create), "b=2 a=3 c=1", 3),
@@ -88,20 +89,24 @@ async fn check_options(services: &Services, first: i64) {
         (RangeRequest { limit: 1, ..sorted(SortOrder::Descend, SortTarget::Version) }, "b=2", 3),
     ];
     for (request, records, count) in cases {
-        let found = read(services, request.clone()).await;
+        let range_response = read(services, request.clone()).await;
         let expected = (records.to_owned(), count, request.limit > 0);
-        assert_eq!((format_records(&found.kvs), found.count, found.more), expected, "{request:?}");
+        assert_eq!(
+            (format_records(&range_response.kvs), range_response.count, range_response.more),
+            expected,
+            "{request:?}"
+        );
     }
     let open_ended = read(services, RangeRequest { limit: 2, ..range("suite/data/b", "\0") }).await;
     assert_eq!(format_records(&open_ended.kvs), "b=2 c=1");
 }
 
-async fn check_errors(services: &Services, first: i64, current: i64) {
+async fn check_errors(services: &Services, first_revision: i64, current_revision: i64) {
     let caller = Caller::default();
     for (request, reason) in [
         (range("", ""), Reason::EmptyKey),
-        (RangeRequest { revision: first, ..all_keys() }, Reason::Compacted),
-        (RangeRequest { revision: current + 1, ..all_keys() }, Reason::FutureRevision),
+        (RangeRequest { revision: first_revision, ..all_keys() }, Reason::Compacted),
+        (RangeRequest { revision: current_revision + 1, ..all_keys() }, Reason::FutureRevision),
     ] {
         assert_rejected(services.kv.range(&caller, request.clone()).await, reason);
         assert_rejected(services.kv.range_spliced(&caller, request).await, reason);
@@ -111,20 +116,26 @@ async fn check_errors(services: &Services, first: i64, current: i64) {
 async fn check_streams(services: &Services, full_range: &RangeResponse) {
     let caller = Caller::default();
     let plain = services.kv.range_stream(&caller, all_keys()).await.expect("the range is valid");
-    let plain: Vec<RangeStreamResponse> = plain.try_collect().await.expect("it has no error");
-    let spliced = services.kv.range_stream_spliced(&caller, all_keys()).await.expect("it is valid");
-    let spliced: Vec<_> = spliced.try_collect().await.expect("it has no error");
-    let spliced = spliced.iter().map(|chunk| recoded(chunk).expect("it is well-formed")).collect();
+    let plain: Vec<RangeStreamResponse> =
+        plain.try_collect().await.expect("the stream must not fail");
+    let spliced = services
+        .kv
+        .range_stream_spliced(&caller, all_keys())
+        .await
+        .expect("the request must succeed");
+    let spliced: Vec<_> = spliced.try_collect().await.expect("the stream must not fail");
+    let spliced =
+        spliced.iter().map(|chunk| recoded(chunk).expect("the response must decode")).collect();
     for chunks in [plain, spliced] {
         let chunks: Vec<_> = chunks.into_iter().filter_map(|chunk| chunk.range_response).collect();
         assert!(chunks.iter().flat_map(|chunk| &chunk.kvs).eq(&full_range.kvs), "{chunks:?}");
-        let (last, others) = chunks.split_last().expect("a stream has a chunk");
+        let (last, earlier) = chunks.split_last().expect("a stream must have at least one chunk");
         assert_eq!((revision(last.header), last.count), (revision(full_range.header), 3));
-        assert!(others.iter().all(|chunk| chunk.header.is_none()));
+        assert!(earlier.iter().all(|chunk| chunk.header.is_none()));
     }
 }
 
-pub(super) async fn transactions(services: &Services, nesting: Nesting) {
+pub(super) async fn check_transactions(services: &Services, nesting: Nesting) {
     let caller = Caller::default();
     let get = |key: &str| vec![operation(Request::RequestRange(range(key, "")))];
     for (value, succeeded, expected) in [("0", true, "a=3"), ("1", false, "b=2")] {
@@ -140,19 +151,23 @@ pub(super) async fn transactions(services: &Services, nesting: Nesting) {
         if nesting == Nesting::Nested {
             request = txn(vec![operation_txn(request)]);
         }
-        let plain = services.kv.txn(&caller, request.clone()).await.expect("it is valid");
-        let spliced = services.kv.txn_spliced(&caller, request).await.expect("it is valid");
-        for response in [plain, recoded::<TxnResponse>(&spliced).expect("it is well-formed")] {
+        let plain =
+            services.kv.txn(&caller, request.clone()).await.expect("the request must succeed");
+        let spliced =
+            services.kv.txn_spliced(&caller, request).await.expect("the request must succeed");
+        for response in [plain, recoded::<TxnResponse>(&spliced).expect("the response must decode")]
+        {
             let compared = match (nesting, &response.responses[0].response) {
                 (Nesting::Flat, _) => &response,
                 (Nesting::Nested, Some(Response::ResponseTxn(nested))) => nested,
                 (Nesting::Nested, _) => panic!("{response:?} has no nested transaction"),
             };
-            let Some(Response::ResponseRange(found)) = &compared.responses[0].response else {
+            let Some(Response::ResponseRange(range_response)) = &compared.responses[0].response
+            else {
                 panic!("{response:?} has no range");
             };
             assert_eq!(
-                (compared.succeeded, format_records(&found.kvs).as_str()),
+                (compared.succeeded, format_records(&range_response.kvs).as_str()),
                 (succeeded, expected)
             );
         }

@@ -1,5 +1,6 @@
 //! Reserves memory from the member's budget for WebSocket messages as they arrive.
 //!
+//! A [`Grant`] is the reserved memory, and a [`Holder`] is the connection's account in the budget.
 //! tungstenite's buffer stays as large as the largest message so far, so the grant never shrinks.
 
 use std::io;
@@ -11,15 +12,17 @@ use std::task::{Context, Poll, ready};
 use budget::{Grant, Holder, Purpose, SMALL_BYTES_MAX};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Messages up to this size are covered by the fixed per-connection charge.
-const COVERED_BYTES: usize = 8 << 10;
+/// Messages up to this size need no grant, because the budget already charges a fixed amount for
+/// each connection.
+const UNMETERED_BYTES_MAX: usize = 8 << 10;
 
 /// One message can be in tungstenite's buffer while an earlier one waits for the call to consume
 /// it.
-const COPIES: usize = 2;
+const COPIES_PER_MESSAGE: usize = 2;
 
-/// The grant grows in steps of this size. It is long-lived, so each step must be too large to use
-/// the budget's reserve for small grants.
+/// The grant grows in steps of this size. The budget sets some memory aside for grants of up to
+/// `SMALL_BYTES_MAX`. This grant is long-lived and must not use that memory, so each step is
+/// larger.
 const STEP_BYTES: usize = 2 * SMALL_BYTES_MAX;
 
 /// A socket whose reads fail with [`io::ErrorKind::OutOfMemory`] if the memory budget is exhausted.
@@ -27,29 +30,31 @@ pub(super) struct MeteredSocket<S> {
     pub(super) socket: S,
     /// The number of bytes read since the last complete message. The task that receives messages
     /// resets it.
-    bytes: Arc<AtomicUsize>,
+    pending_bytes: Arc<AtomicUsize>,
     holder: Option<Holder>,
     grant: Grant,
 }
 
 impl<S> MeteredSocket<S> {
-    pub(super) fn new(socket: S, bytes: Arc<AtomicUsize>, holder: Option<Holder>) -> Self {
-        Self { socket, bytes, holder, grant: Grant::default() }
+    pub(super) fn new(socket: S, pending_bytes: Arc<AtomicUsize>, holder: Option<Holder>) -> Self {
+        Self { socket, pending_bytes, holder, grant: Grant::default() }
     }
 
-    fn record_read(&mut self, read: usize) -> io::Result<()> {
-        let bytes = self.bytes.fetch_add(read, Ordering::Relaxed) + read;
+    fn record_read(&mut self, read_bytes: usize) -> io::Result<()> {
+        let pending_bytes =
+            self.pending_bytes.fetch_add(read_bytes, Ordering::Relaxed) + read_bytes;
         let Some(holder) = &self.holder else { return Ok(()) };
-        let (needed, before) = ((COPIES * bytes).next_multiple_of(STEP_BYTES), self.grant.bytes());
-        if bytes <= COVERED_BYTES || needed <= before {
+        let (needed, granted) =
+            ((COPIES_PER_MESSAGE * pending_bytes).next_multiple_of(STEP_BYTES), self.grant.bytes());
+        if pending_bytes <= UNMETERED_BYTES_MAX || needed <= granted {
             return Ok(());
         }
-        let (memory, more) = (holder.memory(), needed - before);
-        let grant = memory.try_take(Purpose::Gateway, more).map_err(|_| {
-            io::Error::new(io::ErrorKind::OutOfMemory, memory.refuse(Purpose::Gateway, more))
+        let (memory, additional) = (holder.memory(), needed - granted);
+        let grant = memory.try_take(Purpose::Gateway, additional).map_err(|_| {
+            io::Error::new(io::ErrorKind::OutOfMemory, memory.refuse(Purpose::Gateway, additional))
         })?;
         self.grant.merge(grant);
-        holder.hold(more);
+        holder.hold(additional);
         Ok(())
     }
 }
@@ -68,9 +73,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for MeteredSocket<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let (this, before) = (self.get_mut(), buffer.filled().len());
+        let (this, filled_before) = (self.get_mut(), buffer.filled().len());
         ready!(Pin::new(&mut this.socket).poll_read(context, buffer))?;
-        Poll::Ready(this.record_read(buffer.filled().len() - before))
+        Poll::Ready(this.record_read(buffer.filled().len() - filled_before))
     }
 }
 
@@ -103,11 +108,11 @@ mod tests {
         let memory = Memory::new(512 << 20);
         let holder = Reclaimer::new(memory.clone()).holder();
         let mut socket = MeteredSocket::new((), Arc::default(), Some(holder));
-        socket.record_read(COVERED_BYTES).unwrap();
+        socket.record_read(UNMETERED_BYTES_MAX).unwrap();
         assert_eq!(memory.used(Purpose::Gateway), 0);
         socket.record_read(1).unwrap();
         assert_eq!(memory.used(Purpose::Gateway), STEP_BYTES);
-        let _all = memory.charge(Purpose::Answer, memory.largest_grant());
+        let _all_memory = memory.charge(Purpose::Answer, memory.largest_grant());
         assert_eq!(socket.record_read(STEP_BYTES).unwrap_err().kind(), io::ErrorKind::OutOfMemory);
         drop(socket);
         assert_eq!(memory.used(Purpose::Gateway), 0);

@@ -29,7 +29,8 @@ pub(super) struct ResponseCache(Mutex<CacheTable>);
 #[derive(Default)]
 struct CacheTable {
     entries: HashMap<Bytes, CacheEntry>,
-    /// The cached requests, keyed by the ID of their last use.
+    /// The requests of all entries, keyed by `CacheEntry::last_use`. The first is the least
+    /// recently used.
     lru_order: BTreeMap<u64, Bytes>,
     bytes: usize,
     /// The in-flight reads that have not overlapped a write, and may therefore be cached.
@@ -38,7 +39,7 @@ struct CacheTable {
     /// The revision of the latest write. An older response comes from a lagging member, and is not
     /// cached.
     last_write_revision: i64,
-    /// The last ID assigned to a cache use, a read or a write.
+    /// A counter that gives each cache hit, read and write an increasing ID.
     last_id: u64,
     counters: Arc<Counters>,
 }
@@ -67,7 +68,8 @@ impl ResponseCache {
         let table = &mut *guard;
         let id = table.next_id();
         let entry = table.entries.get_mut(request)?;
-        let request = table.lru_order.remove(&entry.last_use).expect("each entry has a last use");
+        let request =
+            table.lru_order.remove(&entry.last_use).expect("every entry is in `lru_order`");
         table.lru_order.insert(id, request);
         entry.last_use = id;
         Some(Arc::clone(&entry.response))
@@ -134,7 +136,7 @@ impl PendingRead<'_> {
             return;
         };
         while table.entries.len() >= ENTRIES_MAX || table.bytes + bytes > BYTES_MAX {
-            let (_, oldest) = table.lru_order.pop_first().expect("a full cache has an entry");
+            let (_, oldest) = table.lru_order.pop_first().expect("a full cache is not empty");
             table.remove(&oldest);
         }
         let last_use = table.next_id();

@@ -11,10 +11,10 @@ use super::cache_counted;
 use super::responses::{ENTRIES_MAX, ResponseCache};
 use crate::counters::Counters;
 use crate::keys::KeyRange;
-use crate::scripted::{ScriptedUpstream, header, scripted};
+use crate::scripted::{ScriptedUpstream, header, scripted_upstream};
 
 fn cached_upstream() -> (Arc<ScriptedUpstream>, Services, Arc<Counters>) {
-    let ((upstream, services), counters) = (scripted(), Arc::new(Counters::default()));
+    let ((upstream, services), counters) = (scripted_upstream(), Arc::new(Counters::default()));
     (upstream, cache_counted(services, Arc::clone(&counters)), counters)
 }
 

@@ -6,7 +6,7 @@ use services::{Caller, Code, Services, Status, status};
 use tokio::task::JoinHandle;
 
 use super::merge_keep_alives;
-use crate::scripted::scripted;
+use crate::scripted::scripted_upstream;
 
 /// Spawns a client that renews the leases `ids`, and collects the TTL or error code of each
 /// response.
@@ -35,7 +35,7 @@ fn renewed(id: i64, ttl: i64) -> Result<LeaseKeepAliveResponse, Status> {
 
 #[tokio::test]
 async fn renewals_that_arrive_after_a_request_share_the_next_one() {
-    let (upstream, services) = scripted();
+    let (upstream, services) = scripted_upstream();
     let services = merge_keep_alives(services);
     let first = spawn_client(&services, "a", vec![1]);
     let mut call = upstream.keep_alives.accept().await;
@@ -53,7 +53,7 @@ async fn renewals_that_arrive_after_a_request_share_the_next_one() {
 
 #[tokio::test]
 async fn a_permission_error_affects_no_other_lease_or_user() {
-    let (upstream, services) = scripted();
+    let (upstream, services) = scripted_upstream();
     let services = merge_keep_alives(services);
     let denied = spawn_client(&services, "a", vec![1]);
     let mut call = upstream.keep_alives.accept().await;

@@ -1,5 +1,8 @@
-//! The leasing layer's cache: the records of the keys that it owns. They are served only while the
-//! session's lease has been renewed recently.
+//! The cache of the gRPC proxy's leasing layer: the records of the keys that the proxy owns.
+//!
+//! The proxy *acquires* (owns) a key by creating a *leasing key* for it in the cluster, attached to
+//! the lease of the proxy's session. Writers wait until that leasing key is deleted, so the cached
+//! record stays current. Records are served only if the lease has been renewed recently.
 
 use std::collections::HashMap;
 use std::mem;
@@ -30,8 +33,9 @@ pub(super) const RENEWAL_VALIDITY: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(super) struct OwnedKeys {
     table: Mutex<OwnedTable>,
-    /// Each write that is waiting for an owner holds a clone of this `Arc`. No key is acquired in
-    /// the meantime, because a write to many keys might otherwise starve.
+    /// Counts the writes that are waiting for an owner to release a key: each holds a clone of this
+    /// `Arc`. No key is acquired while there are any, because a write to many keys might otherwise
+    /// starve.
     pub(super) waiting_writes: Arc<()>,
 }
 
@@ -40,10 +44,10 @@ struct OwnedTable {
     keys: HashMap<Bytes, OwnedKey>,
     bytes: usize,
     /// When the last successful renewal was sent.
-    renewed: Option<ClockReading>,
-    /// The newest header received from the cluster. Responses from memory use it, since owned
-    /// records are unchanged at its revision. An older revision might be compacted, and then a
-    /// client could not watch from it.
+    last_renewal: Option<ClockReading>,
+    /// The newest header received from the cluster. Responses from the cache use this header, which
+    /// is valid because owned records are unchanged at its revision. An older revision might be
+    /// compacted, and then a client could not watch from it.
     header: ResponseHeader,
 }
 
@@ -51,6 +55,7 @@ struct OwnedKey {
     record: KeyValue,
     /// The revision at which the leasing key was created.
     acquired_revision: i64,
+    /// Whether the key was read since the last call to [`OwnedKeys::remove_unread`].
     was_read: bool,
 }
 
@@ -72,7 +77,7 @@ impl ClockReading {
 impl OwnedKeys {
     pub(super) fn cached_response(&self, key: &[u8]) -> Option<RangeResponse> {
         let mut table = self.table.lock();
-        table.renewed.filter(|renewed| renewed.is_recent())?;
+        table.last_renewal.filter(|last_renewal| last_renewal.is_recent())?;
         let header = Some(table.header);
         let owned = table.keys.get_mut(key)?;
         owned.was_read = true;
@@ -131,8 +136,8 @@ impl OwnedKeys {
         }
     }
 
-    pub(super) fn record_renewal(&self, sent: ClockReading) {
-        self.table.lock().renewed = Some(sent);
+    pub(super) fn record_renewal(&self, sent_at: ClockReading) {
+        self.table.lock().last_renewal = Some(sent_at);
     }
 
     pub(super) fn clear(&self) {
@@ -152,12 +157,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_renewal_expires_by_either_clock() {
-        let (owned, far) = (OwnedKeys::default(), 1_000 * RENEWAL_VALIDITY);
+        let (owned, long_time) = (OwnedKeys::default(), 1_000 * RENEWAL_VALIDITY);
         insert(&owned, "a", 1);
         assert!(owned.cached_response(b"a").is_none());
-        owned.record_renewal(ClockReading(Instant::now(), SystemTime::now() - far));
+        owned.record_renewal(ClockReading(Instant::now(), SystemTime::now() - long_time));
         assert!(owned.cached_response(b"a").is_none());
-        owned.record_renewal(ClockReading(Instant::now(), SystemTime::now() + far));
+        owned.record_renewal(ClockReading(Instant::now(), SystemTime::now() + long_time));
         assert!(owned.cached_response(b"a").is_some());
         tokio::time::advance(RENEWAL_VALIDITY).await;
         assert!(owned.cached_response(b"a").is_none());
@@ -175,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_later_event_removes_a_key() {
+    fn only_an_event_after_the_acquisition_removes_a_key() {
         let owned = OwnedKeys::default();
         insert(&owned, "a", 1);
         assert_eq!([5, 6, 7].map(|revision| owned.remove(b"a", revision)), [false, true, false]);

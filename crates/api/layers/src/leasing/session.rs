@@ -1,5 +1,9 @@
-//! The leasing layer's session: it keeps a lease alive, and acquires and releases keys by creating
-//! and deleting their leasing keys under that lease.
+//! The session of the gRPC proxy's leasing layer. It keeps a lease alive, and acquires and releases
+//! keys by creating and deleting their leasing keys under that lease.
+//!
+//! The *leasing key* of a key is a reserved prefix followed by that key. While it exists, writers
+//! wait, so its owner may serve the key from a cache. A writer requests a release by setting the
+//! leasing key to [`REVOKE`].
 //!
 //! A single loop both changes the leasing keys and handles their watch events, so the two cannot be
 //! reordered. Any failed call ends the session, because its effect on the cluster is unknown.
@@ -27,7 +31,7 @@ use crate::namespace::KeyPrefix;
 use crate::upstream::{check_read, stream_ended};
 
 /// The TTL of the session's lease. If the owner crashes, writes to its keys block for this long.
-const TTL_S: i64 = 3 * RENEWAL_VALIDITY.as_secs() as i64;
+const LEASE_TTL_S: i64 = 3 * RENEWAL_VALIDITY.as_secs() as i64;
 
 /// The pause between renewals. Each renewal also detects whether authentication has been enabled.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,7 +58,8 @@ impl KeyOwner {
         acquire_queue: mpsc::Receiver<Bytes>,
     ) -> Self {
         let mut caller = Caller::default();
-        // A member without a leader would silently deliver no revocation requests from writers.
+        // Make the watch fail if its member has no leader. Otherwise the session would silently
+        // miss the release requests from writers.
         caller.requires_leader = true;
         Self { session: LeasingSession { upstream, prefix, owned, caller }, acquire_queue }
     }
@@ -71,17 +76,17 @@ impl KeyOwner {
         let mut stop = pin!(stop);
         // The previous session's future may have been dropped before it could clean up.
         session.owned.clear();
-        let (id, revision) = tokio::select! {
+        let (lease_id, revision) = tokio::select! {
             granted = with_timeout(session.grant_lease()) => granted?,
             () = &mut stop => return Ok(()),
         };
         let outcome = tokio::select! {
-            failed = session.keep_alive(id) => failed.map(drop),
-            failed = session.own_keys(id, revision, &mut self.acquire_queue) => failed.map(drop),
+            result = session.keep_alive(lease_id) => result.map(drop),
+            result = session.own_keys(lease_id, revision, &mut self.acquire_queue) => result.map(drop),
             () = &mut stop => Ok(()),
         };
         session.owned.clear();
-        let request = pb::LeaseRevokeRequest { id };
+        let request = pb::LeaseRevokeRequest { id: lease_id };
         let revoked =
             with_timeout(session.upstream.lease.lease_revoke(&session.caller, request)).await;
         outcome.and(revoked.map(drop))
@@ -97,11 +102,11 @@ struct LeasingSession {
 }
 
 impl LeasingSession {
-    /// Grants the session's lease. Returns its ID, and a revision that precedes all its leasing
-    /// keys.
+    /// Grants the session's lease. Returns the lease ID, and a revision from before the session
+    /// creates any leasing key.
     async fn grant_lease(&self) -> Result<(i64, i64), Status> {
         let revision = self.check_access().await?.revision;
-        let request = pb::LeaseGrantRequest { ttl: TTL_S, id: 0 };
+        let request = pb::LeaseGrantRequest { ttl: LEASE_TTL_S, id: 0 };
         Ok((self.upstream.lease.lease_grant(&self.caller, request).await?.id, revision))
     }
 
@@ -111,26 +116,29 @@ impl LeasingSession {
         check_read(&*self.upstream.kv, &self.caller, range).await
     }
 
-    async fn keep_alive(&self, id: i64) -> Result<Infallible, Status> {
+    async fn keep_alive(&self, lease_id: i64) -> Result<Infallible, Status> {
         loop {
-            let sent = ClockReading::now();
-            with_timeout(self.renew(id)).await?;
+            let sent_at = ClockReading::now();
+            with_timeout(self.renew(lease_id)).await?;
             self.owned.advance_header(Some(with_timeout(self.check_access()).await?));
-            self.owned.record_renewal(sent);
+            self.owned.record_renewal(sent_at);
             sleep(RENEWAL_INTERVAL).await;
         }
     }
 
-    async fn renew(&self, id: i64) -> Result<(), Status> {
-        let requests = stream::iter([Ok::<_, Status>(pb::LeaseKeepAliveRequest { id })]).boxed();
+    async fn renew(&self, lease_id: i64) -> Result<(), Status> {
+        let requests =
+            stream::iter([Ok::<_, Status>(pb::LeaseKeepAliveRequest { id: lease_id })]).boxed();
         let mut responses = self.upstream.lease.lease_keep_alive(&self.caller, requests).await?;
         let response = responses.try_next().await?.ok_or_else(stream_ended)?;
-        if response.ttl < TTL_S { Err(status(Reason::LeaseNotFound)) } else { Ok(()) }
+        if response.ttl < LEASE_TTL_S { Err(status(Reason::LeaseNotFound)) } else { Ok(()) }
     }
 
+    /// Acquires the keys from `acquire_queue`, and releases the keys that writers request or that
+    /// are no longer read. Returns only on an error.
     async fn own_keys(
         &self,
-        id: i64,
+        lease_id: i64,
         revision: i64,
         acquire_queue: &mut mpsc::Receiver<Bytes>,
     ) -> Result<Infallible, Status> {
@@ -145,15 +153,15 @@ impl LeasingSession {
                 }
                 _ = sweeps.tick() => self.owned.remove_unread(),
                 Some(key) = acquire_queue.recv() => {
-                    let is_free = !contended.contains(&key) && self.owned.can_acquire(&key);
-                    if is_free && !with_timeout(self.acquire(id, &key)).await? {
+                    let can_acquire = !contended.contains(&key) && self.owned.can_acquire(&key);
+                    if can_acquire && !with_timeout(self.acquire(lease_id, &key)).await? {
                         contended.insert(&key);
                     }
                     Vec::new()
                 }
             };
             for keys in removed.chunks(BATCH_MAX) {
-                with_timeout(self.release(id, keys)).await?;
+                with_timeout(self.release(lease_id, keys)).await?;
             }
         }
     }
@@ -185,18 +193,18 @@ impl LeasingSession {
 
     /// Reads a key and creates its leasing key in one transaction. Returns `false` if the key
     /// already has an owner, is attached to a lease, is itself a leasing key, or does not exist.
-    async fn acquire(&self, id: i64, key: &Bytes) -> Result<bool, Status> {
+    async fn acquire(&self, lease_id: i64, key: &Bytes) -> Result<bool, Status> {
         if key.starts_with(&self.prefix.0.key) {
             return Ok(false);
         }
         let (leasing_key, key_range) = (self.leasing_key(key), KeyRange::new(key, &[]));
         let mut exists = equals(key_range.clone(), TargetUnion::Version(0));
         exists.result = pb::compare::CompareResult::Greater.into();
-        let is_free = equals(KeyRange::new(&leasing_key, &[]), TargetUnion::CreateRevision(0));
+        let has_no_owner = equals(KeyRange::new(&leasing_key, &[]), TargetUnion::CreateRevision(0));
         let get = pb::RangeRequest { key: key.clone(), ..Default::default() };
-        let put = pb::PutRequest { key: leasing_key, lease: id, ..Default::default() };
+        let put = pb::PutRequest { key: leasing_key, lease: lease_id, ..Default::default() };
         let request = pb::TxnRequest {
-            compare: vec![is_free, exists, equals(key_range, TargetUnion::Lease(0))],
+            compare: vec![has_no_owner, exists, equals(key_range, TargetUnion::Lease(0))],
             success: [Request::RequestRange(get), Request::RequestPut(put)].map(operation).into(),
             failure: Vec::new(),
         };
@@ -215,11 +223,11 @@ impl LeasingSession {
     }
 
     /// Deletes the leasing keys for `keys`, except those that belong to another session.
-    async fn release(&self, id: i64, keys: &[Bytes]) -> Result<(), Status> {
+    async fn release(&self, lease_id: i64, keys: &[Bytes]) -> Result<(), Status> {
         let mut request = pb::TxnRequest::default();
         for key in keys {
             let key = self.leasing_key(key);
-            request.success.push(only_if(&key, TargetUnion::Lease(id), delete(key.clone())));
+            request.success.push(only_if(&key, TargetUnion::Lease(lease_id), delete(key.clone())));
         }
         self.upstream.kv.txn(&self.caller, request).await.map(drop)
     }

@@ -1,5 +1,10 @@
-//! The write path of the leasing layer. A write runs in a transaction that succeeds only if none of
-//! its keys has an owner. Otherwise the writer revokes the ownership and retries.
+//! The write path of the gRPC proxy's leasing layer.
+//!
+//! A proxy *owns* a key, and may cache it, while the key's *leasing key* (a reserved prefix
+//! followed by the key) exists. So a write runs in a transaction that succeeds only if none of its
+//! keys has a leasing key. The ranges that it checks are its *guard ranges*. If the transaction
+//! fails, the writer revokes the ownership, which requests that the owner delete the leasing key,
+//! and retries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,13 +26,15 @@ use crate::keys::KeyRange;
 use crate::namespace::KeyPrefix;
 use crate::upstream::stream_ended;
 
-/// How long a write waits for owners. The session of a crashed etcd proxy lasts for 60 seconds.
+/// How long a write waits for owners to release its keys. This exceeds the 60 seconds for which the
+/// session of a crashed etcd proxy lasts.
 const OWNER_WAIT_MAX: Duration = Duration::from_secs(90);
 
-/// How long a write waits before it repeats a revocation. etcd's implementation misses a revocation
-/// if it reacquires the key in the meantime.
-const REVOKE_RETRY: Duration = Duration::from_secs(1);
+/// How long a write waits before it revokes again. An owner that runs etcd's implementation misses
+/// a revocation if it reacquires the key in the meantime.
+const REVOKE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Executes writes on the upstream cluster once their keys have no owners.
 pub(super) struct GuardedWrites {
     pub(super) upstream: Services,
     pub(super) prefix: KeyPrefix,
@@ -43,29 +50,30 @@ impl GuardedWrites {
         request: Request,
         written: &[KeyRange],
     ) -> Result<(Option<pb::ResponseHeader>, Option<Response>), Status> {
-        let mut guards =
+        let mut guard_ranges =
             written.iter().map(|range| self.leasing_keys(range)).collect::<Result<Vec<_>, _>>()?;
-        let (deadline, mut waiting) = (Instant::now() + OWNER_WAIT_MAX, None);
+        let (deadline, mut waiting_guard) = (Instant::now() + OWNER_WAIT_MAX, None);
         while Instant::now() < deadline {
-            let response = match self.upstream.kv.txn(caller, guarded_txn(&request, &guards)).await
-            {
-                // Each guard counts towards the operation limit. A single guard that covers all
-                // leasing keys may still fit.
-                Err(status)
-                    if guards.len() > 1
-                        && Reason::of(status.message()) == Reason::TooManyOperations =>
-                {
-                    guards = vec![self.prefix.0.clone()];
-                    continue;
-                }
-                response => response?,
-            };
+            let response =
+                match self.upstream.kv.txn(caller, guarded_txn(&request, &guard_ranges)).await {
+                    // Each guard range counts towards the transaction's operation limit. A single range
+                    // that covers all leasing keys may still fit.
+                    Err(status)
+                        if guard_ranges.len() > 1
+                            && Reason::of(status.message()) == Reason::TooManyOperations =>
+                    {
+                        guard_ranges = vec![self.prefix.0.clone()];
+                        continue;
+                    }
+                    response => response?,
+                };
             if response.succeeded {
                 self.owned.advance_header(response.header);
                 let first = response.responses.into_iter().next();
                 return Ok((response.header, first.and_then(|first| first.response)));
             }
-            waiting.get_or_insert_with(|| Arc::clone(&self.owned.waiting_writes));
+            // Keep this proxy from acquiring more keys until the write is done.
+            waiting_guard.get_or_insert_with(|| Arc::clone(&self.owned.waiting_writes));
             self.revoke(caller, response).await?;
         }
         Err(Status::unavailable("the owner of a leasing key has not given it up"))
@@ -80,8 +88,8 @@ impl GuardedWrites {
         } else if written.end.is_empty() {
             Err(Status::invalid_argument("keys with the leasing prefix cannot be written"))
         } else {
-            // The range may delete other leasing keys, and their owners would notice too late. So
-            // require that there are none at all.
+            // `written` covers leasing keys, so the write could delete them before their owners
+            // notice. Require that no leasing key exists at all.
             Ok(self.prefix.0.clone())
         }
     }
@@ -104,7 +112,7 @@ impl GuardedWrites {
         self.upstream.kv.txn(caller, pb::TxnRequest { success, ..Default::default() }).await?;
         let deleted =
             self.wait_for_deletion(caller, KeyRange::new(&last.key, &[]), header.revision);
-        timeout(REVOKE_RETRY, deleted).await.unwrap_or(Ok(()))
+        timeout(REVOKE_RETRY_INTERVAL, deleted).await.unwrap_or(Ok(()))
     }
 
     /// Waits until `key` is deleted after `revision`, or that revision is compacted.
@@ -125,10 +133,10 @@ impl GuardedWrites {
     }
 }
 
-/// Builds a transaction that executes `request` if no key exists in `guards`, and otherwise reads
+/// Builds a transaction that executes `request` if no key exists in `guard_ranges`, and otherwise reads
 /// some of the keys that do.
-fn guarded_txn(request: &Request, guards: &[KeyRange]) -> pb::TxnRequest {
-    let is_free = |range: &KeyRange| equals(range.clone(), TargetUnion::CreateRevision(0));
+fn guarded_txn(request: &Request, guard_ranges: &[KeyRange]) -> pb::TxnRequest {
+    let has_no_keys = |range: &KeyRange| equals(range.clone(), TargetUnion::CreateRevision(0));
     let read = |range: &KeyRange| {
         operation(Request::RequestRange(pb::RangeRequest {
             key: range.key.clone(),
@@ -138,9 +146,9 @@ fn guarded_txn(request: &Request, guards: &[KeyRange]) -> pb::TxnRequest {
         }))
     };
     pb::TxnRequest {
-        compare: guards.iter().map(is_free).collect(),
+        compare: guard_ranges.iter().map(has_no_keys).collect(),
         success: vec![operation(request.clone())],
-        failure: guards.iter().map(read).collect(),
+        failure: guard_ranges.iter().map(read).collect(),
     }
 }
 

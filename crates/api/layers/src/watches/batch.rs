@@ -1,5 +1,5 @@
-//! Encodes the events of an upstream watch response once, and builds each client watcher's
-//! responses from them.
+//! Encodes the events of an upstream watcher once, and builds the responses of all client watchers
+//! that share it from the encoded events.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -30,7 +30,9 @@ pub(super) struct EventBatch {
     events: Vec<EncodedEvent>,
     pub(super) first_revision: i64,
     pub(super) last_revision: i64,
+    /// The approximate memory that the batch uses.
     pub(super) bytes: usize,
+    /// Whether the batch has been sent to any watcher.
     is_sent: AtomicBool,
 }
 
@@ -43,7 +45,7 @@ struct EncodedEvent {
 }
 
 impl EventBatch {
-    /// Returns `None` if there are no events.
+    /// Encodes `events` as a batch. Returns `None` if there are no events.
     pub(super) fn new(header: ResponseHeader, events: Vec<mvccpb::Event>) -> Option<Self> {
         let encode = |mut event: mvccpb::Event| {
             let with_prev_kv = Bytes::from(event.encode_to_vec());
@@ -86,28 +88,28 @@ pub(super) struct ClientWatcher {
     wants_prev_kv: bool,
     wants_fragments: bool,
     wants_progress: bool,
-    last_response: Instant,
+    last_response_at: Instant,
 }
 
 impl ClientWatcher {
-    pub(super) fn new(request: &WatchCreateRequest, next: i64) -> Self {
-        let passes = |filter: FilterType| !request.filters.contains(&i32::from(filter));
+    pub(super) fn new(request: &WatchCreateRequest, next_revision: i64) -> Self {
+        let passes_filter = |filter: FilterType| !request.filters.contains(&i32::from(filter));
         Self {
-            next_revision: next,
+            next_revision,
             start_revision: request.start_revision,
-            wants_puts: passes(FilterType::Noput),
-            wants_deletes: passes(FilterType::Nodelete),
+            wants_puts: passes_filter(FilterType::Noput),
+            wants_deletes: passes_filter(FilterType::Nodelete),
             wants_prev_kv: request.prev_kv,
             wants_fragments: request.fragment,
             wants_progress: request.progress_notify,
-            last_response: Instant::now(),
+            last_response_at: Instant::now(),
         }
     }
 
     /// Queues the events in `batch` that this watcher needs, and returns whether there were any.
     pub(super) fn queue_events(
         &mut self,
-        id: i64,
+        watch_id: i64,
         batch: &EventBatch,
         now: Instant,
         out: &mut VecDeque<WatchResponse>,
@@ -115,37 +117,38 @@ impl ClientWatcher {
         if batch.last_revision < self.next_revision {
             return false;
         }
-        let next = mem::replace(&mut self.next_revision, batch.last_revision + 1);
-        let mut response = empty_response(id, batch.header);
-        let overhead = || WatchResponse { fragment: true, ..empty_response(id, batch.header) };
+        let first_needed = mem::replace(&mut self.next_revision, batch.last_revision + 1);
+        let mut response = empty_response(watch_id, batch.header);
+        let overhead =
+            || WatchResponse { fragment: true, ..empty_response(watch_id, batch.header) };
         let overhead = if self.wants_fragments { overhead().encoded_len() } else { 0 };
         let mut bytes = overhead;
         for event in &batch.events {
-            let passes = if event.is_put { self.wants_puts } else { self.wants_deletes };
-            if event.revision < next || !passes {
+            let passes_filter = if event.is_put { self.wants_puts } else { self.wants_deletes };
+            if event.revision < first_needed || !passes_filter {
                 continue;
             }
             let encoded =
                 if self.wants_prev_kv { &event.with_prev_kv } else { &event.without_prev_kv };
-            let field = Records::encoded_len_of(encoded.len());
+            let field_bytes = Records::encoded_len_of(encoded.len());
             if self.wants_fragments
                 && !response.events.is_empty()
-                && bytes + field >= FRAGMENT_BYTES_MAX
+                && bytes + field_bytes >= FRAGMENT_BYTES_MAX
             {
-                let full = mem::replace(&mut response, empty_response(id, batch.header));
+                let full = mem::replace(&mut response, empty_response(watch_id, batch.header));
                 out.push_back(WatchResponse { fragment: true, ..full });
                 bytes = overhead;
             }
             response.events.push(encoded.clone());
-            bytes += field;
+            bytes += field_bytes;
         }
         let has_events = !response.events.is_empty();
         if has_events {
             out.push_back(response);
-            self.last_response = now;
-        } else if now.duration_since(self.last_response) >= FILTERED_PROGRESS_INTERVAL {
+            self.last_response_at = now;
+        } else if now.duration_since(self.last_response_at) >= FILTERED_PROGRESS_INTERVAL {
             self.queue_progress(
-                id,
+                watch_id,
                 ResponseHeader { revision: batch.last_revision, ..batch.header },
                 now,
                 out,
@@ -158,15 +161,15 @@ impl ClientWatcher {
     /// `header` is before the watcher's start or current position.
     pub(super) fn queue_progress(
         &mut self,
-        id: i64,
+        watch_id: i64,
         header: ResponseHeader,
         now: Instant,
         out: &mut VecDeque<WatchResponse>,
     ) {
         if self.wants_progress && self.start_revision.max(self.next_revision - 1) <= header.revision
         {
-            out.push_back(empty_response(id, header));
-            self.last_response = now;
+            out.push_back(empty_response(watch_id, header));
+            self.last_response_at = now;
         }
     }
 }

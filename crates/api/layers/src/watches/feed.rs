@@ -1,8 +1,9 @@
-//! Feeds, and the table through which client watchers share them.
+//! Lets client watchers of the same key range share one upstream watcher.
 //!
-//! A feed is one upstream watcher together with a ring buffer of its recent events. The ring holds
-//! every event after a revision called its floor, so any client watcher of the same range that
-//! starts after the floor can join the feed.
+//! A *feed* is one upstream watcher together with a ring buffer of its recent events. The ring
+//! holds every event after a revision called its *floor*, so any client watcher of the same range
+//! that starts after the floor can join the feed. [`FeedTable`] finds a feed to join, or opens a
+//! new one.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -36,15 +37,17 @@ pub(super) struct FeedTable {
 struct FeedTopic {
     range: KeyRange,
     requires_leader: bool,
-    /// Whether the upstream watcher has an auth token and fails over when its member cannot serve.
-    /// The token may have expired by then, which would end the streams of all the feed's clients.
-    moves_with_token: bool,
+    /// Whether the upstream watcher has an auth token, and also fails over when its member cannot
+    /// serve it. The token may have expired by the time of the failover, which would end the
+    /// streams of all the feed's clients. So such callers do not share a feed with other callers.
+    fails_over_with_token: bool,
     /// Whether the watchers start at compacted revisions, and are only waiting to be canceled.
     is_compacted: bool,
 }
 
-/// A feed in the table. It references the ring directly, so that a lookup need not upgrade `feed`:
-/// dropping a `WatchFeed` while the table is locked would deadlock.
+/// A feed in the table. The entry has its own reference to the ring, so that a lookup can inspect
+/// the ring without upgrading `feed`. An upgraded reference could be the last one, and dropping a
+/// `WatchFeed` while the table is locked would deadlock.
 struct FeedEntry {
     id: u64,
     ring: Arc<Mutex<EventRing>>,
@@ -54,7 +57,8 @@ struct FeedEntry {
 /// The revision at which a client watcher starts.
 #[derive(Clone, Copy)]
 pub(super) enum WatchStart {
-    /// After this cluster revision, or after any later one.
+    /// With the next change. The value is the cluster's current revision; the watcher may start
+    /// after it, or after any later revision.
     After(i64),
     /// At revision `next`. The cluster is known to have reached `cluster_revision`.
     At { next: i64, cluster_revision: i64 },
@@ -66,12 +70,12 @@ pub(super) enum WatchStart {
 pub(super) struct WatchFeed {
     pub(super) id: u64,
     pub(super) ring: Arc<Mutex<EventRing>>,
-    feeds: Arc<FeedTable>,
+    table: Arc<FeedTable>,
     topic: FeedTopic,
     /// Signals the feed's task to send a progress request.
     progress_requested: Arc<Notify>,
     /// Closes when the upstream has created the watcher, or has failed to.
-    opening: watch::Receiver<()>,
+    open_signal: watch::Receiver<()>,
     /// Whether the topic may have an older feed. This avoids locking the table for every event.
     has_older: AtomicBool,
     task: AbortHandle,
@@ -103,7 +107,7 @@ impl FeedTable {
         let topic = FeedTopic {
             range: range.clone(),
             requires_leader: caller.requires_leader,
-            moves_with_token: caller.moves_streams && caller.token.is_some(),
+            fails_over_with_token: caller.moves_streams && caller.token.is_some(),
             is_compacted: matches!(start, WatchStart::Compacted(_)),
         };
         let (next, cluster_revision) = match start {
@@ -112,22 +116,23 @@ impl FeedTable {
             WatchStart::Compacted(next) => (next, next),
         };
         let mut by_topic = self.by_topic.lock();
-        let others = by_topic.entry(topic.clone()).or_default();
+        let topic_feeds = by_topic.entry(topic.clone()).or_default();
         let is_live = next > cluster_revision;
-        for other in others.iter() {
-            let next = match (other.floor_if_joinable(is_live), start) {
+        for entry in topic_feeds.iter() {
+            let next = match (entry.floor_if_joinable(is_live), start) {
                 (Some(floor), WatchStart::After(_)) => next.max(floor + 1),
                 (Some(floor), _) if floor < next => next,
                 _ => continue,
             };
-            if let Some(feed) = other.feed.upgrade() {
+            if let Some(feed) = entry.feed.upgrade() {
                 return (feed, next);
             }
         }
         let (id, floor) = (self.allocate_id(), cluster_revision.min(next - 1));
         let ring = EventRing::new(id, floor, cluster_revision, Arc::clone(&self.ring_bytes));
         let ring = Arc::new(Mutex::new(ring));
-        let (progress_requested, (opened, opening)) = (Arc::new(Notify::new()), watch::channel(()));
+        let (progress_requested, (opened, open_signal)) =
+            (Arc::new(Notify::new()), watch::channel(()));
         let task = FeedTask {
             ring: Arc::clone(&ring),
             progress_requested: Arc::clone(&progress_requested),
@@ -149,22 +154,22 @@ impl FeedTable {
         let feed = Arc::new(WatchFeed {
             id,
             ring: Arc::clone(&ring),
-            feeds: Arc::clone(self),
+            table: Arc::clone(self),
             topic,
             progress_requested,
-            opening,
-            has_older: AtomicBool::new(!others.is_empty()),
+            open_signal,
+            has_older: AtomicBool::new(!topic_feeds.is_empty()),
             task: task.abort_handle(),
         });
-        others.push(FeedEntry { id, ring, feed: Arc::downgrade(&feed) });
-        self.counters.feeds.add(1);
+        topic_feeds.push(FeedEntry { id, ring, feed: Arc::downgrade(&feed) });
+        self.counters.upstream_watchers.add(1);
         (feed, next)
     }
 }
 
 impl FeedEntry {
-    /// Returns the ring's floor, or `None` if the watcher cannot join this feed. `is_live` means
-    /// that the watcher needs no past events.
+    /// Returns the ring's floor, or `None` if a new client watcher cannot join this feed. `is_live`
+    /// means that the watcher needs no past events.
     fn floor_if_joinable(&self, is_live: bool) -> Option<i64> {
         let ring = self.ring.lock();
         ring.can_join(is_live).then_some(ring.floor)
@@ -178,14 +183,15 @@ impl WatchFeed {
 
     /// Waits until the upstream has created the watcher, or has failed to.
     pub(super) async fn wait_until_open(&self) {
-        let mut opening = self.opening.clone();
-        while opening.changed().await.is_ok() {}
+        let mut open_signal = self.open_signal.clone();
+        while open_signal.changed().await.is_ok() {}
     }
 
-    /// Wakes `stream` now, and on every progress response until the ring has reached `revision`.
-    /// Sends a progress request if necessary. Does not block.
-    pub(super) fn notify_until(&self, stream: u64, revision: i64) {
-        if self.ring.lock().notify_until(stream, revision) {
+    /// Wakes the client stream `stream_id` now, and again on every progress response until the ring
+    /// has reached `revision`. Sends a progress request to the upstream if necessary. Does not
+    /// block.
+    pub(super) fn notify_until(&self, stream_id: u64, revision: i64) {
+        if self.ring.lock().notify_until(stream_id, revision) {
             self.progress_requested.notify_one();
         }
     }
@@ -200,22 +206,23 @@ impl WatchFeed {
         if !self.has_older.load(Ordering::Relaxed) {
             return None;
         }
-        let (newest, is_live) = {
+        let (last_event_revision, is_live) = {
             let ring = self.ring.lock();
             (ring.last_event_revision(), !ring.started_in_past)
         };
-        let by_topic = self.feeds.by_topic.lock();
-        let all = by_topic.get(&self.topic)?;
-        self.has_older.store(all[0].id != self.id, Ordering::Relaxed);
-        all.iter().take_while(|other| other.id != self.id).find_map(|other| {
-            let mut ring = other.ring.lock();
+        let by_topic = self.table.by_topic.lock();
+        let topic_feeds = by_topic.get(&self.topic)?;
+        self.has_older.store(topic_feeds[0].id != self.id, Ordering::Relaxed);
+        topic_feeds.iter().take_while(|entry| entry.id != self.id).find_map(|entry| {
+            let mut ring = entry.ring.lock();
             if !ring.can_join(is_live) || ring.floor > revision {
                 return None;
             }
-            // The range has no events between `newest` and the older feed's floor. Lower the floor,
-            // so that watchers that start in this gap need no feed of their own.
-            ring.floor = ring.floor.min(newest);
-            other.feed.upgrade()
+            // This feed has seen no events between `last_event_revision` and the older feed's
+            // floor. Lower that floor, so that watchers that start in this gap need no feed of
+            // their own.
+            ring.floor = ring.floor.min(last_event_revision);
+            entry.feed.upgrade()
         })
     }
 }
@@ -223,11 +230,11 @@ impl WatchFeed {
 impl Drop for WatchFeed {
     fn drop(&mut self) {
         self.task.abort();
-        self.feeds.counters.feeds.subtract(1);
-        let mut by_topic = self.feeds.by_topic.lock();
-        if let Some(all) = by_topic.get_mut(&self.topic) {
-            all.retain(|other| other.id != self.id);
-            if all.is_empty() {
+        self.table.counters.upstream_watchers.subtract(1);
+        let mut by_topic = self.table.by_topic.lock();
+        if let Some(topic_feeds) = by_topic.get_mut(&self.topic) {
+            topic_feeds.retain(|entry| entry.id != self.id);
+            if topic_feeds.is_empty() {
                 by_topic.remove(&self.topic);
             }
         }

@@ -1,5 +1,6 @@
-//! The background task of a feed. It keeps one upstream watcher open, and copies its events into
-//! the ring buffer that client streams read.
+//! The background task of a feed, which is an upstream watcher that several clients share. The task
+//! keeps that watcher open, and copies its events into the ring buffer that the client streams
+//! read.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -26,17 +27,20 @@ use crate::upstream::{check_read, retryable_status, stream_ended};
 
 /// How often a progress request is retried. etcd ignores the request while a watcher is catching
 /// up, and syncs such watchers at this interval.
-const PROGRESS_RETRY: Duration = Duration::from_millis(100);
+const PROGRESS_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The delay before a feed reconnects. It equals the Go client's maximum watch backoff.
-pub(super) const RESUME_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const RESUME_DELAY: Duration = Duration::from_millis(100);
 
 /// Copies an upstream watcher's events into a ring. It never waits for a client.
 pub(super) struct FeedTask {
     pub(super) ring: Arc<Mutex<EventRing>>,
+    /// Notified when a client stream needs a progress request to be sent to the upstream.
     pub(super) progress_requested: Arc<Notify>,
+    /// Dropped when the upstream watcher has been created for the first time, which wakes the
+    /// clients that wait for it. So `None` means that any further attempt is a reconnect.
     pub(super) opened: Option<watch::Sender<()>>,
-    /// The ring needs no more events at or before this revision.
+    /// The last revision that the ring has. Events at or before it are discarded.
     pub(super) last_revision: i64,
     /// Whether the upstream's responses to progress requests can overtake events, as in etcd before
     /// 3.5.8.
@@ -50,6 +54,7 @@ type UpstreamWatcher = (mpsc::Sender<()>, Messages<WatchResponse>);
 enum FeedInterruption {
     /// The member or the connection was lost, so the watcher can resume.
     Unavailable(Status),
+    /// The watcher cannot resume, so the feed ends.
     Fatal(FeedEnd),
 }
 
@@ -68,6 +73,8 @@ impl FeedTask {
         mut caller: Caller,
         mut create: WatchCreateRequest,
     ) {
+        // Ask the upstream to report the watcher's position after each compaction, so that a
+        // watcher of an idle range has a recent revision to resume from.
         caller.wants_resume_points = true;
         let end = loop {
             let (end, may_resume) = match self.open(&upstream, &caller, create.clone()).await {
@@ -81,17 +88,19 @@ impl FeedTask {
             match end {
                 FeedInterruption::Unavailable(status) if may_resume => {
                     debug!("error" = status.message(), "resuming an upstream watcher");
-                    sleep(RESUME_PAUSE).await;
+                    sleep(RESUME_DELAY).await;
                 }
-                FeedInterruption::Unavailable(status) => break FeedEnd::Broken(status),
+                FeedInterruption::Unavailable(status) => break FeedEnd::Failed(status),
                 FeedInterruption::Fatal(end) => break end,
             }
-            self.last_revision = self.last_revision.max(self.ring.lock().confirmed);
+            self.last_revision = self.last_revision.max(self.ring.lock().confirmed_revision);
             create.start_revision = 0;
         };
         self.ring.lock().close(end);
     }
 
+    /// Opens an upstream watch stream, and creates a watcher that misses no event after
+    /// `last_revision`.
     async fn open(
         &mut self,
         upstream: &Services,
@@ -100,7 +109,7 @@ impl FeedTask {
     ) -> Result<UpstreamWatcher, FeedInterruption> {
         // A client that requires a leader wants to fail fast if no member is reachable.
         let connect_error = |status| match caller.requires_leader {
-            true => FeedEnd::Broken(retryable_status(status)).into(),
+            true => FeedEnd::Failed(retryable_status(status)).into(),
             false => classify_error(status),
         };
         // The first attempt may watch from "now". If that would skip revisions, a second and final
@@ -115,11 +124,11 @@ impl FeedTask {
                 // restored or replaced cluster.
                 let (key, range_end) = (create.key.clone(), create.range_end.clone());
                 let range = RangeRequest { key, range_end, ..RangeRequest::default() };
-                let newest =
+                let current_header =
                     check_read(&*upstream.kv, caller, range).await.map_err(classify_error)?;
-                if !self.ring.lock().can_resume_from(newest) {
+                if !self.ring.lock().can_resume_from(current_header) {
                     let status = Status::unavailable("the cluster was restored or replaced");
-                    return Err(FeedEnd::Broken(status).into());
+                    return Err(FeedEnd::Failed(status).into());
                 }
             }
             if create.start_revision != 0 || header.revision <= self.last_revision {
@@ -134,13 +143,13 @@ impl FeedTask {
         &mut self,
         (progress_sender, mut responses): UpstreamWatcher,
     ) -> Result<Infallible, FeedInterruption> {
-        let mut retry = Instant::now();
+        let mut retry_at = Instant::now();
         loop {
-            let lacks_progress = self.ring.lock().needs_progress();
+            let needs_progress = self.ring.lock().needs_progress();
             let response = tokio::select! {
                 response = responses.next() => Some(response),
                 () = self.progress_requested.notified() => None,
-                () = sleep_until(retry), if lacks_progress => None,
+                () = sleep_until(retry_at), if needs_progress => None,
             };
             if let Some(response) = response {
                 let response = Self::check_response(response)?;
@@ -151,7 +160,7 @@ impl FeedTask {
                 // If the channel is full, a request is about to be sent. If it is closed, the
                 // response stream reports why.
                 progress_sender.try_send(()).ok();
-                retry = Instant::now() + PROGRESS_RETRY;
+                retry_at = Instant::now() + PROGRESS_RETRY_INTERVAL;
             }
         }
     }
@@ -184,7 +193,7 @@ impl FeedTask {
         }
         if response.canceled {
             let message = format!("the cluster has canceled a watcher: {}", response.cancel_reason);
-            return Err(FeedEnd::Broken(Status::unavailable(message)).into());
+            return Err(FeedEnd::Failed(Status::unavailable(message)).into());
         }
         Ok(response)
     }
@@ -217,23 +226,30 @@ impl FeedTask {
     }
 }
 
+/// Decides whether the watcher can resume after an upstream error. It can after `Unavailable`,
+/// unless the error is "no leader".
 fn classify_error(status: Status) -> FeedInterruption {
     let has_no_leader = status.message() == services::status(Reason::NoLeader).message();
     if status.code() == Code::Unavailable && !has_no_leader {
         FeedInterruption::Unavailable(status)
     } else {
-        FeedEnd::Broken(retryable_status(status)).into()
+        FeedEnd::Failed(retryable_status(status)).into()
     }
 }
 
-/// Builds a feed's request stream. It starts with a probe: a progress request that only an upstream
-/// whose progress can overtake events responds to. Then it creates the watcher, and sends a
-/// progress request for each message on the returned channel.
+/// Builds a feed's request stream. It starts with a progress request as a probe: only etcd before
+/// 3.5.8, whose progress responses can overtake events, responds to one while the stream has no
+/// watchers. The stream then creates the watcher, and sends a progress request for each message on
+/// the returned channel.
 fn request_stream(create: WatchCreateRequest) -> (mpsc::Sender<()>, Messages<WatchRequest>) {
     let (progress_sender, mut progress_requested) = mpsc::channel(1);
     let progress = || RequestUnion::ProgressRequest(WatchProgressRequest {});
-    let later = stream::poll_fn(move |context| progress_requested.poll_recv(context))
+    let progress_requests = stream::poll_fn(move |context| progress_requested.poll_recv(context))
         .map(move |()| progress());
-    let all = stream::iter([progress(), RequestUnion::CreateRequest(create)]).chain(later);
-    (progress_sender, all.map(|request| Ok(WatchRequest { request_union: Some(request) })).boxed())
+    let requests =
+        stream::iter([progress(), RequestUnion::CreateRequest(create)]).chain(progress_requests);
+    (
+        progress_sender,
+        requests.map(|request| Ok(WatchRequest { request_union: Some(request) })).boxed(),
+    )
 }

@@ -13,19 +13,25 @@ use tracing::warn;
 
 use super::batch::ClientWatcher;
 use super::feed::{FeedTable, WatchFeed, WatchStart};
-use super::feed_task::RESUME_PAUSE;
+use super::feed_task::RESUME_DELAY;
 use crate::keys::KeyRange;
 use crate::upstream::{check_read, retryable_status};
 
 /// A watch request that the client stream can execute without waiting.
 pub(super) enum PreparedRequest {
+    /// Add `watcher` under the watch ID `id`. It gets its events from `feed`.
     Create { id: i64, watcher: ClientWatcher, feed: Arc<WatchFeed>, header: ResponseHeader },
+    /// Reject a create request, and keep the stream open.
     Reject { reason: String, header: Option<ResponseHeader> },
+    /// Cancel the watcher with this watch ID.
     Cancel(i64),
+    /// Respond to a progress request.
     Progress,
+    /// The request has no content, and is ignored.
     Empty,
 }
 
+/// Makes the upstream calls that `request` needs. An error ends the client's stream.
 pub(super) async fn prepare(
     feeds: Arc<FeedTable>,
     caller: Caller,
@@ -51,17 +57,17 @@ pub(super) async fn check_access(
 ) -> Result<ResponseHeader, Status> {
     let (key, range_end) = (range.key.clone(), range.end.clone());
     let request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
-    let mut is_first = true;
+    let mut is_first_failure = true;
     loop {
         match check_read(&*feeds.upstream.kv, caller, request.clone()).await {
             // Retry, because an error would end the stream and all of the client's other watchers.
             Err(status) if status.code() == Code::Unavailable && !caller.requires_leader => {
-                if mem::take(&mut is_first) {
+                if mem::take(&mut is_first_failure) {
                     warn!("error" = status.message(), "a watch request waits for the cluster");
                 }
-                sleep(RESUME_PAUSE).await;
+                sleep(RESUME_DELAY).await;
             }
-            checked => return checked,
+            check_result => return check_result,
         }
     }
 }
@@ -75,12 +81,12 @@ async fn prepare_create(
     // An empty key means the lowest possible key.
     let key = if request.key.is_empty() { &[0][..] } else { &request.key[..] };
     let range = KeyRange::new(key, &request.range_end);
-    let checked = check_access(feeds, caller, &range, 0).await;
+    let check_result = check_access(feeds, caller, &range, 0).await;
     if request.start_revision < 0 {
         let reason = status(Reason::Compacted).message().to_owned();
-        return Ok(PreparedRequest::Reject { reason, header: checked.ok() });
+        return Ok(PreparedRequest::Reject { reason, header: check_result.ok() });
     }
-    let mut header = match checked {
+    let mut header = match check_result {
         Ok(header) => header,
         Err(status) => return reject_or_fail(status),
     };
@@ -91,23 +97,26 @@ async fn prepare_create(
     let cluster_revision = header.revision;
     let start = match request.start_revision {
         0 => WatchStart::After(cluster_revision),
-        next if next >= cluster_revision => WatchStart::At { next, cluster_revision },
-        next => match check_access(feeds, caller, &range, next).await {
-            Ok(_) => WatchStart::At { next, cluster_revision },
+        next_revision if next_revision >= cluster_revision => {
+            WatchStart::At { next: next_revision, cluster_revision }
+        }
+        next_revision => match check_access(feeds, caller, &range, next_revision).await {
+            Ok(_) => WatchStart::At { next: next_revision, cluster_revision },
             Err(status) if Reason::of(status.message()) == Reason::Compacted => {
-                WatchStart::Compacted(next)
+                WatchStart::Compacted(next_revision)
             }
             Err(status) => return reject_or_fail(status),
         },
     };
-    let (feed, next) = feeds.find_or_open(caller, &range, start);
+    let (feed, next_revision) = feeds.find_or_open(caller, &range, start);
     if request.start_revision == 0 {
-        header.revision = next - 1;
+        header.revision = next_revision - 1;
     }
-    // Wait for the upstream watcher before confirming. Otherwise a compaction after the client's
-    // next writes could cancel the watcher.
+    // Wait for the upstream watcher before confirming the creation to the client. Otherwise the
+    // client could write and compact first, and the upstream watcher would be canceled as
+    // compacted.
     feed.wait_until_open().await;
-    let watcher = ClientWatcher::new(&request, next);
+    let watcher = ClientWatcher::new(&request, next_revision);
     Ok(PreparedRequest::Create { id: request.watch_id, watcher, feed, header })
 }
 

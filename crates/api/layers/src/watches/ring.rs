@@ -13,24 +13,25 @@ use services::Status;
 
 use super::batch::EventBatch;
 
-/// Above this size, a ring drops events that slow streams have not read yet. A stream that keeps
-/// reading lags by much less, because every event wakes it.
+/// The size above which a ring evicts events even if slow streams have not read them yet. A stream
+/// that keeps reading lags by much less, because every event wakes it.
 pub(super) const RING_BYTES_MAX: usize = 8 << 20;
 
 /// The memory budget for all rings of a layer. Above it, a ring that receives events shrinks to
 /// [`RETAINED_BYTES_MAX`], and its slow streams fetch their events from the upstream again.
 pub(super) const ALL_RINGS_BYTES_MAX: usize = 256 << 20;
 
-/// How much a ring retains of the events that all streams have read, for new watchers that start at
-/// a recent revision. It is small, because there can be many thousands of rings, one per range.
+/// The size up to which a ring retains events that all streams have already read. They serve new
+/// watchers that start at a recent revision. The limit is small, because there can be many
+/// thousands of rings, one per range.
 const RETAINED_BYTES_MAX: usize = 32 << 10;
 
-/// A stream takes no more batches in one update after this size. A slow client keeps these batches
-/// in memory.
+/// The size at which no more batches are added to a [`FeedUpdate`]. It limits the memory that a
+/// slow client can keep alive.
 const UPDATE_BYTES_MAX: usize = 16 << 10;
 
-/// The IDs of the feeds that have an update for a client stream, each at most once, and the
-/// stream's waker.
+/// A client stream's queue of the feeds that have an update for it, and the stream's waker. Each
+/// feed ID is queued at most once.
 #[derive(Default)]
 pub(super) struct FeedInbox(Mutex<(VecDeque<u64>, Option<Waker>)>);
 
@@ -38,16 +39,16 @@ impl FeedInbox {
     /// Pops the next feed ID. If there is none, registers `waker` to be woken when one arrives.
     pub(super) fn pop(&self, waker: &Waker) -> Option<u64> {
         let mut inbox = self.0.lock();
-        let feed = inbox.0.pop_front();
-        if feed.is_none() {
+        let feed_id = inbox.0.pop_front();
+        if feed_id.is_none() {
             inbox.1 = Some(waker.clone());
         }
-        feed
+        feed_id
     }
 
-    fn push(&self, feed: u64) {
+    fn push(&self, feed_id: u64) {
         let mut inbox = self.0.lock();
-        inbox.0.push_back(feed);
+        inbox.0.push_back(feed_id);
         let waker = inbox.1.take();
         drop(inbox);
         if let Some(waker) = waker {
@@ -60,11 +61,12 @@ impl FeedInbox {
 #[derive(Clone)]
 pub(super) enum FeedEnd {
     /// The stream fell too far behind. Its watchers have received all events before this revision.
-    Behind(i64),
-    /// The upstream canceled its watcher with this compact revision. A member sends the same
-    /// response when its history is replaced, so no watcher may resume.
+    Lagged(i64),
+    /// The upstream canceled its watcher with this compact revision. A member also sends this
+    /// response when its history is replaced, so none of the feed's watchers may resume.
     Compacted(i64),
-    Broken(Status),
+    /// The upstream watcher failed. The client stream ends with this status.
+    Failed(Status),
 }
 
 /// The events and progress that a stream takes from a ring in one step.
@@ -72,28 +74,31 @@ pub(super) struct FeedUpdate {
     pub(super) batches: Vec<Arc<EventBatch>>,
     /// After `batches`, the stream has all events up to this header's revision.
     pub(super) reached: ResponseHeader,
-    /// The ring has all events up to this revision, even if the upstream's progress responses can
-    /// overtake events.
-    pub(super) confirmed: i64,
+    /// The ring's `confirmed_revision`: it is certain to have received all events up to this
+    /// revision.
+    pub(super) confirmed_revision: i64,
     /// Whether watchers with `progress_notify` get a progress notification after the batches.
     pub(super) has_progress_notify: bool,
     pub(super) end: Option<FeedEnd>,
 }
 
+/// The recent events of one feed, and the read positions of its client streams.
 pub(super) struct EventRing {
-    feed: u64,
+    feed_id: u64,
     batches: VecDeque<Arc<EventBatch>>,
     bytes: usize,
     /// The total size of all rings of the layer.
     total_bytes: Arc<AtomicUsize>,
     /// The ring has all events after this revision. The floor never exceeds the cluster's revision.
     pub(super) floor: i64,
-    /// The upstream has reported that it sent all events up to this header's revision.
+    /// The latest progress that the upstream has reported, with an event or a progress response. In
+    /// etcd before 3.5.8 a progress response can overtake events, so some may still be in flight.
     position: ResponseHeader,
-    /// Like the revision of `position`, but ignores progress responses that can overtake events.
-    pub(super) confirmed: i64,
+    /// The revision up to which all events have certainly arrived. Unlike `position`, it ignores
+    /// progress responses that can overtake events.
+    pub(super) confirmed_revision: i64,
     /// The cluster's revision when the upstream watcher was opened. The feed is catching up until
-    /// `confirmed` reaches it.
+    /// `confirmed_revision` reaches it.
     catch_up_revision: i64,
     /// Whether the feed started before the cluster's revision, and so had to replay past events.
     pub(super) started_in_past: bool,
@@ -110,32 +115,33 @@ struct RingReader {
     first_unread: Option<i64>,
     awaited_revision: i64,
     has_progress_notify: bool,
+    /// Whether this feed is already queued in `inbox`.
     is_woken: bool,
 }
 
 impl RingReader {
-    fn wake(&mut self, feed: u64) {
+    fn wake(&mut self, feed_id: u64) {
         if !mem::replace(&mut self.is_woken, true) {
-            self.inbox.push(feed);
+            self.inbox.push(feed_id);
         }
     }
 }
 
 impl EventRing {
     pub(super) fn new(
-        feed: u64,
+        feed_id: u64,
         floor: i64,
         catch_up_revision: i64,
         total_bytes: Arc<AtomicUsize>,
     ) -> Self {
         Self {
-            feed,
+            feed_id,
             batches: VecDeque::new(),
             bytes: 0,
             total_bytes,
             floor,
             position: ResponseHeader { revision: floor, ..ResponseHeader::default() },
-            confirmed: floor,
+            confirmed_revision: floor,
             catch_up_revision,
             started_in_past: floor < catch_up_revision,
             awaited_revision: 0,
@@ -145,19 +151,20 @@ impl EventRing {
     }
 
     /// Appends a batch, wakes the readers, and evicts old batches. Fails if the ring is full of
-    /// events that no stream has read. The feed must then end, because an unread upstream stream
-    /// would block its whole connection.
+    /// events that no stream has read. The feed must then end: if it paused instead, the unread
+    /// upstream stream would block its whole connection.
     pub(super) fn publish(&mut self, batch: EventBatch) -> Result<(), FeedEnd> {
-        let (mut slowest, mut fastest) = (batch.first_revision, 0_i64);
+        let (mut slowest_unread, mut fastest_unread) = (batch.first_revision, 0_i64);
         for reader in self.readers.values_mut() {
             let first_unread = *reader.first_unread.get_or_insert(batch.first_revision);
-            (slowest, fastest) = (slowest.min(first_unread), fastest.max(first_unread));
-            reader.wake(self.feed);
+            (slowest_unread, fastest_unread) =
+                (slowest_unread.min(first_unread), fastest_unread.max(first_unread));
+            reader.wake(self.feed_id);
         }
-        // With no readers, `fastest` is 0 and every event counts as unread: the first watcher has
-        // not joined yet, and needs them all.
-        let slowest = slowest.min(fastest);
-        let next = batch.last_revision + 1;
+        // With no readers, `fastest_unread` is 0 and every event counts as unread: the first
+        // watcher has not joined yet, and needs them all.
+        let slowest_unread = slowest_unread.min(fastest_unread);
+        let next_revision = batch.last_revision + 1;
         self.position.revision = self.position.revision.max(batch.last_revision);
         self.confirm(batch.last_revision);
         self.bytes += batch.bytes;
@@ -165,27 +172,30 @@ impl EventRing {
         let is_over_budget = total_bytes > ALL_RINGS_BYTES_MAX;
         self.batches.push_back(Arc::new(batch));
         while self.batches.len() > 1 {
-            let (last, bytes) = (self.batches[0].last_revision, self.batches[0].bytes);
-            let bytes_max =
-                if is_over_budget || last < slowest { RETAINED_BYTES_MAX } else { RING_BYTES_MAX };
+            let (oldest_batch_end, bytes) = (self.batches[0].last_revision, self.batches[0].bytes);
+            let bytes_max = if is_over_budget || oldest_batch_end < slowest_unread {
+                RETAINED_BYTES_MAX
+            } else {
+                RING_BYTES_MAX
+            };
             if self.bytes <= bytes_max {
                 break;
             }
-            if last >= fastest {
-                return Err(FeedEnd::Behind(next));
+            if oldest_batch_end >= fastest_unread {
+                return Err(FeedEnd::Lagged(next_revision));
             }
             self.batches.pop_front();
-            (self.floor, self.bytes) = (last, self.bytes - bytes);
+            (self.floor, self.bytes) = (oldest_batch_end, self.bytes - bytes);
             self.total_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
         Ok(())
     }
 
-    /// Returns the revision up to which `stream` has taken all events.
-    pub(super) fn delivered_revision(&self, stream: u64) -> i64 {
-        self.readers[&stream]
-            .first_unread
-            .map_or(self.confirmed, |next| self.confirmed.min(next - 1))
+    /// Returns the revision up to which the stream has taken all events.
+    pub(super) fn delivered_revision(&self, stream_id: u64) -> i64 {
+        self.readers[&stream_id].first_unread.map_or(self.confirmed_revision, |next_revision| {
+            self.confirmed_revision.min(next_revision - 1)
+        })
     }
 
     /// Records the upstream's cluster ID, member ID and Raft term, but not its revision.
@@ -196,7 +206,7 @@ impl EventRing {
     /// Returns whether an upstream with this header is the same cluster, and has reached every
     /// revision that the ring has confirmed.
     pub(super) fn can_resume_from(&self, header: ResponseHeader) -> bool {
-        header.cluster_id == self.position.cluster_id && header.revision >= self.confirmed
+        header.cluster_id == self.position.cluster_id && header.revision >= self.confirmed_revision
     }
 
     /// Records the header of the response that confirms the upstream watcher's creation.
@@ -208,16 +218,17 @@ impl EventRing {
     /// Records that no more events at or before `revision` will arrive. Wakes the streams when the
     /// feed has caught up, so that they can move to an older feed.
     pub(super) fn confirm(&mut self, revision: i64) {
-        if self.confirmed < self.catch_up_revision && self.catch_up_revision <= revision {
-            self.readers.values_mut().for_each(|reader| reader.wake(self.feed));
+        if self.confirmed_revision < self.catch_up_revision && self.catch_up_revision <= revision {
+            self.readers.values_mut().for_each(|reader| reader.wake(self.feed_id));
         }
-        self.confirmed = self.confirmed.max(revision);
+        self.confirmed_revision = self.confirmed_revision.max(revision);
     }
 
     /// Returns whether a watcher may join. A watcher that needs no past events (`is_live`) may not
     /// join a feed that is still replaying past events, because a compaction can end that feed.
     pub(super) fn can_join(&self, is_live: bool) -> bool {
-        let is_catching_up = self.started_in_past && self.confirmed < self.catch_up_revision;
+        let is_catching_up =
+            self.started_in_past && self.confirmed_revision < self.catch_up_revision;
         self.end.is_none() && !(is_live && is_catching_up)
     }
 
@@ -228,10 +239,12 @@ impl EventRing {
 
     /// Records the response to a progress request, and wakes the streams that are waiting for it.
     pub(super) fn record_progress_response(&mut self, revision: i64) {
-        let before = self.position.revision;
-        self.position.revision = before.max(revision);
-        for reader in self.readers.values_mut().filter(|reader| reader.awaited_revision > before) {
-            reader.wake(self.feed);
+        let previous_revision = self.position.revision;
+        self.position.revision = previous_revision.max(revision);
+        for reader in
+            self.readers.values_mut().filter(|reader| reader.awaited_revision > previous_revision)
+        {
+            reader.wake(self.feed_id);
         }
     }
 
@@ -241,14 +254,14 @@ impl EventRing {
         self.confirm(revision);
         for reader in self.readers.values_mut() {
             reader.has_progress_notify = true;
-            reader.wake(self.feed);
+            reader.wake(self.feed_id);
         }
     }
 
     pub(super) fn close(&mut self, end: FeedEnd) {
         self.end = Some(end);
         for reader in self.readers.values_mut() {
-            reader.wake(self.feed);
+            reader.wake(self.feed_id);
         }
     }
 
@@ -258,52 +271,57 @@ impl EventRing {
         self.awaited_revision.max(self.catch_up_revision) > self.position.revision
     }
 
-    /// Registers `stream` as a reader from revision `next`. For an existing reader, the position
-    /// only moves back.
-    pub(super) fn join(&mut self, stream: u64, inbox: &Arc<FeedInbox>, next: i64) {
-        let (newest, is_new) = (self.last_event_revision(), !self.readers.contains_key(&stream));
-        let reader = self.readers.entry(stream).or_insert_with(|| RingReader {
+    /// Registers a stream as a reader that starts at `next_revision`. If the stream is already a
+    /// reader, its position can only move back.
+    pub(super) fn join(&mut self, stream_id: u64, inbox: &Arc<FeedInbox>, next_revision: i64) {
+        let (last_event_revision, is_new) =
+            (self.last_event_revision(), !self.readers.contains_key(&stream_id));
+        let reader = self.readers.entry(stream_id).or_insert_with(|| RingReader {
             inbox: Arc::clone(inbox),
             first_unread: None,
             awaited_revision: 0,
             has_progress_notify: false,
             is_woken: false,
         });
-        if next <= newest {
-            reader.first_unread =
-                Some(reader.first_unread.map_or(next, |first_unread| first_unread.min(next)));
+        if next_revision <= last_event_revision {
+            reader.first_unread = Some(
+                reader
+                    .first_unread
+                    .map_or(next_revision, |first_unread| first_unread.min(next_revision)),
+            );
         }
         // Always wake a new reader, because the feed may already have caught up or ended.
         if is_new || reader.first_unread.is_some() {
-            reader.wake(self.feed);
+            reader.wake(self.feed_id);
         }
     }
 
-    pub(super) fn leave(&mut self, stream: u64) {
-        self.readers.remove(&stream);
+    pub(super) fn leave(&mut self, stream_id: u64) {
+        self.readers.remove(&stream_id);
     }
 
-    /// Wakes `stream` now, and on every progress response up to `revision`. Returns whether a
+    /// Wakes the stream now, and on every progress response up to `revision`. Returns whether a
     /// progress request must be sent to the upstream.
-    pub(super) fn notify_until(&mut self, stream: u64, revision: i64) -> bool {
-        if let Some(reader) = self.readers.get_mut(&stream) {
+    pub(super) fn notify_until(&mut self, stream_id: u64, revision: i64) -> bool {
+        if let Some(reader) = self.readers.get_mut(&stream_id) {
             reader.awaited_revision = revision;
-            reader.wake(self.feed);
+            reader.wake(self.feed_id);
         }
-        let is_new = revision > self.awaited_revision;
+        let is_higher = revision > self.awaited_revision;
         self.awaited_revision = self.awaited_revision.max(revision);
-        is_new && self.needs_progress()
+        is_higher && self.needs_progress()
     }
 
-    /// Takes the stream's next unread batches that start at or before revision `limit`.
-    pub(super) fn take(&mut self, stream: u64, limit: i64) -> FeedUpdate {
-        let reader = self.readers.get_mut(&stream).expect("the stream has joined");
+    /// Takes the stream's next unread batches that start at or before `revision_max`.
+    pub(super) fn take_update(&mut self, stream_id: u64, revision_max: i64) -> FeedUpdate {
+        let reader =
+            self.readers.get_mut(&stream_id).expect("a stream must join the ring before it reads");
         reader.is_woken = false;
-        let (reached, confirmed) = (self.position, self.confirmed);
+        let (reached, confirmed_revision) = (self.position, self.confirmed_revision);
         let mut update = FeedUpdate {
             batches: Vec::new(),
             reached,
-            confirmed,
+            confirmed_revision,
             has_progress_notify: false,
             end: None,
         };
@@ -312,7 +330,7 @@ impl EventRing {
                 update.reached.revision = first_unread - 1;
                 update.end = Some(match self.end {
                     Some(FeedEnd::Compacted(revision)) => FeedEnd::Compacted(revision),
-                    _ => FeedEnd::Behind(first_unread),
+                    _ => FeedEnd::Lagged(first_unread),
                 });
                 return update;
             }
@@ -321,12 +339,12 @@ impl EventRing {
                 .batches
                 .range(self.batches.partition_point(|it| it.last_revision < first_unread)..)
             {
-                if batch.first_revision > limit || bytes >= UPDATE_BYTES_MAX {
+                if batch.first_revision > revision_max || bytes >= UPDATE_BYTES_MAX {
                     let first_unread = batch.first_revision.max(first_unread);
                     reader.first_unread = Some(first_unread);
                     update.reached.revision = first_unread - 1;
-                    if batch.first_revision <= limit {
-                        reader.wake(self.feed);
+                    if batch.first_revision <= revision_max {
+                        reader.wake(self.feed_id);
                     }
                     return update;
                 }
@@ -335,7 +353,7 @@ impl EventRing {
             }
         }
         update.has_progress_notify =
-            self.position.revision <= limit && mem::take(&mut reader.has_progress_notify);
+            self.position.revision <= revision_max && mem::take(&mut reader.has_progress_notify);
         update.end.clone_from(&self.end);
         update
     }

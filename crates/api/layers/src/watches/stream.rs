@@ -1,9 +1,12 @@
 //! One client's watch stream: executes its create, cancel and progress requests, and yields its
 //! responses.
 //!
-//! Events come from feeds, which are upstream watchers shared between clients. The stream
+//! Events come from *feeds*, which are upstream watchers shared between clients. The stream
 //! alternates between executing requests and running a *round*, which delivers one feed's new
 //! events to the stream's watchers on that feed.
+//!
+//! To respond to a progress request, the stream reads the cluster's revision, and sets a *barrier*
+//! there: newer events are held back until all of its watchers have reached that revision.
 
 use std::mem;
 use std::pin::Pin;
@@ -35,24 +38,26 @@ const REQUESTS_MAX: usize = 128;
 /// all watchers.
 const STEPS_MAX: usize = 16;
 
-/// How long a progress request holds back newer events while it waits for a lagging watcher. Events
-/// then flow for the same duration before the next attempt. This allows a feed several retries.
+/// How long a barrier holds back newer events while it waits for a lagging watcher. After a
+/// timeout, events flow for the same duration before the next attempt. This is long enough for a
+/// feed to retry its upstream progress request several times.
 const BARRIER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// If a stream that requires a leader has no watchers for this long, it opens an upstream stream
-/// just to detect leader loss. Most streams create a watcher immediately, and members take longer
-/// than this to report a lost leader.
+/// How long a stream that requires a leader may have no watchers before it opens an upstream stream
+/// just to detect leader loss. The delay usually avoids that stream, because most clients create a
+/// watcher immediately. Members take longer than this to report a lost leader anyway.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The response stream of one client's `Watch` call.
 pub(super) struct ClientWatchStream {
     /// `None` once the client has closed its sending side, which does not end the stream.
     requests: Option<Messages<PreparedRequest>>,
-    watchers: StreamSubscriptions,
+    subscriptions: StreamSubscriptions,
     progress: ProgressState,
     /// The number of progress requests that `progress` is serving.
     active_progress_requests: usize,
-    /// The number of progress requests that arrived since then.
+    /// The number of progress requests that arrived after `progress` became active. They are served
+    /// next.
     queued_progress_requests: usize,
     /// Detects leader loss while the stream has no feed that would report it.
     leader_loss: Option<BoxFuture<'static, Status>>,
@@ -61,6 +66,7 @@ pub(super) struct ClientWatchStream {
     has_ended: bool,
 }
 
+/// The steps of responding to a progress request.
 enum ProgressState {
     Idle,
     /// Reading the cluster's current revision.
@@ -77,13 +83,13 @@ impl ClientWatchStream {
         caller: Caller,
         requests: Messages<WatchRequest>,
     ) -> Self {
-        let watchers = StreamSubscriptions::new(Arc::clone(&feeds), caller.clone());
+        let subscriptions = StreamSubscriptions::new(Arc::clone(&feeds), caller.clone());
         // Box the future, because otherwise every stream's queue would reserve space for one.
         let prepared = requests
             .map_ok(move |request| Box::pin(prepare(Arc::clone(&feeds), caller.clone(), request)));
         Self {
             requests: Some(prepared.try_buffered(REQUESTS_MAX).boxed()),
-            watchers,
+            subscriptions,
             progress: ProgressState::Idle,
             active_progress_requests: 0,
             queued_progress_requests: 0,
@@ -97,13 +103,13 @@ impl ClientWatchStream {
     /// the task is woken when there is more.
     fn step(&mut self, context: &mut Context<'_>) -> Result<bool, Status> {
         let mut is_busy = true;
-        if !self.watchers.is_in_round() {
+        if !self.subscriptions.is_in_round() {
             is_busy = self.execute_requests(context)?;
             self.check_leader(context)?;
             is_busy |= self.poll_progress(context)?;
-            is_busy |= self.watchers.begin_round(context.waker());
+            is_busy |= self.subscriptions.begin_round(context.waker());
         }
-        self.watchers.continue_round()?;
+        self.subscriptions.continue_round()?;
         Ok(is_busy)
     }
 
@@ -120,23 +126,23 @@ impl ClientWatchStream {
     }
 
     fn execute(&mut self, request: PreparedRequest) {
-        let watchers = &mut self.watchers;
+        let subscriptions = &mut self.subscriptions;
         let response = match request {
             PreparedRequest::Create { id, watcher, feed, header } => {
-                watchers.advance_header(header);
-                match watchers.add(id, watcher, &feed) {
+                subscriptions.advance_header(header);
+                match subscriptions.add(id, watcher, &feed) {
                     Some(id) => WatchResponse { created: true, ..empty_response(id, header) },
                     None => rejection(DUPLICATE_ID.to_owned(), header),
                 }
             }
             PreparedRequest::Reject { reason, header } => {
-                rejection(reason, header.unwrap_or(watchers.header))
+                rejection(reason, header.unwrap_or(subscriptions.header))
             }
             PreparedRequest::Cancel(id) => {
-                if !watchers.remove(id) {
+                if !subscriptions.remove(id) {
                     return;
                 }
-                WatchResponse { canceled: true, ..empty_response(id, watchers.header) }
+                WatchResponse { canceled: true, ..empty_response(id, subscriptions.header) }
             }
             PreparedRequest::Progress => {
                 // Excess requests are dropped. etcd also drops progress responses when its queue is
@@ -147,17 +153,19 @@ impl ClientWatchStream {
             }
             PreparedRequest::Empty => return,
         };
-        watchers.out.push_back(response);
+        subscriptions.responses.push_back(response);
     }
 
+    /// Fails if the caller requires a leader and the upstream has lost it. This check runs only
+    /// while the stream has no watchers, because otherwise their feeds report the loss.
     fn check_leader(&mut self, context: &mut Context<'_>) -> Result<(), Status> {
-        let StreamSubscriptions { feeds, caller, .. } = &self.watchers;
-        if !caller.requires_leader || !self.watchers.is_empty() {
+        let StreamSubscriptions { feeds, caller, .. } = &self.subscriptions;
+        if !caller.requires_leader || !self.subscriptions.is_empty() {
             self.leader_loss = None;
             return Ok(());
         }
-        let start_check = || wait_for_leader_loss(Arc::clone(feeds), caller.clone()).boxed();
-        match self.leader_loss.get_or_insert_with(start_check).poll_unpin(context) {
+        let start_waiting = || wait_for_leader_loss(Arc::clone(feeds), caller.clone()).boxed();
+        match self.leader_loss.get_or_insert_with(start_waiting).poll_unpin(context) {
             Poll::Ready(status) => Err(status),
             Poll::Pending => Ok(()),
         }
@@ -165,13 +173,14 @@ impl ClientWatchStream {
 
     /// Advances the progress request state machine by one step, and returns whether it advanced.
     fn poll_progress(&mut self, context: &mut Context<'_>) -> Result<bool, Status> {
-        let watchers = &mut self.watchers;
+        let subscriptions = &mut self.subscriptions;
         self.progress = match &mut self.progress {
             ProgressState::Idle if self.queued_progress_requests == 0 => return Ok(false),
             ProgressState::Idle => {
                 self.active_progress_requests = mem::take(&mut self.queued_progress_requests);
-                let Some(range) = watchers.any_range() else { return Ok(false) };
-                let (feeds, caller) = (Arc::clone(&watchers.feeds), watchers.caller.clone());
+                let Some(range) = subscriptions.any_range() else { return Ok(false) };
+                let (feeds, caller) =
+                    (Arc::clone(&subscriptions.feeds), subscriptions.caller.clone());
                 ProgressState::ReadingRevision(
                     async move { check_access(&feeds, &caller, &range, 0).await }.boxed(),
                 )
@@ -179,26 +188,29 @@ impl ClientWatchStream {
             ProgressState::ReadingRevision(read) => {
                 let Poll::Ready(header) = read.poll_unpin(context) else { return Ok(false) };
                 match header {
-                    Ok(header) => watchers.advance_header(header),
+                    Ok(header) => subscriptions.advance_header(header),
                     // Respond anyway, as a member does even without a leader or a valid token.
                     Err(status) => {
                         debug!("error" = status.message(), "reporting the last known progress");
-                        watchers.advance_header_from_feeds();
+                        subscriptions.advance_header_from_feeds();
                     }
                 }
                 ProgressState::AtBarrier(Box::pin(sleep(BARRIER_TIMEOUT)))
             }
             ProgressState::AtBarrier(timer) => {
-                if watchers.hold_at_barrier() {
+                if subscriptions.hold_at_barrier() {
                     // As in etcd, send no response while any watcher has a future start revision.
-                    let count =
-                        if watchers.have_all_started() { self.active_progress_requests } else { 0 };
-                    let response = empty_response(NO_WATCHER, watchers.header);
-                    watchers.out.extend(std::iter::repeat_n(response, count));
-                    watchers.release_barrier();
+                    let count = if subscriptions.have_all_started() {
+                        self.active_progress_requests
+                    } else {
+                        0
+                    };
+                    let response = empty_response(NO_WATCHER, subscriptions.header);
+                    subscriptions.responses.extend(std::iter::repeat_n(response, count));
+                    subscriptions.release_barrier();
                     ProgressState::Idle
                 } else if timer.poll_unpin(context).is_ready() {
-                    watchers.release_barrier();
+                    subscriptions.release_barrier();
                     ProgressState::BackingOff(Box::pin(sleep(BARRIER_TIMEOUT)))
                 } else {
                     return Ok(false);
@@ -221,17 +233,17 @@ impl Stream for ClientWatchStream {
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
         for _ in 0..STEPS_MAX {
-            if let Some(response) = this.watchers.out.pop_front() {
+            if let Some(response) = this.subscriptions.responses.pop_front() {
                 return Poll::Ready(Some(Ok(response.into())));
             }
             if this.has_ended {
                 return Poll::Ready(this.error.take().map(Err));
             }
             match this.step(context) {
-                Ok(false) if this.watchers.out.is_empty() => return Poll::Pending,
+                Ok(false) if this.subscriptions.responses.is_empty() => return Poll::Pending,
                 Ok(_) => {}
                 Err(status) => {
-                    this.watchers.queue_resume_points();
+                    this.subscriptions.queue_resume_points();
                     (this.error, this.has_ended) = (Some(status), true);
                 }
             }

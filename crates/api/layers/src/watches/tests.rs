@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use super::batch::EventBatch;
 use super::merge_watches;
 use super::ring::{ALL_RINGS_BYTES_MAX, EventRing, FeedEnd, RING_BYTES_MAX};
-use crate::scripted::{ScriptedCall, ScriptedUpstream, channel, header, scripted};
+use crate::scripted::{ScriptedCall, ScriptedUpstream, channel, header, scripted_upstream};
 
 type FeedCall = ScriptedCall<WatchRequest, WatchResponse>;
 
@@ -101,7 +101,7 @@ fn compacted(compact_revision: i64) -> WatchResponse {
 
 /// Returns a mock cluster at revision 10, and the watch layer on top of it.
 fn merged_upstream() -> (Arc<ScriptedUpstream>, Services) {
-    let (upstream, services) = scripted();
+    let (upstream, services) = scripted_upstream();
     upstream.revision.store(10, Ordering::Relaxed);
     (upstream, merge_watches(services))
 }
@@ -377,7 +377,7 @@ fn a_ring_fills_sooner_when_the_shared_memory_budget_is_exceeded() {
         let all_bytes = Arc::new(AtomicUsize::new(others));
         let mut ring = EventRing::new(0, 10, 10, Arc::clone(&all_bytes));
         assert!(ring.publish(batch(11)).is_ok());
-        assert_eq!(matches!(ring.publish(batch(12)), Err(FeedEnd::Behind(13))), is_full);
+        assert_eq!(matches!(ring.publish(batch(12)), Err(FeedEnd::Lagged(13))), is_full);
         assert!(all_bytes.load(Ordering::Relaxed) > others);
         drop(ring);
         assert_eq!(all_bytes.load(Ordering::Relaxed), others);
@@ -427,7 +427,7 @@ async fn a_broken_upstream_ends_the_stream_after_its_events() {
 
 #[tokio::test]
 async fn a_feed_resumes_at_its_resume_point_unless_the_cluster_was_restored() {
-    let (upstream, services) = scripted();
+    let (upstream, services) = scripted_upstream();
     upstream.revision.store(10, Ordering::Relaxed);
     let mut client = WatchClient::new(&merge_watches(services)).await;
     let request = WatchCreateRequest { key: "a".into(), ..WatchCreateRequest::default() };

@@ -14,7 +14,8 @@ use crate::response::{HttpError, to_json};
 /// Access to the user and role records, on behalf of one request.
 pub(super) struct AuthRecords {
     pub(super) session: Box<dyn Session>,
-    /// Set for a request that changes records, which must read their latest versions.
+    /// Whether reads are linearizable. This is set for a request that changes records, because it
+    /// must read their latest versions.
     is_linearizable: bool,
 }
 
@@ -40,17 +41,20 @@ impl AuthRecords {
         &self,
         path: Path,
     ) -> Result<Option<VersionedRecord<T>>, HttpError> {
-        self.list(path).await?.map(|found| parse_record(&found.node)).transpose()
+        self.read_listing(path).await?.map(|found| parse_record(&found.node)).transpose()
     }
 
     /// Returns the records in a directory, sorted by name.
-    pub(super) async fn all<T: DeserializeOwned>(
+    pub(super) async fn get_all<T: DeserializeOwned>(
         &self,
         directory: &str,
     ) -> Result<Vec<T>, HttpError> {
-        let found = self.list(Path::auth(directory.as_bytes())).await?;
+        let found = self.read_listing(Path::auth(directory.as_bytes())).await?;
         let children = found.map(|found| found.children).unwrap_or_default();
-        children.iter().map(|child| parse_record::<T>(&child.node).map(|one| one.record)).collect()
+        children
+            .iter()
+            .map(|child| parse_record::<T>(&child.node).map(|versioned| versioned.record))
+            .collect()
     }
 
     /// Stores a new record. Returns `false` if it already exists.
@@ -62,7 +66,7 @@ impl AuthRecords {
         self.create_directories().await?;
         let mut request = create_request(path);
         request.value = to_json(record).into();
-        self.apply_unless(&request, Code::KeyExists).await
+        self.try_apply(&request, Code::KeyExists).await
     }
 
     /// Replaces a record, unless another request has changed it since it was read.
@@ -74,7 +78,7 @@ impl AuthRecords {
     ) -> Result<(), HttpError> {
         let mut request = Request::new(Method::Put, path);
         (request.value, request.prev_index) = (to_json(record).into(), existing.index);
-        if self.apply_unless(&request, Code::CompareFailed).await? {
+        if self.try_apply(&request, Code::CompareFailed).await? {
             return Ok(());
         }
         Err(HttpError::new(StatusCode::CONFLICT, "auth: changed by another request; try again"))
@@ -83,35 +87,36 @@ impl AuthRecords {
     /// Deletes a record. Returns `false` if it does not exist.
     pub(super) async fn delete(&self, path: &Path) -> Result<bool, HttpError> {
         self.create_directories().await?;
-        self.apply_unless(&Request::new(Method::Delete, path), Code::KeyNotFound).await
+        self.try_apply(&Request::new(Method::Delete, path), Code::KeyNotFound).await
     }
 
     /// Creates the auth directories and the `enabled` record on first use. The writes are the same
     /// as etcd's, so that the store's index matches too.
     async fn create_directories(&self) -> Result<(), HttpError> {
-        if self.list(enabled_path()).await?.is_some() {
+        if self.read_listing(enabled_path()).await?.is_some() {
             return Ok(());
         }
         for directory in ["", USERS, ROLES] {
             let mut request = create_request(&Path::auth(directory.as_bytes()));
             request.is_directory = true;
-            self.apply_unless(&request, Code::KeyExists).await?;
+            self.try_apply(&request, Code::KeyExists).await?;
         }
         let mut request = create_request(&enabled_path());
         request.value = to_json(&false).into();
-        self.apply_unless(&request, Code::KeyExists).await.map(drop)
+        self.try_apply(&request, Code::KeyExists).await.map(drop)
     }
 
-    async fn list(&self, path: Path) -> Result<Option<Listing>, HttpError> {
+    async fn read_listing(&self, path: Path) -> Result<Option<Listing>, HttpError> {
         let mut query = Query::new(path);
         query.is_linearizable = self.is_linearizable;
         let found = ignore_code(self.session.get(&query).await, Code::KeyNotFound)?;
         Ok(found.map(|(listing, _)| listing))
     }
 
-    /// Applies `request`. Returns `false` if the store rejects it with `code`.
-    async fn apply_unless(&self, request: &Request, code: Code) -> Result<bool, HttpError> {
-        Ok(ignore_code(self.session.apply(request, Suffix::Name).await, code)?.is_some())
+    /// Applies `request`, and returns whether it succeeded. A rejection with `expected_code`
+    /// returns `false`; any other failure is an error.
+    async fn try_apply(&self, request: &Request, expected_code: Code) -> Result<bool, HttpError> {
+        Ok(ignore_code(self.session.apply(request, Suffix::Name).await, expected_code)?.is_some())
     }
 }
 
@@ -126,10 +131,10 @@ fn create_request(path: &Path) -> Request {
     request
 }
 
-/// Turns a rejection with `code` into `None`.
-fn ignore_code<T>(result: Result<T, Failure>, code: Code) -> Result<Option<T>, Failure> {
+/// Converts a rejection with `expected_code` into `None`.
+fn ignore_code<T>(result: Result<T, Failure>, expected_code: Code) -> Result<Option<T>, Failure> {
     match result {
-        Err(Failure::Rejected(rejection)) if rejection.code() == code => Ok(None),
+        Err(Failure::Rejected(rejection)) if rejection.code() == expected_code => Ok(None),
         other => other.map(Some),
     }
 }

@@ -54,8 +54,8 @@ impl CowTree {
         loop {
             match &**node {
                 CowNode::Leaf(records) => {
-                    let at = records.binary_search_by(|(other, _)| (**other).cmp(key)).ok()?;
-                    return Some(records[at].1.clone());
+                    let index = records.binary_search_by(|(other, _)| (**other).cmp(key)).ok()?;
+                    return Some(records[index].1.clone());
                 }
                 CowNode::Branch(children) => node = &children[child_index(children, key)].1,
             }
@@ -66,10 +66,10 @@ impl CowTree {
         self.bytes += record_bytes(&key, &value);
         let (replaced_bytes, right) = Arc::make_mut(&mut self.root).insert(key, value);
         self.bytes -= replaced_bytes;
-        if let Some((first, right)) = right {
+        if let Some((separator, right)) = right {
             // The first child's separator is irrelevant, because that child covers all lower keys.
             let left = (Bytes::new(), self.root.clone());
-            self.root = Arc::new(CowNode::Branch(alloc::vec![left, (first, right)]));
+            self.root = Arc::new(CowNode::Branch(alloc::vec![left, (separator, right)]));
         }
     }
 
@@ -97,12 +97,12 @@ impl CowTree {
     /// Reduces the tree's height while the root is a branch with fewer than two children.
     fn collapse_root(&mut self) {
         while let CowNode::Branch(children) = &*self.root {
-            let only = match children.as_slice() {
+            let new_root = match children.as_slice() {
                 [] => Arc::new(CowNode::Leaf(Vec::new())),
-                [(_, only)] => only.clone(),
+                [(_, new_root)] => new_root.clone(),
                 _ => return,
             };
-            self.root = only;
+            self.root = new_root;
         }
     }
 }
@@ -114,12 +114,12 @@ impl CowNode {
         match self {
             Self::Leaf(records) => {
                 match records.binary_search_by(|(other, _)| other.cmp(&key)) {
-                    Ok(at) => {
-                        let replaced_bytes = record_bytes(&key, &records[at].1);
-                        records[at].1 = value;
+                    Ok(index) => {
+                        let replaced_bytes = record_bytes(&key, &records[index].1);
+                        records[index].1 = value;
                         return (replaced_bytes, None);
                     }
-                    Err(at) => records.insert(at, (key, value)),
+                    Err(index) => records.insert(index, (key, value)),
                 }
                 if records.len() <= NODE_ENTRIES_MAX {
                     return (0, None);
@@ -128,10 +128,11 @@ impl CowNode {
                 (0, Some((right[0].0.clone(), Arc::new(Self::Leaf(right)))))
             }
             Self::Branch(children) => {
-                let at = child_index(children, &key);
-                let (replaced_bytes, split) = Arc::make_mut(&mut children[at].1).insert(key, value);
+                let index = child_index(children, &key);
+                let (replaced_bytes, split) =
+                    Arc::make_mut(&mut children[index].1).insert(key, value);
                 if let Some(right) = split {
-                    children.insert(at + 1, right);
+                    children.insert(index + 1, right);
                 }
                 if children.len() <= NODE_ENTRIES_MAX {
                     return (replaced_bytes, None);
@@ -147,18 +148,18 @@ impl CowNode {
         match self {
             Self::Leaf(records) => {
                 match records.binary_search_by(|(other, _)| (**other).cmp(key)) {
-                    Ok(at) => {
-                        let (key, value) = records.remove(at);
+                    Ok(index) => {
+                        let (key, value) = records.remove(index);
                         record_bytes(&key, &value)
                     }
                     Err(_) => 0,
                 }
             }
             Self::Branch(children) => {
-                let at = child_index(children, key);
-                let removed_bytes = Arc::make_mut(&mut children[at].1).remove(key);
-                if children[at].1.is_empty() {
-                    children.remove(at);
+                let index = child_index(children, key);
+                let removed_bytes = Arc::make_mut(&mut children[index].1).remove(key);
+                if children[index].1.is_empty() {
+                    children.remove(index);
                 }
                 removed_bytes
             }
@@ -177,9 +178,9 @@ impl CowNode {
             }),
             Self::Branch(children) if !children.is_empty() => {
                 let first = child_index(children, start);
-                for (at, (key, child)) in children.iter_mut().enumerate().skip(first) {
+                for (index, (key, child)) in children.iter_mut().enumerate().skip(first) {
                     // The first child may hold keys below its separator, so always search it.
-                    if at > first && is_past_end(key) {
+                    if index > first && is_past_end(key) {
                         break;
                     }
                     removed_bytes += Arc::make_mut(child).remove_range(start, end);
@@ -237,7 +238,7 @@ impl CowNode {
 
 /// Returns the index of the child that covers `key`. The first child also covers all lower keys.
 fn child_index(children: &[(Bytes, Arc<CowNode>)], key: &[u8]) -> usize {
-    children.partition_point(|(first, _)| **first <= *key).saturating_sub(1)
+    children.partition_point(|(separator, _)| **separator <= *key).saturating_sub(1)
 }
 
 fn is_below(key: &[u8], low: Bound<&[u8]>) -> bool {

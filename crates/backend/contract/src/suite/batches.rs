@@ -1,4 +1,6 @@
-//! Conformance tests: batches are atomic and ordered, and views are immutable.
+//! Conformance tests for storage engines: write batches are atomic and ordered, and read views are
+//! immutable. Each test opens its engine through a [`Subject`] fixture, and uses the tables `LEFT`
+//! and `RIGHT`.
 
 use alloc::format;
 use alloc::sync::Arc;
@@ -32,13 +34,13 @@ pub fn a_batch_takes_effect_in_its_order(subject: &dyn Subject) {
     batch.put(LEFT, "range", "1");
     batch.delete_range(LEFT, "r", Some(Bytes::from("s")));
     batch.put(LEFT, "rest", "1");
-    engine.write(batch).expect("it is written");
+    engine.write(batch).expect("the write should succeed");
     let expected = [("back", "1"), ("rest", "1"), ("twice", "2")];
     let expected =
         expected.map(|(key, value)| (key.as_bytes().to_vec(), value.as_bytes().to_vec()));
     assert_eq!(all_records(&*engine, LEFT), expected);
     engine.write(Batch::new()).expect("an empty batch is accepted");
-    engine.sync().expect("it is synced");
+    engine.sync().expect("the sync should succeed");
     assert_eq!(all_records(&*engine, LEFT), expected);
 }
 
@@ -52,22 +54,22 @@ pub fn a_range_delete_deletes_its_range(subject: &dyn Subject) {
             batch.put(LEFT, format!("{number:02}"), filler_value(number));
             batch.put(RIGHT, format!("{number:02}"), filler_value(number));
         }
-        engine.write(batch).expect("it is written");
+        engine.write(batch).expect("the write should succeed");
     };
     let keys = || -> Vec<u32> {
         let number = |key: Vec<u8>| {
-            let text = core::str::from_utf8(&key).expect("it is a number");
-            text.parse().expect("it is a number")
+            let text = core::str::from_utf8(&key).expect("the key should be a decimal number");
+            text.parse().expect("the key should be a decimal number")
         };
         all_records(&*engine, LEFT).into_iter().map(|(key, _)| number(key)).collect()
     };
     let delete = |start: &'static str, end: Option<&'static str>| {
         let mut batch = Batch::new();
         batch.delete_range(LEFT, start, end.map(Bytes::from));
-        engine.write(batch).expect("it is written");
+        engine.write(batch).expect("the write should succeed");
     };
     fill();
-    engine.sync().expect("it is synced");
+    engine.sync().expect("the sync should succeed");
     delete("10", Some("20"));
     assert_eq!(keys(), (0..10).chain(20..50).collect::<Vec<_>>());
     delete("20", Some("20"));
@@ -99,9 +101,9 @@ pub fn views_do_not_change(subject: &dyn Subject) {
         if round % 3 == 0 {
             batch.delete(LEFT, (round % 70).to_be_bytes().to_vec());
         }
-        engine.write(batch).expect("it is written");
+        engine.write(batch).expect("the write should succeed");
         if round % 500 == 499 {
-            engine.sync().expect("it is synced");
+            engine.sync().expect("the sync should succeed");
         }
     }
     let mut model = alloc::collections::BTreeMap::new();
@@ -143,7 +145,7 @@ pub fn views_are_whole_batches(subject: &dyn Subject) {
                 batch.put(LEFT, "first", number.to_be_bytes().to_vec());
                 batch.put(LEFT, format!("filler {}", number % 64), filler_value(number));
                 batch.put(RIGHT, "last", number.to_be_bytes().to_vec());
-                engine.write(batch).expect("it is written");
+                engine.write(batch).expect("the write should succeed");
                 written.store(number, Ordering::SeqCst);
             }
         });
@@ -156,7 +158,7 @@ pub fn views_are_whole_batches(subject: &dyn Subject) {
             });
         }
         while !writer.is_finished() {
-            engine.sync().expect("it is synced");
+            engine.sync().expect("the sync should succeed");
         }
         drop(running);
     });
@@ -171,7 +173,11 @@ fn check_view(engine: &dyn Backend, latest: u32, written: &AtomicU32) -> u32 {
     let first = get(&*view, LEFT, b"first");
     assert_eq!(first, get(&*view, RIGHT, b"last"), "a batch is atomic over all tables");
     let found = read_u32(&*view, LEFT, b"first");
-    assert!(found >= at_least.max(latest), "{found} is older than {at_least} or {latest}");
+    assert!(
+        found >= at_least.max(latest),
+        "the \
+                 view ends at batch {found}, but {at_least} were written and an earlier view had {latest}"
+    );
     let scanned = scan_records(&*view, RIGHT, ALL, Direction::Descending);
     let scanned = scanned.into_iter().next().map(|(_, value)| Bytes::from(value));
     assert_eq!(scanned, first, "a scan and a get return the same record");
@@ -185,9 +191,9 @@ pub fn stats_grow_with_records(subject: &dyn Subject) {
     for round in 0..ROUNDS {
         let mut batch = Batch::new();
         batch.put(LEFT, round.to_be_bytes().to_vec(), filler_value(round));
-        engine.write(batch).expect("it is written");
+        engine.write(batch).expect("the write should succeed");
     }
-    engine.sync().expect("it is synced");
+    engine.sync().expect("the sync should succeed");
     let after = engine.stats();
     assert!(after.disk_bytes > before.disk_bytes + u64::from(ROUNDS) * 50, "{before:?}, {after:?}");
     assert!(after.live_bytes <= after.disk_bytes && before.live_bytes <= before.disk_bytes);

@@ -1,4 +1,6 @@
-//! Conformance tests: the data that an engine recovers after a clean shutdown or a crash.
+//! Conformance tests for storage engines: the data that an engine recovers after a clean shutdown
+//! or a crash. Each test opens and crashes its engine through a [`Subject`] fixture, and uses the
+//! tables `LEFT` and `RIGHT`.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -25,7 +27,7 @@ fn numbered_batch(number: u32) -> Batch {
 
 fn write_numbered(engine: &dyn Backend, numbers: RangeInclusive<u32>) {
     for number in numbers {
-        engine.write(numbered_batch(number)).expect("it is written");
+        engine.write(numbered_batch(number)).expect("the write should succeed");
     }
 }
 
@@ -36,7 +38,11 @@ fn count_batches(engine: &dyn Backend) -> u32 {
     let history = all_records(engine, RIGHT);
     let expected: Vec<KeyValuePair> =
         (1..=total).map(|number| (number.to_be_bytes().to_vec(), filler_value(number))).collect();
-    assert!(history == expected, "{} records of {total} batches", history.len());
+    assert!(
+        history == expected,
+        "the {} stored records do not match the counter of {total} batches",
+        history.len()
+    );
     total
 }
 
@@ -46,7 +52,7 @@ pub fn a_clean_stop_loses_nothing(subject: &dyn Subject) {
         let engine = open(subject);
         assert_eq!(count_batches(&*engine), round * 200);
         write_numbered(&*engine, round * 200 + 1..=(round + 1) * 200);
-        engine.sync().expect("it is synced");
+        engine.sync().expect("the sync should succeed");
     }
     let engine = open(subject);
     assert_eq!(count_batches(&*engine), 600);
@@ -61,9 +67,9 @@ pub fn a_crash_leaves_a_prefix(subject: &dyn Subject) {
         let start = count_batches(&*engine);
         let mut synced = start;
         for number in start + 1..=start + batches {
-            engine.write(numbered_batch(number)).expect("it is written");
+            engine.write(numbered_batch(number)).expect("the write should succeed");
             if number - start == sync_after {
-                engine.sync().expect("it is synced");
+                engine.sync().expect("the sync should succeed");
                 synced = number;
             }
         }
@@ -73,7 +79,7 @@ pub fn a_crash_leaves_a_prefix(subject: &dyn Subject) {
         let survivors = count_batches(&*engine);
         assert!(
             (synced..=written).contains(&survivors),
-            "{survivors} of {written}, {synced} were synced"
+            "{survivors} of {written} batches survived, and {synced} were synced"
         );
         subject.crash(engine);
     }
@@ -93,15 +99,15 @@ pub fn a_sync_runs_beside_writes(subject: &dyn Subject) {
     let synced = std::thread::scope(|scope| {
         scope.spawn(|| {
             for number in 1..=BATCHES {
-                engine.write(numbered_batch(number)).expect("it is written");
+                engine.write(numbered_batch(number)).expect("the write should succeed");
                 written.store(number, order);
             }
         });
         let mut synced = 0;
         for _ in 0..5 {
-            let now = written.load(order);
-            engine.sync().expect("it is synced");
-            synced = now;
+            let written_before_sync = written.load(order);
+            engine.sync().expect("the sync should succeed");
+            synced = written_before_sync;
         }
         synced
     });
@@ -110,7 +116,7 @@ pub fn a_sync_runs_beside_writes(subject: &dyn Subject) {
     let survivors = count_batches(&*open(subject));
     assert!(
         (synced..=BATCHES).contains(&survivors),
-        "{survivors} of {BATCHES}, {synced} were synced"
+        "{survivors} of {BATCHES} batches survived, and {synced} were synced"
     );
 }
 
@@ -143,7 +149,9 @@ pub fn a_replacement_is_durable(subject: &dyn Subject) {
     let engine = open(subject);
     write_numbered(&*engine, 1..=BATCHES);
     let before = engine.view();
-    engine.replace(&mut FallibleSource::with_batches(900, None)).expect("it is replaced");
+    engine
+        .replace(&mut FallibleSource::with_batches(900, None))
+        .expect("the replacement should succeed");
     assert_eq!(count_batches(&*engine), 900);
     let old = get(&*before, RIGHT, &BATCHES.to_be_bytes());
     assert_eq!(
@@ -155,11 +163,13 @@ pub fn a_replacement_is_durable(subject: &dyn Subject) {
     let engine = open(subject);
     assert_eq!(count_batches(&*engine), 900);
     write_numbered(&*engine, 901..=1000);
-    engine.sync().expect("it is synced");
+    engine.sync().expect("the sync should succeed");
     drop(engine);
     let engine = open(subject);
     assert_eq!(count_batches(&*engine), 1000);
-    engine.replace(&mut FallibleSource::with_batches(0, None)).expect("it is replaced");
+    engine
+        .replace(&mut FallibleSource::with_batches(0, None))
+        .expect("the replacement should succeed");
     assert_eq!(count_batches(&*engine), 0, "the replacement may be empty");
     subject.crash(engine);
     assert_eq!(count_batches(&*open(subject)), 0);
@@ -177,7 +187,7 @@ pub fn a_failed_replacement_changes_nothing(subject: &dyn Subject) {
         assert_eq!(count_batches(&*engine), 600);
     }
     engine.write(numbered_batch(601)).expect("the engine still accepts writes");
-    engine.sync().expect("it is synced");
+    engine.sync().expect("the sync should succeed");
     subject.crash(engine);
     assert_eq!(count_batches(&*open(subject)), 601);
 }
@@ -188,10 +198,10 @@ pub fn random_histories_match_a_model(subject: &dyn Subject) {
     let mut engine = open(subject);
     let mut states = vec![BTreeMap::<Vec<u8>, Vec<u8>>::new()];
     for step in 0..4000_u32 {
-        let mut model = states.last().expect("there is always a state").clone();
+        let mut model = states.last().expect("the list of model states is never empty").clone();
         match random.usize(..100) {
             0 => {
-                engine.sync().expect("it is synced");
+                engine.sync().expect("the sync should succeed");
                 states.drain(..states.len() - 1);
             }
             1 if step % 2 == 0 => {
@@ -200,18 +210,20 @@ pub fn random_histories_match_a_model(subject: &dyn Subject) {
                 check_recovered_state(&*engine, &mut states);
             }
             2 => {
-                engine.sync().expect("it is synced");
+                engine.sync().expect("the sync should succeed");
                 drop(engine);
                 engine = open(subject);
                 states.drain(..states.len() - 1);
             }
             _ => {
-                engine.write(random_batch(&mut random, step, &mut model)).expect("it is written");
+                engine
+                    .write(random_batch(&mut random, step, &mut model))
+                    .expect("the write should succeed");
                 states.push(model);
             }
         }
         if step % 97 == 0 {
-            let expected = states.last().expect("there is always a state");
+            let expected = states.last().expect("the list of model states is never empty");
             assert_eq!(all_records(&*engine, LEFT), to_records(expected), "after step {step}");
         }
     }
@@ -222,12 +234,13 @@ pub fn random_histories_match_a_model(subject: &dyn Subject) {
 fn check_recovered_state(engine: &dyn Backend, states: &mut Vec<BTreeMap<Vec<u8>, Vec<u8>>>) {
     let found = all_records(engine, LEFT);
     let position = states.iter().rposition(|state| to_records(state) == found);
-    let position =
-        position.unwrap_or_else(|| panic!("no earlier state has these {} records", found.len()));
+    let position = position.unwrap_or_else(|| {
+        panic!("the {} recovered records match no model state since the last sync", found.len())
+    });
     states.truncate(position + 1);
     states.drain(..position);
     // Without this sync, the next crash could restore an even older state.
-    engine.sync().expect("it is synced");
+    engine.sync().expect("the sync should succeed");
 }
 
 fn random_batch(

@@ -1,5 +1,6 @@
-//! Conformance tests: an engine locks its directory, leaves unrelated files alone, and detects
-//! corruption.
+//! Conformance tests for storage engines: an engine locks its directory, leaves unrelated files
+//! alone, and reports corruption as a [`Fault`]. Each test opens its engine through a [`Subject`]
+//! fixture, and uses the tables `LEFT` and `RIGHT`.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -19,12 +20,12 @@ pub fn a_second_engine_is_refused(subject: &dyn Subject) {
     match subject.open() {
         Err(Fault::Locked { .. }) => {}
         Err(other) => panic!("rejected for another reason: {other}"),
-        Ok(_) => panic!("two engines use the same place"),
+        Ok(_) => panic!("a second engine opened the same storage"),
     }
     let mut batch = Batch::new();
     batch.put(LEFT, "a", "1");
-    engine.write(batch).expect("it is written");
-    engine.sync().expect("it is synced");
+    engine.write(batch).expect("the write should succeed");
+    engine.sync().expect("the sync should succeed");
     drop(engine);
     drop(open(subject));
 }
@@ -32,14 +33,19 @@ pub fn a_second_engine_is_refused(subject: &dyn Subject) {
 /// An engine refuses to open a directory that contains unrelated files, and does not modify it.
 pub fn a_foreign_directory_is_left_alone(subject: &dyn Subject) {
     let Some(directory) = subject.directory() else { return };
-    fs::create_dir_all(directory.join("photos")).expect("the directory is the test's");
-    fs::write(directory.join("photos/cat.jpg"), "meow").expect("the directory is the test's");
-    fs::write(directory.join("notes"), "not yours").expect("the directory is the test's");
+    fs::create_dir_all(directory.join("photos")).expect("the test directory should be accessible");
+    fs::write(directory.join("photos/cat.jpg"), "meow")
+        .expect("the test directory should be accessible");
+    fs::write(directory.join("notes"), "not yours")
+        .expect("the test directory should be accessible");
     let before = read_files(directory);
     match subject.open() {
         Err(fault @ Fault::Foreign { .. }) => {
             let text = format!("{fault}");
-            assert!(text.contains(&*directory.to_string_lossy()), "{text} does not name the path");
+            assert!(
+                text.contains(&*directory.to_string_lossy()),
+                "the error does not contain the path: {text}"
+            );
         }
         Err(other) => panic!("rejected for another reason: {other}"),
         Ok(_) => panic!("the engine opened a directory with foreign files"),
@@ -56,9 +62,9 @@ pub fn damage_is_never_served(subject: &dyn Subject) {
         let mut batch = Batch::new();
         batch.put(LEFT, number.to_be_bytes().to_vec(), filler_value(number));
         batch.put(RIGHT, (number / 3).to_be_bytes().to_vec(), filler_value(number));
-        engine.write(batch).expect("it is written");
+        engine.write(batch).expect("the write should succeed");
     }
-    engine.sync().expect("it is synced");
+    engine.sync().expect("the sync should succeed");
     drop(engine);
     // Opening may delete obsolete files, so open the engine once more before taking the reference
     // copy.
@@ -70,7 +76,7 @@ pub fn damage_is_never_served(subject: &dyn Subject) {
             let offset = (content.len() - 1) * flip / (FLIPS_PER_FILE - 1);
             let mut damaged = content.clone();
             damaged[offset] ^= 1 << (flip % 8);
-            fs::write(path, damaged).expect("the directory is the test's");
+            fs::write(path, damaged).expect("the test directory should be accessible");
             if let Err(fault) = read_all(subject) {
                 assert!(
                     matches!(fault, Fault::Corrupt { .. } | Fault::Foreign { .. }),
@@ -82,7 +88,8 @@ pub fn damage_is_never_served(subject: &dyn Subject) {
             restore(directory, &intact);
         }
         if content.len() > 1 {
-            fs::write(path, &content[..content.len() / 2]).expect("the directory is the test's");
+            fs::write(path, &content[..content.len() / 2])
+                .expect("the test directory should be accessible");
             detected += usize::from(read_all(subject).is_err());
             restore(directory, &intact);
         }
@@ -101,7 +108,7 @@ fn read_all(subject: &dyn Subject) -> Result<(), Fault> {
         assert_eq!(
             (key, value),
             (&seen.to_be_bytes()[..], &*filler_value(seen)),
-            "a damaged record"
+            "the engine returned a corrupt record"
         );
         seen += 1;
         Step::Next
@@ -113,7 +120,7 @@ fn read_all(subject: &dyn Subject) -> Result<(), Fault> {
         assert_eq!(
             (key, value),
             (&seen.to_be_bytes()[..], &*filler_value(newest)),
-            "a damaged record"
+            "the engine returned a corrupt record"
         );
         seen += 1;
         Step::Next
@@ -121,7 +128,11 @@ fn read_all(subject: &dyn Subject) -> Result<(), Fault> {
     assert_eq!(seen, 334, "records are missing");
     for number in 0..1000_u32 {
         let found = view.get(LEFT, &number.to_be_bytes())?;
-        assert_eq!(found.as_deref(), Some(&*filler_value(number)), "a damaged record");
+        assert_eq!(
+            found.as_deref(),
+            Some(&*filler_value(number)),
+            "the engine returned a corrupt record"
+        );
     }
     Ok(())
 }
@@ -129,12 +140,12 @@ fn read_all(subject: &dyn Subject) -> Result<(), Fault> {
 /// Returns the path and content of every file under `directory`, recursively, sorted by path.
 fn read_files(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(directory).expect("the directory is the test's") {
-        let path = entry.expect("the directory is the test's").path();
+    for entry in fs::read_dir(directory).expect("the test directory should be accessible") {
+        let path = entry.expect("the test directory should be accessible").path();
         if path.is_dir() {
             found.extend(read_files(&path));
         } else {
-            let content = fs::read(&path).expect("the directory is the test's");
+            let content = fs::read(&path).expect("the test directory should be accessible");
             found.push((path, content));
         }
     }
@@ -146,12 +157,12 @@ fn read_files(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 fn restore(directory: &Path, intact: &[(PathBuf, Vec<u8>)]) {
     for (path, _) in read_files(directory) {
         if intact.iter().all(|(known, _)| *known != path) {
-            fs::remove_file(&path).expect("the directory is the test's");
+            fs::remove_file(&path).expect("the test directory should be accessible");
         }
     }
     for (path, content) in intact {
         if fs::read(path).ok().as_ref() != Some(content) {
-            fs::write(path, content).expect("the directory is the test's");
+            fs::write(path, content).expect("the test directory should be accessible");
         }
     }
 }

@@ -1,4 +1,6 @@
-//! Conformance tests for reads: point lookups, key order, scan bounds and seeks.
+//! Conformance tests for the reads of a storage engine: point lookups, key order, scan bounds and
+//! seeks. Each test opens its engine through a [`Subject`] fixture, and uses the tables `LEFT` and
+//! `RIGHT`.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -22,16 +24,20 @@ pub fn what_is_put_is_found(subject: &dyn Subject) {
     let mut batch = Batch::new();
     batch.put(LEFT, "a", "1");
     batch.put(LEFT, "b", "");
-    engine.write(batch).expect("it is written");
+    engine.write(batch).expect("the write should succeed");
     let view = engine.view();
     assert_eq!(get(&*view, LEFT, b"a").as_deref(), Some(&b"1"[..]));
-    assert_eq!(get(&*view, LEFT, b"b").as_deref(), Some(&b""[..]), "an empty value is a value");
+    assert_eq!(
+        get(&*view, LEFT, b"b").as_deref(),
+        Some(&b""[..]),
+        "an empty value is not a delete"
+    );
     assert_eq!(get(&*view, LEFT, b"ab"), None);
     let mut batch = Batch::new();
     batch.put(LEFT, "a", "2");
     batch.delete(LEFT, "b");
     batch.delete(LEFT, "never there");
-    engine.write(batch).expect("it is written");
+    engine.write(batch).expect("the write should succeed");
     assert_eq!(all_records(&*engine, LEFT), vec![(b"a".to_vec(), b"2".to_vec())]);
     assert_eq!(get(&*engine.view(), LEFT, b"b"), None);
 }
@@ -46,7 +52,7 @@ pub fn tables_are_apart(subject: &dyn Subject) {
         batch.put(RIGHT, key.to_vec(), "right");
     }
     batch.delete(RIGHT, "k");
-    engine.write(batch).expect("it is written");
+    engine.write(batch).expect("the write should succeed");
     assert_eq!(get(&*engine.view(), LEFT, b"k").as_deref(), Some(&b"left"[..]));
     assert_eq!(get(&*engine.view(), RIGHT, b"k"), None);
     for (table, value, count) in [(LEFT, b"left".to_vec(), 3), (RIGHT, b"right".to_vec(), 2)] {
@@ -67,7 +73,7 @@ pub fn keys_are_unsigned_bytes(subject: &dyn Subject) {
     for key in keys.iter().rev() {
         batch.put(LEFT, key.to_vec(), key.to_vec());
     }
-    engine.write(batch).expect("it is written");
+    engine.write(batch).expect("the write should succeed");
     let found: Vec<_> = all_records(&*engine, LEFT).into_iter().map(|(key, _)| key).collect();
     assert_eq!(found, keys);
     for key in keys {
@@ -94,9 +100,9 @@ pub fn ranges_match_a_model(subject: &dyn Subject) {
                 model.insert(key, value);
             }
         }
-        engine.write(batch).expect("it is written");
+        engine.write(batch).expect("the write should succeed");
         if round % 2 == 0 {
-            engine.sync().expect("it is synced");
+            engine.sync().expect("the sync should succeed");
         }
     }
     let view = engine.view();
@@ -129,14 +135,14 @@ pub fn keys_come_without_values(subject: &dyn Subject) {
     let mut batch = Batch::new();
     batch.put(LEFT, "a", "value");
     batch.put(LEFT, "b", "value");
-    engine.write(batch).expect("it is written");
+    engine.write(batch).expect("the write should succeed");
     let mut found = Vec::new();
     let view = engine.view();
     let scan = view.scan(LEFT, ALL, Direction::Ascending, Projection::Keys, &mut |key, value| {
         found.push((key.to_vec(), value.to_vec()));
         Step::Next
     });
-    scan.expect("written records are readable");
+    scan.expect("the scan should succeed");
     assert_eq!(found, vec![(b"a".to_vec(), vec![]), (b"b".to_vec(), vec![])]);
 }
 
@@ -149,25 +155,28 @@ pub fn seeks_skip(subject: &dyn Subject) {
         batch.put(LEFT, format!("{number:02}"), "");
     }
     batch.put(RIGHT, "99", "");
-    engine.write(batch).expect("it is written");
-    let walk = |direction, seeks: &[(&str, &str)]| {
+    engine.write(batch).expect("the write should succeed");
+    // Scans from "10" to "90". Each pair in `seeks` means: at the first key, seek to the second.
+    let visited_keys = |direction, seeks: &[(&str, &str)]| {
         let mut found = Vec::<String>::new();
         let bounds = (Bound::Included(&b"10"[..]), Bound::Excluded(&b"90"[..]));
         let scan = engine.view().scan(LEFT, bounds, direction, Projection::Keys, &mut |key, _| {
-            found.push(core::str::from_utf8(key).expect("it is a number").into());
-            let seek = seeks.iter().find(|(at, _)| at.as_bytes() == key);
+            found.push(
+                core::str::from_utf8(key).expect("the key should be a decimal number").into(),
+            );
+            let seek = seeks.iter().find(|(from, _)| from.as_bytes() == key);
             seek.map_or(Step::Next, |(_, to)| Step::Seek(to.as_bytes().to_vec()))
         });
-        scan.expect("written records are readable");
+        scan.expect("the scan should succeed");
         found
     };
     let up = [("10", "455"), ("46", "46"), ("47", "05"), ("48", "88"), ("88", "88\0")];
-    assert_eq!(walk(Direction::Ascending, &up), ["10", "46", "47", "48", "88", "89"]);
+    assert_eq!(visited_keys(Direction::Ascending, &up), ["10", "46", "47", "48", "88", "89"]);
     let down = [("89", "455"), ("45", "45"), ("44", "99"), ("43", "11"), ("11", "10")];
-    assert_eq!(walk(Direction::Descending, &down), ["89", "45", "44", "43", "11", "10"]);
-    assert_eq!(walk(Direction::Ascending, &[("11", "90")]), ["10", "11"]);
-    assert_eq!(walk(Direction::Ascending, &[("10", "\u{7f}")]), ["10"]);
-    assert_eq!(walk(Direction::Descending, &[("88", "")]), ["89", "88"]);
+    assert_eq!(visited_keys(Direction::Descending, &down), ["89", "45", "44", "43", "11", "10"]);
+    assert_eq!(visited_keys(Direction::Ascending, &[("11", "90")]), ["10", "11"]);
+    assert_eq!(visited_keys(Direction::Ascending, &[("10", "\u{7f}")]), ["10"]);
+    assert_eq!(visited_keys(Direction::Descending, &[("88", "")]), ["89", "88"]);
 }
 
 /// [`Step::Stop`] ends a scan immediately, and a second scan of the same view starts from the
@@ -178,7 +187,7 @@ pub fn stops_stop(subject: &dyn Subject) {
     for number in 0..10 {
         batch.put(LEFT, format!("{number}"), "");
     }
-    engine.write(batch).expect("it is written");
+    engine.write(batch).expect("the write should succeed");
     let view = engine.view();
     for direction in [Direction::Ascending, Direction::Descending] {
         let mut seen = 0;
@@ -188,7 +197,7 @@ pub fn stops_stop(subject: &dyn Subject) {
             assert_eq!(scan_records(&*view, LEFT, ALL, direction).len(), 10);
             if seen == 3 { Step::Stop } else { Step::Next }
         });
-        scan.expect("written records are readable");
+        scan.expect("the scan should succeed");
         assert_eq!(seen, 3);
     }
 }
@@ -197,26 +206,26 @@ pub fn stops_stop(subject: &dyn Subject) {
 /// from files.
 pub fn big_values_are_kept(subject: &dyn Subject) {
     let mut random = fastrand::Rng::with_seed(5);
-    let big: Vec<u8> = (0..BIG_BYTES).map(|_| random.u8(..)).collect();
-    let long: Vec<u8> = (0..crate::KEY_BYTES_MAX).map(|_| random.u8(..)).collect();
+    let big_value: Vec<u8> = (0..BIG_BYTES).map(|_| random.u8(..)).collect();
+    let long_key: Vec<u8> = (0..crate::KEY_BYTES_MAX).map(|_| random.u8(..)).collect();
     let engine = open(subject);
     let mut batch = Batch::new();
-    batch.put(LEFT, "big", big.clone());
-    batch.put(LEFT, long.clone(), "long");
+    batch.put(LEFT, "big", big_value.clone());
+    batch.put(LEFT, long_key.clone(), "long");
     batch.put(LEFT, "small", "small");
     assert!(batch.bytes() > BIG_BYTES);
-    engine.write(batch).expect("it is written");
+    engine.write(batch).expect("the write should succeed");
     let check = |engine: &dyn crate::Backend| {
         let view = engine.view();
-        assert!(get(&*view, LEFT, b"big").is_some_and(|found| *found == *big));
-        assert_eq!(get(&*view, LEFT, &long).as_deref(), Some(&b"long"[..]));
+        assert!(get(&*view, LEFT, b"big").is_some_and(|found| *found == *big_value));
+        assert_eq!(get(&*view, LEFT, &long_key).as_deref(), Some(&b"long"[..]));
         assert_eq!(get(&*view, LEFT, b"small").as_deref(), Some(&b"small"[..]));
         let bytes: usize =
             all_records(engine, LEFT).iter().map(|(key, value)| key.len() + value.len()).sum();
-        assert_eq!(bytes, 3 + big.len() + long.len() + 4 + 10);
+        assert_eq!(bytes, 3 + big_value.len() + long_key.len() + 4 + 10);
     };
     check(&*engine);
-    engine.sync().expect("it is synced");
+    engine.sync().expect("the sync should succeed");
     check(&*engine);
     drop(engine);
     check(&*open(subject));
@@ -232,7 +241,7 @@ pub fn no_key_is_too_long_to_be_sought(subject: &dyn Subject) {
     for key in [&b"a"[..], &longest, b"n"] {
         batch.put(LEFT, key.to_vec(), "");
     }
-    engine.write(batch).expect("it is written");
+    engine.write(batch).expect("the write should succeed");
     let check = |engine: &dyn crate::Backend| {
         let view = engine.view();
         assert_eq!(get(&*view, LEFT, &oversized), None);
@@ -253,7 +262,7 @@ pub fn no_key_is_too_long_to_be_sought(subject: &dyn Subject) {
                 seen.push(key.first().copied());
                 Step::Seek(oversized.clone())
             });
-            scan.expect("written records are readable");
+            scan.expect("the scan should succeed");
             let expected = match direction {
                 Direction::Ascending => [Some(b'a'), Some(b'n')],
                 Direction::Descending => [Some(b'n'), Some(b'm')],
@@ -262,7 +271,7 @@ pub fn no_key_is_too_long_to_be_sought(subject: &dyn Subject) {
         }
     };
     check(&*engine);
-    engine.sync().expect("it is synced");
+    engine.sync().expect("the sync should succeed");
     drop(engine);
     check(&*open(subject));
 }

@@ -1,4 +1,6 @@
-//! Conformance tests: an engine reclaims the disk space of deleted and overwritten records.
+//! Conformance tests for storage engines: an engine reclaims the disk space of deleted and
+//! overwritten records. Each test opens its engine through a [`Subject`] fixture, and uses the
+//! tables `LEFT` and `RIGHT`.
 
 use alloc::format;
 use alloc::sync::Arc;
@@ -33,15 +35,18 @@ fn fill_and_delete(engine: &dyn Backend) -> u64 {
     for number in 0..RECORDS {
         let mut batch = Batch::new();
         batch.put(LEFT, number.to_be_bytes().to_vec(), value(number));
-        engine.write(batch).expect("it is written");
+        engine.write(batch).expect("the write should succeed");
     }
-    engine.sync().expect("it is synced");
+    engine.sync().expect("the sync should succeed");
     let full = engine.stats().disk_bytes;
-    assert!(full > empty + u64::from(RECORDS) * 500, "{empty} bytes, then {full}");
+    assert!(
+        full > empty + u64::from(RECORDS) * 500,
+        "the files only grew from {empty} to {full} bytes"
+    );
     for number in (0..RECORDS).filter(|number| number % KEEP_EVERY != 0) {
         let mut batch = Batch::new();
         batch.delete(LEFT, number.to_be_bytes().to_vec());
-        engine.write(batch).expect("it is written");
+        engine.write(batch).expect("the write should succeed");
     }
     empty + (full - empty) / SHRINK_FACTOR
 }
@@ -52,19 +57,23 @@ fn check_remaining_records(engine: &dyn Backend) {
         expected.map(|number| (number.to_be_bytes().to_vec(), value(number))).collect();
     assert!(
         all_records(engine, LEFT) == expected,
-        "exactly the records that were not deleted are left"
+        "the engine must contain exactly the records that were not deleted"
     );
 }
 
-fn wait_until_small(engine: &dyn Backend, target_bytes: u64, on_poll: impl Fn()) {
+fn wait_until_shrunk(engine: &dyn Backend, target_bytes: u64, on_poll: impl Fn()) {
     let deadline = Instant::now() + TIMEOUT;
     while engine.stats().disk_bytes > target_bytes {
         let stats = engine.stats();
-        assert!(Instant::now() < deadline, "{stats:?} does not fall to {target_bytes} bytes");
+        assert!(
+            Instant::now() < deadline,
+            "{stats:?} did not shrink to {target_bytes} bytes in time"
+        );
         on_poll();
     }
 }
 
+/// Builds a batch that stores `number`, and overwrites one of the hot keys.
 fn hot_batch(number: u32) -> Batch {
     let mut batch = Batch::new();
     batch.put(RIGHT, "newest", number.to_be_bytes().to_vec());
@@ -80,7 +89,7 @@ fn newest_hot_batch(engine: &dyn Backend) -> u32 {
     let found = get(&*view, RIGHT, key.as_bytes());
     assert!(
         number == 0 || found.as_deref() == Some(&*filler_value(number)),
-        "batch {number} is whole"
+        "batch {number} is only partly visible"
     );
     number
 }
@@ -99,7 +108,7 @@ pub fn defragmenting_returns_space_beside_writes(subject: &dyn Subject) {
         scope.spawn(|| {
             while weak_running.strong_count() > 0 {
                 let number = written.load(Ordering::SeqCst) + 1;
-                engine.write(hot_batch(number)).expect("it is written");
+                engine.write(hot_batch(number)).expect("the write should succeed");
                 written.store(number, Ordering::SeqCst);
                 // This read slows the writer down to the speed of the reader.
                 assert_eq!(newest_hot_batch(&*engine), number);
@@ -108,30 +117,32 @@ pub fn defragmenting_returns_space_beside_writes(subject: &dyn Subject) {
         scope.spawn(|| {
             while weak_running.strong_count() > 0 {
                 let at_least = written.load(Ordering::SeqCst);
-                assert!(newest_hot_batch(&*engine) >= at_least, "a written batch is visible");
+                assert!(newest_hot_batch(&*engine) >= at_least, "a written batch must be visible");
                 check_remaining_records(&*engine);
             }
         });
         let calls: Vec<_> = (0..CONCURRENT_CALLS)
-            .map(|_| scope.spawn(|| engine.defragment().expect("there is room")))
+            .map(|_| scope.spawn(|| engine.defragment().expect("`defragment` should succeed")))
             .collect();
         for call in calls {
-            call.join().expect("it returns");
+            call.join().expect("the `defragment` thread should not panic");
         }
         // The concurrent writes also take space, so more than one round may be needed.
-        wait_until_small(&*engine, target_bytes, || engine.defragment().expect("there is room"));
+        wait_until_shrunk(&*engine, target_bytes, || {
+            engine.defragment().expect("`defragment` should succeed")
+        });
         drop(running);
     });
     check_remaining_records(&*engine);
     assert_eq!(newest_hot_batch(&*engine), written.load(Ordering::SeqCst));
-    engine.sync().expect("it is synced");
+    engine.sync().expect("the sync should succeed");
     drop(engine);
     let engine = open(subject);
     check_remaining_records(&*engine);
     assert_eq!(
         newest_hot_batch(&*engine),
         written.load(Ordering::SeqCst),
-        "concurrent writes are durable"
+        "the concurrent writes must be durable"
     );
 }
 
@@ -140,9 +151,9 @@ pub fn merging_soon_needs_no_further_write(subject: &dyn Subject) {
     let engine = open(subject);
     let target_bytes = fill_and_delete(&*engine);
     engine.merge_soon();
-    wait_until_small(&*engine, target_bytes, std::thread::yield_now);
+    wait_until_shrunk(&*engine, target_bytes, std::thread::yield_now);
     check_remaining_records(&*engine);
-    engine.sync().expect("it is synced");
+    engine.sync().expect("the sync should succeed");
     subject.crash(engine);
     check_remaining_records(&*open(subject));
 }

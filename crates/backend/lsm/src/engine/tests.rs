@@ -39,7 +39,7 @@ fn merge_priority_rises_with_runs_defragmentation_and_a_full_disk() {
         out_of_space: [false; 2],
         reclaim: ReclaimRequest::default(),
         is_defragmenting: false,
-        delay: Duration::ZERO,
+        pending_delay: Duration::ZERO,
         fault: None,
     };
     assert_eq!(workers.priority(BACKGROUND_RUNS_MAX), Priority::Background);

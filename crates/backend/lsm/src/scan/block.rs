@@ -10,7 +10,8 @@ use super::RecordRef;
 use crate::bounds::ScanBounds;
 use crate::memtable::CACHE_LINE_BYTES;
 
-/// The number of a block's cache lines to prefetch. A longer block ends with one large value.
+/// The number of a block's cache lines to prefetch. A block is longer only if it ends with one
+/// large value.
 const PREFETCH_LINES_MAX: usize = 128;
 
 /// The records of a block, with their prefix-compressed keys expanded. A scan can therefore move in
@@ -63,8 +64,8 @@ impl DecodedBlock {
         self.data = block.inner.data;
     }
 
-    pub(super) fn record(&self, at: usize) -> RecordRef<'_> {
-        let entry = &self.records[at];
+    pub(super) fn record(&self, index: usize) -> RecordRef<'_> {
+        let entry = &self.records[index];
         RecordRef {
             key: &self.keys[entry.key.clone()],
             seqno: entry.seqno,
@@ -73,8 +74,8 @@ impl DecodedBlock {
     }
 
     /// Returns the key and the sequence number of a record.
-    pub(super) fn position(&self, at: usize) -> (&[u8], SeqNo) {
-        let entry = &self.records[at];
+    pub(super) fn position(&self, index: usize) -> (&[u8], SeqNo) {
+        let entry = &self.records[index];
         (&self.keys[entry.key.clone()], entry.seqno)
     }
 

@@ -1,5 +1,5 @@
-//! Iterates over the data blocks of one SST file by following its block index. Long scans read
-//! ahead and bypass the block cache.
+//! Iterates over the data blocks of one SST file (a `Table` in `lsm-tree`) by following its block
+//! index. Long scans read ahead and bypass the block cache.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -14,9 +14,9 @@ use crate::value::ShortReads;
 
 /// The maximum number of index entries to read in one batch. Each batch starts with a search for
 /// the previous position, which costs as much as reading about ten entries.
-const READ_AHEAD_MAX: usize = 32;
+const INDEX_BATCH_LEN_MAX: usize = 32;
 /// The size of the first batch of index entries. Short scans need only a few.
-const READ_AHEAD_MIN: usize = 2;
+const INDEX_BATCH_LEN_MIN: usize = 2;
 /// The maximum read-ahead of a long scan. A system call costs as much as copying a block, and this
 /// many bytes stay in the CPU cache.
 const BUFFER_BYTES_MAX: u64 = 64 << 10;
@@ -46,6 +46,7 @@ impl<'a> BlockIter<'a> {
     ) -> Result<Self> {
         let (id, buffer) = ((tree_id, table.id()).into(), BlockReadBuffer::default());
         let mut loader = BlockLoader { table, id, file: None, fills_cache: true, buffer };
+        // `tli` is the top-level index.
         let index = IndexBlock::new(loader.load(table.regions.tli, BlockType::Index)?);
         let is_partitioned = table.regions.index.is_some();
         let top_index = IndexCursor::new(index, direction, from);
@@ -56,8 +57,8 @@ impl<'a> BlockIter<'a> {
         Ok(this)
     }
 
-    /// Decodes the next block into `into`. Returns `false` if there is none.
-    pub(super) fn next(&mut self, into: &mut DecodedBlock) -> Result<bool> {
+    /// Decodes the next block into `decoded`. Returns `false` if there is none.
+    pub(super) fn next(&mut self, decoded: &mut DecodedBlock) -> Result<bool> {
         let handle = loop {
             let cursor = if self.is_partitioned {
                 self.partition.as_mut()
@@ -66,7 +67,7 @@ impl<'a> BlockIter<'a> {
             };
             let Some(cursor) = cursor else { return Ok(false) };
             if let Some(handle) = cursor.next(self.direction) {
-                self.loader.buffer.wanted_end = cursor.ahead.first().map_or(0, end_of);
+                self.loader.buffer.read_ahead_end = cursor.pending.first().map_or(0, end_offset);
                 break handle;
             }
             if !self.is_partitioned {
@@ -75,7 +76,7 @@ impl<'a> BlockIter<'a> {
             self.next_partition(None)?;
         };
         let block = self.loader.load(handle, BlockType::Data)?;
-        into.decode(block, self.loader.table.global_seqno());
+        decoded.decode(block, self.loader.table.global_seqno());
         Ok(true)
     }
 
@@ -127,9 +128,9 @@ impl BlockLoader<'_> {
         } else {
             Block::from_file(file, handle, compression)?
         };
-        let found = block.header.block_type;
-        if found != kind {
-            return Err(Error::InvalidTag(("BlockType", found.into())));
+        let actual_kind = block.header.block_type;
+        if actual_kind != kind {
+            return Err(Error::InvalidTag(("BlockType", actual_kind.into())));
         }
         if self.fills_cache {
             cache.insert_block(self.id, handle.offset(), block.clone());
@@ -145,29 +146,30 @@ struct BlockReadBuffer {
     /// The file offset of `bytes`.
     offset: u64,
     /// The end offset of the blocks that the scan expects to need.
-    wanted_end: u64,
+    read_ahead_end: u64,
 }
 
 impl BlockReadBuffer {
     /// Returns the bytes of a block, refilling the buffer if necessary. Returns `None` if
     /// read-ahead is not worthwhile, because too few blocks follow.
     fn read(&mut self, file: &File, handle: &BlockHandle) -> Result<Option<&[u8]>> {
-        let (start, end) = (*handle.offset(), end_of(handle));
-        let length = |bytes: u64| usize::try_from(bytes).expect("the buffer is short");
+        let (start, end) = (*handle.offset(), end_offset(handle));
+        let to_usize =
+            |bytes: u64| usize::try_from(bytes).expect("a buffer offset fits into a `usize`");
         if start < self.offset || end > self.offset + self.bytes.len() as u64 {
-            let wanted = self.wanted_end.saturating_sub(start).min(BUFFER_BYTES_MAX);
-            if wanted < BUFFER_BLOCKS_MIN * (end - start) {
+            let read_bytes = self.read_ahead_end.saturating_sub(start).min(BUFFER_BYTES_MAX);
+            if read_bytes < BUFFER_BLOCKS_MIN * (end - start) {
                 return Ok(None);
             }
-            self.bytes.resize(length(wanted), 0);
+            self.bytes.resize(to_usize(read_bytes), 0);
             self.offset = start;
             file.read_exact_at(&mut self.bytes, start).inspect_err(|_| self.bytes.clear())?;
         }
-        Ok(Some(&self.bytes[length(start - self.offset)..length(end - self.offset)]))
+        Ok(Some(&self.bytes[to_usize(start - self.offset)..to_usize(end - self.offset)]))
     }
 }
 
-fn end_of(handle: &BlockHandle) -> u64 {
+fn end_offset(handle: &BlockHandle) -> u64 {
     *handle.offset() + u64::from(handle.size())
 }
 
@@ -175,7 +177,7 @@ fn end_of(handle: &BlockHandle) -> u64 {
 struct IndexCursor {
     index: IndexBlock,
     /// Entries that were read ahead and not yet returned, in reverse order.
-    ahead: Vec<BlockHandle>,
+    pending: Vec<BlockHandle>,
     /// The number of entries to read in the next batch.
     batch_len: usize,
     /// The end key and the offset of the last entry that was read. The offset is needed because
@@ -186,18 +188,18 @@ struct IndexCursor {
 impl IndexCursor {
     fn new(index: IndexBlock, direction: Direction, from: Option<&[u8]>) -> Self {
         let mut this =
-            Self { index, ahead: Vec::new(), batch_len: READ_AHEAD_MIN, resume_after: None };
+            Self { index, pending: Vec::new(), batch_len: INDEX_BATCH_LEN_MIN, resume_after: None };
         this.read_ahead(direction, from, None);
         this
     }
 
     fn next(&mut self, direction: Direction) -> Option<BlockHandle> {
-        if self.ahead.is_empty()
+        if self.pending.is_empty()
             && let Some((key, offset)) = self.resume_after.take()
         {
             self.read_ahead(direction, Some(&key), Some(offset));
         }
-        self.ahead.pop()
+        self.pending.pop()
     }
 
     /// Reads the next batch of entries. Starts with the first block that may contain `from` and
@@ -209,7 +211,7 @@ impl IndexCursor {
             Direction::Ascending => entries.seek(key, SeqNo::MAX),
             Direction::Descending => entries.seek_upper(key, 0),
         });
-        while is_found && self.ahead.len() < self.batch_len {
+        while is_found && self.pending.len() < self.batch_len {
             let entry = match direction {
                 Direction::Ascending => entries.next(),
                 Direction::Descending => entries.next_back(),
@@ -220,15 +222,15 @@ impl IndexCursor {
                 Direction::Descending => *entry.offset < after_offset,
             });
             if is_past {
-                self.ahead.push(BlockHandle::new(entry.offset, entry.size));
-                if self.ahead.len() == self.batch_len {
+                self.pending.push(BlockHandle::new(entry.offset, entry.size));
+                if self.pending.len() == self.batch_len {
                     let end = &data[entry.end_key.0..entry.end_key.1];
                     self.resume_after = Some((end.to_vec(), *entry.offset));
                 }
             }
         }
-        self.ahead.reverse();
-        self.batch_len = (2 * self.batch_len).min(READ_AHEAD_MAX);
+        self.pending.reverse();
+        self.batch_len = (2 * self.batch_len).min(INDEX_BATCH_LEN_MAX);
     }
 }
 
@@ -241,7 +243,7 @@ mod tests {
     use crate::tree::tests::tree_setup;
 
     /// Reads all values of a file as a long scan does, with read-ahead.
-    fn values_of(table: &Table, tree_id: TreeId) -> Result<Vec<Vec<u8>>> {
+    fn read_values(table: &Table, tree_id: TreeId) -> Result<Vec<Vec<u8>>> {
         let mut blocks = BlockIter::open(table, tree_id, Direction::Ascending, None)?;
         blocks.stop_caching();
         let (mut block, mut values) = (DecodedBlock::default(), Vec::new());
@@ -254,9 +256,9 @@ mod tests {
 
     #[test]
     fn a_long_scan_reads_blocks_of_all_sizes_and_detects_corruption() {
-        let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+        let temp_dir = tempfile::tempdir().expect("the temporary directory should be created");
         let (dir, _) = tree_setup(temp_dir.path(), u64::MAX, || u64::MAX);
-        std::fs::create_dir_all(dir.sst_dir()).expect("it is created");
+        std::fs::create_dir_all(dir.sst_dir()).expect("the SST directory should be created");
         let mut rng = fastrand::Rng::with_seed(1);
         // The first file is compressed, and the second one is not.
         for highest_byte in [0, u8::MAX] {
@@ -268,20 +270,25 @@ mod tests {
             let mut output = SstWriter::new(&dir, u64::MAX, &[]);
             for (key, value) in (0_u32..).map(u32::to_be_bytes).zip(&values) {
                 let record = InternalValue::from_components(key, &value[..], 0, ValueType::Value);
-                output.push(record).expect("it is written");
+                output.push(record).expect("the write should succeed");
             }
-            let table = &output.finish().expect("it is written")[0];
-            assert!(values_of(table, dir.tree_id).expect("it is readable") == values);
+            let table = &output.finish().expect("the write should succeed")[0];
+            assert!(
+                read_values(table, dir.tree_id).expect("the file should be readable") == values
+            );
 
-            let intact = std::fs::read(&*table.path).expect("it is readable");
-            let file = File::options().write(true).open(&*table.path).expect("it is writable");
+            let intact = std::fs::read(&*table.path).expect("the file should be readable");
+            let file = File::options()
+                .write(true)
+                .open(&*table.path)
+                .expect("the file should be writable");
             for at in (0..20).map(|_| rng.usize(..intact.len() / 2)) {
-                file.write_all_at(&[!intact[at]], at as u64).expect("it is damaged");
-                assert!(values_of(table, dir.tree_id).is_err(), "byte {at}");
-                file.write_all_at(&[intact[at]], at as u64).expect("it is mended");
+                file.write_all_at(&[!intact[at]], at as u64).expect("the byte should be flipped");
+                assert!(read_values(table, dir.tree_id).is_err(), "byte {at}");
+                file.write_all_at(&[intact[at]], at as u64).expect("the byte should be restored");
             }
-            file.set_len(intact.len() as u64 / 2).expect("it is cut");
-            assert!(values_of(table, dir.tree_id).is_err());
+            file.set_len(intact.len() as u64 / 2).expect("the file should be truncated");
+            assert!(read_values(table, dir.tree_id).is_err());
         }
     }
 }

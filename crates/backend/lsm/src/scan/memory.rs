@@ -1,4 +1,5 @@
-//! A scan's cursor over one memtable.
+//! The cursor with which a range scan reads one memtable. A memtable keeps every version of a key,
+//! and identifies each version by an ID.
 
 use std::ops::Bound;
 use std::vec;
@@ -12,7 +13,7 @@ use crate::memtable::Memtable;
 
 /// The number of records that a seek steps over before it falls back to an index search, which
 /// costs about as much as ten steps.
-const SEEK_STEPS: u32 = 10;
+const SEEK_STEPS_MAX: u32 = 10;
 
 /// A cursor that yields the newest visible version of each key in a memtable.
 pub(super) struct MemtableCursor<'a> {
@@ -48,14 +49,14 @@ impl<'a> MemtableCursor<'a> {
     /// Moves to the next key that has a visible version.
     pub(super) fn advance(&mut self, bounds: &ScanBounds) {
         let (memtable, seqno) = (self.memtable, self.seqno);
-        let mut keys = std::iter::from_fn(|| self.next_key(bounds));
-        let version = keys.find_map(|newest| memtable.visible_version(newest, seqno));
+        let mut newest_ids = std::iter::from_fn(|| self.next_newest_id(bounds));
+        let version = newest_ids.find_map(|newest_id| memtable.visible_version(newest_id, seqno));
         self.current = version.map(|version| memtable.record(version));
     }
 
     /// Moves to the start of `bounds`, which a seek has advanced.
     pub(super) fn seek(&mut self, bounds: &ScanBounds) {
-        for _ in 0..SEEK_STEPS {
+        for _ in 0..SEEK_STEPS_MAX {
             if self.current.is_none_or(|record| !bounds.is_before_start(record.key)) {
                 return;
             }
@@ -65,18 +66,18 @@ impl<'a> MemtableCursor<'a> {
     }
 
     /// Returns the ID of the newest version of the next key within the bounds.
-    fn next_key(&mut self, bounds: &ScanBounds) -> Option<u32> {
+    fn next_newest_id(&mut self, bounds: &ScanBounds) -> Option<u32> {
         if self.next_ids.len() == 0 {
             let after = Bound::Excluded(self.last_key?);
             self.next_ids =
                 self.memtable.ids_from(bounds.table, after, bounds.direction).into_iter();
             self.memtable.prefetch(self.next_ids.as_slice());
         }
-        let newest = match bounds.direction {
+        let newest_id = match bounds.direction {
             Direction::Ascending => self.next_ids.next(),
             Direction::Descending => self.next_ids.next_back(),
         }?;
-        let key = self.last_key.insert(self.memtable.key(newest));
-        (!bounds.is_past_end(key)).then_some(newest)
+        let key = self.last_key.insert(self.memtable.key(newest_id));
+        (!bounds.is_past_end(key)).then_some(newest_id)
     }
 }

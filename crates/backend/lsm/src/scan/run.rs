@@ -11,17 +11,17 @@ use super::file::BlockIter;
 use crate::bounds::ScanBounds;
 use crate::file::SstFile;
 
-/// A cursor that yields every record of a run within the bounds. It opens each file when it reaches
-/// it.
+/// A cursor that yields every record of a run within the bounds. Files are opened lazily, as the
+/// cursor reaches them.
 pub(super) struct RunCursor<'a> {
     tree_id: TreeId,
     /// The files that remain after the current one, in ascending key order.
-    files: &'a [SstFile],
+    remaining_files: &'a [SstFile],
     /// The current file.
-    file: Option<(&'a SstFile, BlockIter<'a>)>,
+    current_file: Option<(&'a SstFile, BlockIter<'a>)>,
     block: DecodedBlock,
     /// The indexes of the block's remaining records. Empty only at the end of the run.
-    records: Range<usize>,
+    remaining_records: Range<usize>,
     /// Whether blocks that are read from files are added to the cache.
     pub(super) fills_cache: bool,
 }
@@ -38,46 +38,53 @@ impl<'a> RunCursor<'a> {
             return Ok(None);
         }
         let (block, records) = (DecodedBlock::default(), 0..0);
-        let mut this = Self { tree_id, files, file: None, block, records, fills_cache: true };
+        let mut this = Self {
+            tree_id,
+            remaining_files: files,
+            current_file: None,
+            block,
+            remaining_records: records,
+            fills_cache: true,
+        };
         this.load_next_block(bounds)?;
         Ok(Some(this))
     }
 
     pub(super) fn record(&self, direction: Direction) -> Option<RecordRef<'_>> {
-        Some(self.block.record(self.index(direction)?))
+        Some(self.block.record(self.record_index(direction)?))
     }
 
     pub(super) fn position(&self, direction: Direction) -> Option<(&[u8], SeqNo)> {
-        Some(self.block.position(self.index(direction)?))
+        Some(self.block.position(self.record_index(direction)?))
     }
 
-    fn index(&self, direction: Direction) -> Option<usize> {
+    fn record_index(&self, direction: Direction) -> Option<usize> {
         match direction {
-            _ if self.records.is_empty() => None,
-            Direction::Ascending => Some(self.records.start),
-            Direction::Descending => Some(self.records.end - 1),
+            _ if self.remaining_records.is_empty() => None,
+            Direction::Ascending => Some(self.remaining_records.start),
+            Direction::Descending => Some(self.remaining_records.end - 1),
         }
     }
 
     pub(super) fn advance(&mut self, bounds: &ScanBounds) -> Result<()> {
         match bounds.direction {
-            Direction::Ascending => self.records.start += 1,
-            Direction::Descending => self.records.end -= 1,
+            Direction::Ascending => self.remaining_records.start += 1,
+            Direction::Descending => self.remaining_records.end -= 1,
         }
-        if self.records.is_empty() { self.load_next_block(bounds) } else { Ok(()) }
+        if self.remaining_records.is_empty() { self.load_next_block(bounds) } else { Ok(()) }
     }
 
     /// Moves to the start of `bounds`, which a seek has advanced.
     pub(super) fn seek(&mut self, bounds: &ScanBounds) -> Result<()> {
         let in_bounds = self.block.range_within(bounds);
-        self.records.start = self.records.start.max(in_bounds.start);
-        self.records.end = self.records.end.min(in_bounds.end);
-        if !self.records.is_empty() {
+        self.remaining_records.start = self.remaining_records.start.max(in_bounds.start);
+        self.remaining_records.end = self.remaining_records.end.min(in_bounds.end);
+        if !self.remaining_records.is_empty() {
             return Ok(());
         }
-        self.records = 0..0;
-        self.files = overlapping(self.files, bounds);
-        if let Some((sst, _)) = self.file.take()
+        self.remaining_records = 0..0;
+        self.remaining_files = overlapping(self.remaining_files, bounds);
+        if let Some((sst, _)) = self.current_file.take()
             && !overlapping(std::slice::from_ref(sst), bounds).is_empty()
         {
             self.open_file(sst, bounds)?;
@@ -88,33 +95,33 @@ impl<'a> RunCursor<'a> {
     /// Loads the next block that has records within the bounds.
     fn load_next_block(&mut self, bounds: &ScanBounds) -> Result<()> {
         loop {
-            if let Some((_, blocks)) = &mut self.file {
+            if let Some((_, blocks)) = &mut self.current_file {
                 if !self.fills_cache {
                     blocks.stop_caching();
                 }
                 if blocks.next(&mut self.block)? {
-                    self.records = self.block.range_within(bounds);
+                    self.remaining_records = self.block.range_within(bounds);
                     // If the block extends past the end bound, so do all later blocks and files.
                     let is_last = match bounds.direction {
-                        Direction::Ascending => self.records.end < self.block.len(),
-                        Direction::Descending => self.records.start > 0,
+                        Direction::Ascending => self.remaining_records.end < self.block.len(),
+                        Direction::Descending => self.remaining_records.start > 0,
                     };
                     if is_last {
-                        (self.file, self.files) = (None, &[]);
+                        (self.current_file, self.remaining_files) = (None, &[]);
                     }
-                    if !self.records.is_empty() {
+                    if !self.remaining_records.is_empty() {
                         return Ok(());
                     }
                     continue;
                 }
-                self.file = None;
+                self.current_file = None;
             }
             let next = match bounds.direction {
-                Direction::Ascending => self.files.split_first(),
-                Direction::Descending => self.files.split_last(),
+                Direction::Ascending => self.remaining_files.split_first(),
+                Direction::Descending => self.remaining_files.split_last(),
             };
             let Some((sst, files)) = next else { return Ok(()) };
-            self.files = files;
+            self.remaining_files = files;
             self.open_file(sst, bounds)?;
         }
     }
@@ -127,7 +134,8 @@ impl<'a> RunCursor<'a> {
         };
         // If the scan starts before this file, begin at its first block without an index search.
         let from = bounds.start_key().filter(|_| bounds.is_before_start(first_key));
-        self.file = Some((sst, BlockIter::open(sst, self.tree_id, bounds.direction, from)?));
+        self.current_file =
+            Some((sst, BlockIter::open(sst, self.tree_id, bounds.direction, from)?));
         Ok(())
     }
 }

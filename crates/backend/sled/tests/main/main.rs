@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use backend::{Backend, Fault};
-use backend_sled::{Options, PowerFailure, SledBackend};
+use backend_sled::{Options, PowerFailureRisk, SledBackend};
 
 mod directories;
 
 const SMALL: Options =
-    Options { cache_bytes: 64 << 10, power_failure: PowerFailure::MayCostTheData };
+    Options { cache_bytes: 64 << 10, power_failure: PowerFailureRisk::MayLoseAllData };
 
 fn open_small(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
     Ok(Box::new(SledBackend::open(directory, SMALL)?))
@@ -28,10 +28,10 @@ mod full_disks {
     use std::path::Path;
 
     use backend::{Backend, Fault};
-    use backend_sled::{Options, PowerFailure, SledBackend};
+    use backend_sled::{Options, PowerFailureRisk, SledBackend};
 
     const OPTIONS: Options =
-        Options { cache_bytes: 1 << 20, power_failure: PowerFailure::MayCostTheData };
+        Options { cache_bytes: 1 << 20, power_failure: PowerFailureRisk::MayLoseAllData };
 
     fn open(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
         Ok(Box::new(SledBackend::open(directory, OPTIONS)?))

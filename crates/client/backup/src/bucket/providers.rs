@@ -16,7 +16,7 @@ use super::ObjectStoreClient;
 use super::transport::{BucketTransport, CONNECT_TIMEOUT};
 use crate::error::Error;
 
-/// The retry policy. The backoffs are random, and add up to at least 4 seconds, and usually to
+/// The retry policy. The randomized backoff delays add up to at least 4 seconds, and usually to
 /// about 40. A retried request is not signed again, so the retries must end before its credentials
 /// expire.
 const RETRIES: RetryConfig = RetryConfig {
@@ -55,10 +55,10 @@ impl BucketOptions {
         }
     }
 
-    /// Returns the value of the first of these variables that is set. `object_store` panics on a
-    /// value that is invalid in a request, so this function and [`url`](Self::url) reject such
-    /// values.
-    fn first_printable(&self, names: &[&str]) -> Result<Option<&str>, Error> {
+    /// Returns the value of the first of these variables that is set. Fails if the value is not
+    /// printable ASCII, because `object_store` panics on a value that is invalid in an HTTP
+    /// request.
+    fn first_header_safe(&self, names: &[&str]) -> Result<Option<&str>, Error> {
         match names.iter().find_map(|name| self.variables.get_key_value(*name)) {
             Some((name, value)) if !is_printable_ascii(value) => {
                 Err(Error::new(format!("{name} contains a character that is not printable ASCII")))
@@ -67,8 +67,10 @@ impl BucketOptions {
         }
     }
 
+    /// Like [`first_header_safe`](Self::first_header_safe), but also requires an HTTP or HTTPS URL,
+    /// and removes its trailing slashes.
     fn url(&self, names: &[&str]) -> Result<Option<&str>, Error> {
-        let text = self.first_printable(names)?.map(|text| text.trim_end_matches('/'));
+        let text = self.first_header_safe(names)?.map(|text| text.trim_end_matches('/'));
         if text.is_some_and(|text| parse_url(text).is_none()) {
             return Err(Error::new(format!(
                 "{} must be a URL with http or https",
@@ -80,12 +82,12 @@ impl BucketOptions {
 
     /// Returns a variable without validating it. This is for values that are not sent in a request,
     /// such as file names.
-    fn raw(&self, name: &str) -> Option<&str> {
+    fn unchecked(&self, name: &str) -> Option<&str> {
         self.variables.get(name).map(String::as_str)
     }
 
     fn is_true(&self, name: &str) -> Result<bool, Error> {
-        let value = self.raw(name).map_or(Ok(false), go::parse_bool);
+        let value = self.unchecked(name).map_or(Ok(false), go::parse_bool);
         value.map_err(|_| Error::new(format!("{name} must be true or false")))
     }
 
@@ -95,11 +97,12 @@ impl BucketOptions {
     /// A proxy URL that is not HTTP or HTTPS is an error, unless `NO_PROXY` exempts `bucket_url`.
     fn transport(
         &self,
-        trusted: Option<&str>,
+        ca_file: Option<&str>,
         bucket_url: Option<&str>,
     ) -> Result<BucketTransport, Error> {
-        let mut proxy = self.first_printable(&["HTTPS_PROXY", "https_proxy"])?.unwrap_or_default();
-        let no_proxy = self.raw("NO_PROXY").or(self.raw("no_proxy")).unwrap_or("");
+        let mut proxy =
+            self.first_header_safe(&["HTTPS_PROXY", "https_proxy"])?.unwrap_or_default();
+        let no_proxy = self.unchecked("NO_PROXY").or(self.unchecked("no_proxy")).unwrap_or("");
         let matcher = |proxy, no_proxy| Matcher::builder().https(proxy).no(no_proxy).build();
         // `Matcher` silently ignores a proxy that it cannot parse, so check for that.
         let parsed = matcher(proxy, "").intercept(&Uri::from_static("https://any"));
@@ -112,7 +115,7 @@ impl BucketOptions {
             }
             proxy = "";
         }
-        let settings = tls::Settings { trusted: trusted.map(Into::into), ..Default::default() };
+        let settings = tls::Settings { trusted: ca_file.map(Into::into), ..Default::default() };
         Ok(BucketTransport {
             connector: Connector::new(&settings, &[]),
             proxies: Arc::new(matcher(proxy, no_proxy)),
@@ -121,7 +124,9 @@ impl BucketOptions {
     }
 }
 
-pub(super) fn open(
+/// Creates the client for a bucket. The scheme of the backup target's URL selects the cloud
+/// provider.
+pub(super) fn create_client(
     scheme: &str,
     bucket: &str,
     options: &BucketOptions,
@@ -129,11 +134,11 @@ pub(super) fn open(
     let missing_feature =
         |feature| format!("{scheme}:// needs a program with the Cargo feature {feature}");
     match scheme {
-        "s3" => s3(bucket, options),
+        "s3" => s3_client(bucket, options),
         #[cfg(feature = "gcs")]
-        "gs" => google(bucket, options),
+        "gs" => gcs_client(bucket, options),
         #[cfg(feature = "azure")]
-        "az" => azure(bucket, options),
+        "az" => azure_client(bucket, options),
         other => Err(Error::new(match other {
             "gs" => missing_feature("gcs"),
             "az" => missing_feature("azure"),
@@ -142,11 +147,11 @@ pub(super) fn open(
     }
 }
 
-fn s3(bucket: &str, options: &BucketOptions) -> Result<ObjectStoreClient, Error> {
+fn s3_client(bucket: &str, options: &BucketOptions) -> Result<ObjectStoreClient, Error> {
     let region =
-        options.first_printable(&["AWS_REGION", "AWS_DEFAULT_REGION"])?.unwrap_or("us-east-1");
+        options.first_header_safe(&["AWS_REGION", "AWS_DEFAULT_REGION"])?.unwrap_or("us-east-1");
     let url = bucket_url(bucket, options)?;
-    let transport = options.transport(options.raw("AWS_CA_BUNDLE"), Some(&url))?;
+    let transport = options.transport(options.unchecked("AWS_CA_BUNDLE"), Some(&url))?;
     let mut builder = AmazonS3Builder::new()
         .with_bucket_name(bucket)
         .with_region(region)
@@ -166,8 +171,9 @@ fn s3(bucket: &str, options: &BucketOptions) -> Result<ObjectStoreClient, Error>
     Ok(ObjectStoreClient::new(client.credentials().clone(), client, credential_hint))
 }
 
+/// Returns the base URL of an S3 bucket, in path style or virtual-hosted style.
 fn bucket_url(bucket: &str, options: &BucketOptions) -> Result<String, Error> {
-    let endpoint = options.first_printable(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"])?;
+    let endpoint = options.first_header_safe(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"])?;
     let endpoint =
         endpoint.ok_or_else(|| missing_setting("--s3-endpoint or AWS_ENDPOINT_URL_S3"))?;
     // The message omits the URL, because an invalid one may contain a password.
@@ -185,40 +191,48 @@ fn bucket_url(bucket: &str, options: &BucketOptions) -> Result<String, Error> {
     parse_url(&url).map(|_| url).ok_or_else(|| Error::new(format!("{bucket:?} is not a host name")))
 }
 
-/// Returns the settings of the first credential source for which a variable is set. An incomplete
+/// Returns the settings of the first credential source for which a variable is set. The order is
+/// access keys, web identity, container credentials, and the EC2 metadata service. An incomplete
 /// source is an error, because falling back to the next one would use a different identity.
 fn s3_credentials(options: &BucketOptions, region: &str) -> Result<Vec<(Key, String)>, Error> {
-    const KEY: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
-    let required = |name| options.first_printable(&[name])?.ok_or_else(|| missing_setting(name));
-    let (regional, empty_file) = (format!("https://sts.{region}.amazonaws.com"), "/dev/null");
-    let settings = if KEY.iter().any(|name| options.raw(name).is_some()) {
+    const ACCESS_KEY_VARIABLES: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
+    let required = |name| options.first_header_safe(&[name])?.ok_or_else(|| missing_setting(name));
+    let (regional_sts_url, empty_file) =
+        (format!("https://sts.{region}.amazonaws.com"), "/dev/null");
+    let settings = if ACCESS_KEY_VARIABLES.iter().any(|name| options.unchecked(name).is_some()) {
         vec![
-            (Key::AccessKeyId, Some(required(KEY[0])?)),
+            (Key::AccessKeyId, Some(required(ACCESS_KEY_VARIABLES[0])?)),
             (
                 Key::SecretAccessKey,
-                Some(options.raw(KEY[1]).ok_or_else(|| missing_setting(KEY[1]))?),
+                Some(
+                    options
+                        .unchecked(ACCESS_KEY_VARIABLES[1])
+                        .ok_or_else(|| missing_setting(ACCESS_KEY_VARIABLES[1]))?,
+                ),
             ),
-            (Key::Token, options.first_printable(&["AWS_SESSION_TOKEN"])?),
+            (Key::Token, options.first_header_safe(&["AWS_SESSION_TOKEN"])?),
         ]
-    } else if let Some(file) = options.raw("AWS_WEB_IDENTITY_TOKEN_FILE") {
-        let sts = options.url(&["AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"])?.unwrap_or(&regional);
-        parse_url(sts).ok_or_else(|| Error::new(format!("{region:?} is not a region")))?;
+    } else if let Some(file) = options.unchecked("AWS_WEB_IDENTITY_TOKEN_FILE") {
+        let sts_url = options
+            .url(&["AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"])?
+            .unwrap_or(&regional_sts_url);
+        parse_url(sts_url).ok_or_else(|| Error::new(format!("{region:?} is not a region")))?;
         vec![
             (Key::WebIdentityTokenFile, Some(file)),
             (Key::RoleArn, Some(required("AWS_ROLE_ARN")?)),
-            (Key::RoleSessionName, options.raw("AWS_ROLE_SESSION_NAME")),
-            (Key::StsEndpoint, Some(sts)),
+            (Key::RoleSessionName, options.unchecked("AWS_ROLE_SESSION_NAME")),
+            (Key::StsEndpoint, Some(sts_url)),
         ]
     } else if let Some(path) =
-        options.first_printable(&["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"])?
+        options.first_header_safe(&["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"])?
     {
         if !path.starts_with('/') || path.parse::<Uri>().is_err() {
             return Err(Error::new("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI must be a path".into()));
         }
         vec![(Key::ContainerCredentialsRelativeUri, Some(path))]
     } else if let Some(url) = options.url(&["AWS_CONTAINER_CREDENTIALS_FULL_URI"])? {
-        let file = options.raw("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE");
-        if file.is_none() && options.raw("AWS_CONTAINER_AUTHORIZATION_TOKEN").is_some() {
+        let file = options.unchecked("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE");
+        if file.is_none() && options.unchecked("AWS_CONTAINER_AUTHORIZATION_TOKEN").is_some() {
             return Err(missing_setting(
                 "the container's token in AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
             ));
@@ -236,7 +250,7 @@ fn s3_credentials(options: &BucketOptions, region: &str) -> Result<Vec<(Key, Str
             (Key::ContainerAuthorizationTokenFile, Some(file)),
         ]
     } else if options.is_true("AWS_EC2_METADATA_DISABLED")? {
-        return Err(missing_setting(KEY[0]));
+        return Err(missing_setting(ACCESS_KEY_VARIABLES[0]));
     } else {
         let names = ["AWS_EC2_METADATA_SERVICE_ENDPOINT", "AWS_METADATA_ENDPOINT"];
         vec![(Key::MetadataEndpoint, options.url(&names)?)]
@@ -245,7 +259,7 @@ fn s3_credentials(options: &BucketOptions, region: &str) -> Result<Vec<(Key, Str
 }
 
 #[cfg(feature = "gcs")]
-fn google(bucket: &str, options: &BucketOptions) -> Result<ObjectStoreClient, Error> {
+fn gcs_client(bucket: &str, options: &BucketOptions) -> Result<ObjectStoreClient, Error> {
     use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey as Key};
 
     let mut builder = GoogleCloudStorageBuilder::new()
@@ -254,8 +268,8 @@ fn google(bucket: &str, options: &BucketOptions) -> Result<ObjectStoreClient, Er
         .with_retry(RETRIES)
         .with_http_connector(options.transport(None, None)?);
     for (key, value) in [
-        (Key::ApplicationCredentials, options.raw("GOOGLE_APPLICATION_CREDENTIALS")),
-        (Key::ServiceAccount, options.raw("GOOGLE_SERVICE_ACCOUNT")),
+        (Key::ApplicationCredentials, options.unchecked("GOOGLE_APPLICATION_CREDENTIALS")),
+        (Key::ServiceAccount, options.unchecked("GOOGLE_SERVICE_ACCOUNT")),
         (Key::BaseUrl, options.url(&["GOOGLE_BASE_URL"])?),
     ] {
         builder = value.into_iter().fold(builder, |builder, it| builder.with_config(key, it));
@@ -269,10 +283,10 @@ fn google(bucket: &str, options: &BucketOptions) -> Result<ObjectStoreClient, Er
 }
 
 #[cfg(feature = "azure")]
-fn azure(container: &str, options: &BucketOptions) -> Result<ObjectStoreClient, Error> {
+fn azure_client(container: &str, options: &BucketOptions) -> Result<ObjectStoreClient, Error> {
     use object_store::azure::{AzureConfigKey as Key, MicrosoftAzureBuilder};
 
-    let account = options.first_printable(&["AZURE_STORAGE_ACCOUNT_NAME"])?;
+    let account = options.first_header_safe(&["AZURE_STORAGE_ACCOUNT_NAME"])?;
     let missing = || Error::new("a target in Azure needs AZURE_STORAGE_ACCOUNT_NAME".into());
     let account = account.ok_or_else(missing)?;
     let mut builder = MicrosoftAzureBuilder::new()
@@ -282,12 +296,12 @@ fn azure(container: &str, options: &BucketOptions) -> Result<ObjectStoreClient, 
         .with_retry(RETRIES)
         .with_http_connector(options.transport(None, None)?);
     for (key, value) in [
-        (Key::AccessKey, options.first_printable(&["AZURE_STORAGE_ACCOUNT_KEY"])?),
-        (Key::SasKey, options.first_printable(&["AZURE_STORAGE_SAS_TOKEN"])?),
-        (Key::AuthorityId, options.first_printable(&["AZURE_TENANT_ID"])?),
-        (Key::ClientId, options.first_printable(&["AZURE_CLIENT_ID"])?),
-        (Key::ClientSecret, options.raw("AZURE_CLIENT_SECRET")),
-        (Key::FederatedTokenFile, options.raw("AZURE_FEDERATED_TOKEN_FILE")),
+        (Key::AccessKey, options.first_header_safe(&["AZURE_STORAGE_ACCOUNT_KEY"])?),
+        (Key::SasKey, options.first_header_safe(&["AZURE_STORAGE_SAS_TOKEN"])?),
+        (Key::AuthorityId, options.first_header_safe(&["AZURE_TENANT_ID"])?),
+        (Key::ClientId, options.first_header_safe(&["AZURE_CLIENT_ID"])?),
+        (Key::ClientSecret, options.unchecked("AZURE_CLIENT_SECRET")),
+        (Key::FederatedTokenFile, options.unchecked("AZURE_FEDERATED_TOKEN_FILE")),
         (Key::AuthorityHost, options.url(&["AZURE_AUTHORITY_HOST"])?),
         (Key::MsiEndpoint, options.url(&["IDENTITY_ENDPOINT"])?),
         (Key::Endpoint, options.url(&["AZURE_STORAGE_ENDPOINT"])?),
@@ -318,8 +332,8 @@ fn is_printable_ascii(text: &str) -> bool {
     HeaderValue::from_str(text).is_ok_and(|value| value.to_str().is_ok())
 }
 
-fn missing_setting(what: &str) -> Error {
-    Error::new(format!("a target in S3 needs {what}"))
+fn missing_setting(setting: &str) -> Error {
+    Error::new(format!("a target in S3 needs {setting}"))
 }
 
 fn build_error(error: object_store::Error) -> Error {
@@ -328,7 +342,7 @@ fn build_error(error: object_store::Error) -> Error {
 
 #[cfg(test)]
 mod tests {
-    //! Tests of the settings, which create no client.
+    //! Tests of the settings alone. They create no client.
 
     use super::*;
 
@@ -357,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn incomplete_credentials_do_not_select_another_identity() {
+    fn incomplete_credentials_fail_instead_of_falling_back_to_another_source() {
         let container = ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://127.0.0.1:9");
         for (variables, expected) in [
             (&[("AWS_SECRET_ACCESS_KEY", "secret")][..], "needs AWS_ACCESS_KEY_ID"),

@@ -1,5 +1,5 @@
-//! The HTTP transport for `object_store`. It uses the same TLS stack as all other connections, and
-//! decides which failures are retried.
+//! The HTTP transport with which `object_store` reaches a backup bucket. It uses the same TLS stack
+//! as all other connections, and decides which failures are retried.
 //!
 //! Using `reqwest` would add a second HTTP client, with different rules for certificates.
 
@@ -31,7 +31,7 @@ use tower_service::Service;
 
 use crate::store::MANIFEST_BYTES_MAX;
 
-/// The connect timeout, which allows for three lost packets.
+/// The connect timeout, which is long enough for three retransmissions.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for one attempt. It is enough to transfer an 8 MiB chunk at 70 kB/s.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -55,12 +55,12 @@ pub(super) struct BucketTransport {
 
 impl HttpConnector for BucketTransport {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        // `object_store` sets a shorter timeout for a metadata service, because most hosts have
-        // none.
-        let limit = options.get_config_value(&ClientConfigKey::ConnectTimeout);
-        let limit = limit.and_then(|text| go::parse_duration(&text).ok());
+        // `object_store` sets a shorter timeout for a cloud metadata service, because most hosts do
+        // not have one.
+        let connect_timeout = options.get_config_value(&ClientConfigKey::ConnectTimeout);
+        let connect_timeout = connect_timeout.and_then(|text| go::parse_duration(&text).ok());
         let connector =
-            self.connector.clone().with_connect_timeout(limit.unwrap_or(CONNECT_TIMEOUT));
+            self.connector.clone().with_connect_timeout(connect_timeout.unwrap_or(CONNECT_TIMEOUT));
         let allows_http = options.get_config_value(&ClientConfigKey::AllowHttp);
         Ok(HttpClient::new(BucketHttpClient {
             transport: Self { connector, ..self.clone() },
@@ -91,13 +91,14 @@ impl HttpFailure {
 
 /// The error kind that makes `object_store` retry. All requests of this crate are safe to retry.
 const RETRYABLE: HttpErrorKind = HttpErrorKind::Request;
+/// An error kind that `object_store` does not retry.
 const FATAL: HttpErrorKind = HttpErrorKind::Unknown;
 
 fn failure(kind: HttpErrorKind, message: String) -> HttpError {
     HttpError::new(kind, HttpFailure { status: None, code: String::new(), message })
 }
 
-/// The HTTP client for one service.
+/// The HTTP client for one service: the bucket, or its credential provider.
 #[derive(Debug)]
 struct BucketHttpClient {
     transport: BucketTransport,
@@ -117,9 +118,12 @@ impl HttpService for BucketHttpClient {
         }
         self.add_headers(&mut request).map_err(|error| failure(FATAL, error.to_string()))?;
         let response = timeout(ATTEMPT_TIMEOUT, async {
-            let stream = self.open(&url).await.map_err(|error| self.connect_error(&error))?;
+            let stream =
+                self.open_stream(&url).await.map_err(|error| self.connect_error(&error))?;
             self.has_connected.store(true, Ordering::Relaxed);
-            exchange(stream, request).await.map_err(|it| failure(RETRYABLE, tls::innermost(&*it)))
+            send_request(stream, request)
+                .await
+                .map_err(|it| failure(RETRYABLE, tls::innermost(&*it)))
         });
         let timed_out = |_| failure(RETRYABLE, format!("no answer within {ATTEMPT_TIMEOUT:?}"));
         let response = response.await.map_err(timed_out)??;
@@ -129,29 +133,29 @@ impl HttpService for BucketHttpClient {
 }
 
 impl BucketHttpClient {
-    /// Adds the headers that the signature need not cover, and reduces the URI to its path and
-    /// query.
+    /// Adds the headers that do not have to be signed, and reduces the URI to its path and query.
     fn add_headers(&self, request: &mut Request<Bytes>) -> http::Result<()> {
         let url = request.uri().clone();
         *request.uri_mut() = url.path_and_query().map_or("/", |it| it.as_str()).parse()?;
-        let mut added = vec![
+        let mut extra_headers = vec![
             (header::HOST, url.authority().map_or("", |it| it.as_str()).to_owned()),
             (header::USER_AGENT, "etcdctl".to_owned()),
         ];
         if matches!(*request.method(), Method::POST | Method::PUT) {
-            added.push((header::CONTENT_LENGTH, request.body().len().to_string()));
+            extra_headers.push((header::CONTENT_LENGTH, request.body().len().to_string()));
         }
         if self.transport.adds_checksums && request.method() == Method::PUT {
             let checksum = BASE64_STANDARD.encode(Md5::digest(request.body()));
-            added.push((header::HeaderName::from_static("content-md5"), checksum));
+            extra_headers.push((header::HeaderName::from_static("content-md5"), checksum));
         }
-        for (name, value) in added {
+        for (name, value) in extra_headers {
             request.headers_mut().entry(name).or_insert(HeaderValue::try_from(value)?);
         }
         Ok(())
     }
 
-    async fn open(&self, url: &Uri) -> io::Result<TokioIo<Box<dyn Stream>>> {
+    /// Connects to the URL's host, through a proxy tunnel if one is configured for the URL.
+    async fn open_stream(&self, url: &Uri) -> io::Result<TokioIo<Box<dyn Stream>>> {
         let BucketTransport { connector, proxies, .. } = &self.transport;
         let Some(proxy) = proxies.intercept(url) else {
             return connector.clone().call(url.clone()).await;
@@ -174,7 +178,7 @@ impl BucketHttpClient {
     }
 }
 
-async fn exchange(
+async fn send_request(
     stream: TokioIo<Box<dyn Stream>>,
     request: Request<Bytes>,
 ) -> Result<Response<Bytes>, Box<dyn StdError + Send + Sync>> {
@@ -205,8 +209,10 @@ fn check_response(url: &Uri, response: &Response<Bytes>) -> Result<(), HttpError
         || matches!(status, StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS)
         || (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED);
     let texts = [code, message].into_iter().filter(|text| !text.is_empty());
-    let why = texts.fold(status.to_string(), |why, text| format!("{why}: {}", text.escape_debug()));
-    let failure = HttpFailure { status: Some(status), code: code.to_owned(), message: why };
+    let description = texts.fold(status.to_string(), |description, text| {
+        format!("{description}: {}", text.escape_debug())
+    });
+    let failure = HttpFailure { status: Some(status), code: code.to_owned(), message: description };
     Err(HttpError::new(if is_retryable { RETRYABLE } else { FATAL }, failure))
 }
 

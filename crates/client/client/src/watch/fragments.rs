@@ -1,4 +1,5 @@
-//! Fragmented watches on a dedicated stream, for reading a long history with little memory.
+//! Fragmented watches, in which the member splits large responses into smaller messages. Each has a
+//! dedicated stream. They are meant for reading a long history with little memory.
 
 use std::time::Duration;
 
@@ -69,16 +70,16 @@ impl Client {
         let create = RequestUnion::CreateRequest(WatchCreateRequest { fragment: true, ..watch.0 });
         let request = WatchRequest { request_union: Some(create) };
         let client = self.with_timeout(None);
-        let opening = client.call(request, |link, caller, request| async move {
-            let progress = stream::unfold((), move |()| async move {
+        let opening = client.call(request, |member, caller, request| async move {
+            let progress_requests = stream::unfold((), move |()| async move {
                 tokio::time::sleep(progress_every?).await;
                 let request_union = Some(RequestUnion::ProgressRequest(WatchProgressRequest {}));
                 Some((Ok(WatchRequest { request_union }), ()))
             });
             let (requests, _keep_open) =
-                keep_open(stream::iter([Ok(request)]).chain(progress.fuse()));
+                keep_open(stream::iter([Ok(request)]).chain(progress_requests.fuse()));
             let mut responses =
-                ResponseStream::new(link.services.watch.watch(&caller, requests).await?);
+                ResponseStream::new(member.services.watch.watch(&caller, requests).await?);
             match responses.message().await? {
                 // Convert the cancellation to a status, so that `call` retries with a new token if
                 // the cause was an expired one.

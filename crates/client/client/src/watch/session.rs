@@ -1,8 +1,12 @@
 //! A watch session: the background task that multiplexes a client's watchers over one watch stream.
-//! It reopens the stream when the stream breaks or its member becomes unresponsive. It then
-//! recreates each watch from the revision after the last one that its watcher received, or after
-//! the last [resume point](proto::RESUME_POINT), a progress notification that etcdd sends
-//! unprompted.
+//!
+//! The session reopens the stream if it breaks, or if its member becomes unresponsive. It then
+//! recreates each watch, starting after the last revision that the watcher has received. etcdd
+//! members also send [resume points](proto::RESUME_POINT), unsolicited progress notifications that
+//! advance this start revision.
+//!
+//! A watcher that reads too slowly is *parked*: its watch is canceled at the member, and recreated
+//! once the watcher has caught up.
 //!
 //! Members respond to requests in order, so a create response belongs to the oldest pending create
 //! request. The watch ID cannot be used to match them, because a rejected watch has none.
@@ -24,7 +28,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{self, Instant};
 use tonic::Code;
 
-use super::UNREAD_MAX;
+use super::UNREAD_RESPONSES_MAX;
 use crate::call::RetryBackoff;
 use crate::error::Error;
 use crate::incoming::ResponseStream;
@@ -68,25 +72,26 @@ pub(super) fn next_watcher_id() -> u64 {
 pub(super) fn spawn(
     pool: &Arc<Pool>,
     tokens: &Arc<TokenCache>,
-    leader_required: bool,
+    require_leader: bool,
 ) -> mpsc::UnboundedSender<WatchCommand> {
     let (sender, receiver) = mpsc::unbounded_channel();
     // The session holds only a weak sender, because a strong one would keep it running forever.
     let commands = sender.downgrade();
     let (pool, tokens) = (Arc::clone(pool), Arc::clone(tokens));
-    tokio::spawn(WatchMultiplexer::new(pool, tokens, leader_required, commands).run(receiver));
+    tokio::spawn(WatchMultiplexer::new(pool, tokens, require_leader, commands).run(receiver));
     sender
 }
 
+/// The state of the session task.
 struct WatchMultiplexer {
     pool: Arc<Pool>,
     tokens: Arc<TokenCache>,
-    leader_required: bool,
+    require_leader: bool,
     /// Cloned for the tasks that report a watcher as caught up.
     commands: mpsc::WeakUnboundedSender<WatchCommand>,
     watches: BTreeMap<u64, WatchEntry>,
     stream: Option<SharedWatchStream>,
-    /// Whether a progress request is waiting to be sent. It is held back until the member has
+    /// Whether a progress request is waiting to be sent. It is deferred until the member has
     /// created all watches on the stream, because a watch that is created later would miss the
     /// notification.
     progress_pending: bool,
@@ -95,6 +100,7 @@ struct WatchMultiplexer {
     reopen_at: Instant,
 }
 
+/// The state of one watcher.
 struct WatchEntry {
     /// The request that recreates the watch. Its `start_revision` is the first revision that the
     /// watcher has not received. For a watch that starts with the next change, it is 0 until a
@@ -122,7 +128,7 @@ enum SubscriptionState {
 
 /// A watch stream to one member, which is open or being opened.
 struct SharedWatchStream {
-    member: usize,
+    member_index: usize,
     /// Unbounded, but holds at most one create and one cancel request per watch.
     requests: mpsc::UnboundedSender<WatchRequest>,
     responses: ResponseSource,
@@ -131,7 +137,7 @@ struct SharedWatchStream {
     /// watchers may have been dropped since.
     pending_creates: VecDeque<u64>,
     /// Maps the member's watch IDs to watcher IDs.
-    running: BTreeMap<i64, u64>,
+    watcher_ids: BTreeMap<i64, u64>,
 }
 
 type OpenFuture = Pin<Box<dyn Future<Output = Result<OpenedStream, Error>> + Send>>;
@@ -153,14 +159,14 @@ impl WatchMultiplexer {
     fn new(
         pool: Arc<Pool>,
         tokens: Arc<TokenCache>,
-        leader_required: bool,
+        require_leader: bool,
         commands: mpsc::WeakUnboundedSender<WatchCommand>,
     ) -> Self {
         Self {
             backoff: RetryBackoff::new(pool.member_count()),
             pool,
             tokens,
-            leader_required,
+            require_leader,
             commands,
             watches: BTreeMap::new(),
             stream: None,
@@ -181,7 +187,7 @@ impl WatchMultiplexer {
                 // Commands come first, so that a dropped watch receives no further responses.
                 biased;
                 command = commands.recv() => match command {
-                    Some(command) => self.handle(command),
+                    Some(command) => self.handle_command(command),
                     None => return,
                 },
                 next = next_response(&mut self.stream), if has_stream => match next {
@@ -195,7 +201,7 @@ impl WatchMultiplexer {
         }
     }
 
-    fn handle(&mut self, command: WatchCommand) {
+    fn handle_command(&mut self, command: WatchCommand) {
         match command {
             WatchCommand::Create(WatchRegistration { id, request, responses, created }) => {
                 let created = Some(created);
@@ -209,7 +215,7 @@ impl WatchMultiplexer {
                     assert_eq!(
                         watch.state,
                         SubscriptionState::Parked,
-                        "watch {id} has caught up, but was not slow"
+                        "watcher {id} must be parked when it reports that it has caught up"
                     );
                     watch.state = SubscriptionState::Detached;
                     self.send_create(id);
@@ -231,22 +237,27 @@ impl WatchMultiplexer {
     }
 
     fn open_stream(&mut self) {
-        assert!(self.stream.is_none(), "one stream at a time");
-        let link = self.pool.pick();
+        assert!(
+            self.stream.is_none(),
+            "the previous stream must be dropped before another is opened"
+        );
+        let member = self.pool.pick();
         let (requests, mut receiver) = mpsc::unbounded_channel::<WatchRequest>();
         let outgoing: Messages<WatchRequest> = Box::pin(stream::poll_fn(move |context| {
             receiver.poll_recv(context).map(|next| next.map(Ok))
         }));
         let mut caller = self.pool.caller();
-        caller.requires_leader = self.leader_required;
+        caller.requires_leader = self.require_leader;
+        // With several members, let a member close the stream if it cannot serve it. The session
+        // then resumes the watches elsewhere.
         caller.moves_streams = self.pool.member_count() > 1;
         caller.wants_resume_points = true;
-        let (member, failover) = (link.index, self.pool.failover_signal(&link));
+        let (member_index, failover) = (member.index, self.pool.failover_signal(&member));
         let tokens = Arc::clone(&self.tokens);
         let opening = Box::pin(async move {
             let token = tokens.get(None).await?;
             token.add_to(&mut caller);
-            match link.services.watch.watch(&caller, outgoing).await {
+            match member.services.watch.watch(&caller, outgoing).await {
                 Ok(responses) => {
                     Ok(OpenedStream { responses: ResponseStream::new(responses), token })
                 }
@@ -257,12 +268,12 @@ impl WatchMultiplexer {
             }
         });
         self.stream = Some(SharedWatchStream {
-            member,
+            member_index,
             requests,
             responses: ResponseSource::Opening(opening),
             failover,
             pending_creates: VecDeque::new(),
-            running: BTreeMap::new(),
+            watcher_ids: BTreeMap::new(),
         });
         let ids: Vec<u64> = self.watches.keys().copied().collect();
         for id in ids {
@@ -293,7 +304,7 @@ impl WatchMultiplexer {
     /// Cancels a watch at the member, if there is a stream.
     fn send_cancel(&mut self, watch_id: i64) {
         if let Some(stream) = &mut self.stream {
-            stream.running.remove(&watch_id);
+            stream.watcher_ids.remove(&watch_id);
             stream.send(RequestUnion::CancelRequest(WatchCancelRequest { watch_id }));
         }
     }
@@ -301,17 +312,17 @@ impl WatchMultiplexer {
     /// Handles a stream failure. The watches wait for the next stream, or fail if every member
     /// would reject them.
     fn handle_stream_error(&mut self, error: Error) {
-        let member = self.drop_stream();
-        self.pool.record_failure(member);
+        let member_index = self.drop_stream();
+        self.pool.record_failure(member_index);
         self.reopen_at = Instant::now() + self.backoff.next_delay();
         // Like etcd's clients, the session reopens the stream after `Unavailable` and `Internal`,
         // unless its watches require a leader and the member has none.
-        let leaderless = self.leader_required && error.reason() == Reason::NoLeader;
+        let lacks_leader = self.require_leader && error.reason() == Reason::NoLeader;
         let is_transient = !matches!(
             &error,
             Error::Refused { code, .. } if !matches!(code, Code::Unavailable | Code::Internal)
         );
-        if leaderless || !is_transient {
+        if lacks_leader || !is_transient {
             let ids: Vec<u64> = self.watches.keys().copied().collect();
             for id in ids {
                 self.retry_or_fail(id, error.clone());
@@ -321,7 +332,7 @@ impl WatchMultiplexer {
 
     /// Drops the stream and detaches its watches. Returns the pool index of the stream's member.
     fn drop_stream(&mut self) -> usize {
-        let stream = self.stream.take().expect("only an open stream is dropped");
+        let stream = self.stream.take().expect("there must be a stream to drop");
         if let ResponseSource::Open(open) = &stream.responses {
             // The member may have restarted, and members forget tokens when they restart.
             self.tokens.invalidate(&open.token);
@@ -332,7 +343,7 @@ impl WatchMultiplexer {
         {
             watch.state = SubscriptionState::Detached;
         }
-        stream.member
+        stream.member_index
     }
 
     /// Fails a watch that a member has rejected, unless a new token may help. Returns `true` if the
@@ -350,8 +361,8 @@ impl WatchMultiplexer {
     }
 
     fn handle_response(&mut self, response: WatchResponse) {
-        let stream = self.stream.as_mut().expect("an answer comes from a stream");
-        self.pool.record_success(stream.member);
+        let stream = self.stream.as_mut().expect("a response implies that there is a stream");
+        self.pool.record_success(stream.member_index);
         self.backoff = RetryBackoff::new(self.pool.member_count());
         if response.created {
             match stream.pending_creates.pop_front() {
@@ -364,28 +375,31 @@ impl WatchMultiplexer {
                 }),
             }
         } else if response.canceled {
-            if let Some(id) = stream.running.remove(&response.watch_id) {
+            if let Some(id) = stream.watcher_ids.remove(&response.watch_id) {
                 // After a compaction, the member keeps the canceled watch's ID reserved until the
                 // client cancels the watch, too.
                 self.send_cancel(response.watch_id);
                 self.fail(id, cancel_error(&response));
             }
         } else if response.cancel_reason == proto::RESUME_POINT {
-            let next = response.header.map_or(0, |header| header.revision) + 1;
+            let next_revision = response.header.map_or(0, |header| header.revision) + 1;
             let ids = match response.watch_id {
-                NO_WATCH => Vec::from_iter(stream.running.values()),
-                watch_id => Vec::from_iter(stream.running.get(&watch_id)),
+                NO_WATCH => Vec::from_iter(stream.watcher_ids.values()),
+                watch_id => Vec::from_iter(stream.watcher_ids.get(&watch_id)),
             };
             for id in ids {
-                let watch = self.watches.get_mut(id).expect("watches on the stream are registered");
-                watch.request.start_revision = watch.request.start_revision.max(next);
+                let watch = self
+                    .watches
+                    .get_mut(id)
+                    .expect("every watch on the stream must be in `watches`");
+                watch.request.start_revision = watch.request.start_revision.max(next_revision);
             }
         } else if response.watch_id == NO_WATCH {
-            let ids: Vec<u64> = stream.running.values().copied().collect();
+            let ids: Vec<u64> = stream.watcher_ids.values().copied().collect();
             for id in ids {
                 self.deliver(id, response.clone());
             }
-        } else if let Some(&id) = stream.running.get(&response.watch_id) {
+        } else if let Some(&id) = stream.watcher_ids.get(&response.watch_id) {
             self.deliver(id, response);
         }
     }
@@ -417,25 +431,27 @@ impl WatchMultiplexer {
             // If the receiver was dropped, `WatchCommand::Cancel` follows.
             drop(created.send(Ok(revision)));
         }
-        let stream = self.stream.as_mut().expect("an answer comes from a stream");
-        stream.running.insert(watch_id, id);
+        let stream = self.stream.as_mut().expect("a response implies that there is a stream");
+        stream.watcher_ids.insert(watch_id, id);
     }
 
+    /// Passes a response to its watcher, or parks the watcher if its queue is full.
     fn deliver(&mut self, id: u64, response: WatchResponse) {
-        let watch = self.watches.get_mut(&id).expect("watches on the stream are registered");
+        let watch =
+            self.watches.get_mut(&id).expect("every watch on the stream must be in `watches`");
         let SubscriptionState::Running(watch_id) = watch.state else {
-            panic!("watch {id} is not on the stream")
+            panic!("watcher {id} must be running to receive a response")
         };
-        let seen = match response.events.last() {
+        let last_revision = match response.events.last() {
             Some(event) => event.kv.as_ref().map_or(0, |kv| kv.mod_revision),
             None => response.header.map_or(0, |header| header.revision),
         };
         match watch.responses.try_send(Ok(response)) {
             Ok(()) => {
-                let start = &mut watch.request.start_revision;
-                // Never move backwards: the watch may start at a future revision, above that of a
-                // progress notification.
-                *start = (*start).max(seen + 1);
+                let start_revision = &mut watch.request.start_revision;
+                // Never move the start revision backwards. The watch may start at a future
+                // revision, which is higher than that of a progress notification.
+                *start_revision = (*start_revision).max(last_revision + 1);
             }
             Err(TrySendError::Full(_)) => {
                 // The response is dropped, but no event is lost: the start revision is unchanged,
@@ -461,8 +477,8 @@ impl WatchMultiplexer {
             return;
         }
         // If the queue is full, a task delivers the error after the unread responses.
-        if let Err(TrySendError::Full(last)) = watch.responses.try_send(Err(error)) {
-            tokio::spawn(async move { drop(watch.responses.send(last).await) });
+        if let Err(TrySendError::Full(error_message)) = watch.responses.try_send(Err(error)) {
+            tokio::spawn(async move { drop(watch.responses.send(error_message).await) });
         }
     }
 }
@@ -473,7 +489,7 @@ async fn notify_when_caught_up(
     responses: mpsc::Sender<Result<WatchResponse, Error>>,
     commands: mpsc::WeakUnboundedSender<WatchCommand>,
 ) {
-    let capacity = responses.reserve_many(UNREAD_MAX / 2).await;
+    let capacity = responses.reserve_many(UNREAD_RESPONSES_MAX / 2).await;
     if let (Ok(_), Some(commands)) = (capacity, commands.upgrade()) {
         drop(commands.send(WatchCommand::CaughtUp(id)));
     }
@@ -481,7 +497,7 @@ async fn notify_when_caught_up(
 
 /// Returns the next response, or an error if the member becomes unresponsive. Cancel-safe.
 async fn next_response(stream: &mut Option<SharedWatchStream>) -> Result<WatchResponse, Error> {
-    let stream = stream.as_mut().expect("asked only if there is a stream");
+    let stream = stream.as_mut().expect("`next_response` is called only while there is a stream");
     tokio::select! {
         biased;
         response = open_and_receive(&mut stream.responses) => response,
@@ -493,7 +509,9 @@ async fn open_and_receive(responses: &mut ResponseSource) -> Result<WatchRespons
     if let ResponseSource::Opening(opening) = responses {
         *responses = ResponseSource::Open(Box::new(opening.await?));
     }
-    let ResponseSource::Open(open) = responses else { unreachable!("it has been opened") };
+    let ResponseSource::Open(open) = responses else {
+        unreachable!("the stream has just been opened")
+    };
     receive(&mut open.responses).await
 }
 
@@ -501,9 +519,10 @@ async fn open_and_receive(responses: &mut ResponseSource) -> Result<WatchRespons
 pub(super) async fn receive(
     responses: &mut ResponseStream<WatchResponse>,
 ) -> Result<WatchResponse, Error> {
-    let ended = || Error::Transport { message: "the member closed the watch stream".to_owned() };
+    let stream_closed =
+        || Error::Transport { message: "the member closed the watch stream".to_owned() };
     let response = responses.message().await.map_err(|status| Error::from_status(&status))?;
-    response.ok_or_else(ended)
+    response.ok_or_else(stream_closed)
 }
 
 /// Returns the error for a response that cancels a watch.

@@ -1,4 +1,4 @@
-use crate::command::{CliCommand, edit_distance, find, unknown_command};
+use crate::command::{CliCommand, edit_distance, find_command, unknown_command_message};
 use crate::flags::{Flag, FlagType, ParsedArgs};
 
 static PERSISTENT_FLAGS: [Flag; 3] = [
@@ -34,7 +34,7 @@ fn words(text: &str) -> Vec<Vec<u8>> {
 
 /// Resolves a command line, and formats the result as `command path: remaining arguments`.
 fn resolve(text: &str) -> String {
-    let (path, rest) = find(&ROOT, &words(text));
+    let (path, rest) = find_command(&ROOT, &words(text));
     let names: Vec<&str> = path.iter().skip(1).map(|command| command.name).collect();
     let rest: Vec<_> = rest.iter().map(|word| String::from_utf8_lossy(word)).collect();
     format!("{}: {}", names.join(" "), rest.join(" ")).trim().to_owned()
@@ -73,11 +73,11 @@ fn the_word_after_an_unknown_flag_is_its_value() {
 #[test]
 fn similar_commands_are_suggested_for_an_unknown_one() {
     assert_eq!(
-        unknown_command(&ROOT, b"bogus"),
+        unknown_command_message(&ROOT, b"bogus"),
         "unknown command \"bogus\" for \"etcdctl\"\nRun 'etcdctl --help' for usage."
     );
     assert_eq!(
-        unknown_command(&ROOT, b"gut"),
+        unknown_command_message(&ROOT, b"gut"),
         "unknown command \"gut\" for \"etcdctl\"\n\nDid you mean this?\n\tget\n\tput\n\n\
          Run 'etcdctl --help' for usage."
     );

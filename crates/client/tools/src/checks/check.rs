@@ -35,8 +35,8 @@ impl LoadTest {
         Ok(Self { client: client.with_timeout(Some(timeout.max(TIMEOUT_MIN))), prefix })
     }
 
-    /// Connects the load's clients, and starts timing it. Each client uses one file descriptor per
-    /// endpoint. The connections and the puts run on the current Tokio runtime.
+    /// Connects the clients that generate the load, and starts the timer. Each client uses one file
+    /// descriptor per endpoint. The connections and the puts run on the current Tokio runtime.
     ///
     /// # Errors
     ///

@@ -1,4 +1,5 @@
-//! The load generator for `etcdctl check`: sends puts from many concurrent clients.
+//! The load generator for `etcdctl check`. A "load" is one workload of puts, which many clients
+//! send concurrently.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -82,7 +83,7 @@ pub struct Load {
     pub value_bytes: usize,
 }
 
-/// A load whose clients are connected. It sends puts only while [`Self::finish`] runs.
+/// A workload whose clients are connected. It sends puts only while [`Self::finish`] runs.
 #[derive(Debug)]
 pub struct RunningLoad {
     load: Load,

@@ -20,7 +20,8 @@ pub async fn resident_bytes(
     timeout: Duration,
 ) -> Result<f64, MemoryError> {
     let response = http_client::get(endpoint, "/metrics", tls, timeout).await;
-    let (_, response) = response.map_err(|why| MemoryError::Fetch(why.to_string()))?;
+    let (_, response) =
+        response.map_err(|fetch_error| MemoryError::Fetch(fetch_error.to_string()))?;
     let value =
         response.lines().find_map(|line| line.strip_prefix(MEMORY_METRIC)?.strip_prefix(' '));
     let value = value.ok_or(MemoryError::Missing(MEMORY_METRIC))?;

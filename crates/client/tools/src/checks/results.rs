@@ -12,7 +12,7 @@ const THROUGHPUT_RATIO_MIN: f64 = 0.9;
 const SLOWEST_MAX_S: f64 = 0.5;
 const DEVIATION_MAX_S: f64 = 0.1;
 
-/// The results of a load. Latencies are in seconds, and are recorded only for successful puts.
+/// The results of a load test. Latencies are in seconds, and are recorded only for successful puts.
 #[derive(Clone, Debug, Default)]
 pub struct LoadResults {
     pub(super) elapsed: Duration,
@@ -115,7 +115,9 @@ impl PerfResult {
 impl fmt::Display for FailedPuts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("FAIL: too many errors")?;
-        self.errors.iter().try_for_each(|(why, puts)| write!(f, "\nFAIL: ERROR({why}) -> {puts}"))
+        self.errors
+            .iter()
+            .try_for_each(|(message, puts)| write!(f, "\nFAIL: ERROR({message}) -> {puts}"))
     }
 }
 

@@ -18,7 +18,8 @@ use crate::QueryError;
 use crate::http_client;
 use crate::query_error::{describe_error, last_attempt_error};
 
-/// The start of the problem description for a member that is running but not yet serving clients.
+/// The start of the error message for a member that is running but not yet serving clients. The
+/// full message reads "it runs, but is waiting for ...", and is shown next to the member's name.
 pub(super) const STARTING_PREFIX: &str = "it runs, but is";
 
 /// The default timeout for requests.
@@ -27,13 +28,14 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The default timeout for a status request, which is very cheap for a member to serve.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Substrings that identify a TLS error. Such an error only shows that some process is listening.
+/// Substrings that identify a TLS error. Such an error shows that a process is listening, but not
+/// whether the member is healthy.
 const TLS_ERROR_MARKERS: [&str; 3] = ["authentication handshake failed", "tls: ", "x509: "];
 
 type ConnectFn = dyn Fn(&str) -> Result<Client, QueryError> + Send + Sync;
 type LocalMetricsFn = dyn Fn() -> BoxFuture<'static, String> + Send + Sync;
 
-/// The connection settings and the login for reaching the members of a cluster.
+/// The connection settings and credentials for reaching the members of a cluster.
 #[derive(Clone)]
 pub struct ClusterAccess {
     client: Client,
@@ -74,7 +76,7 @@ pub(super) enum SampleError {
 
 impl ClusterAccess {
     /// Uses `client` to list the members. Each member is then queried at its client URLs, with the
-    /// options and login of `client`. `tls` is used for HTTP requests and certificate checks.
+    /// options and credentials of `client`. `tls` is used for HTTP requests and certificate checks.
     pub fn new(client: Client, tls: Option<tls::Settings>) -> Self {
         Self {
             client,
@@ -124,9 +126,9 @@ impl ClusterAccess {
         target.is_ok_and(|target| target.uri.starts_with("https://"))
     }
 
-    /// Returns whether the login may be sent to `url`. If all of the client's endpoints use TLS,
-    /// the login is never sent in plaintext.
-    pub(super) fn can_send_login(&self, url: &str) -> bool {
+    /// Returns whether the client's credentials may be sent to `url`. If all of the client's
+    /// endpoints use TLS, the credentials are never sent in plaintext.
+    pub(super) fn can_send_credentials(&self, url: &str) -> bool {
         let endpoints = self.client.endpoints();
         endpoints.is_empty()
             || self.is_encrypted(url)
@@ -145,7 +147,7 @@ impl ClusterAccess {
             (Some(url), None) => self.client.separate(vec![url.clone()]).map_err(QueryError::other),
         };
         let client = client
-            .map_err(|why| SampleError::Inconclusive(why.to_string()))?
+            .map_err(|error| SampleError::Inconclusive(error.to_string()))?
             .with_timeout(Some(self.timeout));
         self.sample(MemberClient { endpoint, client }).await
     }
@@ -167,8 +169,12 @@ impl ClusterAccess {
             match &member_client.endpoint {
                 None => Ok(self.read_local_metrics().await.map(|metrics| (metrics, Some(0..=0)))),
                 Some(endpoint) => match self.scrape_metrics(endpoint).await {
-                    Err(why) if why.is_refused() => Err(SampleError::Down(why.message)),
-                    scrape => Ok(scrape.map_err(|why| QueryError::Http(why.message))),
+                    Err(connect_error) if connect_error.is_refused() => {
+                        Err(SampleError::Down(connect_error.message))
+                    }
+                    scrape => {
+                        Ok(scrape.map_err(|connect_error| QueryError::Http(connect_error.message)))
+                    }
                 },
             }
         };
@@ -186,12 +192,13 @@ impl ClusterAccess {
             sampled = try_join(status, scrape) => sampled,
             never = startup_probe => never,
         };
-        let ((status, latency), scrape) = sampled.map_err(|miss| match (miss, wait_reason) {
-            (SampleError::Down(_), Some(wait_reason)) => {
-                SampleError::Down(format!("{STARTING_PREFIX} {wait_reason}"))
-            }
-            (miss, _) => miss,
-        })?;
+        let ((status, latency), scrape) =
+            sampled.map_err(|sample_error| match (sample_error, wait_reason) {
+                (SampleError::Down(_), Some(wait_reason)) => {
+                    SampleError::Down(format!("{STARTING_PREFIX} {wait_reason}"))
+                }
+                (sample_error, _) => sample_error,
+            })?;
         // The metrics come over a separate connection, which a load balancer may have routed to a
         // different member.
         let id = status.header.unwrap_or_default().member_id;
@@ -252,15 +259,15 @@ impl fmt::Debug for ClusterAccess {
 
 impl SampleError {
     fn classify(error: &Error) -> Self {
-        let why = describe_error(error);
-        if TLS_ERROR_MARKERS.iter().any(|marker| why.contains(marker)) {
-            return Self::Inconclusive(why);
+        let message = describe_error(error);
+        if TLS_ERROR_MARKERS.iter().any(|marker| message.contains(marker)) {
+            return Self::Inconclusive(message);
         }
         match last_attempt_error(error) {
             Error::Connect { .. } | Error::Deadline { .. } | Error::Transport { .. } => {
-                Self::Down(why)
+                Self::Down(message)
             }
-            _ => Self::Inconclusive(why),
+            _ => Self::Inconclusive(message),
         }
     }
 }
@@ -271,6 +278,6 @@ pub(super) fn now_ms() -> i64 {
 }
 
 pub(super) fn unix_ms(time: SystemTime) -> i64 {
-    let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    since.as_millis().try_into().unwrap_or(i64::MAX)
+    let since_epoch = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    since_epoch.as_millis().try_into().unwrap_or(i64::MAX)
 }

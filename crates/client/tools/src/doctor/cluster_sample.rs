@@ -1,5 +1,8 @@
 //! Samples a cluster for `etcdctl doctor`: lists its members, reads the status and metrics of each,
 //! and derives the leader and the state of the quorum.
+//!
+//! The "in-process member" exists only when this code runs inside a server. It is that server's own
+//! member, which is called directly and so has no endpoint.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -172,7 +175,7 @@ pub struct MemberStatus {
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[non_exhaustive]
 pub struct Alarm {
-    /// The member that the alarm was raised for, or 0 if it names none.
+    /// The member that the alarm was raised for, or 0 if the alarm has no member ID.
     pub member: MemberId,
     /// `NOSPACE` or `CORRUPT`.
     pub kind: String,
@@ -189,7 +192,8 @@ pub async fn sample_cluster(access: &ClusterAccess) -> Result<ClusterSample, Err
     let list = client.members(Consistency::Serializable).await?;
     let header = list.header.unwrap_or_default();
     let time_ms = now_ms();
-    let request = |url: String| access.can_send_login(&url).then(|| access.sample_at(Some(url)));
+    let request =
+        |url: String| access.can_send_credentials(&url).then(|| access.sample_at(Some(url)));
     // An in-process client has no endpoint, so its member is sampled directly.
     let in_process =
         OptionFuture::from(client.endpoints().is_empty().then(|| access.sample_at(None)));
@@ -305,7 +309,7 @@ impl SampledMember {
         (!self.is_learner || self.is_replica) && self.out_of_service_reason().is_none()
     }
 
-    /// Returns whether the member is sending its clients to other members.
+    /// Returns whether the member is redirecting its clients to other members.
     pub(super) fn is_diverting(&self) -> bool {
         self.metrics.as_ref().and_then(|metrics| metrics.value("etcdd_diverting_clients"))
             > Some(0.0)
@@ -323,11 +327,15 @@ impl SampledMember {
     }
 
     async fn resample(&self, access: &ClusterAccess) -> Self {
-        let Some(contact) = self.contact.clone() else { return self.clone() };
-        let result = access.sample(contact).await.and_then(|sample| {
-            let is_same = sample.status.header.unwrap_or_default().member_id == self.id.0;
-            let why = "its endpoint leads to several members";
-            if is_same { Ok(sample) } else { Err(SampleError::Inconclusive(why.to_owned())) }
+        let Some(member_client) = self.contact.clone() else { return self.clone() };
+        let result = access.sample(member_client).await.and_then(|sample| {
+            let is_same_member = sample.status.header.unwrap_or_default().member_id == self.id.0;
+            let reason = "its endpoint leads to several members";
+            if is_same_member {
+                Ok(sample)
+            } else {
+                Err(SampleError::Inconclusive(reason.to_owned()))
+            }
         });
         self.with_sample(result)
     }
@@ -354,9 +362,11 @@ impl SampledMember {
             Err(_) if self.client_urls.is_empty() => {
                 return Self { state: MemberState::Unstarted, ..listed };
             }
-            Err(SampleError::Inconclusive(why)) => return Self { problem: Some(why), ..listed },
-            Err(SampleError::Down(why)) => {
-                return Self { state: MemberState::Down, problem: Some(why), ..listed };
+            Err(SampleError::Inconclusive(reason)) => {
+                return Self { problem: Some(reason), ..listed };
+            }
+            Err(SampleError::Down(reason)) => {
+                return Self { state: MemberState::Down, problem: Some(reason), ..listed };
             }
         };
         let (counters_problem, metrics) =
@@ -428,24 +438,27 @@ impl Serialize for MemberId {
 /// Without an in-process member, the leader's connections are used.
 fn mark_disconnected(members: &mut [SampledMember]) {
     let local = members.iter().find(|member| member.endpoint.is_none() && member.metrics.is_some());
-    let is_leader =
-        |it: &&SampledMember| it.status.as_ref().is_some_and(|status| status.leader == Some(it.id));
+    let is_leader = |candidate: &&SampledMember| {
+        candidate.status.as_ref().is_some_and(|status| status.leader == Some(candidate.id))
+    };
     let (is_local, observer) = (local.is_some(), local.or(members.iter().find(is_leader)).cloned());
     let Some(SampledMember { name, metrics: Some(metrics), .. }) = observer else { return };
     for member in members.iter_mut().filter(|member| member.state == MemberState::Unknown) {
-        let active =
+        let connection_count =
             metrics.value_with_label("etcd_network_active_peers", "Remote", &member.id.to_string());
-        member.is_connected = is_local && active.is_some_and(|connections| connections >= 1.0);
-        if active.is_some_and(|connections| connections < 1.0) {
+        member.is_connected =
+            is_local && connection_count.is_some_and(|connections| connections >= 1.0);
+        if connection_count.is_some_and(|connections| connections < 1.0) {
             member.state = MemberState::Down;
             let cause = member.problem.take().filter(|_| !is_local);
-            let cause = cause.map(|it| format!("; {it}")).unwrap_or_default();
+            let cause = cause.map(|candidate| format!("; {candidate}")).unwrap_or_default();
             member.problem = Some(format!("{name} has no connection to it{cause}"));
         }
     }
 }
 
-/// Returns the first sample that came from `listed`, or else the error from its client URLs.
+/// Returns the first sample that came from the member `listed`. If there is none, returns the error
+/// from one of its client URLs. An `Inconclusive` error takes precedence over `Down`.
 fn find_sample(
     listed: &etcdserverpb::Member,
     cluster_id: u64,
@@ -458,8 +471,9 @@ fn find_sample(
             return result.clone();
         }
         if let Some(url) = url.filter(|_| !matches!(error, Some(SampleError::Inconclusive(_)))) {
-            let other = || SampleError::Inconclusive(format!("{url} leads to another member"));
-            error = Some(result.as_ref().err().cloned().unwrap_or_else(other));
+            let wrong_member =
+                || SampleError::Inconclusive(format!("{url} leads to another member"));
+            error = Some(result.as_ref().err().cloned().unwrap_or_else(wrong_member));
         }
     }
     Err(error

@@ -16,7 +16,7 @@ pub(super) type Flags = BTreeMap<String, String>;
 /// The input of the rules.
 pub(super) struct Evidence {
     /// The first sample of the members.
-    pub(super) before: ClusterSample,
+    pub(super) first_sample: ClusterSample,
     /// The second sample of the same members, taken one interval later.
     pub(super) latest: ClusterSample,
     /// The result of a linearizable read, which succeeds only with a quorum.
@@ -25,14 +25,15 @@ pub(super) struct Evidence {
     pub(super) hashes: Vec<(MemberId, Result<KvHash, QueryError>)>,
     /// The command-line flags of the members that expose them.
     pub(super) flags: BTreeMap<MemberId, Flags>,
-    pub(super) has_auth: Result<bool, QueryError>,
-    /// The etcd version that may still join the cluster, if it is a mixed cluster.
-    pub(super) open_for_etcd: Result<Option<String>, QueryError>,
+    pub(super) auth_enabled: Result<bool, QueryError>,
+    /// The etcd version that may still join, if this is a mixed cluster (one that accepts both etcd
+    /// and etcdd members).
+    pub(super) joinable_etcd_version: Result<Option<String>, QueryError>,
     /// The features that `upgrade finish` would enable. Empty if that command would be refused.
     pub(super) pending_features: Result<Vec<String>, QueryError>,
-    /// The IDs of the drained members.
+    /// The IDs of the drained members, whose clients and leadership an operator has moved away.
     pub(super) drained: Result<Vec<u64>, QueryError>,
-    /// The sizes of the top prefixes, largest first.
+    /// The sizes of the top-level key prefixes, largest first.
     pub(super) prefixes: Result<Vec<PrefixSize>, QueryError>,
     /// The total size of all current keys and values, excluding older revisions.
     pub(super) live_bytes: Option<u64>,
@@ -41,9 +42,11 @@ pub(super) struct Evidence {
     pub(super) timeline: Result<Timeline, QueryError>,
     /// The problems with each member's scheduled backups that need an operator.
     pub(super) backup_problems: Vec<(MemberId, Result<Vec<BackupProblem>, QueryError>)>,
-    /// For each member involved in a timeline conflict, the timelines that it knows, its own first.
+    /// For each member involved in a timeline conflict, the timelines that the member knows of. Its
+    /// own timeline comes first.
     pub(super) timelines: BTreeMap<MemberId, Result<Vec<TimelineStatus>, QueryError>>,
-    /// Requests per second for each client, busiest first. An empty name stands for all others.
+    /// Requests per second for each client, busiest first. An entry with an empty name is the total
+    /// of the clients that are not listed.
     pub(super) client_rates: Result<Vec<(String, f64)>, QueryError>,
     pub(super) certificates: Vec<CertificateSource>,
 }
@@ -78,7 +81,7 @@ pub(super) struct CertificateSource {
 impl Evidence {
     /// Returns the time between the two samples.
     pub(super) fn elapsed_s(&self) -> f64 {
-        (self.latest.time_ms - self.before.time_ms).max(1) as f64 / 1e3
+        (self.latest.time_ms - self.first_sample.time_ms).max(1) as f64 / 1e3
     }
 
     /// Returns the uptime of a member's process, measured on the member's own clock.
@@ -88,8 +91,9 @@ impl Evidence {
         Some(((self.latest.time_ms + ahead_ms) as f64 / 1e3 - start_s).max(0.0))
     }
 
-    /// Returns the value of a member's flag, if it is known. etcdd publishes its shared settings as
-    /// metrics. For etcd, only the command line and the quota are visible.
+    /// Returns the value of a member's flag, if it is known. etcdd publishes the settings that
+    /// should be equal on all members as metrics. For etcd, only the command line and the quota are
+    /// visible.
     pub(super) fn setting(&self, member: &SampledMember, name: &str) -> Option<String> {
         if let Some(value) = member.metrics.as_ref().and_then(|metrics| metrics.setting(name)) {
             return Some(value.to_owned());
@@ -104,7 +108,8 @@ impl Evidence {
 /// Parses command-line arguments into flags. A flag without a value is set to `true`.
 pub(super) fn parse_flags(arguments: &[&str]) -> Flags {
     let mut flags = Flags::new();
-    for (index, argument) in arguments.iter().enumerate().filter(|(_, one)| one.starts_with('-')) {
+    for (index, argument) in arguments.iter().enumerate().filter(|(_, word)| word.starts_with('-'))
+    {
         let flag = argument.trim_start_matches('-');
         let next = arguments.get(index + 1).copied().filter(|next| !next.starts_with('-'));
         let (name, value) = flag.split_once('=').unwrap_or((flag, next.unwrap_or("true")));

@@ -1,4 +1,9 @@
 //! Collects the evidence for `etcdctl doctor` from all members concurrently, and runs the rules.
+//!
+//! The members are sampled twice, one interval apart, so that the rules can compute rates. Two
+//! terms are specific to etcdd. A journal is a shared log in PostgreSQL that some clusters use
+//! instead of Raft. A timeline identifies a cluster's history since its last bootstrap, restore or
+//! forced start.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,8 +34,8 @@ use crate::shell::with_flags;
 /// The default port of `https`.
 const HTTPS_PORT: u16 = 443;
 
-/// Time that was already spent on unresponsive members shortens later waits, by at most this
-/// factor.
+/// Time that was spent waiting for unresponsive members is deducted from later waits. A wait is
+/// never shortened by more than this factor.
 const SHORTENING_FACTOR_MAX: u32 = 4;
 
 /// Runs all health checks on a cluster. This takes at least [`DoctorOptions::interval`], and makes
@@ -44,7 +49,7 @@ pub async fn examine(
     access: &ClusterAccess,
     options: &DoctorOptions,
 ) -> Result<DoctorReport, Error> {
-    let mut report = Box::pin(gather(access, options)).await?;
+    let mut report = Box::pin(collect_and_evaluate(access, options)).await?;
     for finding in &mut report.findings {
         finding.command = with_flags(&finding.command, &options.etcdctl_flags);
         finding.advice = with_flags(&finding.advice, &options.etcdctl_flags);
@@ -52,29 +57,35 @@ pub async fn examine(
     Ok(report)
 }
 
-async fn gather(access: &ClusterAccess, options: &DoctorOptions) -> Result<DoctorReport, Error> {
+async fn collect_and_evaluate(
+    access: &ClusterAccess,
+    options: &DoctorOptions,
+) -> Result<DoctorReport, Error> {
     let start = Instant::now();
-    let before = match sample_cluster(access).await {
-        Ok(before) => before,
+    let first_sample = match sample_cluster(access).await {
+        Ok(first_sample) => first_sample,
         // An error from a leaderless learner is no evidence that the quorum is lost.
         Err(error) if error.reason() == Reason::NotSupportedForLearner => return Err(error),
         Err(error) => {
-            let access = access.clone().with_timeout(time_left(access.timeout, start.elapsed()));
+            let access =
+                access.clone().with_timeout(shortened_wait(access.timeout, start.elapsed()));
             return diagnose_without_members(&access, &error).await.ok_or(error);
         }
     };
     // The time since the last response was spent waiting for unresponsive members.
-    let waited = before.time_since_last_response();
-    let interval = time_left(options.interval, waited);
-    let reader = best_voter(&before).map_or_else(|| access.client(), |(_, client)| client.clone());
+    let waited = first_sample.time_since_last_response();
+    let interval = shortened_wait(options.interval, waited);
+    let reader = best_serving_member(&first_sample)
+        .map_or_else(|| access.client(), |(_, client)| client.clone());
     // Without enough voters, the calls that need a quorum are expected to time out as well.
-    let has_voters = before.quorum.available >= before.quorum.needed;
-    let call_timeout = if has_voters { access.timeout } else { time_left(access.timeout, waited) };
+    let has_enough_voters = first_sample.quorum.available >= first_sample.quorum.needed;
+    let call_timeout =
+        if has_enough_voters { access.timeout } else { shortened_wait(access.timeout, waited) };
     // Take the second sample before hashing and sizing, so that it excludes their load.
     let second_sample = async {
         sleep(interval).await;
-        let latest = before.resample(access).await;
-        let hashing = fetch_hashes(&before, &latest, options.thresholds.hash_bytes);
+        let latest = first_sample.resample(access).await;
+        let hashing = fetch_hashes(&first_sample, &latest, options.thresholds.hash_bytes);
         let (hashes, prefixes) = if latest.quorum.exists {
             join(hashing, keyspace::largest_prefixes(&reader, access.timeout)).await
         } else {
@@ -82,38 +93,38 @@ async fn gather(access: &ClusterAccess, options: &DoctorOptions) -> Result<Docto
         };
         (resample_after_hashing(access, latest, &hashes).await, hashes, prefixes)
     };
-    let client_rates = keyspace::client_rates(access, &before, interval);
+    let client_rates = keyspace::client_rates(access, &first_sample, interval);
     let calls = join5(
-        try_read(&reader, call_timeout),
-        has_auth(&before, call_timeout),
-        open_for_etcd(&before, call_timeout),
-        pending_features(&before),
-        drained_members(&before, &reader),
+        try_linearizable_read(&reader, call_timeout),
+        fetch_auth_enabled(&first_sample, call_timeout),
+        fetch_joinable_etcd_version(&first_sample, call_timeout),
+        fetch_pending_features(&first_sample),
+        fetch_drained_members(&first_sample, &reader),
     );
     let http_requests = join3(
-        fetch_flags(access, &before),
-        fetch_certificates(access, &before),
-        timelines::observed_conflicts(access, &before),
+        fetch_flags(access, &first_sample),
+        fetch_certificates(access, &first_sample),
+        timelines::observed_conflicts(access, &first_sample),
     );
     let (
         (latest, hashes, prefixes),
         client_rates,
-        (linearizable_read, has_auth, open_for_etcd, pending_features, drained),
-        (flags, certificates, observed),
+        (linearizable_read, auth_enabled, joinable_etcd_version, pending_features, drained),
+        (flags, certificates, observed_conflicts),
     ) = Box::pin(join4(second_sample, client_rates, calls, http_requests)).await;
     let evidence = Evidence {
         backup_problems: super::schedule::fetch_problems(&latest).await,
         timeline: fetch_timeline(&latest, &reader, options).await,
         timelines: Some(timelines::reported_conflicts(&latest).await)
-            .filter(|it| !it.is_empty())
-            .unwrap_or(observed),
-        before,
+            .filter(|conflicts| !conflicts.is_empty())
+            .unwrap_or(observed_conflicts),
+        first_sample,
         latest,
         linearizable_read,
         hashes,
         flags,
-        has_auth,
-        open_for_etcd,
+        auth_enabled,
+        joinable_etcd_version,
         pending_features,
         drained,
         live_bytes: prefixes.as_ref().ok().map(|(_, total)| *total),
@@ -125,7 +136,7 @@ async fn gather(access: &ClusterAccess, options: &DoctorOptions) -> Result<Docto
 }
 
 /// Returns what is left of `total` after `waited`, but never less than a fixed fraction of it.
-fn time_left(total: Duration, waited: Duration) -> Duration {
+fn shortened_wait(total: Duration, waited: Duration) -> Duration {
     total.saturating_sub(waited).max(total / SHORTENING_FACTOR_MAX)
 }
 
@@ -137,7 +148,7 @@ async fn diagnose_without_members(access: &ClusterAccess, error: &Error) -> Opti
         client.endpoints().iter().map(|url| access.scrape_metrics(url)).collect();
     let health_requests: Vec<_> =
         client.endpoints().iter().map(|url| access.startup_wait_reason(url)).collect();
-    let (scrapes, waits) = join(join_all(requests), join_all(health_requests)).await;
+    let (scrapes, wait_reasons) = join(join_all(requests), join_all(health_requests)).await;
     let mut leaderless = Vec::new();
     for (endpoint, response) in client.endpoints().iter().zip(scrapes) {
         let Ok((metrics, _)) = response else { continue };
@@ -153,17 +164,20 @@ async fn diagnose_without_members(access: &ClusterAccess, error: &Error) -> Opti
     if !leaderless.is_empty() {
         return Some(rules::report_without_members(&leaderless, &describe_error(error)));
     }
-    let waits = client.endpoints().iter().zip(waits);
-    let waits =
-        Vec::from_iter(waits.filter_map(|(endpoint, wait)| Some((endpoint.clone(), wait?))));
-    // Only a member that waits for a Raft leader reports where its log ends. A member that uses a
-    // journal, or is still busy starting, is no evidence of a lost quorum.
-    let lacks_quorum = waits.iter().any(|(_, wait)| wait.contains("its raft log ends at"));
-    lacks_quorum.then(|| rules::report_while_starting(&waits, &describe_error(error)))
+    let wait_reasons = client.endpoints().iter().zip(wait_reasons);
+    let wait_reasons = Vec::from_iter(
+        wait_reasons.filter_map(|(endpoint, reason)| Some((endpoint.clone(), reason?))),
+    );
+    // Only a member that is waiting for a Raft leader includes the end of its log in the reason.
+    // Other reasons (the member uses a journal, or is still busy starting) do not show a lost
+    // quorum.
+    let lacks_quorum =
+        wait_reasons.iter().any(|(_, reason)| reason.contains("its raft log ends at"));
+    lacks_quorum.then(|| rules::report_while_starting(&wait_reasons, &describe_error(error)))
 }
 
 /// Returns the running voter or read replica that is most likely to serve reads.
-fn best_voter(sample: &ClusterSample) -> Option<(&SampledMember, &Client)> {
+fn best_serving_member(sample: &ClusterSample) -> Option<(&SampledMember, &Client)> {
     let voters = sample.running_members().filter(|(member, _)| member.can_serve());
     let (member, _) = voters.min_by_key(|(member, status)| {
         (status.leader.is_none(), member.is_diverting(), member.lag)
@@ -173,15 +187,15 @@ fn best_voter(sample: &ClusterSample) -> Option<(&SampledMember, &Client)> {
 
 /// Returns a client for a member that runs etcdd, or else for one whose implementation is unknown.
 fn etcdd_client(sample: &ClusterSample) -> Option<&Client> {
-    let others =
+    let candidates =
         sample.running_members().filter(|(member, _)| member.program != Some(Implementation::Etcd));
-    let (member, _) = others.min_by_key(|(member, _)| member.program.is_none())?;
+    let (member, _) = candidates.min_by_key(|(member, _)| member.program.is_none())?;
     Some(&member.contact.as_ref()?.client)
 }
 
 /// Sends the same linearizable read as `etcdctl endpoint health`. A permission error counts as
 /// success, because permissions are checked after the read index is confirmed.
-async fn try_read(client: &Client, call_timeout: Duration) -> Result<(), QueryError> {
+async fn try_linearizable_read(client: &Client, call_timeout: Duration) -> Result<(), QueryError> {
     match client.with_timeout(Some(call_timeout)).get(Get::new("health").count_only()).await {
         Err(error) if error.reason() != Reason::PermissionDenied => Err(error.into()),
         _ => Ok(()),
@@ -190,18 +204,18 @@ async fn try_read(client: &Client, call_timeout: Duration) -> Result<(), QueryEr
 
 /// Chooses the revision at which all members are hashed.
 ///
-/// This is the first sample's newest revision, or a lower one if a member is still below it after
-/// applying that sample's committed entries. A member with divergent data can be at a different
-/// revision after the same entries.
-fn common_revision(before: &ClusterSample, latest: &ClusterSample) -> i64 {
+/// Normally this is the newest revision in the first sample. A member that has applied all entries
+/// committed by then should have reached that revision, but a member with divergent data may not
+/// have. In that case the lowest revision among those members is used.
+fn common_revision(first_sample: &ClusterSample, latest: &ClusterSample) -> i64 {
     let newest =
-        before.running_members().map(|(_, status)| status.revision).max().unwrap_or_default();
+        first_sample.running_members().map(|(_, status)| status.revision).max().unwrap_or_default();
     let committed =
-        before.running_members().map(|(_, status)| status.index).max().unwrap_or_default();
-    let current = latest
+        first_sample.running_members().map(|(_, status)| status.index).max().unwrap_or_default();
+    let caught_up = latest
         .running_members()
         .filter(|(member, status)| member.can_serve() && status.applied >= committed);
-    current.map(|(_, status)| status.revision).fold(newest, i64::min)
+    caught_up.map(|(_, status)| status.revision).fold(newest, i64::min)
 }
 
 /// Returns the sample to report, taking a new one if a hash failed. A member stops if hashing reads
@@ -221,24 +235,24 @@ async fn resample_after_hashing(
 /// Requests the members' hashes at a common revision. Learners are skipped because they refuse to
 /// hash, unless they are read replicas.
 async fn fetch_hashes(
-    before: &ClusterSample,
+    first_sample: &ClusterSample,
     latest: &ClusterSample,
     bytes_max: u64,
 ) -> Vec<(MemberId, Result<KvHash, QueryError>)> {
-    let revision = common_revision(before, latest);
+    let revision = common_revision(first_sample, latest);
     let (mut ids, mut requests) = (Vec::new(), Vec::new());
     for member in &latest.members {
-        if let Some(contact) = member.contact.as_ref().filter(|_| member.can_serve()) {
+        if let Some(member_client) = member.contact.as_ref().filter(|_| member.can_serve()) {
             ids.push(member.id);
-            requests.push(fetch_hash(&contact.client, revision));
+            requests.push(fetch_hash(&member_client.client, revision));
         }
     }
     if requests.len() < 2 {
         return Vec::new();
     }
     if latest.running_members().any(|(_, status)| status.used_bytes > bytes_max) {
-        let why = QueryError::TooLargeToHash(format_size(bytes_max));
-        return ids.into_iter().map(|id| (id, Err(why.clone()))).collect();
+        let error = QueryError::TooLargeToHash(format_size(bytes_max));
+        return ids.into_iter().map(|id| (id, Err(error.clone()))).collect();
     }
     let results = join_all(requests).await;
     ids.into_iter().zip(results).collect()
@@ -256,8 +270,11 @@ async fn fetch_hash(client: &Client, requested: i64) -> Result<KvHash, QueryErro
     Ok(KvHash { compacted: response.compact_revision.max(0), revision, hash: response.hash })
 }
 
-async fn has_auth(sample: &ClusterSample, call_timeout: Duration) -> Result<bool, QueryError> {
-    let (member, client) = best_voter(sample).ok_or(QueryError::NoVoter)?;
+async fn fetch_auth_enabled(
+    sample: &ClusterSample,
+    call_timeout: Duration,
+) -> Result<bool, QueryError> {
+    let (member, client) = best_serving_member(sample).ok_or(QueryError::NoVoter)?;
     let is_etcdd = member.program == Some(Implementation::Etcdd);
     let probe = if is_etcdd { AuthProbe::Status } else { AuthProbe::Login };
     probe
@@ -266,7 +283,9 @@ async fn has_auth(sample: &ClusterSample, call_timeout: Duration) -> Result<bool
         .map_err(QueryError::Client)
 }
 
-async fn open_for_etcd(
+/// Returns the etcd version that may still join the cluster, or `None` if no migration from etcd is
+/// in progress.
+async fn fetch_joinable_etcd_version(
     sample: &ClusterSample,
     call_timeout: Duration,
 ) -> Result<Option<String>, QueryError> {
@@ -278,11 +297,12 @@ async fn open_for_etcd(
     Ok(response?.open_for)
 }
 
-/// Returns the features that `upgrade finish` would enable. An upgrade can be finished only if all
-/// members are up and report their release.
-async fn pending_features(sample: &ClusterSample) -> Result<Vec<String>, QueryError> {
+/// Returns the features that `etcdctl upgrade finish` would enable. An upgrade can be finished only
+/// if all members are up and report their release.
+async fn fetch_pending_features(sample: &ClusterSample) -> Result<Vec<String>, QueryError> {
     let is_upgraded = sample.members.iter().all(|member| member.release.is_some());
-    let Some((_, client)) = best_voter(sample).filter(|_| is_upgraded && sample.quorum.exists)
+    let Some((_, client)) =
+        best_serving_member(sample).filter(|_| is_upgraded && sample.quorum.exists)
     else {
         return Ok(Vec::new());
     };
@@ -290,6 +310,8 @@ async fn pending_features(sample: &ClusterSample) -> Result<Vec<String>, QueryEr
     Ok(if status.obstacles.is_empty() { status.waiting } else { Vec::new() })
 }
 
+/// Reads the cluster's timeline. The request is skipped unless there is a backup timeline to
+/// compare it with.
 async fn fetch_timeline(
     sample: &ClusterSample,
     client: &Client,
@@ -305,9 +327,12 @@ async fn fetch_timeline(
     facts.timeline.parse::<Timeline>().map_err(QueryError::other)
 }
 
-/// Returns the IDs of the drained members. The RPC waits for unresponsive members, so it is sent
-/// only if some member is diverting its clients.
-async fn drained_members(sample: &ClusterSample, client: &Client) -> Result<Vec<u64>, QueryError> {
+/// Returns the IDs of the drained members, whose clients an operator has moved away. The RPC waits
+/// for unresponsive members, so it is sent only if some member is redirecting its clients.
+async fn fetch_drained_members(
+    sample: &ClusterSample,
+    client: &Client,
+) -> Result<Vec<u64>, QueryError> {
     if sample.has_journal
         || !sample.quorum.exists
         || !sample.members.iter().any(SampledMember::is_diverting)
@@ -343,8 +368,8 @@ async fn member_flags(access: &ClusterAccess, member: &SampledMember) -> Option<
 /// its metrics with one, so a failure here is caused by the missing certificate.
 async fn needs_certificate(access: &ClusterAccess, endpoint: &str) -> bool {
     let Some(mut settings) = access.tls.clone() else { return false };
-    let pairs = [settings.client.take(), settings.own.take()];
-    if pairs.iter().all(Option::is_none) || !access.is_encrypted(endpoint) {
+    let key_pairs = [settings.client.take(), settings.own.take()];
+    if key_pairs.iter().all(Option::is_none) || !access.is_encrypted(endpoint) {
         return false;
     }
     // A rejection can arrive as a TLS alert or as a closed connection. A timeout does not count.
@@ -380,24 +405,25 @@ async fn fetch_certificates(
             }
         }
     }
-    let mut all = join_all(requests).await;
-    let own = settings.client.as_ref().or(settings.own.as_ref());
-    for file in own.map(|pair| &pair.certificate).into_iter().chain(&settings.trusted) {
+    let mut sources = join_all(requests).await;
+    let client_key_pair = settings.client.as_ref().or(settings.own.as_ref());
+    for file in client_key_pair.map(|pair| &pair.certificate).into_iter().chain(&settings.trusted) {
         let mut expiries = Expiry::of_file(file).map(to_unix_ms).map_err(QueryError::other);
         let is_ca_file = settings.trusted.as_ref() == Some(file);
         // A CA file may still contain old CAs, so only the latest expiry counts.
         if is_ca_file {
-            let last = |all: Vec<(String, i64)>| all.into_iter().max_by_key(|(_, end_ms)| *end_ms);
-            expiries = expiries.map(|all| Vec::from_iter(last(all)));
+            let latest_expiry =
+                |sources: Vec<(String, i64)>| sources.into_iter().max_by_key(|(_, end_ms)| *end_ms);
+            expiries = expiries.map(|sources| Vec::from_iter(latest_expiry(sources)));
         }
-        all.push(CertificateSource {
+        sources.push(CertificateSource {
             location: file.display().to_string(),
             member: None,
             is_ca_file,
             expiries,
         });
     }
-    all
+    sources
 }
 
 async fn presented_certificates(

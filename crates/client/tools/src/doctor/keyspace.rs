@@ -52,34 +52,35 @@ pub(super) async fn client_rates(
 }
 
 async fn measure_prefixes(client: &Client) -> Result<(Vec<PrefixSize>, u64), QueryError> {
-    let to_message = |error: KeyReadError| QueryError::other(error);
+    let to_query_error = |error: KeyReadError| QueryError::other(error);
     let view = RevisionView::open(client.clone(), "the cluster".to_owned(), &Bytes::new(), 0).await;
     let options = UsageOptions { depth: 2, limit: ENTRIES_MAX, ..UsageOptions::default() };
-    let root =
-        usage(&view.map_err(to_message)?, Bytes::new(), options).await.map_err(to_message)?;
+    let root = usage(&view.map_err(to_query_error)?, Bytes::new(), options)
+        .await
+        .map_err(to_query_error)?;
     let mut sizes = Vec::new();
     for entry in select_prefixes(&root) {
         sizes.push(prefix_size(client, entry).await?);
     }
     sizes.sort_by_key(|size| Reverse(size.bytes));
-    // Use the larger number: on etcd both are estimates, and the sum over the prefixes omits keys
-    // without a separator.
+    // Use the larger of the root's size and the sum over the prefixes. On etcd both are estimates,
+    // and the sum omits keys that contain no separator.
     let total =
         prefix_size(client, &root).await?.bytes.max(sizes.iter().map(|size| size.bytes).sum());
     Ok((sizes, total))
 }
 
-/// Selects the top-level prefixes to report. A prefix whose keys are mostly in nested prefixes is
-/// replaced by those, so that the report names `/registry/pods/` instead of `/registry/`.
+/// Selects the top-level prefixes to report. If most keys of a prefix are in nested prefixes, those
+/// are selected instead, so that the report shows `/registry/pods/` and not `/registry/`.
 fn select_prefixes(root: &UsageEntry) -> Vec<&UsageEntry> {
     let is_prefix = |entry: &&UsageEntry| matches!(entry.kind, UsageEntryKind::Prefix(_));
     let mut selected = Vec::new();
-    for first in root.entries().iter().filter(is_prefix) {
-        let second: Vec<&UsageEntry> = first.entries().iter().filter(is_prefix).collect();
-        if second.iter().map(|entry| entry.size.keys).sum::<u64>() > first.size.keys / 2 {
-            selected.extend(second);
+    for top_level in root.entries().iter().filter(is_prefix) {
+        let nested: Vec<&UsageEntry> = top_level.entries().iter().filter(is_prefix).collect();
+        if nested.iter().map(|entry| entry.size.keys).sum::<u64>() > top_level.size.keys / 2 {
+            selected.extend(nested);
         } else {
-            selected.push(first);
+            selected.push(top_level);
         }
     }
     selected
@@ -90,8 +91,8 @@ async fn prefix_size(client: &Client, entry: &UsageEntry) -> Result<PrefixSize, 
     let bytes = match entry.size.known_bytes() {
         Some(bytes) => bytes,
         None => {
-            let first = Get::new(Keys::prefix(entry.name.clone())).limit(SAMPLE_KEYS);
-            let sample = client.get(first).await?.kvs;
+            let sample_request = Get::new(Keys::prefix(entry.name.clone())).limit(SAMPLE_KEYS);
+            let sample = client.get(sample_request).await?.kvs;
             let sum: usize =
                 sample.iter().map(|record| record.key.len() + record.value.len()).sum();
             keys.saturating_mul((sum / sample.len().max(1)) as u64)
@@ -109,18 +110,21 @@ async fn measure_client_rates(
     let separator = Bytes::from_static(b"/");
     let request = TopRequest { interval_ms, separator, depth: 1, by_host: false };
     let mut monitor = TrafficMonitor::new(TopOptions::new(request));
-    let to_message = |error: TopError| QueryError::other(error);
+    let to_query_error = |error: TopError| QueryError::other(error);
     for member in &sample.members {
         if let Some(member_client) = &member.contact {
-            monitor.add(&member.label(), member_client.client.clone()).await.map_err(to_message)?;
+            monitor
+                .add(&member.label(), member_client.client.clone())
+                .await
+                .map_err(to_query_error)?;
         }
     }
-    let period = monitor.next().await.map_err(to_message)?;
-    if period.members == 0 {
+    let traffic = monitor.next().await.map_err(to_query_error)?;
+    if traffic.members == 0 {
         return Err(QueryError::NoMember);
     }
-    let seconds = period.elapsed_ms as f64 / 1e3;
+    let seconds = traffic.elapsed_ms as f64 / 1e3;
     let rates =
-        period.clients.iter().map(|(name, sum)| (escape(name), sum.requests as f64 / seconds));
+        traffic.clients.iter().map(|(name, sum)| (escape(name), sum.requests as f64 / seconds));
     Ok(rates.collect())
 }

@@ -51,13 +51,13 @@ pub(super) struct Series {
 impl ScrapedMetrics {
     /// Parses a `/metrics` response, skipping comments and malformed lines.
     pub(super) fn parse(text: &str) -> Self {
-        let mut all = BTreeMap::<String, Vec<Series>>::new();
+        let mut by_name = BTreeMap::<String, Vec<Series>>::new();
         for (name, series) in
             text.lines().filter(|line| !line.starts_with('#')).filter_map(parse_line)
         {
-            all.entry(name.to_owned()).or_default().push(series);
+            by_name.entry(name.to_owned()).or_default().push(series);
         }
-        Self(all)
+        Self(by_name)
     }
 
     pub(super) fn series(&self, name: &str) -> &[Series] {
@@ -102,9 +102,13 @@ impl ScrapedMetrics {
         is_faulty.then(|| active.map_or("", |series| series.label("kind")))
     }
 
-    /// Returns the value of a flag that etcdd publishes in its metrics.
+    /// Returns the value of the server flag `name`, if etcdd publishes it in the `etcdd_setting`
+    /// metric.
     pub(super) fn setting(&self, name: &str) -> Option<&str> {
-        let series = self.series("etcdd_setting").iter().find(|one| one.label("name") == name)?;
+        let series = self
+            .series("etcdd_setting")
+            .iter()
+            .find(|candidate| candidate.label("name") == name)?;
         Some(series.label("value"))
     }
 
@@ -152,20 +156,24 @@ impl ScrapedMetrics {
     /// Sums all histograms of the metric `name` whose series pass `filter`.
     fn histogram(&self, name: &str, filter: impl Fn(&Series) -> bool) -> Option<DurationHistogram> {
         let matching = |suffix: &str| -> Vec<&Series> {
-            self.series(&format!("{name}_{suffix}")).iter().filter(|one| filter(one)).collect()
+            self.series(&format!("{name}_{suffix}"))
+                .iter()
+                .filter(|candidate| filter(candidate))
+                .collect()
         };
         let mut buckets: Vec<(f64, u64)> = Vec::new();
         for series in matching("bucket") {
             let bound = series.label("le").parse().ok().filter(|bound: &f64| bound.is_finite());
             let Some(bound) = bound else { continue };
-            match buckets.binary_search_by(|(known, _)| known.total_cmp(&bound)) {
+            match buckets.binary_search_by(|(bucket_bound, _)| bucket_bound.total_cmp(&bound)) {
                 Ok(index) => {
                     buckets[index].1 = buckets[index].1.saturating_add(series.value as u64)
                 }
                 Err(index) => buckets.insert(index, (bound, series.value as u64)),
             }
         }
-        let total = |suffix: &str| matching(suffix).iter().map(|one| one.value).sum::<f64>();
+        let total =
+            |suffix: &str| matching(suffix).iter().map(|candidate| candidate.value).sum::<f64>();
         let (count, sum) = (total("count") as u64, total("sum"));
         (!buckets.is_empty()).then_some(DurationHistogram { buckets, count, sum })
     }
@@ -174,7 +182,7 @@ impl ScrapedMetrics {
 impl Series {
     /// Returns the value of a label, or an empty string if the series does not have it.
     pub(super) fn label(&self, name: &str) -> &str {
-        self.labels.iter().find(|(known, _)| known == name).map_or("", |(_, value)| value)
+        self.labels.iter().find(|(label_name, _)| label_name == name).map_or("", |(_, value)| value)
     }
 }
 

@@ -33,7 +33,7 @@ impl Default for DoctorOptions {
     }
 }
 
-/// A summary of a backup target and its newest backup.
+/// A summary of a backup target (the location where backups are stored) and its newest backup.
 #[derive(Clone, Debug)]
 pub struct BackupTargetInfo {
     pub(super) target: String,
@@ -44,7 +44,8 @@ pub struct BackupTargetInfo {
     pub revision: i64,
     /// The flags that `etcdctl backup save` needs to reach the target and keep the same encryption.
     pub save_flags: Vec<String>,
-    /// The problem that blocks the target's retention, if any. An error says why it is unknown.
+    /// The problem that keeps expired backups from being deleted, if any. `Err` means that this
+    /// could not be checked.
     pub problem: Result<Option<BackupProblem>, QueryError>,
 }
 
@@ -56,7 +57,8 @@ impl BackupTargetInfo {
         Self { target, newest, cluster_id: None, timeline, revision, save_flags, problem: Ok(None) }
     }
 
-    /// Sets the timeline (the cluster history) that the newest backup belongs to.
+    /// Sets the timeline of the newest backup. A timeline identifies a cluster's history since its
+    /// last bootstrap, restore or forced start.
     #[must_use]
     pub fn with_timeline(self, timeline: &Timeline) -> Self {
         Self { timeline: timeline.clone(), ..self }
@@ -77,27 +79,29 @@ pub struct Thresholds {
     pub backup_age: Duration,
     /// A certificate's remaining validity. The default of 30 days leaves time to replace it.
     pub certificate_life: Duration,
-    /// The requests per second of a client that sends most of the load. The default of 1,000 is
-    /// noticeable on a small cluster.
+    /// The request rate, per second, at which a client that sends most of the load is reported. The
+    /// default of 1,000 is noticeable on a small cluster.
     pub client_rate: u64,
     /// The clock difference between members. The default is one second, at which etcd also warns.
     pub clock_skew: Duration,
     /// The free disk space. The default of 1 GB is about twice what etcdd keeps free.
     pub disk_free_bytes: u64,
-    /// The size of the largest database that is hashed. A member reads the whole database, even
-    /// after the request has timed out. Hashing the default of 1 GB takes seconds.
+    /// The largest database size for which hashes are compared. To compute a hash, a member reads
+    /// its whole database, and continues even after the request has timed out. The default is 1 GB,
+    /// which takes seconds to hash.
     pub hash_bytes: u64,
-    /// The number of revisions retained without automatic compaction. The default is 100,000.
-    /// Kubernetes compacts long before that many are half of its history.
+    /// The number of revisions that may accumulate without automatic compaction. The default is
+    /// 100,000. Kubernetes compacts by itself, long before the retained revisions both reach this
+    /// number and make up half of all revisions.
     pub history_revisions: u64,
     /// How far ahead to warn that a quota or disk will be full. The default is four hours, as in
     /// etcd's own alerts.
     pub horizon: Duration,
-    /// The number of entries that a member has still not applied one interval after they were
-    /// committed. The default of 1,000 is a fifth of the lag at which etcd rejects requests.
+    /// The apply lag: the number of committed entries that a member has still not applied one
+    /// interval later. The default of 1,000 is a fifth of the lag at which etcd rejects requests.
     pub lag_entries: u64,
-    /// The leader changes per hour. A rolling restart of three members stays below the default of
-    /// 4.
+    /// The number of leader changes per hour. The default is 4, which a rolling restart of three
+    /// members does not reach.
     pub leader_changes: u64,
     /// The age of a learner. The default of an hour is enough to copy a large database.
     pub learner_age: Duration,

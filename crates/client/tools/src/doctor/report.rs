@@ -16,11 +16,13 @@ pub struct DoctorReport {
     pub facts: Vec<String>,
     /// The checks that were skipped because their evidence is unavailable.
     pub unchecked: Vec<Unchecked>,
-    /// The state of the members. `None` if they cannot be listed, because the login needs a quorum.
+    /// The latest sample of the members' state. `None` if the members cannot be listed, because
+    /// logging in needs a quorum.
     pub survey: Option<ClusterSample>,
 }
 
-/// A problem or notable condition. Its strings contain names and errors that members supplied.
+/// A problem or notable condition. Its strings include names and error messages as the members sent
+/// them.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct Finding {
@@ -141,7 +143,7 @@ checks! {
     BackupMissing "backup-missing",
     /// The newest backup is old.
     BackupOld "backup-old",
-    /// The cluster is still a mixed cluster, which etcd members can join.
+    /// The migration from etcd is not finished, so etcd members can still join the cluster.
     MigrationUnfinished "migration-unfinished",
     /// The database of the journal (the shared log in PostgreSQL) is unreachable, full or
     /// read-only, or has another fault.
@@ -160,11 +162,12 @@ checks! {
     MemberDrained "member-drained",
     /// A member runs, but some of its peers cannot dial it.
     OneWayLink "one-way-link",
-    /// Members are on different timelines: their histories forked at a restore or a forced start.
+    /// The members are on different timelines, which means that their histories forked at a restore
+    /// or a forced start.
     SplitBrain "split-brain",
     /// A file of the newest backup chain was missing or damaged.
     BackupBroken "backup-broken",
-    /// The backup target has another cluster's backups, and refuses this one.
+    /// The backup target contains another cluster's backups, and rejects backups from this cluster.
     BackupRefused "backup-refused",
     /// Two clusters save to one backup target.
     BackupSecondWriter "backup-second-writer",
@@ -183,8 +186,8 @@ impl DoctorReport {
     }
 
     /// Records that `check` was skipped, and why.
-    pub(super) fn skip(&mut self, check: impl Into<String>, why: impl ToString) {
-        self.unchecked.push(Unchecked { check: check.into(), why: why.to_string() });
+    pub(super) fn skip(&mut self, check: impl Into<String>, reason: impl ToString) {
+        self.unchecked.push(Unchecked { check: check.into(), why: reason.to_string() });
     }
 }
 

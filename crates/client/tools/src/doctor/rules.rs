@@ -1,5 +1,5 @@
-//! The rules of `etcdctl doctor`, which turn the collected evidence into findings. They are pure
-//! functions: they send no requests and read no clock.
+//! The rules of `etcdctl doctor`, which evaluate the collected evidence and produce findings. They
+//! are pure functions: they send no requests and read no clock.
 
 mod agreement;
 mod backups;
@@ -29,17 +29,19 @@ pub(super) fn build_report(evidence: Evidence, options: &DoctorOptions) -> Docto
     refusals::check(&evidence, &mut report);
     safety::check(&evidence, options, &mut report);
     report.findings.sort_by_key(|finding| (finding.severity, finding.id));
-    // This runs after the sort, because it puts a split brain first and overrides other advice.
+    // The timeline rule detects a split brain (members whose histories have forked). It runs after
+    // the sort, because it puts that finding first and overrides the advice of the others.
     timelines::check(&evidence, &mut report);
     report.survey = Some(evidence.latest);
     report
 }
 
 /// Builds the report for a cluster whose members cannot be listed. `scrapes` has the endpoints
-/// whose metrics show no leader or a journal fault.
+/// whose metrics show no leader, or a fault in the journal (the shared log in PostgreSQL that can
+/// replace Raft).
 pub(super) fn report_without_members(
     scrapes: &[(String, ScrapedMetrics)],
-    why: &str,
+    list_error: &str,
 ) -> DoctorReport {
     let mut report = DoctorReport::default();
     let endpoints = || scrapes.iter().map(|(endpoint, _)| endpoint);
@@ -50,17 +52,20 @@ pub(super) fn report_without_members(
     } else if report.findings.is_empty() {
         report.findings.push(journal::no_leader_finding(endpoints()).with_evidence(evidence));
     }
-    report.skip("all else", format!("the members cannot be listed: {why}"));
+    report.skip("all else", format!("the members cannot be listed: {list_error}"));
     report
 }
 
-/// Builds the report for a cluster in which no member serves yet. `wait_reasons` has each endpoint
-/// with what its member is waiting for.
-pub(super) fn report_while_starting(wait_reasons: &[(String, String)], why: &str) -> DoctorReport {
+/// Builds the report for a cluster in which no member is serving yet. `wait_reasons` pairs each
+/// endpoint with the reason why its member is still waiting.
+pub(super) fn report_while_starting(
+    wait_reasons: &[(String, String)],
+    list_error: &str,
+) -> DoctorReport {
     let mut report = DoctorReport::default();
     let evidence = wait_reasons.iter().map(|(endpoint, wait)| format!("{endpoint} is {wait}"));
     let endpoints = wait_reasons.iter().map(|(endpoint, _)| endpoint);
     report.findings.push(members::quorum_lost_finding(endpoints).with_evidence(evidence));
-    report.skip("all else", format!("the members cannot be listed: {why}"));
+    report.skip("all else", format!("the members cannot be listed: {list_error}"));
     report
 }

@@ -8,8 +8,8 @@ use super::cluster_sample::{ClusterSample, MemberId, SampledMember};
 use super::metrics::ScrapedMetrics;
 use crate::QueryError;
 
-/// How long a backup may take before it counts as overdue, if no attempt has failed. This is enough
-/// for a full backup of several gigabytes.
+/// How many seconds late a backup may be before it counts as overdue, if no attempt has failed.
+/// This is enough for a full backup of several gigabytes.
 const BACKUP_GRACE_S: f64 = 600.0;
 
 /// The state of the scheduled backups of the members that run with `--backup-target`.
@@ -38,17 +38,17 @@ impl BackupSchedule {
         let with_backup =
             all_scrapes().filter(|scrape| scrape.value("etcdd_backup_exists") > Some(0.0));
         let age_s = with_backup.filter_map(age).reduce(f64::min);
-        let late_s = match age_s {
+        let overdue_s = match age_s {
             Some(age_s) => age_s - 2.0 * interval_s,
             None => all_scrapes().filter_map(age).fold(0.0, f64::max),
         };
-        let is_overdue = late_s > if failures > 0 { 0.0 } else { BACKUP_GRACE_S };
+        let is_overdue = overdue_s > if failures > 0 { 0.0 } else { BACKUP_GRACE_S };
         Some(Self { age_s, interval_s, failures, is_overdue })
     }
 }
 
 /// Requests the details from each member whose metrics show a backup problem. The metrics omit the
-/// details, because they can be read without a login.
+/// details, because the metrics endpoint needs no login.
 pub(super) async fn fetch_problems(
     sample: &ClusterSample,
 ) -> Vec<(MemberId, Result<Vec<BackupProblem>, QueryError>)> {
@@ -57,15 +57,15 @@ pub(super) async fn fetch_problems(
 }
 
 /// Returns whether a member's metrics show a backup problem with this `reason`.
-pub(super) fn has_backup_problem(scrape: &ScrapedMetrics, reason: BackupProblemKind) -> bool {
-    scrape.value_with_label("etcdd_backup_blocked", "reason", reason.name()) > Some(0.0)
+pub(super) fn has_backup_problem(metrics: &ScrapedMetrics, reason: BackupProblemKind) -> bool {
+    metrics.value_with_label("etcdd_backup_blocked", "reason", reason.name()) > Some(0.0)
 }
 
 async fn member_problems(
     member: &SampledMember,
 ) -> Option<(MemberId, Result<Vec<BackupProblem>, QueryError>)> {
-    let scrape = member.metrics.as_ref()?;
-    BackupProblemKind::ALL.into_iter().find(|reason| has_backup_problem(scrape, *reason))?;
-    let facts = member.contact.as_ref()?.client.backup_facts(Default::default()).await;
-    Some((member.id, facts.map(|facts| facts.problems).map_err(QueryError::Client)))
+    let metrics = member.metrics.as_ref()?;
+    BackupProblemKind::ALL.into_iter().find(|reason| has_backup_problem(metrics, *reason))?;
+    let response = member.contact.as_ref()?.client.backup_facts(Default::default()).await;
+    Some((member.id, response.map(|response| response.problems).map_err(QueryError::Client)))
 }

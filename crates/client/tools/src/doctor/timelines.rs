@@ -1,6 +1,8 @@
 //! Detects a split brain for `etcdctl doctor`, by collecting the members' timelines.
 //!
-//! A timeline is one history of a cluster. It starts at a bootstrap, a restore or a forced start.
+//! A timeline is one history of a cluster. It starts at a bootstrap, a restore or a forced start. A
+//! split brain exists if two members are on timelines that forked from the same cluster. Each
+//! timeline is then one "side" of the conflict.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +15,8 @@ use super::cluster_sample::{ClusterSample, MemberId, SampledMember};
 use super::metrics::ScrapedMetrics;
 use crate::QueryError;
 
-/// For each member involved in a conflict, the timelines that it knows, its own first.
+/// For each member involved in a conflict, the timelines that the member knows of. Its own timeline
+/// comes first.
 pub(super) type TimelinesByMember = BTreeMap<MemberId, Result<Vec<TimelineStatus>, QueryError>>;
 
 /// Returns the timeline conflicts that the members have detected themselves.
@@ -22,9 +25,10 @@ pub(super) async fn reported_conflicts(sample: &ClusterSample) -> TimelinesByMem
     join_all(requests).await.into_iter().flatten().collect()
 }
 
-/// Reads the timelines of the members and of the client's other endpoints, and returns them if any
-/// two are forks of the same cluster. During a partition, a client may be the only one that can
-/// reach both sides.
+/// Reads the timelines of the listed members, and of any other endpoints that the client was
+/// configured with. Returns them all if any two are forks of the same cluster, and an empty map
+/// otherwise. During a partition, the members cannot detect this themselves, but a client may reach
+/// both sides.
 pub(super) async fn observed_conflicts(
     access: &ClusterAccess,
     sample: &ClusterSample,
@@ -38,11 +42,13 @@ pub(super) async fn observed_conflicts(
             .and_then(|it| timeline_status(location, it, status.revision, has_leader));
         sides.extend(side.map(|side| (member.id, side)));
     }
-    let is_known = |url: &String| sample.members.iter().any(|it| it.endpoint.as_ref() == Some(url));
-    let mut others = access.client().endpoints().to_vec();
-    others.retain(|url| !is_known(url));
-    let requests = Vec::from_iter(others.iter().map(|url| access.sample_at(Some(url.clone()))));
-    for (url, endpoint_sample) in others.into_iter().zip(join_all(requests).await) {
+    let is_member_endpoint =
+        |url: &String| sample.members.iter().any(|it| it.endpoint.as_ref() == Some(url));
+    let mut extra_endpoints = access.client().endpoints().to_vec();
+    extra_endpoints.retain(|url| !is_member_endpoint(url));
+    let requests =
+        Vec::from_iter(extra_endpoints.iter().map(|url| access.sample_at(Some(url.clone()))));
+    for (url, endpoint_sample) in extra_endpoints.into_iter().zip(join_all(requests).await) {
         let Ok(endpoint_sample) = endpoint_sample else { continue };
         let (header, has_leader) =
             (endpoint_sample.status.header.unwrap_or_default(), endpoint_sample.status.leader != 0);
@@ -55,14 +61,17 @@ pub(super) async fn observed_conflicts(
     let timelines =
         Vec::from_iter(sides.iter().filter_map(|(_, it)| it.timeline.parse::<Timeline>().ok()));
     let mut conflicts = TimelinesByMember::new();
-    if timelines.iter().any(|one| timelines.iter().any(|other| one.compare(other).is_fork())) {
+    if timelines
+        .iter()
+        .any(|timeline| timelines.iter().any(|other| timeline.compare(other).is_fork()))
+    {
         for (id, side) in sides {
             // Both sides can have a member with the same ID, so append instead of replacing.
             conflicts
                 .entry(id)
                 .or_insert(Ok(Vec::new()))
                 .iter_mut()
-                .for_each(|all| all.push(side.clone()));
+                .for_each(|statuses| statuses.push(side.clone()));
         }
     }
     conflicts
@@ -77,7 +86,7 @@ fn timeline_status(
     let timeline = metrics.series("etcdd_timeline_info").first()?.label("timeline");
     Some(proto::message!(TimelineStatus {
         peer_url: location,
-        timeline: Some(timeline).filter(|it| !it.is_empty())?.to_owned(),
+        timeline: Some(timeline).filter(|text| !text.is_empty())?.to_owned(),
         revision: revision,
         has_leader: has_leader,
     }))

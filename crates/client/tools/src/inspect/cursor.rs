@@ -43,11 +43,12 @@ pub enum KeyScope {
 }
 
 impl KeyScope {
-    /// Returns the range of keys that `name` selects, from `start` on.
-    pub(super) fn keys(self, name: &Bytes, start: &Bytes) -> Keys {
+    /// Returns the range of keys that `argument` selects. For a prefix, the range begins at
+    /// `start`.
+    pub(super) fn keys(self, argument: &Bytes, start: &Bytes) -> Keys {
         match self {
-            Self::Prefix => keys_from(name, start),
-            Self::Exact => Keys::one(name.clone()),
+            Self::Prefix => keys_from(argument, start),
+            Self::Exact => Keys::one(argument.clone()),
         }
     }
 }
@@ -60,11 +61,12 @@ pub(super) struct KeyCursor<'a> {
     /// Where the next page starts; `None` after the last page.
     next_start: Option<Bytes>,
     prefix: Bytes,
-    page_keys: usize,
+    page_key_limit: usize,
     uses_streams: bool,
-    /// Set once an unbounded range has returned no keys, to retry with an explicit range end. kine,
-    /// an etcd shim for SQL databases, returns nothing for an unbounded range at a fixed revision.
-    needs_range_end: bool,
+    /// Set once an unbounded range has returned no keys, so that the request is retried with an
+    /// explicit range end. This is needed for kine, an etcd shim for SQL databases, which returns
+    /// nothing for an unbounded range at a fixed revision.
+    needs_explicit_range_end: bool,
 }
 
 /// Returns the range of keys under `prefix`, from `start` on.
@@ -154,22 +156,23 @@ impl RevisionView {
             page: VecDeque::new(),
             next_start: start,
             prefix,
-            page_keys: 1,
+            page_key_limit: 1,
             uses_streams: false,
-            needs_range_end: false,
+            needs_explicit_range_end: false,
         }
     }
 
     /// Returns a cursor that is suited to reading every key under `prefix`.
     ///
-    /// It uses range streams, because each paginated range request counts all remaining keys. That
-    /// takes quadratic time in total on etcd, and at an old revision.
+    /// The cursor uses range streams, because each paginated range request also counts all
+    /// remaining keys. Over a whole scan, that counting takes quadratic time on etcd, and on etcdd
+    /// at an old revision.
     pub(super) fn scan(&self, prefix: &Bytes) -> KeyCursor<'_> {
         KeyCursor { uses_streams: true, ..self.cursor(prefix) }
     }
 
-    /// Reads one page from a range stream, and drops the stream, because its unread data could
-    /// delay other requests. Returns `None` if the stream fails before its first key.
+    /// Reads one page from a range stream, and then drops the stream, whose unread data could delay
+    /// other requests. Returns `None` if the stream fails before its first key.
     async fn streamed_page(&self, keys: Keys) -> Option<RangeResponse> {
         let mut stream =
             self.client.get_stream(Get::new(keys).revision(self.revision)).await.ok()?;
@@ -189,7 +192,7 @@ impl RevisionView {
 impl KeyCursor<'_> {
     pub(super) async fn next(&mut self) -> Result<Option<KeyValue>, KeyReadError> {
         while let Some(start) = self.next_start.take_if(|_| self.page.is_empty()) {
-            let keys = if self.needs_range_end {
+            let keys = if self.needs_explicit_range_end {
                 text_keys_from(&start)
             } else {
                 self.view.scope.keys(&self.prefix, &start)
@@ -200,18 +203,18 @@ impl KeyCursor<'_> {
             // any other error that made the stream fail.
             let RangeResponse { kvs, more, .. } = match streamed {
                 Some(page) => page,
-                None => self.view.get(Get::new(keys).limit(self.page_keys as i64)).await?,
+                None => self.view.get(Get::new(keys).limit(self.page_key_limit as i64)).await?,
             };
-            let is_unbounded = self.prefix.is_empty() && !self.needs_range_end;
+            let is_unbounded = self.prefix.is_empty() && !self.needs_explicit_range_end;
             if kvs.is_empty() && is_unbounded && start < char::MAX.to_string() {
-                (self.next_start, self.needs_range_end) = (Some(start), true);
+                (self.next_start, self.needs_explicit_range_end) = (Some(start), true);
                 continue;
             }
             let last = kvs.last().filter(|_| more);
             self.next_start = last.map(|last| [&last.key[..], b"\0"].concat().into());
             let target_keys =
                 PAGE_BYTES * kvs.len() / kvs.iter().map(record_size).sum::<usize>().max(1);
-            self.page_keys = target_keys.min(self.page_keys * 4).clamp(1, PAGE_KEYS_MAX);
+            self.page_key_limit = target_keys.min(self.page_key_limit * 4).clamp(1, PAGE_KEYS_MAX);
             self.page = kvs.into();
         }
         Ok(self.page.pop_front())
@@ -224,7 +227,7 @@ impl KeyCursor<'_> {
             *start = key;
             // Reset the page size, because the caller would probably skip most of a larger page
             // too.
-            self.page_keys = 1;
+            self.page_key_limit = 1;
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Finds the keys that differ between two views, for `etcdctl diff` and rollbacks.
+//! Finds the keys that differ between two views, for `etcdctl diff` and rollbacks. A view reads a
+//! cluster or a snapshot file at one revision.
 //!
 //! The default method merges two ordered scans. If both views are of the same cluster and few keys
 //! have changed, it reads only the keys that appear in the history between the two revisions.
@@ -54,7 +55,8 @@ pub struct Diff<'a> {
     views: [&'a RevisionView; 2],
     /// The prefix whose history is searched on the first call to `next`, if any.
     pending_history_prefix: Option<Bytes>,
-    /// The remaining keys that the history shows as written. If `None`, the cursors scan all keys.
+    /// The keys that the history shows as written, and that have not been compared yet. If `None`,
+    /// the cursors scan all keys instead.
     candidate_keys: Option<BTreeSet<Bytes>>,
 }
 
@@ -132,24 +134,24 @@ impl From<HistoryError> for NeedsScan {
 }
 
 /// Returns the keys that were written between the revisions of the two views, or `None` if a full
-/// scan is faster. Errors also return `None`: the scan then gives the same result, or reports the
-/// cause.
+/// scan is faster. An error also returns `None`, because the scan that follows either finds the
+/// same differences or reports the error.
 async fn written_keys(mut views: [&RevisionView; 2], prefix: &Bytes) -> Option<BTreeSet<Bytes>> {
     views.sort_by_key(|view| view.revision());
     let [earlier, later] = views;
-    // This RPC succeeds only on etcdd. Other servers are scanned, because etcd counts keys slowly,
-    // and its proxy cannot confirm the end of a history.
+    // This RPC succeeds only on etcdd. Other servers are always scanned: etcd is slow to count
+    // keys, and etcd's gRPC proxy cannot confirm that a history replay is complete.
     later.client.revision_times().await.ok()??;
-    let count = Get::new(later.scope.keys(prefix, prefix)).count_only();
-    let keys = later.at_revision(0).get(count).await.ok()?.count;
-    if keys < SCANNED_KEYS_MIN + (later.revision() - earlier.revision()) {
+    let count_request = Get::new(later.scope.keys(prefix, prefix)).count_only();
+    let key_count = later.at_revision(0).get(count_request).await.ok()?.count;
+    if key_count < SCANNED_KEYS_MIN + (later.revision() - earlier.revision()) {
         return None;
     }
-    let (mut written, mut budget) = (BTreeSet::new(), keys / SCANNED_KEYS_PER_GET);
+    let (mut written, mut gets_left) = (BTreeSet::new(), key_count / SCANNED_KEYS_PER_GET);
     let history = KeyHistory::new(later, prefix, earlier.revision() + 1);
     let result = history.list(|item| match item {
-        HistoryItem::Put(record) | HistoryItem::Delete(record) if budget > 0 => {
-            budget -= 1;
+        HistoryItem::Put(record) | HistoryItem::Delete(record) if gets_left > 0 => {
+            gets_left -= 1;
             written.insert(Bytes::copy_from_slice(&record.key));
             Ok(())
         }

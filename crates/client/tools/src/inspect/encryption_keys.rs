@@ -50,17 +50,17 @@ impl EncryptionKeys {
         let mut warnings = Vec::new();
         for ((prefix, name), count) in &self.counts {
             let values = format!("values for {} ({count})", escape(prefix));
-            let risk = "the API server cannot list this resource type";
+            let consequence = "the API server cannot list this resource type";
             warnings.extend(match (is_in_use(client, prefix, name).await, name) {
                 (Ok(true), _) => None,
                 (Ok(false), Some(name)) => Some(format!(
-                    "{values} are encrypted with the key {}, which no current object there uses; \
-                     unless its EncryptionConfiguration has that key, {risk}",
+                    "{values} \
+                     are encrypted with the key {}, which no current object under that prefix uses; unless the API server's EncryptionConfiguration has that key, {consequence}",
                     escape(name)
                 )),
                 (Ok(false), None) => Some(format!(
-                    "{values} are not encrypted, but all current objects there are; unless its \
-                     EncryptionConfiguration has the identity provider, {risk}"
+                    "{values} \
+                     are not encrypted, but all current objects under that prefix are; unless the API server's EncryptionConfiguration has the identity provider, {consequence}"
                 )),
                 (Err(error), _) => {
                     Some(format!("cannot check the encryption of {values}: {error}"))
@@ -78,18 +78,18 @@ impl EncryptionKeys {
     }
 }
 
-/// Returns whether stored objects use the encryption key `name`. Encryption is configured per
-/// resource type, so other types are consulted only if this one has no objects.
+/// Returns whether any stored object uses the encryption key `name`. Encryption is configured per
+/// resource type, so other types are checked only if the type under `prefix` has no objects.
 async fn is_in_use(
     client: &Client,
     prefix: &Bytes,
     name: &EncryptionKeyName,
 ) -> Result<bool, KeyReadError> {
-    let mut found = scan_key_names(client, prefix, name).await?;
-    if found.is_empty() && name.is_some() {
-        found = scan_key_names(client, &first_segments(prefix, 1), name).await?;
+    let mut key_names = scan_key_names(client, prefix, name).await?;
+    if key_names.is_empty() && name.is_some() {
+        key_names = scan_key_names(client, &first_segments(prefix, 1), name).await?;
     }
-    Ok(found.contains(name) || found.is_empty() && name.is_none())
+    Ok(key_names.contains(name) || key_names.is_empty() && name.is_none())
 }
 
 /// Returns the encryption keys of the objects under `prefix`, stopping as soon as it finds
@@ -100,13 +100,13 @@ async fn scan_key_names(
     wanted: &EncryptionKeyName,
 ) -> Result<BTreeSet<EncryptionKeyName>, KeyReadError> {
     let view = RevisionView::open(client.clone(), "the cluster".to_owned(), prefix, 0).await?;
-    let (mut records, mut found) = (view.scan(prefix), BTreeSet::new());
-    while !found.contains(wanted)
+    let (mut records, mut key_names) = (view.scan(prefix), BTreeSet::new());
+    while !key_names.contains(wanted)
         && let Some(record) = records.next().await?
     {
-        found.insert(encryption_key_name(&record.value));
+        key_names.insert(encryption_key_name(&record.value));
     }
-    Ok(found)
+    Ok(key_names)
 }
 
 /// Extracts the encryption key's name from a value that starts with

@@ -5,7 +5,7 @@ use std::io;
 use client::{Code, Error};
 use go::os_error_message;
 
-/// An error from reading the keys of a view.
+/// An error from reading keys from a cluster or a snapshot file.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeyReadError {
@@ -15,7 +15,7 @@ pub enum KeyReadError {
     /// A range request failed.
     #[error("cannot read {}from {name}: {source}", revision_phrase(*.revision))]
     Range {
-        /// The name of the view.
+        /// The name of the cluster or file that was read.
         name: String,
         /// The requested revision; 0 means the current one.
         revision: i64,
@@ -27,8 +27,8 @@ pub enum KeyReadError {
     Usage(Error),
 }
 
-/// An error from an import. Keys may already have been written only if the error is
-/// [`Self::Stopped`], or if the temporary copy of the input became unreadable.
+/// An error from an import. No keys were written, unless the error is [`Self::Stopped`] or the
+/// temporary copy of the input became unreadable.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ImportError {
@@ -38,7 +38,7 @@ pub enum ImportError {
     /// The input has invalid lines. This lists the first few.
     #[error("the input is invalid")]
     Invalid(Vec<LineError>),
-    /// An error on this line stopped the reading of the input.
+    /// Reading the input stopped at this line.
     #[error(transparent)]
     Line(#[from] LineError),
     /// A request failed.

@@ -16,8 +16,8 @@ use super::error::KeyReadError;
 /// How often progress is requested. A server ignores the request while the watch is still behind.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The progress interval for etcd versions whose progress notifications can overtake events. Those
-/// send past events in batches, every 100 ms.
+/// The progress interval for etcd versions whose progress notifications can overtake events. It is
+/// much longer than the 100 ms at which those versions send batches of past events.
 const UNORDERED_PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long a server may search its history without sending anything.
@@ -53,7 +53,8 @@ pub enum HistoryError {
     Silent,
 }
 
-/// The changes to some keys up to a view's revision, oldest first.
+/// The changes to some keys, oldest first. The history ends at the revision of a [`RevisionView`],
+/// which reads a cluster at one fixed revision.
 #[derive(Debug)]
 pub struct KeyHistory<'a> {
     view: &'a RevisionView,
@@ -77,11 +78,12 @@ impl<'a> KeyHistory<'a> {
         &self,
         mut visit: impl FnMut(HistoryItem) -> Result<(), E>,
     ) -> Result<(), E> {
-        let (mut start, end) = (self.first_revision, self.view.revision());
-        if start > end {
+        let (mut start_revision, end_revision) = (self.first_revision, self.view.revision());
+        if start_revision > end_revision {
             return Ok(());
         }
-        // Only newer etcd versions restrict `Status`, so a failure does not indicate an old one.
+        // Old etcd versions let every user call `Status`. So if the call fails, the server is not
+        // assumed to be one of them.
         let version = self.view.client.status().await.ok().map(|status| status.version);
         let unordered_version = version.filter(|version| has_unordered_progress(version));
         let interval = if unordered_version.is_some() {
@@ -89,22 +91,23 @@ impl<'a> KeyHistory<'a> {
         } else {
             PROGRESS_INTERVAL
         };
+        // If the start revision is compacted, retry from the compacted revision.
         let (mut replay, mut event) = loop {
-            match self.start_replay(start, interval).await {
+            match self.start_replay(start_revision, interval).await {
                 Err(HistoryError::Watch(Error::Compacted { revision }))
-                    if (start + 1..=end).contains(&revision) =>
+                    if (start_revision + 1..=end_revision).contains(&revision) =>
                 {
-                    start = revision
+                    start_revision = revision
                 }
                 started => break started?,
             }
         };
-        if start > self.first_revision {
-            visit(HistoryItem::Compacted(start))?;
-            let base = self.view.at_revision(start);
-            let mut survivors = base.scan(&self.prefix);
+        if start_revision > self.first_revision {
+            visit(HistoryItem::Compacted(start_revision))?;
+            let compacted_view = self.view.at_revision(start_revision);
+            let mut survivors = compacted_view.scan(&self.prefix);
             while let Some(record) = survivors.next().await.map_err(HistoryError::Read)? {
-                if (self.first_revision..start).contains(&record.mod_revision) {
+                if (self.first_revision..start_revision).contains(&record.mod_revision) {
                     visit(HistoryItem::Put(record))?;
                 }
             }
@@ -116,22 +119,22 @@ impl<'a> KeyHistory<'a> {
         unordered_version.map_or(Ok(()), |version| visit(HistoryItem::UnconfirmedEnd(version)))
     }
 
-    /// Starts a watch and reads its first event, because a compaction is reported only at that
-    /// point.
+    /// Starts a watch and reads its first event, because the server reports a compacted start
+    /// revision only in place of that event.
     async fn start_replay(
         &self,
-        start: i64,
+        start_revision: i64,
         progress_interval: Duration,
     ) -> Result<(WatchReplay, Option<HistoryItem>), HistoryError> {
-        let watch =
-            Watch::new(self.view.scope.keys(&self.prefix, &self.prefix)).start_revision(start);
-        let opening = self.view.client.watch_fragments_with_progress(watch, progress_interval);
+        let watch = Watch::new(self.view.scope.keys(&self.prefix, &self.prefix))
+            .start_revision(start_revision);
+        let open_watch = self.view.client.watch_fragments_with_progress(watch, progress_interval);
         let responses =
-            timeout(IDLE_TIMEOUT, opening).await.map_err(|_| HistoryError::Silent)??;
+            timeout(IDLE_TIMEOUT, open_watch).await.map_err(|_| HistoryError::Silent)??;
         let mut replay = WatchReplay {
             responses,
             events: Default::default(),
-            end: self.view.revision(),
+            end_revision: self.view.revision(),
             end_confirmations: 0,
         };
         let first = replay.next().await?;
@@ -139,12 +142,12 @@ impl<'a> KeyHistory<'a> {
     }
 }
 
-/// A watch that yields past events up to the revision `end`.
+/// A watch that yields past events up to `end_revision`.
 struct WatchReplay {
     responses: Fragments,
     events: vec::IntoIter<Event>,
-    end: i64,
-    /// The number of consecutive progress notifications at or after `end`.
+    end_revision: i64,
+    /// The number of consecutive progress notifications at or after `end_revision`.
     end_confirmations: u8,
 }
 
@@ -155,7 +158,7 @@ impl WatchReplay {
             while self.events.len() == 0 && self.end_confirmations < 2 {
                 let response = self.responses.next().await?;
                 let is_end = response.events.is_empty()
-                    && response.header.is_some_and(|header| header.revision >= self.end);
+                    && response.header.is_some_and(|header| header.revision >= self.end_revision);
                 self.end_confirmations = if is_end { self.end_confirmations + 1 } else { 0 };
                 self.events = response.events.into_iter();
             }
@@ -168,7 +171,7 @@ impl WatchReplay {
             } else {
                 HistoryItem::Put
             };
-            event.kv.filter(|record| record.mod_revision <= self.end).map(item)
+            event.kv.filter(|record| record.mod_revision <= self.end_revision).map(item)
         }))
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! All lines are validated before the first write. Only keys that differ are written, so an import
 //! is idempotent, and running it again completes an interrupted one. Each Kubernetes object is
-//! written in its own revision.
+//! written in its own revision, because the API server expects a revision to change only one
+//! object.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::{BufRead, BufReader, BufWriter, Seek, Write};
@@ -23,9 +24,11 @@ const BATCH_KEYS_MAX: usize = 128;
 /// The maximum size of a multi-key transaction, which is a third of the default
 /// `--max-request-bytes`.
 const BATCH_BYTES_MAX: usize = 512 << 10;
-/// The most input that is buffered in memory. Larger input spills to a temporary file.
+/// The maximum number of input bytes that are buffered in memory. Larger input spills to a
+/// temporary file.
 const MEMORY_BYTES_MAX: usize = 16 << 20;
-/// The most invalid lines to report. Any more suggest that the whole file is in another format.
+/// The maximum number of invalid lines to report. More than that suggests that the whole file is in
+/// another format.
 const INVALID_LINES_MAX: usize = 10;
 
 /// Options for [`import()`].
@@ -61,7 +64,7 @@ pub struct CheckedInput {
     copy: SpooledTempFile,
     record_bytes_max: usize,
     is_empty: bool,
-    objects: u64,
+    kubernetes_object_count: u64,
     encryption_keys: EncryptionKeys,
 }
 
@@ -75,31 +78,38 @@ impl CheckedInput {
     pub fn read(input: impl BufRead, record_bytes_max: usize) -> Result<Self, ImportError> {
         let mut lines = RecordReader::new(input, record_bytes_max);
         let mut copy = BufWriter::new(SpooledTempFile::new(MEMORY_BYTES_MAX));
-        let (mut invalid, mut last, mut is_sorted, mut copied) =
+        let (mut invalid, mut previous_key, mut is_sorted, mut last_copied_line) =
             (Vec::new(), Bytes::new(), true, 0);
-        let (mut objects, mut encryption_keys) = (0, EncryptionKeys::default());
+        let (mut kubernetes_object_count, mut encryption_keys) = (0, EncryptionKeys::default());
         while invalid.len() < INVALID_LINES_MAX
             && let Some(outcome) = lines.next()?
         {
             match outcome {
                 Ok(record) => {
-                    objects += u64::from(is_object(&record.key, &record.value));
+                    kubernetes_object_count += u64::from(is_object(&record.key, &record.value));
                     encryption_keys.add(&record.key, &record.value);
-                    (is_sorted, last) = (is_sorted && last < record.key, record.key);
+                    (is_sorted, previous_key) =
+                        (is_sorted && previous_key < record.key, record.key);
                 }
                 Err(error) => invalid.push(error),
             }
             // Preserve empty lines, so that the copy has the same line numbers.
-            let gap = (copied + 1..lines.number).try_for_each(|_| copy.write_all(b"\n"));
-            gap.and_then(|()| copy.write_all(&lines.text)).map_err(ImportError::Copy)?;
-            copied = lines.number;
+            let gap =
+                (last_copied_line + 1..lines.line_number).try_for_each(|_| copy.write_all(b"\n"));
+            gap.and_then(|()| copy.write_all(&lines.line_bytes)).map_err(ImportError::Copy)?;
+            last_copied_line = lines.line_number;
         }
         if !invalid.is_empty() {
             return Err(ImportError::Invalid(invalid));
         }
         let copy = copy.into_inner().map_err(|error| ImportError::Copy(error.into_error()))?;
-        let mut checked =
-            Self { copy, record_bytes_max, is_empty: copied == 0, objects, encryption_keys };
+        let mut checked = Self {
+            copy,
+            record_bytes_max,
+            is_empty: last_copied_line == 0,
+            kubernetes_object_count,
+            encryption_keys,
+        };
         if !is_sorted {
             checked.reject_duplicate_keys()?;
         }
@@ -113,7 +123,7 @@ impl CheckedInput {
 
     /// Returns the number of Kubernetes objects in the input.
     pub fn kubernetes_objects(&self) -> u64 {
-        self.objects
+        self.kubernetes_object_count
     }
 
     /// Returns the encryption keys that the input's Kubernetes objects use.
@@ -126,9 +136,9 @@ impl CheckedInput {
     fn reject_duplicate_keys(&mut self) -> Result<(), ImportError> {
         let (mut lines, mut seen) = (self.lines()?, HashMap::new());
         while let Some(record) = lines.next()? {
-            if let Some(first) = seen.insert(record?.key, lines.number) {
-                let problem = LineProblem::DuplicateKey(first);
-                return Err(LineError { number: lines.number, problem }.into());
+            if let Some(first_line) = seen.insert(record?.key, lines.line_number) {
+                let problem = LineProblem::DuplicateKey(first_line);
+                return Err(LineError { number: lines.line_number, problem }.into());
             }
         }
         Ok(())
@@ -154,27 +164,29 @@ pub async fn import(
 ) -> Result<ImportStats, ImportError> {
     let client = &client.waiting_at_rate_limit();
     let (stats, deferred) = Default::default();
-    let mut import = Importer { client, options, stats, deferred, deferred_bytes: 0 };
-    import.write_lines(&mut input).await.map_err(|error| {
-        match (error, import.deferred.first()) {
-            (ImportError::Stopped { source, line }, Some((first, _))) => {
-                ImportError::Stopped { line: line.min(*first), source }
+    let mut importer = Importer { client, options, stats, deferred, deferred_bytes: 0 };
+    // Deferred objects have not been written either, so report the earliest of their lines.
+    importer.write_lines(&mut input).await.map_err(|error| {
+        match (error, importer.deferred.first()) {
+            (ImportError::Stopped { source, line }, Some((first_line, _))) => {
+                ImportError::Stopped { line: line.min(*first_line), source }
             }
             (error, _) => error,
         }
     })?;
-    for object in mem::take(&mut import.deferred) {
-        import.write(&[object]).await?;
+    for object in mem::take(&mut importer.deferred) {
+        importer.write(&[object]).await?;
     }
-    Ok(import.stats)
+    Ok(importer.stats)
 }
 
 struct Importer<'a> {
     client: &'a Client,
     options: ImportOptions,
     stats: ImportStats,
-    /// The Kubernetes objects that a prefix quota rejected, with their line numbers. They are
-    /// retried at the end, because later lines may free up space.
+    /// The Kubernetes objects that were rejected by a prefix quota (a size limit on one key
+    /// prefix), with their line numbers. They are retried at the end, because later lines may free
+    /// up space.
     deferred: Vec<(u64, ExportRecord)>,
     deferred_bytes: usize,
 }
@@ -190,7 +202,7 @@ impl Importer<'_> {
                 continue;
             }
             if is_object(&record.key, &record.value) {
-                self.write_object((lines.number, record)).await?;
+                self.write_object((lines.line_number, record)).await?;
                 continue;
             }
             if batch.len() == BATCH_KEYS_MAX || bytes + record.size() > BATCH_BYTES_MAX {
@@ -198,7 +210,7 @@ impl Importer<'_> {
                 (batch, bytes) = (Vec::new(), 0);
             }
             bytes += record.size();
-            batch.push((lines.number, record));
+            batch.push((lines.line_number, record));
         }
         self.write(&batch).await
     }
@@ -224,11 +236,11 @@ impl Importer<'_> {
     async fn write(&mut self, batch: &[(u64, ExportRecord)]) -> Result<(), ImportError> {
         let mut pending = vec![batch];
         while let Some(batch) = pending.pop() {
-            let [(line, _), others @ ..] = batch else { continue };
+            let [(line, _), rest @ ..] = batch else { continue };
             let written = match self.try_write(batch).await {
                 Ok(written) => written,
                 Err(Error::Refused { code, .. })
-                    if code != Code::Unavailable && !others.is_empty() =>
+                    if code != Code::Unavailable && !rest.is_empty() =>
                 {
                     None
                 }
@@ -236,7 +248,7 @@ impl Importer<'_> {
             };
             match written {
                 Some(stats) => self.stats = stats,
-                None if others.is_empty() => self.stats.unchanged += 1,
+                None if rest.is_empty() => self.stats.unchanged += 1,
                 None => pending.extend(batch.chunks(batch.len().div_ceil(2)).rev()),
             }
         }
@@ -252,14 +264,15 @@ impl Importer<'_> {
         let (mut stats, mut leases) = (self.stats, BTreeSet::new());
         let (mut guards, mut puts) = (Vec::new(), Vec::new());
         for ((_, ExportRecord { key, value, lease }), response) in batch.iter().zip(&responses) {
-            let id = lease.map_or(0, |lease| lease.id);
+            let lease_id = lease.map_or(0, |lease| lease.id);
             let existing = match &response.response {
                 Some(Response::ResponseRange(range)) => range.kvs.first(),
                 _ => None,
             };
             match existing {
                 Some(existing)
-                    if keeps_existing || (existing.value == value && existing.lease == id) =>
+                    if keeps_existing
+                        || (existing.value == value && existing.lease == lease_id) =>
                 {
                     stats.unchanged += 1;
                     continue;
@@ -270,7 +283,7 @@ impl Importer<'_> {
             leases.extend(*lease);
             guards
                 .extend(keeps_existing.then(|| Compare::version(key.clone(), Relation::Equal, 0)));
-            puts.push(Put::new(key.clone(), value.clone()).lease(id));
+            puts.push(Put::new(key.clone(), value.clone()).lease(lease_id));
         }
         if puts.is_empty() || self.options.is_dry_run {
             return Ok(Some(stats));
@@ -285,8 +298,8 @@ impl Importer<'_> {
             }
         }
         if let ([put], []) = (&puts[..], &guards[..]) {
-            // Use a plain put, because the largest value that it accepts does not fit in a
-            // transaction.
+            // Use a plain put for a single key. A value near the request size limit fits in a put,
+            // but not in a transaction.
             return self.client.put(put.clone()).await.map(|_| Some(stats));
         }
         let txn = Txn::new().when(guards).then(puts.into_iter().map(Into::into));

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use prost::Message;
 use serde::Deserialize;
 
-/// A longer description cannot be from Kubernetes, whose names are at most 253 bytes.
+/// The maximum length of an object's description. Kubernetes names are at most 253 bytes, so a
+/// value with a longer description is not a Kubernetes object.
 const DESCRIPTION_BYTES_MAX: usize = 512;
 
 /// The prefix of the API server's keys, unless `--etcd-prefix` changes it.
@@ -47,7 +48,7 @@ struct Metadata {
     namespace: String,
 }
 
-/// Custom resources are stored as JSON.
+/// The identifying fields of a custom resource, which is stored as JSON.
 #[derive(Deserialize)]
 struct CustomResource {
     #[serde(rename = "apiVersion")]

@@ -18,10 +18,11 @@ use super::kubernetes;
 pub const LEASE_TTL_MAX_S: i64 = 9_000_000_000;
 
 /// The worst-case expansion of one byte by JSON escaping, as in `\u0000`.
-const ESCAPE_BYTES: usize = 6;
+const ESCAPE_EXPANSION_MAX: usize = 6;
 /// The allowance in a line for all fields other than the key and the value.
 const FIELDS_BYTES_MAX: usize = 8 << 10;
-/// The most characters of a parser error to display. The error can quote a whole value.
+/// The maximum number of characters of a parser error to display. The error can quote a whole
+/// value.
 const MESSAGE_CHARS_MAX: usize = 200;
 
 /// One line of an export: a key with its value and lease.
@@ -43,12 +44,13 @@ pub(super) struct ExportedLease {
 pub(super) struct RecordReader<R> {
     input: R,
     record_bytes_max: usize,
-    /// The number of the line that was read last. `text` holds its contents.
-    pub(super) number: u64,
-    pub(super) text: Vec<u8>,
+    /// The number of the line that was read last. `line_bytes` holds its contents.
+    pub(super) line_number: u64,
+    pub(super) line_bytes: Vec<u8>,
 }
 
-/// Unknown fields are rejected, because a misspelled `lease` would make a key permanent.
+/// The fields of one line. Unknown fields are rejected, because a misspelled `lease` would make a
+/// key permanent.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct JsonRecord {
@@ -144,33 +146,40 @@ impl ExportRecord {
 
 impl<R: BufRead> RecordReader<R> {
     pub(super) fn new(input: R, record_bytes_max: usize) -> Self {
-        Self { input, record_bytes_max, number: 0, text: Vec::new() }
+        Self { input, record_bytes_max, line_number: 0, line_bytes: Vec::new() }
     }
 
     /// Returns the next record, or `None` at the end of the input. The inner error is for an
     /// invalid line that can be skipped. After the outer error, reading cannot continue.
     pub(super) fn next(&mut self) -> Result<Option<Result<ExportRecord, LineError>>, LineError> {
-        let max = self.record_bytes_max;
-        let line_bytes_max = max.saturating_mul(ESCAPE_BYTES).saturating_add(FIELDS_BYTES_MAX);
+        let record_bytes_max = self.record_bytes_max;
+        let line_bytes_max =
+            record_bytes_max.saturating_mul(ESCAPE_EXPANSION_MAX).saturating_add(FIELDS_BYTES_MAX);
         loop {
-            self.text.clear();
-            self.number += 1;
-            let number = self.number;
+            self.line_bytes.clear();
+            self.line_number += 1;
+            let number = self.line_number;
             let invalid = |problem| LineError { number, problem };
-            match (&mut self.input).take(line_bytes_max as u64).read_until(b'\n', &mut self.text) {
+            match (&mut self.input)
+                .take(line_bytes_max as u64)
+                .read_until(b'\n', &mut self.line_bytes)
+            {
                 Ok(0) => return Ok(None),
                 Ok(bytes) if bytes < line_bytes_max => {}
-                Ok(_) => return Err(invalid(LineProblem::TooLarge(max))),
+                Ok(_) => return Err(invalid(LineProblem::TooLarge(record_bytes_max))),
                 Err(error) => return Err(invalid(LineProblem::Unreadable(error))),
             }
             // Concatenated files can have a byte order mark on any line.
-            let line = self.text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.text);
+            let line =
+                self.line_bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.line_bytes);
             if !line.trim_ascii_end().is_empty() {
                 return Ok(Some(match ExportRecord::parse(line.trim_ascii_end()) {
-                    Ok(record) if record.size() > max => Err(invalid(LineProblem::TooLarge(max))),
-                    outcome => {
-                        outcome.map_err(|why| invalid(LineProblem::Malformed(why.to_string())))
+                    Ok(record) if record.size() > record_bytes_max => {
+                        Err(invalid(LineProblem::TooLarge(record_bytes_max)))
                     }
+                    outcome => outcome.map_err(|syntax_error| {
+                        invalid(LineProblem::Malformed(syntax_error.to_string()))
+                    }),
                 }));
             }
         }

@@ -6,8 +6,9 @@
 //!   current view ─┘                               └─► undo ─► another RollbackPlan
 //! ```
 //!
-//! A plan contains the old and the new value of each key, so it can be resumed or undone without
-//! the cluster's history. Large plans are stored on disk, and accessed with blocking I/O.
+//! A view reads the keys at one revision. A plan contains the old and the new value of each key
+//! that differs between the two views, so it can be resumed or undone without the cluster's
+//! history. Large plans are stored on disk, and accessed with blocking I/O.
 
 mod apply;
 mod file;
@@ -42,7 +43,8 @@ pub enum RollbackError {
     /// The file is not a plan, or is truncated or corrupt.
     #[error("the file is not a rollback plan, or is damaged")]
     Damaged,
-    /// This key proves that the earlier view is not an ancestor of the current one.
+    /// The earlier view is not from this cluster's history: no later writes could have produced the
+    /// current record of this key.
     #[error("the source is not this cluster's past: its {} has another history", go::quote(.0))]
     OtherHistory(bytes::Bytes),
     /// The plan was made for another cluster, or before a restore or forced start of this one.

@@ -41,8 +41,8 @@ impl TopOptions {
     }
 }
 
-/// The combined traffic of one reporting period. Each list has the busiest names first, followed by
-/// the sum of all others under an empty name.
+/// The combined traffic of one reporting period. Each list is sorted with the busiest prefix or
+/// client first. A final entry with an empty name is the sum of all that are not listed.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct TrafficReport {
@@ -149,8 +149,8 @@ impl TrafficMonitor {
     }
 }
 
-/// Fetches the member names by ID. The map is empty unless there are several endpoints, and one of
-/// them is a voter's.
+/// Fetches the member names by ID. Returns an empty map if there is only one endpoint, or if all
+/// endpoints are learners, which do not list members.
 ///
 /// The borrow is exclusive so that the future is `Send` even if a report stream is not `Sync`.
 async fn member_names(
@@ -178,8 +178,8 @@ fn request_error(endpoint: &str, source: Error) -> TopError {
     TopError::Request { endpoint: endpoint.to_owned(), source }
 }
 
-/// Converts an error from the report stream. etcd rejects the RPC when it starts or, with TLS, in
-/// place of the first report.
+/// Converts an error from the report stream. etcd does not implement this RPC. Its rejection
+/// arrives when the call starts or, with TLS, in place of the first report.
 fn stream_error(endpoint: &str, source: Error) -> TopError {
     match is_unimplemented(&source) {
         true => TopError::Unsupported { endpoint: endpoint.to_owned() },
@@ -187,8 +187,8 @@ fn stream_error(endpoint: &str, source: Error) -> TopError {
     }
 }
 
-/// Returns whether a client runs on its member's machine. Such an address needs the member's name
-/// added, because it means a different client on each member.
+/// Returns whether a client runs on the same machine as its member. The same local address means a
+/// different client on each member, so the caller appends the member's name to it.
 fn is_local(client: &[u8]) -> bool {
     let client = String::from_utf8_lossy(client);
     let address = client.rsplit('@').next().unwrap_or_default();

@@ -1,11 +1,13 @@
 //! Measures the keys and bytes under each prefix, for `etcdctl du` and `tree`.
 //!
-//! The walk reads the first key of a prefix, asks the server for the size of that prefix, and then
+//! The keys are walked like a directory tree, at the fixed revision of a [`RevisionView`]. The walk
+//! reads the first key of a prefix, requests the size of that prefix from the server, and then
 //! skips past it. Its cost therefore depends on the number of entries that it returns, not on the
 //! number of keys.
 //!
-//! The server tracks the exact size of a prefix that has a quota, but only at its latest revision.
-//! That size replaces an estimate, even if keys have changed since the walk started.
+//! etcdd estimates the size of a large prefix. However, if a prefix has a quota, etcdd tracks its
+//! exact size at the latest revision. That exact size is used instead of the estimate, even if keys
+//! have changed since the walk started.
 
 use bytes::Bytes;
 use client::{Get, prefix_end};
@@ -17,8 +19,8 @@ use super::kubernetes;
 /// The maximum number of levels under a prefix. It bounds the walk's recursion.
 pub const DEPTH_MAX: u64 = 64;
 
-/// On etcd, a prefix with up to this many keys is read to get its size. etcdd's sizes are exact up
-/// to the same limit.
+/// On etcd, which can only count keys, a prefix with up to this many keys is read in full to get
+/// its size. etcdd reports exact sizes up to the same limit.
 const SMALL_KEYS_MAX: u64 = 1_000;
 
 /// Options for [`usage()`].
@@ -103,7 +105,7 @@ pub async fn usage(
 ) -> Result<UsageEntry, KeyReadError> {
     let method = if options.is_exact { SizingMethod::ReadAll } else { SizingMethod::UsageRpc };
     let options = UsageOptions { depth: options.depth.min(DEPTH_MAX), ..options };
-    let mut walk = UsageWalk { view, options, method, is_outdated: false, quotas: None };
+    let mut walk = UsageWalk { view, options, method, is_view_outdated: false, quotas: None };
     walk.visit_prefix(prefix, 0).await
 }
 
@@ -138,7 +140,7 @@ struct UsageWalk<'a> {
     options: UsageOptions,
     method: SizingMethod,
     /// Whether the server has a newer revision than the view.
-    is_outdated: bool,
+    is_view_outdated: bool,
     /// The prefixes that have quotas, fetched on first use.
     quotas: Option<Result<Vec<Bytes>, client::Error>>,
 }
@@ -156,8 +158,8 @@ enum SizingMethod {
 
 impl UsageWalk<'_> {
     async fn visit_prefix(&mut self, name: Bytes, depth: u64) -> Result<UsageEntry, KeyReadError> {
-        let is_last = depth == self.options.depth;
-        let (mut size, entries) = if is_last {
+        let is_deepest_level = depth == self.options.depth;
+        let (mut size, entries) = if is_deepest_level {
             (self.measure(&name, &name).await?, Vec::new())
         } else {
             let entries = self.list_entries(&name, depth + 1).await?;
@@ -166,10 +168,11 @@ impl UsageWalk<'_> {
                 entries,
             )
         };
-        // Try to replace an estimate with a quota's exact size. At the deepest level, the request
-        // above would already have returned it, unless the view is outdated.
+        // If the prefix has a quota, replace the estimate with its exact size. At the deepest
+        // level, `measure` has already returned that size, unless the server has moved past the
+        // view's revision.
         if size.accuracy == Accuracy::Estimated
-            && (!is_last || self.is_outdated)
+            && (!is_deepest_level || self.is_view_outdated)
             && self.may_have_quota(&name).await
         {
             size = self.exact_size(&name).await?.unwrap_or(size);
@@ -242,12 +245,12 @@ impl UsageWalk<'_> {
         if self.method == SizingMethod::UsageRpc {
             // A walk with a single request needs no pinned revision. At the latest revision, the
             // server can use a quota's exact counters.
-            let is_newest = view.is_current && self.options.depth == 0;
-            let revision = if is_newest { 0 } else { view.revision() };
+            let reads_latest_revision = view.is_current && self.options.depth == 0;
+            let revision = if reads_latest_revision { 0 } else { view.revision() };
             match view.client.usage(keys_from(prefix, start), revision).await {
                 Ok(usage) => {
-                    self.is_outdated =
-                        !is_newest && usage.header.unwrap_or_default().revision > view.revision();
+                    self.is_view_outdated = !reads_latest_revision
+                        && usage.header.unwrap_or_default().revision > view.revision();
                     let accuracy =
                         if usage.estimated { Accuracy::Estimated } else { Accuracy::Exact };
                     return Ok(UsageSize { keys: usage.keys, bytes: usage.bytes, accuracy });

@@ -35,37 +35,42 @@ pub async fn check(
     let members =
         join_all(inventory.members.iter().map(|member| collect_member_facts(member, options)))
             .await;
-    let to_message = |error: Error| QueryError::other(error);
-    let has_auth = auth_probe(&inventory).is_auth_enabled(client).await.map_err(to_message);
-    // Skip this if authentication is enabled, because etcd 3.4 then blocks the migration anyway.
-    let has_users_of_3_4 =
-        if has_auth == Ok(false) { has_users_of_3_4(client, &inventory).await } else { Ok(false) };
+    let to_query_error = |error: Error| QueryError::other(error);
+    let has_auth = auth_probe(&inventory).is_auth_enabled(client).await.map_err(to_query_error);
+    // Look for etcd 3.4 users only if authentication is disabled. If it is enabled, a member that
+    // runs etcd 3.4 blocks the migration anyway.
+    let has_etcd_3_4_users = if has_auth == Ok(false) {
+        has_etcd_3_4_users(client, &inventory).await
+    } else {
+        Ok(false)
+    };
     let progress = MigrationProgress::from_inventory(&inventory).await?;
-    let mut results = evaluate(&MigrationFacts {
+    let mut findings = evaluate(&MigrationFacts {
         members,
         differences: comparison_problems(progress),
         has_auth,
-        has_users_of_3_4: has_users_of_3_4.map_err(to_message),
-        is_downgrading: is_downgrading(&inventory).await.map_err(to_message),
+        has_etcd_3_4_users: has_etcd_3_4_users.map_err(to_query_error),
+        is_downgrading: is_downgrading(&inventory).await.map_err(to_query_error),
         free_bytes: options.free_bytes,
         reserved_bytes: options.reserved_bytes,
     });
     for finding in
-        results.iter_mut().filter(|finding| finding.severity == MigrationSeverity::Problem)
+        findings.iter_mut().filter(|finding| finding.severity == MigrationSeverity::Problem)
     {
-        finding.text = with_flags(&finding.text, &inventory.flags);
+        finding.text = with_flags(&finding.text, &inventory.etcdctl_flags);
     }
-    Ok(results)
+    Ok(findings)
 }
 
 /// Returns the differences between the members, and the reasons why any could not be compared.
 fn comparison_problems(progress: MigrationProgress) -> Vec<String> {
     // Omit the errors that members report, because the health check already lists them.
-    let uncompared = progress.problems.into_iter().filter(|one| !one.contains(" reports: "));
-    let advised = progress.differences.into_iter().map(|difference| {
+    let not_compared =
+        progress.problems.into_iter().filter(|problem| !problem.contains(" reports: "));
+    let with_advice = progress.differences.into_iter().map(|difference| {
         format!("{difference}: save a snapshot of each member, and replace the one that is wrong")
     });
-    advised.chain(uncompared).collect()
+    with_advice.chain(not_compared).collect()
 }
 
 async fn collect_member_facts(member: &InventoryEntry, options: &MigrateOptions) -> MemberFacts {
@@ -97,7 +102,7 @@ async fn collect_member_facts(member: &InventoryEntry, options: &MigrateOptions)
     };
     MemberFacts {
         metrics,
-        listed: member.listed.clone(),
+        list_entry: member.list_entry.clone(),
         software: member.software.clone(),
         status: member.connection.as_ref().map(|connection| connection.status.clone()),
         v2_keys: v2,
@@ -107,7 +112,7 @@ async fn collect_member_facts(member: &InventoryEntry, options: &MigrateOptions)
 fn parse_v2_listing(response: Result<(StatusCode, String), QueryError>) -> V2Keys {
     let (code, text) = match response {
         Ok(response) => response,
-        Err(why) => return V2Keys::Unknown(why.to_string()),
+        Err(request_error) => return V2Keys::Unknown(request_error.to_string()),
     };
     let listing: Value = match serde_json::from_str(&text) {
         Ok(listing) => listing,
@@ -138,19 +143,21 @@ fn auth_probe(inventory: &ClusterInventory) -> AuthProbe {
     }
 }
 
-async fn has_users_of_3_4(client: &Client, inventory: &ClusterInventory) -> Result<bool, Error> {
+/// Returns whether the cluster has users, and at least one member runs etcd 3.4.
+async fn has_etcd_3_4_users(client: &Client, inventory: &ClusterInventory) -> Result<bool, Error> {
     let runs_3_4 = |member: &InventoryEntry| matches!(member.software.release(), Some([3, 4, _]));
     Ok(inventory.members.iter().any(runs_3_4) && !client.users().await?.users.is_empty())
 }
 
 async fn is_downgrading(inventory: &ClusterInventory) -> Result<bool, Error> {
     let mut downgrades =
-        inventory.connections().filter_map(|one| one.status.downgrade_info.as_ref());
+        inventory.connections().filter_map(|responder| responder.status.downgrade_info.as_ref());
     if downgrades.any(|downgrade| downgrade.enabled) {
         return Ok(true);
     }
-    // etcd 3.5 does not include this in its status. However, it refuses to validate a downgrade
-    // while one is enabled, or after one has lowered the cluster version.
+    // etcd 3.5 does not report a downgrade in its status, so detect one with a validation request.
+    // etcd rejects that request while a downgrade is enabled, or after a downgrade has lowered the
+    // cluster version.
     let mut voters = inventory.connections().filter(|connection| !connection.status.is_learner);
     let Some(voter) = voters.find(|connection| connection.status.version.starts_with("3.5."))
     else {

@@ -1,4 +1,8 @@
-//! Evaluates the facts about a cluster, to decide whether it can migrate from etcd to etcdd.
+//! Evaluates the facts about a cluster, to decide whether it can migrate from etcd to etcdd. The
+//! results are the output of `etcdctl migrate check`.
+//!
+//! A migration (a "move" in the messages) replaces one member at a time, so etcd and etcdd run
+//! alongside each other in a mixed cluster until `etcdctl migrate finish`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -22,19 +26,23 @@ const COMPATIBLE_VERSIONS: RangeInclusive<[u16; 2]> = [3, 4]..=[3, 7];
 /// With fewer voters, the cluster has no quorum while one of them is stopped.
 const VOTERS_MIN: usize = 3;
 
-/// A member that receives a snapshot from etcd stores the data this many times: as the received
-/// file, as its converted copy, and in the storage engine. An in-place conversion needs less.
+/// How many copies of the data a member needs space for when it receives a snapshot from etcd: the
+/// received file, the converted file, and the storage engine. An in-place conversion needs less.
 const SNAPSHOT_COPIES: u64 = 3;
 
-/// etcd's behavior during an alarm depends on when it last restarted, which etcdd cannot know.
+/// The advice if an etcd release handles alarms differently from etcdd. During an alarm, etcd's
+/// behavior depends on when it last restarted, which etcdd cannot know.
 const ALARM_REMEDY: &str = "after an alarm, compare the hashes with `etcdctl migrate status`, \
     because etcdd can miss a difference, or raise CORRUPT without one";
 
-/// etcdd applies etcd's v2 writes, but does not serve the v2 API in a mixed cluster.
+/// The advice for a cluster that uses the v2 API. etcdd applies etcd's v2 writes, but does not
+/// serve the v2 API in a mixed cluster.
 const V2_REMEDY: &str = "etcdd keeps v2 keys, but serves them only with --enable-v2 after \
     `etcdctl migrate finish`; until then, clients of the v2 API need a member that runs etcd";
 
-/// A repair compares the voters' stored users, although the corruption checks do not.
+/// The advice for users that were created on etcd 3.4, where each member stores a different hash of
+/// the same password. The corruption checks ignore that difference, but `etcdctl member repair`
+/// compares the voters' stored users.
 const PASSWORD_REMEDY: &str = "each member hashes their passwords differently, so `etcdctl member \
     repair` would find no majority: after `etcdctl migrate finish`, set each password again with \
     `etcdctl user passwd`";
@@ -86,14 +94,14 @@ pub(super) struct MigrationFacts {
     pub(super) differences: Vec<String>,
     pub(super) has_auth: Result<bool, QueryError>,
     /// Whether users exist, authentication is disabled, and a member runs etcd 3.4.
-    pub(super) has_users_of_3_4: Result<bool, QueryError>,
+    pub(super) has_etcd_3_4_users: Result<bool, QueryError>,
     pub(super) is_downgrading: Result<bool, QueryError>,
     pub(super) free_bytes: Option<u64>,
     pub(super) reserved_bytes: u64,
 }
 
 pub(super) struct MemberFacts {
-    pub(super) listed: Member,
+    pub(super) list_entry: Member,
     pub(super) software: MemberSoftware,
     /// `None` if the member does not respond.
     pub(super) status: Option<StatusResponse>,
@@ -116,12 +124,13 @@ pub(super) enum V2Keys {
 
 impl MemberFacts {
     fn display_name(&self) -> String {
-        display_name(self.listed.id, &self.listed.name)
+        display_name(self.list_entry.id, &self.list_entry.name)
     }
 }
 
 pub(super) fn evaluate(facts: &MigrationFacts) -> Vec<MigrationFinding> {
     let members = &facts.members;
+    // Each check is paired with the message to show if it has no findings.
     let topics = [
         (check_health(members), "all members answer, have a leader and report no alarm"),
         (check_versions(facts), "etcdd can run beside this version of etcd"),
@@ -130,14 +139,14 @@ pub(super) fn evaluate(facts: &MigrationFacts) -> Vec<MigrationFinding> {
         (check_membership(members), "the voters keep a quorum while one is replaced"),
         (check_peer_urls(members), "etcd and etcdd can use all peer URLs"),
     ];
-    let or_ok = |(findings, text): (Vec<MigrationFinding>, &str)| {
+    let findings_or_ok = |(findings, text): (Vec<MigrationFinding>, &str)| {
         if findings.is_empty() { vec![ok(text.to_owned())] } else { findings }
     };
     let differences = facts.differences.iter().cloned().map(problem);
-    let findings = topics.into_iter().flat_map(or_ok).chain(differences);
+    let findings = topics.into_iter().flat_map(findings_or_ok).chain(differences);
     findings
         .chain(check_one_way_links(members))
-        .chain(check_status_login(facts))
+        .chain(check_status_needs_login(facts))
         .chain(check_passwords(facts))
         .chain([check_disk_space(facts)])
         .collect()
@@ -148,7 +157,7 @@ fn check_health(members: &[MemberFacts]) -> Vec<MigrationFinding> {
     for member in members {
         let name = member.display_name();
         let Some(status) = &member.status else {
-            let urls = member.listed.client_urls.join(",");
+            let urls = member.list_entry.client_urls.join(",");
             findings.push(problem(format!(
                 "{name} does not answer at its client URLs [{}]: start it, remove it, or add its \
                  address to --endpoints",
@@ -169,7 +178,10 @@ fn check_health(members: &[MemberFacts]) -> Vec<MigrationFinding> {
 
 fn check_versions(facts: &MigrationFacts) -> Vec<MigrationFinding> {
     let (mut findings, mut versions) = (Vec::new(), BTreeSet::<[u16; 2]>::new());
-    for member in facts.members.iter().filter(|one| matches!(one.software, MemberSoftware::Etcd(_)))
+    for member in facts
+        .members
+        .iter()
+        .filter(|candidate| matches!(candidate.software, MemberSoftware::Etcd(_)))
     {
         let version = member.software.release().map(|[major, minor, _]| [major, minor]);
         versions.extend(version);
@@ -184,9 +196,12 @@ fn check_versions(facts: &MigrationFacts) -> Vec<MigrationFinding> {
         }
     }
     if versions.len() > 1 {
-        let all: Vec<String> = versions.iter().map(|version| format_version(version)).collect();
-        let all = all.join(" and ");
-        findings.push(problem(format!("the members run etcd {all}: complete the upgrade first")));
+        let version_list: Vec<String> =
+            versions.iter().map(|version| format_version(version)).collect();
+        let version_list = version_list.join(" and ");
+        findings.push(problem(format!(
+            "the members run etcd {version_list}: complete the upgrade first"
+        )));
     }
     if facts.members.iter().all(|member| member.software == MemberSoftware::Etcdd) {
         findings.push(warning("no member runs etcd: see `etcdctl migrate status`".to_owned()));
@@ -198,16 +213,20 @@ fn check_versions(facts: &MigrationFacts) -> Vec<MigrationFinding> {
              the change, or run `etcdctl downgrade cancel`"
                 .to_owned(),
         )),
-        Err(why) => findings.push(problem(format!("cannot find out about downgrades: {why}"))),
+        Err(error) => findings.push(problem(format!("cannot find out about downgrades: {error}"))),
     }
     findings
 }
 
-/// Reports the etcd releases that would apply some log entry differently from etcdd.
+/// Reports the etcd releases that would apply some log entry differently from etcdd. Each
+/// [`ApplyRule`] is a check on committed entries that etcdd performs, and that older etcd releases
+/// lack.
 fn check_apply_rules(facts: &MigrationFacts) -> Vec<MigrationFinding> {
     let has_auth = match &facts.has_auth {
         Ok(has_auth) => *has_auth,
-        Err(why) => return vec![problem(format!("cannot find out about authentication: {why}"))],
+        Err(error) => {
+            return vec![problem(format!("cannot find out about authentication: {error}"))];
+        }
     };
     let releases = facts.members.iter().filter_map(|member| member.software.release());
     let releases: BTreeSet<[u16; 3]> = releases.collect();
@@ -236,7 +255,7 @@ fn check_apply_rules(facts: &MigrationFacts) -> Vec<MigrationFinding> {
             let is_about_alarms =
                 matches!(rule, ApplyRule::PermissionsDuringAlarms | ApplyRule::SeparateAlarms);
             let remedy = match rule.first_release(release) {
-                Some(first) => format!("upgrade to {} or later", format_version(&first)),
+                Some(fixed_in) => format!("upgrade to {} or later", format_version(&fixed_in)),
                 None if is_about_alarms => ALARM_REMEDY.to_owned(),
                 None => "avoid such requests until the move is finished".to_owned(),
             };
@@ -252,15 +271,15 @@ fn check_one_way_links(members: &[MemberFacts]) -> Vec<MigrationFinding> {
     let mut findings = Vec::new();
     for member in members.iter().filter(|_| members.len() > 1) {
         let member_name = member.display_name();
-        let metrics = member.metrics.as_deref().unwrap_or_else(|why| {
+        let metrics = member.metrics.as_deref().unwrap_or_else(|error| {
             findings.push(warning(format!(
-                "cannot find out whether {member_name} can dial its peers: {why}"
+                "cannot find out whether {member_name} can dial its peers: {error}"
             )));
             ""
         });
         for peer in members.iter().filter(|peer| peer.status.is_some()) {
             let metric = |name: &str, label: &str| {
-                let label = format!("{label}=\"{:x}\"", peer.listed.id);
+                let label = format!("{label}=\"{:x}\"", peer.list_entry.id);
                 let line =
                     metrics.lines().find(|line| line.starts_with(name) && line.contains(&label));
                 line?.rsplit(' ').next()?.parse().ok()
@@ -277,11 +296,13 @@ fn check_one_way_links(members: &[MemberFacts]) -> Vec<MigrationFinding> {
     findings
 }
 
-fn check_status_login(facts: &MigrationFacts) -> Option<MigrationFinding> {
+/// Warns that clients will need to log in for the `Status` RPC, which older etcd releases do not
+/// require.
+fn check_status_needs_login(facts: &MigrationFacts) -> Option<MigrationFinding> {
     let oldest = facts.members.iter().filter_map(|member| member.software.release()).min()?;
     // Migrating from 3.4 requires disabling authentication, but existing users suggest that it will
     // be enabled again.
-    let has_auth = facts.has_auth == Ok(true) || facts.has_users_of_3_4 == Ok(true);
+    let has_auth = facts.has_auth == Ok(true) || facts.has_etcd_3_4_users == Ok(true);
     (has_auth && oldest < [3, 6, 0]).then(|| {
         warning(
             "with authentication, etcdd and etcd 3.7 require a login for `Status`, unlike earlier \
@@ -292,10 +313,10 @@ fn check_status_login(facts: &MigrationFacts) -> Option<MigrationFinding> {
 }
 
 fn check_passwords(facts: &MigrationFacts) -> Option<MigrationFinding> {
-    let observation = match &facts.has_users_of_3_4 {
+    let observation = match &facts.has_etcd_3_4_users {
         Ok(false) => return None,
         Ok(true) => "etcd 3.4 has users".to_owned(),
-        Err(why) => format!("cannot find out whether etcd 3.4 has users ({why})"),
+        Err(error) => format!("cannot find out whether etcd 3.4 has users ({error})"),
     };
     Some(warning(format!("{observation}: {PASSWORD_REMEDY}")))
 }
@@ -311,8 +332,8 @@ fn check_v2(members: &[MemberFacts]) -> Vec<MigrationFinding> {
             V2Keys::TooDeep => Some(problem(format!(
                 "{name} has a v2 key of more than {V2_DEPTH_MAX} levels: delete it"
             ))),
-            V2Keys::Unknown(why) => Some(warning(format!(
-                "cannot find out whether {name} serves the v2 API ({why}): {V2_REMEDY}"
+            V2Keys::Unknown(error) => Some(warning(format!(
+                "cannot find out whether {name} serves the v2 API ({error}): {V2_REMEDY}"
             ))),
         }
     };
@@ -320,7 +341,7 @@ fn check_v2(members: &[MemberFacts]) -> Vec<MigrationFinding> {
 }
 
 fn check_membership(members: &[MemberFacts]) -> Vec<MigrationFinding> {
-    let learners = members.iter().filter(|member| member.listed.is_learner);
+    let learners = members.iter().filter(|member| member.list_entry.is_learner);
     let mut findings: Vec<MigrationFinding> = learners
         .map(|learner| {
             warning(format!(
@@ -342,10 +363,10 @@ fn check_membership(members: &[MemberFacts]) -> Vec<MigrationFinding> {
 
 fn check_peer_urls(members: &[MemberFacts]) -> Vec<MigrationFinding> {
     let finding = |member: &MemberFacts| {
-        let urls = &member.listed.peer_urls;
+        let urls = &member.list_entry.peer_urls;
         let is_usable = Urls::parse(urls).is_ok_and(|urls| !urls.iter().any(Url::is_quic));
         (!is_usable).then(|| {
-            let (name, id) = (member.display_name(), member.listed.id);
+            let (name, id) = (member.display_name(), member.list_entry.id);
             problem(format!(
                 "{name} has the peer URLs {urls:?}: run `etcdctl member update {id:x} \
                  --peer-urls=URL`"
@@ -360,6 +381,8 @@ fn check_disk_space(facts: &MigrationFacts) -> MigrationFinding {
     let largest = statuses.map(|status| status.db_size).fold(0, i64::max).unsigned_abs();
     let needed = largest.saturating_mul(SNAPSHOT_COPIES).saturating_add(facts.reserved_bytes);
     let requirement = format!("each member needs {} of free disk space", format_size(needed));
+    // The free space is known only if the command was run with `--data-dir`. In the messages,
+    // "this" is the disk of that directory.
     match facts.free_bytes {
         None => warning(format!(
             "{requirement}, beside a reserve that depends on the disk: --data-dir checks both on \

@@ -11,11 +11,11 @@ use proto::migratepb::{self, MemberProgram};
 use crate::member_queries::{find_out_of_service, is_from, query_all};
 use crate::shell::endpoints_flag;
 
-/// Enough for a member to hash 8 GiB.
+/// The default timeout for slow operations. It is enough for a member to hash 8 GiB.
 const WORK_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Options for the migration commands. The client's own timeout decides which members are
-/// reachable.
+/// Options for the migration commands. A member counts as reachable if it responds within the
+/// client's own timeout.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct MigrateOptions {
@@ -63,10 +63,12 @@ pub enum MigrateError {
          the command when the compaction has ended"
     )]
     Compacting,
-    /// The responding member is out of service. The message is from its status.
+    /// The responding member is out of service: it votes, but serves no clients. The message is
+    /// from its status.
     #[error("{0}; repeat this command at another member")]
     OutOfService(String),
-    /// The migration cannot be finished, for the given reasons. The cluster stays mixed.
+    /// The migration cannot be finished, for the given reasons. etcd members can still join the
+    /// cluster.
     #[error("cannot finish: {0}")]
     CannotFinish(String),
     /// The cluster cannot be reopened to etcd, for the given reasons.
@@ -117,16 +119,18 @@ impl fmt::Display for MemberSoftware {
 /// All members of a cluster.
 pub(super) struct ClusterInventory {
     pub(super) members: Vec<InventoryEntry>,
-    /// A member that runs etcdd. It is a learner only if no responding voter runs etcdd.
-    pub(super) etcdd: Option<RespondingEndpoint>,
-    /// The etcd version that may join, if that etcdd member reports a mixed cluster.
-    pub(super) open_for_etcd: Option<String>,
+    /// A connection to a member that runs etcdd. That member is a learner only if no responding
+    /// voter runs etcdd.
+    pub(super) etcdd_member: Option<RespondingEndpoint>,
+    /// The etcd version that may join the cluster, according to `etcdd_member`. `None` if there is
+    /// no such member, or if the cluster accepts only etcdd.
+    pub(super) joinable_etcd_version: Option<String>,
     /// The flags that direct an `etcdctl` command to this cluster.
-    pub(super) flags: Vec<String>,
+    pub(super) etcdctl_flags: Vec<String>,
 }
 
 pub(super) struct InventoryEntry {
-    pub(super) listed: Member,
+    pub(super) list_entry: Member,
     pub(super) software: MemberSoftware,
     /// `None` if the member responds at no known endpoint.
     pub(super) connection: Option<RespondingEndpoint>,
@@ -155,29 +159,33 @@ impl ClusterInventory {
         let results: Vec<_> = results.into_iter().map(|(_, result)| result).collect();
         let is_denied =
             |error: &&Error| matches!(error.reason(), Reason::PermissionDenied | Reason::UserEmpty);
-        if let Some(error) = results.iter().filter_map(|one| one.as_ref().err()).find(is_denied) {
+        if let Some(error) =
+            results.iter().filter_map(|candidate| candidate.as_ref().err()).find(is_denied)
+        {
             return Err(error.clone().into());
         }
-        let cluster = list.header.unwrap_or_default().cluster_id;
-        let entry = |listed: Member| {
+        let cluster_id = list.header.unwrap_or_default().cluster_id;
+        let entry = |list_entry: Member| {
             let mut connections = results.iter().flatten();
-            let connection = connections.find(|one| is_from(&one.status, cluster, listed.id));
+            let connection =
+                connections.find(|candidate| is_from(&candidate.status, cluster_id, list_entry.id));
             let version = connection.map(|connection| connection.status.version.clone());
             let software = version.map_or(MemberSoftware::Unreachable, MemberSoftware::Etcd);
-            InventoryEntry { listed, software, connection: connection.cloned() }
+            InventoryEntry { list_entry, software, connection: connection.cloned() }
         };
         let members = list.members.into_iter().map(entry).collect();
-        let flags = match options.etcdctl_flags.is_empty() {
+        let etcdctl_flags = match options.etcdctl_flags.is_empty() {
             true => vec![endpoints_flag(client.endpoints())],
             false => options.etcdctl_flags.clone(),
         };
-        Ok(Self { members, etcdd: None, open_for_etcd: None, flags })
+        Ok(Self { members, etcdd_member: None, joinable_etcd_version: None, etcdctl_flags })
     }
 
     /// Finds a member that runs etcdd, and asks it which software each member runs.
     pub(super) async fn find_etcdd(&mut self) -> Result<(), MigrateError> {
         let mut connections: Vec<RespondingEndpoint> = self.connections().cloned().collect();
-        // Only etcdd goes out of service, and it then serves no RPC but `Status`.
+        // Only etcdd can be out of service. Such a member serves no RPC except `Status`, so it
+        // cannot be queried below.
         for member in &mut self.members {
             if member.connection.as_ref().is_some_and(is_out_of_service) {
                 member.software = MemberSoftware::Etcdd;
@@ -185,26 +193,28 @@ impl ClusterInventory {
         }
         connections.retain(|connection| !is_out_of_service(connection));
         connections.sort_by_key(|connection| connection.status.is_learner);
-        let mut failure = None;
+        let mut last_error = None;
         for connection in connections {
             let migration = match connection.client.migrate_status().await {
                 Ok(status) => status,
                 Err(error) if is_unsupported(&error) => continue,
                 Err(error) => {
-                    failure = Some(error);
+                    last_error = Some(error);
                     continue;
                 }
             };
             for member in &mut self.members {
-                let id = member.listed.id;
-                if let Some(known) = migration.members.iter().find(|known| known.id == id) {
-                    member.software = MemberSoftware::from_proto(known);
+                let id = member.list_entry.id;
+                if let Some(reported) = migration.members.iter().find(|reported| reported.id == id)
+                {
+                    member.software = MemberSoftware::from_proto(reported);
                 }
             }
-            (self.etcdd, self.open_for_etcd) = (Some(connection), migration.open_for);
+            (self.etcdd_member, self.joinable_etcd_version) =
+                (Some(connection), migration.open_for);
             return Ok(());
         }
-        failure.map_or(Ok(()), |error| Err(error.into()))
+        last_error.map_or(Ok(()), |error| Err(error.into()))
     }
 
     pub(super) fn connections(&self) -> impl Iterator<Item = &RespondingEndpoint> {
@@ -227,7 +237,8 @@ pub(super) fn display_name(id: u64, name: &str) -> String {
 
 async fn list_members(client: &Client) -> Result<MemberListResponse, MigrateError> {
     let result = client.members(Consistency::Linearizable).await;
-    // A member that is out of service rejects every attempt, so report that as the cause.
+    // A member that is out of service rejects every retry of the request. Report that as the cause
+    // of the failure.
     if matches!(result, Err(Error::Deadline { last: Some(_) } | Error::Refused { .. }))
         && let Ok(status) = client.status().await
         && let Some(notice) = find_out_of_service(&status.errors)

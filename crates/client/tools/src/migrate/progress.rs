@@ -28,7 +28,7 @@ pub struct MigrationProgress {
     /// A message for each error that a member reports, or that prevented the comparison.
     pub problems: Vec<String>,
     /// The flags that direct an `etcdctl` command to this cluster.
-    flags: Vec<String>,
+    etcdctl_flags: Vec<String>,
 }
 
 /// Which server software a cluster's members can run.
@@ -89,8 +89,9 @@ impl MigrationProgress {
     /// consistent.
     #[must_use]
     pub fn is_safe(&self) -> bool {
-        let is_healthy =
-            |one: &MemberProgress| one.hash.is_ok() && one.software != MemberSoftware::Unreachable;
+        let is_healthy = |candidate: &MemberProgress| {
+            candidate.hash.is_ok() && candidate.software != MemberSoftware::Unreachable
+        };
         self.has_equal_states() && self.problems.is_empty() && self.members.iter().all(is_healthy)
     }
 
@@ -104,7 +105,7 @@ impl MigrationProgress {
     #[must_use]
     pub fn next_step(&self) -> String {
         let advice = self.advice();
-        if advice == NOTHING_TO_DO { advice } else { with_flags(&advice, &self.flags) }
+        if advice == NOTHING_TO_DO { advice } else { with_flags(&advice, &self.etcdctl_flags) }
     }
 
     fn advice(&self) -> String {
@@ -112,7 +113,8 @@ impl MigrationProgress {
         if !self.has_equal_states() {
             return self.divergence_remedy();
         }
-        if let Some(member) = members.iter().find(|one| one.software == MemberSoftware::Unreachable)
+        if let Some(member) =
+            members.iter().find(|candidate| candidate.software == MemberSoftware::Unreachable)
         {
             return format!(
                 "start {}, and let its peers reach it; stop no other member",
@@ -122,8 +124,8 @@ impl MigrationProgress {
         if let Some(problem) = self.problems.first() {
             return format!("mend this before you change another member: {problem}");
         }
-        if let Some(why) = members.iter().find_map(MemberProgress::missing_hash_message) {
-            return format!("repeat this command before you change a member: {why}");
+        if let Some(reason) = members.iter().find_map(MemberProgress::missing_hash_message) {
+            return format!("repeat this command before you change a member: {reason}");
         }
         if let Some(learner) = members.iter().find(|member| member.is_learner) {
             let (name, id) = (learner.display_name(), learner.id);
@@ -132,16 +134,18 @@ impl MigrationProgress {
         self.next_replacement()
     }
 
-    /// Names the next member to replace. The state of a mixed cluster does not show in which
-    /// direction it is being migrated, so this gives the step for each.
+    /// Returns the instruction to replace the next member. A mixed cluster (one that accepts both
+    /// etcd and etcdd) may be migrating in either direction, so the instruction covers both.
     fn next_replacement(&self) -> String {
         // Replace the leader last, so that there is only one election.
-        let next_running = |runs: fn(&MemberSoftware) -> bool| {
+        let next_member_running = |runs: fn(&MemberSoftware) -> bool| {
             let running = self.members.iter().filter(|member| runs(&member.software));
             running.min_by_key(|member| member.is_leader).map(MemberProgress::display_name)
         };
-        let forward = match (&self.state, next_running(|it| matches!(it, MemberSoftware::Etcd(_))))
-        {
+        let forward_step = match (
+            &self.state,
+            next_member_running(|software| matches!(software, MemberSoftware::Etcd(_))),
+        ) {
             (MigrationState::EtcddOnly, _) => return NOTHING_TO_DO.to_owned(),
             (MigrationState::EtcdOnly, Some(member)) => {
                 format!("run `etcdctl migrate check`, then replace {member} with etcdd")
@@ -149,66 +153,78 @@ impl MigrationProgress {
             (_, Some(member)) => format!("replace {member} with etcdd"),
             (_, None) => "run `etcdctl migrate finish`".to_owned(),
         };
-        match next_running(|it| *it == MemberSoftware::Etcdd) {
-            Some(member) => format!("{forward}; to go back to etcd instead, convert {member}"),
-            None => format!("{forward}; to stay on etcd instead, do nothing"),
+        match next_member_running(|software| *software == MemberSoftware::Etcdd) {
+            Some(member) => format!("{forward_step}; to go back to etcd instead, convert {member}"),
+            None => format!("{forward_step}; to stay on etcd instead, do nothing"),
         }
     }
 
     pub(super) async fn from_inventory(inventory: &ClusterInventory) -> Result<Self, MigrateError> {
         let hashes = fetch_hashes(inventory).await?;
         let hashed = inventory.members.iter().zip(&hashes.by_member);
-        let (hashed, values): (Vec<_>, Vec<u32>) =
+        let (hashed, hash_values): (Vec<_>, Vec<u32>) =
             hashed.filter_map(|(member, hash)| Some((member, *hash.as_ref().ok()?))).unzip();
-        let mut differences = describe_outliers(&hashed, &values, "keys");
+        let mut differences = describe_outliers(&hashed, &hash_values, "keys");
         let mut problems: Vec<String> =
             inventory.members.iter().flat_map(reported_errors).collect();
-        // Without a leader, no member can show that it is up to date.
-        if inventory.connections().all(|contact| contact.status.leader != 0) {
+        // Compare the remaining state only if every responding member has a leader, because the
+        // comparison needs linearizable reads.
+        if inventory.connections().all(|connection| connection.status.leader != 0) {
             match state::find_differences(inventory).await {
-                Ok(found) => differences.extend(found),
-                Err(why) => problems.push(why.to_string()),
+                Ok(state_differences) => differences.extend(state_differences),
+                Err(reason) => problems.push(reason.to_string()),
             }
         }
-        let state = match (&inventory.etcdd, &inventory.open_for_etcd) {
+        let state = match (&inventory.etcdd_member, &inventory.joinable_etcd_version) {
             (None, _) => oldest_etcd_version(inventory)
                 .map_or(MigrationState::EtcdOnly, MigrationState::Mixed),
             (Some(_), Some(version)) => MigrationState::Mixed(version.clone()),
             (Some(_), None) => MigrationState::EtcddOnly,
         };
         let members = inventory.members.iter().zip(hashes.by_member).map(|(member, hash)| {
-            let id = member.listed.id;
+            let id = member.list_entry.id;
             MemberProgress {
                 id,
-                name: member.listed.name.clone(),
+                name: member.list_entry.name.clone(),
                 software: member.software.clone(),
                 hash,
-                is_learner: member.listed.is_learner,
-                is_leader: member.connection.as_ref().is_some_and(|one| one.status.leader == id),
+                is_learner: member.list_entry.is_learner,
+                is_leader: member
+                    .connection
+                    .as_ref()
+                    .is_some_and(|candidate| candidate.status.leader == id),
             }
         });
-        let (revision, flags) = (hashes.revision, inventory.flags.clone());
-        Ok(Self { state, revision, members: members.collect(), differences, problems, flags })
+        let (revision, etcdctl_flags) = (hashes.revision, inventory.etcdctl_flags.clone());
+        Ok(Self {
+            state,
+            revision,
+            members: members.collect(),
+            differences,
+            problems,
+            etcdctl_flags,
+        })
     }
 
-    /// Returns the reasons, from the comparison, why the migration must not be finished. Members
-    /// that are unreachable or still run etcd are not listed, because the server checks for those
-    /// itself.
-    pub(super) fn obstacles_to_finish(&self) -> Vec<String> {
+    /// Returns the reasons why the migration must not be finished, as found by comparing the
+    /// members. Members that are unreachable or still run etcd are not listed, because the server
+    /// checks for those itself.
+    pub(super) fn reasons_not_to_finish(&self) -> Vec<String> {
         let mismatch = (!self.has_equal_hashes())
             .then(|| format!("the hashes differ at revision {}", self.revision));
         let etcdd_members =
             self.members.iter().filter(|member| member.software == MemberSoftware::Etcdd);
-        let found = self.differences.iter().chain(&self.problems).cloned();
+        let messages = self.differences.iter().chain(&self.problems).cloned();
         mismatch
             .into_iter()
-            .chain(found)
+            .chain(messages)
             .chain(etcdd_members.filter_map(MemberProgress::missing_hash_message))
             .collect()
     }
 
-    /// Returns the next step if the members differ. While etcd is a member, a majority proves
-    /// nothing, because all members that run the same software can be wrong in the same way.
+    /// Returns the next step if the members' data differs. While any member runs etcd, the majority
+    /// cannot be trusted, because all members that run the same software can be wrong in the same
+    /// way.
     fn divergence_remedy(&self) -> String {
         if self.state == MigrationState::EtcddOnly {
             return "run `etcdctl member repair ID` for each member that differs".to_owned();
@@ -221,10 +237,10 @@ impl MigrationProgress {
 
 /// Returns a message for each error in a member's status.
 fn reported_errors(member: &InventoryEntry) -> impl Iterator<Item = String> {
-    let errors = member.connection.iter().flat_map(|contact| &contact.status.errors);
+    let errors = member.connection.iter().flat_map(|connection| &connection.status.errors);
     errors.map(|error| {
         let error = error.trim().replace(char::is_control, " ");
-        format!("{} reports: {error}", display_name(member.listed.id, &member.listed.name))
+        format!("{} reports: {error}", display_name(member.list_entry.id, &member.list_entry.name))
     })
 }
 
@@ -234,17 +250,18 @@ impl MemberProgress {
     }
 
     fn missing_hash_message(&self) -> Option<String> {
-        let why = self.hash.as_ref().err()?;
-        Some(format!("{} has no hash ({why})", self.display_name()))
+        let reason = self.hash.as_ref().err()?;
+        Some(format!("{} has no hash ({reason})", self.display_name()))
     }
 }
 
-/// Returns the oldest etcd minor version among the members, if some member runs etcdd. This is the
-/// fallback for when that member is out of service, and so cannot report the cluster's state.
+/// Returns the oldest etcd minor version among the members, or `None` if no member runs etcdd. This
+/// is used if the members that run etcdd are out of service (they serve no clients), and so cannot
+/// report which etcd version may join.
 fn oldest_etcd_version(inventory: &ClusterInventory) -> Option<String> {
     inventory.members.iter().find(|member| member.software == MemberSoftware::Etcdd)?;
     let [major, minor, _] =
-        inventory.members.iter().filter_map(|one| one.software.release()).min()?;
+        inventory.members.iter().filter_map(|candidate| candidate.software.release()).min()?;
     Some(format!("{major}.{minor}"))
 }
 
@@ -267,14 +284,15 @@ mod tests {
             is_leader: id == 1,
         };
         let state = MigrationState::Mixed("3.6".to_owned());
-        let (members, flags) = ((1..=3).map(member).collect(), vec!["--endpoints=a".to_owned()]);
+        let (members, etcdctl_flags) =
+            ((1..=3).map(member).collect(), vec!["--endpoints=a".to_owned()]);
         MigrationProgress {
             state,
             revision: 9,
             members,
             differences: vec![],
             problems: vec![],
-            flags,
+            etcdctl_flags,
         }
     }
 
@@ -285,7 +303,7 @@ mod tests {
         assert!(cluster(2).next_step().starts_with("replace member 2 (m2) with etcdd;"));
         assert!(cluster(1).next_step().starts_with("replace member 1 (m1) with etcdd;"));
         assert!(cluster(0).next_step().contains("migrate finish"));
-        assert!(cluster(0).obstacles_to_finish().is_empty());
+        assert!(cluster(0).reasons_not_to_finish().is_empty());
         let after = MigrationProgress { state: MigrationState::EtcddOnly, ..cluster(0) };
         assert!(after.next_step().starts_with("nothing"));
     }
@@ -307,12 +325,12 @@ mod tests {
         progress.members[2].hash = Err(crate::QueryError::other("it is behind"));
         assert!(progress.has_equal_hashes() && !progress.is_safe());
         assert!(progress.next_step().starts_with("repeat this command"));
-        assert_eq!(progress.obstacles_to_finish(), ["member 3 (m3) has no hash (it is behind)"]);
+        assert_eq!(progress.reasons_not_to_finish(), ["member 3 (m3) has no hash (it is behind)"]);
         progress.members[2].software = MemberSoftware::Unreachable;
         assert!(progress.next_step().starts_with("start member 3 (m3)"));
         progress.members[1].hash = Ok(8);
         assert!(!progress.has_equal_hashes());
         assert!(progress.next_step().starts_with("save a snapshot"));
-        assert_eq!(progress.obstacles_to_finish(), ["the hashes differ at revision 9"]);
+        assert_eq!(progress.reasons_not_to_finish(), ["the hashes differ at revision 9"]);
     }
 }

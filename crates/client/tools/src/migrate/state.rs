@@ -1,7 +1,9 @@
-//! Compares the member state that `HashKV` does not cover: revisions, leases, users and roles.
+//! Compares the member state that `HashKV` does not cover (revisions, leases, users and roles), for
+//! `etcdctl migrate`.
 //!
 //! Each voter responds from its own state after a linearizable read, so a member that merely lags
-//! does not count as different. Learners are skipped, because etcd's serve none of these requests.
+//! does not count as different. Learners are skipped, because a learner that runs etcd serves none
+//! of these requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,8 +12,8 @@ use futures_util::future::{join_all, try_join_all};
 
 use super::inventory::{ClusterInventory, InventoryEntry, display_name, is_out_of_service};
 
-/// How many times users and roles are read while they differ, since an administrator may be
-/// changing them.
+/// The maximum number of times that users and roles are read. A difference is rechecked, because an
+/// administrator may be changing them.
 const ROUNDS_MAX: usize = 3;
 
 /// How many users or roles are read concurrently. etcd sends each request through its Raft log.
@@ -42,7 +44,8 @@ pub(super) enum ComparisonError {
     Request { member: String, why: Error },
 }
 
-/// Returns a message for each difference between the voters that are in service.
+/// Returns a message for each difference between the voters. Voters that are out of service (they
+/// serve no clients) are skipped.
 ///
 /// # Errors
 ///
@@ -58,24 +61,36 @@ pub(super) async fn find_differences(
         .map(|(member, connection)| (member, &connection.client))
         .collect();
     let members: Vec<&InventoryEntry> = voters.iter().map(|(member, _)| *member).collect();
-    let first = query_voters(&voters, fetch_leases).await?;
-    let (second, third) =
+    // Read the revisions and leases three times. By the second round, every member must have
+    // reached the newest revision of the first.
+    let first_round = query_voters(&voters, fetch_leases).await?;
+    let (second_round, third_round) =
         (query_voters(&voters, fetch_leases).await?, query_voters(&voters, fetch_leases).await?);
-    let newest = first.iter().map(|(revision, _)| *revision).max();
-    let is_current: Vec<_> = second.iter().map(|(revision, _)| Some(*revision) >= newest).collect();
-    // Leases come and go, so compare only those that some member has in both the first and the
-    // third round. They existed throughout the second round, so every member must list them there.
-    let stable = first.iter().zip(&third).flat_map(|(one, other)| one.1.intersection(&other.1));
-    let stable: BTreeSet<i64> = stable.copied().collect();
-    let stable_leases: Vec<_> = second.iter().map(|(_, lease_ids)| lease_ids & &stable).collect();
-    // `AuthStatus` stops some etcd 3.4 releases, so send it only if no member is that old.
-    let supports_auth_status =
-        inventory.members.iter().all(|one| one.software.release().is_none_or(|it| it >= [3, 5, 0]));
+    let newest = first_round.iter().map(|(revision, _)| *revision).max();
+    let is_current: Vec<_> =
+        second_round.iter().map(|(revision, _)| Some(*revision) >= newest).collect();
+    // Leases can be granted and revoked at any time. So compare only the leases that some member
+    // listed in both the first and the third round. Those existed throughout the second round, so
+    // every member must have listed them in that round.
+    let stable_lease_ids = first_round
+        .iter()
+        .zip(&third_round)
+        .flat_map(|(earlier, later)| earlier.1.intersection(&later.1));
+    let stable_lease_ids: BTreeSet<i64> = stable_lease_ids.copied().collect();
+    let stable_leases: Vec<_> =
+        second_round.iter().map(|(_, lease_ids)| lease_ids & &stable_lease_ids).collect();
+    // Some etcd 3.4 releases stop when they apply an `AuthStatus` request, so send it only if no
+    // member is that old.
+    let supports_auth_status = inventory
+        .members
+        .iter()
+        .all(|earlier| earlier.software.release().is_none_or(|release| release >= [3, 5, 0]));
     let mut auth_differences = Vec::new();
     for _ in 0..ROUNDS_MAX {
-        let all =
+        let auth_states =
             query_voters(&voters, |client| fetch_auth_state(client, supports_auth_status)).await?;
-        auth_differences = describe_outliers(&members, &all, "users, roles or their revision");
+        auth_differences =
+            describe_outliers(&members, &auth_states, "users, roles or their revision");
         if auth_differences.is_empty() {
             break;
         }
@@ -95,14 +110,15 @@ pub(super) fn describe_outliers<T: PartialEq>(
     values: &[T],
     subject: &str,
 ) -> Vec<String> {
-    let is_outlier =
-        |value: &T| 2 * values.iter().filter(|one| *one == value).count() <= values.len();
+    let is_outlier = |value: &T| {
+        2 * values.iter().filter(|candidate| *candidate == value).count() <= values.len()
+    };
     let outliers = members.iter().zip(values).filter(|(_, value)| is_outlier(value));
     outliers
         .map(|(member, _)| {
             format!(
                 "{} differs from other members in its {subject}",
-                display_name(member.listed.id, &member.listed.name)
+                display_name(member.list_entry.id, &member.list_entry.name)
             )
         })
         .collect()
@@ -113,15 +129,19 @@ async fn query_voters<'a, T, F: Future<Output = Result<T, Error>>>(
     query: impl Fn(&'a Client) -> F,
 ) -> Result<Vec<T>, ComparisonError> {
     let results = join_all(voters.iter().map(|(_, client)| query(client))).await;
-    let with_context =
-        voters.iter().zip(results).map(|((InventoryEntry { listed, .. }, _), result)| {
-            result.map_err(|why| {
-                if why.to_string().contains("not UTF-8") {
+    let with_context = voters.iter().zip(results).map(
+        |((InventoryEntry { list_entry: listed, .. }, _), result)| {
+            result.map_err(|error| {
+                if error.to_string().contains("not UTF-8") {
                     return ComparisonError::NonUtf8Name;
                 }
-                ComparisonError::Request { member: display_name(listed.id, &listed.name), why }
+                ComparisonError::Request {
+                    member: display_name(listed.id, &listed.name),
+                    why: error,
+                }
             })
-        });
+        },
+    );
     with_context.collect()
 }
 
@@ -137,19 +157,19 @@ async fn fetch_auth_state(client: &Client, supports_auth_status: bool) -> Result
     let status = if supports_auth_status { Some(client.auth_status().await?) } else { None };
     let (mut users, mut roles) = (BTreeMap::new(), BTreeMap::new());
     for names in client.users().await?.users.chunks(CONCURRENT_READS_MAX) {
-        let found = try_join_all(names.iter().map(|name| client.user(name))).await?;
-        users.extend(names.iter().cloned().zip(found.into_iter().map(|user| user.roles)));
+        let responses = try_join_all(names.iter().map(|name| client.user(name))).await?;
+        users.extend(names.iter().cloned().zip(responses.into_iter().map(|user| user.roles)));
     }
     for names in client.roles().await?.roles.chunks(CONCURRENT_READS_MAX) {
-        let found = try_join_all(names.iter().map(|name| client.role(name))).await?;
-        let permissions = found.into_iter().map(|role| {
-            let all = role.perm.into_iter();
-            all.map(|one| (one.key.into(), one.range_end.into(), one.perm_type)).collect()
+        let responses = try_join_all(names.iter().map(|name| client.role(name))).await?;
+        let permissions = responses.into_iter().map(|role| {
+            let entries = role.perm.into_iter();
+            entries.map(|item| (item.key.into(), item.range_end.into(), item.perm_type)).collect()
         });
         roles.extend(names.iter().cloned().zip(permissions));
     }
     // Ignore the root role's permissions. etcd up to 3.5 returns the stored ones, while 3.6 and
     // later return a single permission for all keys.
     roles.entry("root".to_owned()).and_modify(BTreeSet::clear);
-    Ok(AuthState { status: status.map(|one| (one.enabled, one.auth_revision)), users, roles })
+    Ok(AuthState { status: status.map(|item| (item.enabled, item.auth_revision)), users, roles })
 }

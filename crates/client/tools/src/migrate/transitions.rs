@@ -1,5 +1,5 @@
-//! Finishes or reopens a migration, which switches a cluster between mixed (etcd can join) and
-//! etcdd-only.
+//! `etcdctl migrate finish` and `etcdctl migrate reopen`. Finishing a migration makes a cluster
+//! etcdd-only. Reopening it lets etcd members join again.
 
 use client::{Client, Code, Error, Reason};
 
@@ -14,9 +14,9 @@ use super::progress::MigrationProgress;
 /// cases as [`status`](super::status).
 pub async fn finish(client: &Client, options: &MigrateOptions) -> Result<(), MigrateError> {
     let (inventory, voter) = find_voter(client, options, MigrateError::CannotFinish).await?;
-    let obstacles = MigrationProgress::from_inventory(&inventory).await?.obstacles_to_finish();
-    if !obstacles.is_empty() {
-        return Err(MigrateError::CannotFinish(obstacles.join("; ")));
+    let reasons = MigrationProgress::from_inventory(&inventory).await?.reasons_not_to_finish();
+    if !reasons.is_empty() {
+        return Err(MigrateError::CannotFinish(reasons.join("; ")));
     }
     voter.migrate_finish().await.map_err(|error| map_rejection(error, MigrateError::CannotFinish))
 }
@@ -46,15 +46,19 @@ async fn find_voter(
 ) -> Result<(ClusterInventory, Client), MigrateError> {
     let mut inventory = ClusterInventory::collect(client, options).await?;
     inventory.find_etcdd().await?;
-    let Some(voter) = inventory.etcdd.clone().filter(|connection| !connection.status.is_learner)
+    let Some(voter) =
+        inventory.etcdd_member.clone().filter(|connection| !connection.status.is_learner)
     else {
-        let why = "each voter runs etcd or an etcdd without this command, or is not reachable \
+        // No voter that supports the migration RPCs responded at its own client URL.
+        let reason = "each voter runs etcd or an etcdd without this command, or is not reachable \
                    at its own client URL; a proxy is not enough";
-        return Err(make_error(why.to_owned()));
+        return Err(make_error(reason.to_owned()));
     };
     Ok((inventory, voter.client))
 }
 
+/// Wraps the server's reasons for rejecting the command with `make_error`. Other errors are passed
+/// through.
 fn map_rejection(error: Error, make_error: fn(String) -> MigrateError) -> MigrateError {
     match error {
         Error::Refused {

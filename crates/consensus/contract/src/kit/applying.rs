@@ -8,15 +8,16 @@ use units::{Entry, Index};
 
 use super::log::{Log, fitting, weight};
 
-/// Tracks which committed entries have been handed to the state machine, and which it has applied.
+/// Tracks which committed entries have been delivered to the state machine, and which of them it
+/// has applied.
 ///
 /// # Invariants
 ///
-/// - `applied <= handed`, and `handed` advances without gaps.
-/// - `in_flight` holds the batches of entries after `applied`, up to `handed`.
+/// - `applied <= delivered`, and `delivered` advances without gaps.
+/// - `in_flight` holds the batches of entries after `applied`, up to `delivered`.
 #[derive(Clone, Debug)]
 pub struct ApplyProgress {
-    handed: Index,
+    delivered: Index,
     applied: Index,
     /// The last index and the size in bytes of each batch that is not fully applied.
     in_flight: VecDeque<(Index, usize)>,
@@ -29,7 +30,7 @@ impl ApplyProgress {
     /// Creates a tracker for a state machine that has applied all entries up to `applied`.
     pub fn new(applied: Index) -> Self {
         Self {
-            handed: applied,
+            delivered: applied,
             applied,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
@@ -42,41 +43,42 @@ impl ApplyProgress {
         self.applied
     }
 
-    /// Returns the index of the last entry that was handed to the state machine.
+    /// Returns the index of the last entry that was delivered to the state machine.
     pub fn handed(&self) -> Index {
-        self.handed
+        self.delivered
     }
 
-    /// Returns an [`Effect::Apply`] for the next entries up to `ready`, or an [`Effect::ReadLog`]
-    /// if they are not in memory. At most `bytes_max` bytes may wait to be applied, but one entry
-    /// is always allowed.
-    pub fn next(&mut self, ready: Index, log: &Log, bytes_max: usize) -> Option<Effect> {
+    /// Returns an [`Effect::Apply`] for the next entries up to the index `deliverable`, or an
+    /// [`Effect::ReadLog`] if they are not in memory. At most `bytes_max` bytes may wait to be
+    /// applied, but one entry is always allowed.
+    pub fn next(&mut self, deliverable: Index, log: &Log, bytes_max: usize) -> Option<Effect> {
         // Entries are delivered in order, so later entries wait for a pending read.
-        if self.handed >= ready || self.pending_read.is_some() {
+        if self.delivered >= deliverable || self.pending_read.is_some() {
             return None;
         }
-        let first = self.handed.next();
+        let first = self.delivered.next();
         let bytes_available = bytes_max.saturating_sub(self.in_flight_bytes);
-        let idle = self.in_flight.is_empty();
+        let is_idle = self.in_flight.is_empty();
         debug_assert!(
-            !idle || self.in_flight_bytes == 0,
-            "{} bytes are counted, but no batch is in flight",
+            !is_idle || self.in_flight_bytes == 0,
+            "in_flight_bytes is {}, but no batch is in flight",
             self.in_flight_bytes
         );
         if first < log.cache_first() {
-            let last = log.cache_first().previous().min(ready);
-            return (idle || bytes_available > 0).then(|| {
+            let last = log.cache_first().previous().min(deliverable);
+            return (is_idle || bytes_available > 0).then(|| {
                 self.pending_read = Some((first, last));
                 Effect::ReadLog { first, last, bytes_max: bytes_available }
             });
         }
-        let (entries, bytes) = fitting(log.cached(first, ready), bytes_available);
-        (idle || bytes <= bytes_available).then(|| self.deliver(entries, bytes))
+        // Take the longest run of cached entries that fits in the remaining budget.
+        let (entries, bytes) = fitting(log.cached(first, deliverable), bytes_available);
+        (is_idle || bytes <= bytes_available).then(|| self.deliver(entries, bytes))
     }
 
     /// Completes the pending log read if it starts at `first`, and returns an [`Effect::Apply`] for
-    /// its entries. Entries past the requested range are ignored: they come from a read for a peer
-    /// that started at the same index.
+    /// its entries. `entries` may extend past the requested range, if it is the result of a read
+    /// for replication that started at the same index. The extra entries are ignored.
     pub fn read(&mut self, first: Index, entries: &[Entry]) -> Option<Effect> {
         let (_, last) = self.pending_read.take_if(|(requested, _)| *requested == first)?;
         let requested_count = entries.partition_point(|entry| entry.index <= last);
@@ -93,21 +95,28 @@ impl ApplyProgress {
     /// Records that the state machine has applied all entries up to `index`.
     pub fn done(&mut self, index: Index) {
         assert!(
-            index <= self.handed,
-            "entry {index} is applied, but only {} was handed out",
-            self.handed
+            index <= self.delivered,
+            "entry {index} was reported as applied, but entries were delivered only up to {}",
+            self.delivered
         );
         self.applied = self.applied.max(index);
         while self.in_flight.front().is_some_and(|(last, _)| *last <= index) {
-            let (_, bytes) = self.in_flight.pop_front().expect("the loop has checked the front");
+            let (_, bytes) = self
+                .in_flight
+                .pop_front()
+                .expect("the loop condition ensures that the queue is not empty");
             self.in_flight_bytes -= bytes;
         }
     }
 
     fn deliver(&mut self, entries: Vec<Entry>, bytes: usize) -> Effect {
         let last = entries.last().expect("callers pass at least one entry").index;
-        assert_eq!(entries[0].index, self.handed.next(), "entries are handed out without a gap");
-        self.handed = last;
+        assert_eq!(
+            entries[0].index,
+            self.delivered.next(),
+            "entries must be delivered without gaps"
+        );
+        self.delivered = last;
         self.in_flight.push_back((last, bytes));
         self.in_flight_bytes += bytes;
         Effect::Apply { entries }

@@ -1,4 +1,5 @@
 //! The in-memory index of the Raft log: the term of every entry, and a cache of the newest entries.
+//! Each § refers to the Raft dissertation.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -14,8 +15,8 @@ use units::{Entry, Index, Position, Term};
 ///
 /// # Invariants
 ///
-/// - `runs` covers the entries after `head` up to `last`. The runs' first indexes and terms are
-///   strictly increasing.
+/// - `runs` has one [`TermRun`] (a term and its first index) for each term among the entries after
+///   `head`, up to `last`. The runs' first indexes and terms are strictly increasing.
 /// - `cache` ends at `last` and has no gaps. Entries that are not cached are durable.
 #[derive(Clone, Debug)]
 pub struct Log {
@@ -27,7 +28,8 @@ pub struct Log {
     cached_bytes: usize,
 }
 
-/// Returns the entry's size in memory, which counts against byte limits: its data plus its struct.
+/// Returns the entry's size in memory: its data plus the `Entry` struct. Byte limits are measured
+/// in this size.
 pub fn weight(entry: &Entry) -> usize {
     size_of::<Entry>() + entry.data.len()
 }
@@ -43,7 +45,7 @@ impl Log {
                 && log.runs.is_empty() == (head == last)
                 && log.runs.back().is_none_or(|run| run.term == last.term)
                 && log.runs.iter().is_sorted_by(|a, b| a.first < b.first && a.term < b.term),
-            "a log from {head:?} to {last:?} cannot have these terms: {:?}",
+            "the term runs are inconsistent with a log from {head:?} to {last:?}: {:?}",
             log.runs
         );
         log
@@ -67,8 +69,8 @@ impl Log {
         if index == self.head.index {
             return Some(self.head.term);
         }
-        let after = self.runs.partition_point(|run| run.first <= index);
-        Some(self.runs[after - 1].term)
+        let next_run = self.runs.partition_point(|run| run.first <= index);
+        Some(self.runs[next_run - 1].term)
     }
 
     /// Returns whether the log contains an entry with this index and term. By the Log Matching
@@ -78,17 +80,17 @@ impl Log {
         self.term(position.index) == Some(position.term)
     }
 
-    /// Returns the last position whose index is at most `from.index` and whose term is at most
-    /// `from.term`, like etcd's `findConflictByTerm`. No later entry can match a log that has
-    /// `from.term` at `from.index`.
+    /// Finds where this log may match another log that contains `from`, like etcd's
+    /// `findConflictByTerm`. Returns the last position whose index is at most `from.index` and
+    /// whose term is at most `from.term`. No later entry can match the other log.
     ///
     /// By exchanging these positions, a leader and a follower find the end of their common prefix
-    /// in about one message per term (the end of §3.5, with etcd's refinement that both sides send
-    /// a term).
+    /// in about one message per term. This is the optimization at the end of §3.5, with etcd's
+    /// refinement that both sides send a term.
     pub fn not_above(&self, from: Position) -> Position {
         let index = from.index.min(self.last.index);
-        let above = self.runs.partition_point(|run| run.term <= from.term);
-        let index = match self.runs.get(above) {
+        let first_higher_run = self.runs.partition_point(|run| run.term <= from.term);
+        let index = match self.runs.get(first_higher_run) {
             Some(run) => index.min(run.first.previous()),
             None => index,
         };
@@ -116,9 +118,12 @@ impl Log {
 
     /// Removes the entries after `last`.
     pub fn truncate(&mut self, last: Index) {
-        let term = self.term(last).expect("a log is truncated to an entry that it contains");
+        let term = self.term(last).expect("the truncation index must be in the log");
         while self.cache.back().is_some_and(|entry| entry.index > last) {
-            let entry = self.cache.pop_back().expect("the loop has checked the back");
+            let entry = self
+                .cache
+                .pop_back()
+                .expect("the loop condition ensures that the cache is not empty");
             self.cached_bytes -= weight(&entry);
         }
         while self.runs.back().is_some_and(|run| run.first > last) {
@@ -132,7 +137,7 @@ impl Log {
         if index <= self.head.index {
             return;
         }
-        let term = self.term(index).expect("a log is trimmed to an entry that it contains");
+        let term = self.term(index).expect("the trim index must be in the log");
         self.evict_while(|entry, _| entry.index <= index);
         while self.runs.get(1).is_some_and(|run| run.first <= index.next()) {
             self.runs.pop_front();
@@ -158,7 +163,10 @@ impl Log {
 
     fn evict_while(&mut self, should_evict: impl Fn(&Entry, usize) -> bool) {
         while self.cache.front().is_some_and(|entry| should_evict(entry, self.cached_bytes)) {
-            let entry = self.cache.pop_front().expect("the loop has checked the front");
+            let entry = self
+                .cache
+                .pop_front()
+                .expect("the loop condition ensures that the cache is not empty");
             self.cached_bytes -= weight(&entry);
         }
     }
@@ -178,7 +186,7 @@ impl Log {
     pub fn cached(&self, first: Index, last: Index) -> impl Iterator<Item = &Entry> {
         assert!(
             first >= self.cache_first() && last <= self.last.index,
-            "entries {first} to {last} are not cached, only {} to {}",
+            "entries {first} to {last} were requested, but the cache has only {} to {}",
             self.cache_first(),
             self.last.index
         );
@@ -187,13 +195,14 @@ impl Log {
         self.cache.range(skip..skip + take)
     }
 
-    /// Validates entries that were read from disk. Returns the longest prefix that starts at
-    /// `first`, has no gaps, and has not been trimmed or replaced in this log since.
+    /// Checks that entries read from disk are still valid, because the log may have changed during
+    /// the read. Returns the longest prefix of `entries` that starts at `first`, has no gaps, and
+    /// contains no entry that has been trimmed or replaced.
     pub fn genuine<'a>(&self, first: Index, entries: &'a [Entry]) -> &'a [Entry] {
-        let follows = |(n, entry): &(usize, &Entry)| {
-            entry.index.0 == first.0 + *n as u64 && self.term(entry.index) == Some(entry.term)
+        let is_current = |(offset, entry): &(usize, &Entry)| {
+            entry.index.0 == first.0 + *offset as u64 && self.term(entry.index) == Some(entry.term)
         };
-        let count = entries.iter().enumerate().take_while(follows).count();
+        let count = entries.iter().enumerate().take_while(is_current).count();
         &entries[..count]
     }
 }

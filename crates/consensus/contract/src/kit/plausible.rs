@@ -1,12 +1,12 @@
-//! Sanity checks for incoming Raft messages, which reject those that no correct member can have
+//! Sanity checks for incoming Raft messages. They reject messages that no correct member could have
 //! sent.
 
 use units::{ConfState, NodeId, Position};
 
 use crate::{Body, Message};
 
-/// The largest term or index that this member accepts. No cluster reaches it, and accepting a
-/// larger one would leave no number for the next term or entry.
+/// The largest term or index that this member accepts. No real cluster reaches it. Rejecting larger
+/// values ensures that incrementing a term or an index cannot overflow.
 const TERM_OR_INDEX_MAX: u64 = u64::MAX / 2;
 
 /// Returns whether the message is addressed to this member, comes from a different member, and has
@@ -18,15 +18,16 @@ pub fn is_plausible(message: &Message, local_id: NodeId) -> bool {
     };
     let body_is_valid = match &message.body {
         Body::Append { previous, entries, .. } => {
-            let mut before = *previous;
+            let mut preceding = *previous;
             // Check the range first, so that computing the next index cannot overflow.
             let is_contiguous = in_range(previous)
                 && entries.iter().all(|entry| {
-                    let follows = entry.index == before.index.next() && entry.term >= before.term;
-                    before = Position { term: entry.term, index: entry.index };
+                    let follows =
+                        entry.index == preceding.index.next() && entry.term >= preceding.term;
+                    preceding = Position { term: entry.term, index: entry.index };
                     follows
                 });
-            is_contiguous && message.term.is_some_and(|term| before.term <= term)
+            is_contiguous && message.term.is_some_and(|term| preceding.term <= term)
         }
         Body::AppendRejected { refused, hint } => in_range(hint) && refused.0 <= TERM_OR_INDEX_MAX,
         Body::PreVote { last, committed, .. } | Body::Vote { last, committed, .. } => {
@@ -39,6 +40,7 @@ pub fn is_plausible(message: &Message, local_id: NodeId) -> bool {
         Body::PreVoteAnswer { committed, .. } | Body::VoteAnswer { committed, .. } => {
             in_range(committed) && message.term.is_some_and(|term| committed.term <= term)
         }
+        // The marker is the snapshot's metadata: its log position and its configuration.
         Body::Snapshot { marker } => {
             in_range(&marker.position)
                 && is_sound(&marker.conf_state)
@@ -56,6 +58,6 @@ pub fn is_plausible(message: &Message, local_id: NodeId) -> bool {
 /// and free of duplicates.
 #[must_use]
 pub fn is_sound(conf: &ConfState) -> bool {
-    let roles = [&conf.voters, &conf.voters_outgoing, &conf.learners, &conf.learners_next];
-    !conf.voters.is_empty() && roles.iter().all(|role| role.is_sorted_by(|a, b| a < b))
+    let id_lists = [&conf.voters, &conf.voters_outgoing, &conf.learners, &conf.learners_next];
+    !conf.voters.is_empty() && id_lists.iter().all(|ids| ids.is_sorted_by(|a, b| a < b))
 }

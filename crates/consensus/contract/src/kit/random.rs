@@ -2,7 +2,8 @@
 
 use core::time::Duration;
 
-/// A small generator (SplitMix64). Election timeouts must differ, but they need not be secret.
+/// A small pseudorandom generator (SplitMix64). It is not cryptographically secure: election
+/// timeouts only need to differ between members.
 #[derive(Clone, Debug)]
 pub struct Random(u64);
 

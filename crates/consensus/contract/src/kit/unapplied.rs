@@ -1,4 +1,4 @@
-//! Tracks configuration changes that are not applied yet.
+//! Tracks the Raft configuration changes in the log that are not applied yet.
 
 use alloc::collections::VecDeque;
 
@@ -10,8 +10,8 @@ use units::{Entry, EntryKind, Index};
 pub struct Unapplied {
     /// The indexes of the changes that were appended since startup.
     change_indexes: VecDeque<Index>,
-    /// The last entry written before startup. These entries were not scanned, so any of them may be
-    /// a configuration change.
+    /// The index of the last entry written before startup. The entries up to this index were not
+    /// scanned, so any of them may be a configuration change.
     last_unscanned: Index,
 }
 
@@ -75,7 +75,7 @@ mod tests {
     use super::Unapplied;
 
     #[test]
-    fn changes_count_until_they_are_applied() {
+    fn a_change_is_tracked_until_it_is_applied_or_truncated() {
         let entry = |index: u64, kind: EntryKind| Entry {
             kind,
             term: Term(1),
@@ -86,7 +86,10 @@ mod tests {
         unapplied.pushed(&entry(3, EntryKind::Normal));
         unapplied.pushed(&entry(4, EntryKind::ConfChange));
         unapplied.pushed(&entry(5, EntryKind::ConfChangeV2));
-        assert!(unapplied.any(Index(1), Index(2)), "entry 2 was never looked at");
+        assert!(
+            unapplied.any(Index(1), Index(2)),
+            "entry 2 was not scanned, so it may be a change"
+        );
         assert!(!unapplied.any(Index(2), Index(3)));
         assert!(unapplied.any(Index(2), Index(4)));
         assert_eq!(unapplied.first_after(Index(1)), Some(Index(2)));

@@ -1,5 +1,9 @@
 //! A simulated cluster for consensus tests: members, and the network between them. It only makes
 //! progress when the test drives it.
+//!
+//! Each [`Member`] has a consensus instance (its `machine`, which is `None` while the member is
+//! down), and a simulated disk and state machine. A test can stall that I/O through the `held_*`
+//! fields.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -25,7 +29,7 @@ pub enum Seen {
 
 /// Simulated members and their network.
 pub struct Cluster {
-    make: Make,
+    make_consensus: Make,
     /// All members, running or not.
     pub members: BTreeMap<NodeId, Member>,
     /// The configuration before the first entry.
@@ -52,7 +56,7 @@ impl Cluster {
     #[must_use]
     pub fn new(make: Make, initial: ConfState) -> Self {
         Self {
-            make,
+            make_consensus: make,
             members: BTreeMap::new(),
             initial,
             network: VecDeque::new(),
@@ -68,7 +72,7 @@ impl Cluster {
     /// Adds a member with an empty log, and starts it.
     pub fn add(&mut self, config: Config) {
         let id = config.id;
-        let mut member = Member::new(self.make, config, self.initial.clone());
+        let mut member = Member::new(self.make_consensus, config, self.initial.clone());
         member.now = self.members.values().map(|member| member.now).max().unwrap_or_default();
         member.start();
         self.members.insert(id, member);
@@ -99,12 +103,13 @@ impl Cluster {
         result
     }
 
-    /// Polls all of the member's effects and queues them: messages on the network, and writes,
-    /// reads and applies at the member.
+    /// Polls all of the member's effects and queues them. Messages are queued on the network. Log
+    /// writes, log reads and applies are queued at the member.
     pub fn drain(&mut self, id: NodeId) {
         loop {
             let member = self.member(id);
-            let Some(effect) = member.machine.as_mut().and_then(|machine| machine.poll()) else {
+            let Some(effect) = member.machine.as_mut().and_then(|consensus| consensus.poll())
+            else {
                 return;
             };
             member.take(&effect);
@@ -122,24 +127,24 @@ impl Cluster {
     /// Takes a snapshot on member `id`, and reports that its transfer to the peer has started.
     pub fn start_snapshot(&mut self, id: NodeId, to: NodeId) {
         let marker = self.member(id).snapshot();
-        self.call(id, |machine, _| machine.snapshot_started(to, &marker));
+        self.call(id, |consensus, _| consensus.snapshot_started(to, &marker));
     }
 
     /// Reports to member `id` whether its snapshot reached the peer.
     pub fn end_snapshot(&mut self, id: NodeId, to: NodeId, arrived: bool) {
-        self.call(id, |machine, now| machine.snapshot_ended(now, to, arrived));
+        self.call(id, |consensus, now| consensus.snapshot_ended(now, to, arrived));
     }
 
     /// Delivers the message, or drops it if the receiver is down or partitioned.
     pub fn deliver(&mut self, message: Message) {
         let (from, to) = (message.from, message.to);
-        let up = self.members.get(&to).is_some_and(|member| member.machine.is_some());
-        if !up || self.cut.contains(&(from, to)) {
+        let is_up = self.members.get(&to).is_some_and(|member| member.machine.is_some());
+        if !is_up || self.cut.contains(&(from, to)) {
             return self.lose(message);
         }
-        let snapshot = matches!(message.body, Body::Snapshot { .. });
-        self.call(to, |machine, now| machine.step(now, message));
-        if snapshot && !self.held_snapshots && self.members.contains_key(&from) {
+        let is_snapshot = matches!(message.body, Body::Snapshot { .. });
+        self.call(to, |consensus, now| consensus.step(now, message));
+        if is_snapshot && !self.held_snapshots && self.members.contains_key(&from) {
             self.end_snapshot(from, to, true);
         }
     }
@@ -147,7 +152,7 @@ impl Cluster {
     /// Delivers all messages before polling any member.
     pub fn deliver_together(&mut self, messages: Vec<Message>) {
         for message in messages {
-            self.member(message.to).call(|machine, now| machine.step(now, message));
+            self.member(message.to).call(|consensus, now| consensus.step(now, message));
         }
         for id in self.ids() {
             self.drain(id);
@@ -157,9 +162,9 @@ impl Cluster {
     /// Drops the message.
     pub fn lose(&mut self, message: Message) {
         let (from, to) = (message.from, message.to);
-        let snapshot = matches!(message.body, Body::Snapshot { .. });
+        let is_snapshot = matches!(message.body, Body::Snapshot { .. });
         self.seen.push(Seen::Lost(message));
-        if snapshot && !self.held_snapshots && self.members.contains_key(&from) {
+        if is_snapshot && !self.held_snapshots && self.members.contains_key(&from) {
             self.end_snapshot(from, to, false);
         }
     }
@@ -179,28 +184,28 @@ impl Cluster {
     }
 
     fn run_once(&mut self) -> bool {
-        let mut busy = false;
+        let mut made_progress = false;
         for message in core::mem::take(&mut self.network) {
             self.deliver(message);
-            busy = true;
+            made_progress = true;
         }
         for id in self.ids() {
             let disk_is_running = !self.held_disks.contains(&id);
             let member = self.member(id);
             if disk_is_running && member.writes() > 0 {
                 self.with(id, |member| member.sync(usize::MAX));
-                busy = true;
+                made_progress = true;
             }
             if self.member(id).log_reads() > 0 && !self.held_readers.contains(&id) {
                 self.with(id, Member::read_log);
-                busy = true;
+                made_progress = true;
             }
             if self.member(id).applies() > 0 && !self.held_appliers.contains(&id) {
                 self.with(id, Member::apply);
-                busy = true;
+                made_progress = true;
             }
         }
-        busy
+        made_progress
     }
 
     /// Returns the IDs of all members.
@@ -213,7 +218,7 @@ impl Cluster {
         let member = self.member(id);
         let Some(deadline) = member.deadline() else { return };
         member.now = member.now.max(deadline);
-        self.call(id, |machine, now| machine.handle_timeout(now));
+        self.call(id, |consensus, now| consensus.handle_timeout(now));
     }
 
     /// Advances the members' clocks without firing any timeouts.
@@ -227,28 +232,30 @@ impl Cluster {
     /// Advances the members' clocks together. Timeouts fire in order, each followed by
     /// [`Cluster::run`].
     pub fn elapse(&mut self, ids: &[NodeId], span: Duration) {
-        let ends: Vec<_> = ids.iter().map(|id| (*id, self.member(*id).now + span)).collect();
+        let end_times: Vec<_> = ids.iter().map(|id| (*id, self.member(*id).now + span)).collect();
         loop {
             // The members' clocks may differ, so the earliest deadline is the one with the most
             // time remaining until the end of the span.
-            let mut due: Option<(Duration, NodeId)> = None;
-            for (id, end) in &ends {
+            let mut earliest: Option<(Duration, NodeId)> = None;
+            for (id, end) in &end_times {
                 let member = self.member(*id);
-                let Some(at) = member.deadline().filter(|at| at <= end) else { continue };
-                let remaining = end.since(at.max(member.now));
-                if due.is_none_or(|(longest, _)| remaining > longest) {
-                    due = Some((remaining, *id));
+                let Some(deadline) = member.deadline().filter(|deadline| deadline <= end) else {
+                    continue;
+                };
+                let remaining = end.since(deadline.max(member.now));
+                if earliest.is_none_or(|(longest, _)| remaining > longest) {
+                    earliest = Some((remaining, *id));
                 }
             }
-            let Some((remaining, id)) = due else { break };
-            for (other_id, end) in &ends {
+            let Some((remaining, id)) = earliest else { break };
+            for (other_id, end) in &end_times {
                 let member = self.member(*other_id);
                 member.now = member.now.max(*end - remaining);
             }
-            self.call(id, |machine, now| machine.handle_timeout(now));
+            self.call(id, |consensus, now| consensus.handle_timeout(now));
             self.run();
         }
-        for (id, end) in ends {
+        for (id, end) in end_times {
             self.member(id).now = end;
         }
     }

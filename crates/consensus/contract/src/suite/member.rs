@@ -1,5 +1,9 @@
 //! One simulated member for consensus tests: a consensus instance, a state machine, and a log on a
 //! disk that loses unsynced writes in a crash.
+//!
+//! The *engine* is the state machine's storage engine, which is flushed separately from the log. A
+//! [`Marker`] is Raft's snapshot metadata: a log position, and the configuration at that position.
+//! A [`WriteTicket`] is the sequence number of a log write.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -19,7 +23,7 @@ use crate::{
 /// The contents of a simulated Raft log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Image {
-    /// The position just before the first entry.
+    /// The position just before the first entry, up to which the log has been trimmed.
     pub head: Position,
     /// The entries after `head`.
     pub entries: Vec<Entry>,
@@ -51,7 +55,7 @@ impl Image {
     /// Returns the startup state for a member with this log, whose state machine is at `applied`.
     pub fn start(&self, conf_state: ConfState, applied: Index) -> Start {
         let marker = Marker { position: self.head, conf_state };
-        Start { marker, hard_state: self.state, runs: self.runs(), last: self.last(), applied }
+        Start { marker, hard_state: self.state, runs: self.term_runs(), last: self.last(), applied }
     }
 
     /// Appends the entries, replacing any existing ones from their first index on, and stores the
@@ -79,19 +83,20 @@ impl Image {
 
     /// Removes the entries up to this index.
     pub fn trim(&mut self, index: Index) {
-        let term = self.term(index).expect("a log is trimmed to an entry that it contains");
+        let term =
+            self.term(index).expect("the log must contain the entry up to which it is trimmed");
         self.entries.retain(|entry| entry.index > index);
         self.head = Position { term, index };
     }
 
-    fn runs(&self) -> Vec<TermRun> {
-        let mut runs: Vec<TermRun> = Vec::new();
+    fn term_runs(&self) -> Vec<TermRun> {
+        let mut term_runs: Vec<TermRun> = Vec::new();
         for entry in &self.entries {
-            if runs.last().is_none_or(|run| run.term < entry.term) {
-                runs.push(TermRun { first: entry.index, term: entry.term });
+            if term_runs.last().is_none_or(|run| run.term < entry.term) {
+                term_runs.push(TermRun { first: entry.index, term: entry.term });
             }
         }
-        runs
+        term_runs
     }
 }
 
@@ -108,21 +113,25 @@ pub struct Member {
     pub config: Config,
     /// The consensus instance under test, or `None` while the member is down.
     pub machine: Option<Box<dyn Consensus>>,
+    /// Creates the consensus instance at each start.
     make: Make,
     /// The member's clock.
     pub now: Time,
     /// The durable log, which survives a crash.
     pub disk: Image,
-    /// The log including pending writes. It matches the consensus instance's in-memory log.
+    /// The log as it will be once all pending writes have completed. It matches the consensus
+    /// instance's in-memory log.
     pub given: Image,
     disk_queue: VecDeque<DiskOperation>,
+    /// The batches of committed entries that wait to be applied.
     applies: VecDeque<Vec<Entry>>,
+    /// The pending log reads, each as its first index, last index and size limit in bytes.
     log_reads: VecDeque<(Index, Index, usize)>,
     /// The entries applied since the last installed snapshot, in order.
     pub history: Vec<Entry>,
     /// The last applied entry.
     pub applied: Position,
-    /// The durable applied index, which survives a crash.
+    /// The applied index that the engine has flushed. It survives a crash.
     pub engine_durable: Index,
     /// The cluster configurations, keyed by the index at which each takes effect.
     configurations: BTreeMap<Index, ConfState>,
@@ -157,13 +166,17 @@ impl Member {
 
     /// Returns the configuration as of the entry at `index`, as far as this member knows.
     pub fn conf_at(&self, index: Index) -> ConfState {
-        let (_, conf) = self.configurations.range(..=index).next_back().expect("index 0 has one");
+        let (_, conf) = self
+            .configurations
+            .range(..=index)
+            .next_back()
+            .expect("index 0 always has a configuration");
         conf.clone()
     }
 
     /// Starts the consensus instance from the durable state.
     pub fn start(&mut self) {
-        assert!(self.machine.is_none(), "the member runs already");
+        assert!(self.machine.is_none(), "the member must be stopped before it is started");
         let applied = self.engine_durable;
         let conf_state = self.conf_at(applied);
         self.configurations.retain(|index, _| *index <= applied);
@@ -205,7 +218,8 @@ impl Member {
         self.machine.as_ref().map(|machine| machine.status())
     }
 
-    /// Queues the disk or state machine work that an effect requests.
+    /// Accepts an effect of the consensus instance, and queues the disk or state machine work that
+    /// it requests. Other effects are ignored.
     pub fn take(&mut self, effect: &Effect) {
         match effect.clone() {
             Effect::Append { ticket, entries, hard_state, .. } => {
@@ -245,25 +259,26 @@ impl Member {
     /// Completes up to `writes` of the oldest pending writes. Consecutive appends are reported in a
     /// single `persisted` call.
     pub fn sync(&mut self, writes: usize) {
-        let mut newest = None;
+        let mut unreported_ticket = None;
         for _ in 0..writes.min(self.disk_queue.len()) {
             match self.finish_write() {
-                DiskOperation::Append { ticket, .. } => newest = Some(ticket),
+                DiskOperation::Append { ticket, .. } => unreported_ticket = Some(ticket),
                 DiskOperation::Install(marker) => {
-                    if let Some(ticket) = newest.take() {
+                    if let Some(ticket) = unreported_ticket.take() {
                         self.call(|machine, now| machine.persisted(now, ticket));
                     }
                     self.call(|machine, now| machine.snapshot_installed(now, &marker));
                 }
             }
         }
-        if let Some(ticket) = newest {
+        if let Some(ticket) = unreported_ticket {
             self.call(|machine, now| machine.persisted(now, ticket));
         }
     }
 
     fn finish_write(&mut self) -> DiskOperation {
-        let operation = self.disk_queue.pop_front().expect("a write is unfinished");
+        let operation =
+            self.disk_queue.pop_front().expect("the disk queue must contain a pending write");
         match &operation {
             DiskOperation::Append { entries, state, .. } => self.disk.append(entries, *state),
             DiskOperation::Install(marker) => {
@@ -284,12 +299,19 @@ impl Member {
     pub fn apply(&mut self) -> Vec<Entry> {
         let Some(entries) = self.applies.pop_front() else { return Vec::new() };
         for entry in &entries {
-            assert_eq!(entry.index, self.applied.index.next(), "entries are applied without a gap");
+            assert_eq!(
+                entry.index,
+                self.applied.index.next(),
+                "entries must be applied without a gap"
+            );
             self.applied = Position { term: entry.term, index: entry.index };
             if entry.kind != EntryKind::Normal {
-                let change = decode(&entry.data);
+                let change = decode_change(&entry.data);
                 let conf = self.call(|machine, now| machine.apply_change(now, &change));
-                self.configurations.insert(entry.index, conf.expect("the member runs"));
+                self.configurations.insert(
+                    entry.index,
+                    conf.expect("a member that applies entries must be running"),
+                );
             }
         }
         self.history.extend_from_slice(&entries);
@@ -303,11 +325,15 @@ impl Member {
         self.engine_durable = self.applied.index;
     }
 
-    /// Trims the log up to the index, which the engine must hold durably.
+    /// Trims the log up to `index`, which the engine must have flushed. Does nothing while a
+    /// snapshot is being installed.
     pub fn trim(&mut self, index: Index) {
         assert!(index <= self.engine_durable, "the engine may still need entries up to {index}");
         if index <= self.disk.head.index
-            || self.disk_queue.iter().any(|w| matches!(w, DiskOperation::Install(_)))
+            || self
+                .disk_queue
+                .iter()
+                .any(|operation| matches!(operation, DiskOperation::Install(_)))
         {
             return;
         }
@@ -341,7 +367,7 @@ impl Member {
         Some((first, entries))
     }
 
-    /// Returns the marker for a snapshot of the applied state.
+    /// Returns the metadata for a snapshot of the applied state.
     pub fn snapshot(&self) -> Marker {
         Marker { position: self.applied, conf_state: self.conf_at(self.applied.index) }
     }
@@ -353,8 +379,8 @@ pub fn encode(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-fn decode(data: &Bytes) -> Change {
-    let text = core::str::from_utf8(data).expect("a change is UTF-8 text");
+fn decode_change(data: &Bytes) -> Change {
+    let text = core::str::from_utf8(data).expect("a configuration change must be UTF-8 text");
     let (transition, steps) = match text.split_once(':') {
         None => (Transition::Auto, text),
         Some(("auto", steps)) => (Transition::Auto, steps),
@@ -367,7 +393,7 @@ fn decode(data: &Bytes) -> Change {
 }
 
 fn step(text: &str) -> ChangeStep {
-    let (kind, node) = text.split_once(' ').expect("a step has a kind and a member");
+    let (kind, node) = text.split_once(' ').expect("a step must consist of a kind and a member ID");
     let kind = match kind {
         "add" => ConfChangeKind::AddNode,
         "learn" => ConfChangeKind::AddLearnerNode,
@@ -375,5 +401,5 @@ fn step(text: &str) -> ChangeStep {
         "update" => ConfChangeKind::UpdateNode,
         _ => panic!("unknown step {kind}"),
     };
-    ChangeStep { kind, node: NodeId(node.parse().expect("a member's ID is a number")) }
+    ChangeStep { kind, node: NodeId(node.parse().expect("a member ID must be a number")) }
 }

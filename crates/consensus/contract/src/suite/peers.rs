@@ -1,4 +1,15 @@
 //! Conformance tests for multi-member clusters. They check outcomes, not individual messages.
+//!
+//! Each test takes `make`, the constructor of the consensus implementation under test, and drives a
+//! simulated [`Cluster`]. The tests inject failures through these parts of the simulation:
+//!
+//! - `cut` lists the partitioned links.
+//! - `held_disks`, `held_appliers`, `held_readers` and `held_snapshots` stall log writes, applies,
+//!   log reads and snapshot transfers.
+//! - `crash(n)` stops a member after `n` of its pending writes have reached the disk.
+//!
+//! A member's `disk` is its durable log, and `given` is its log including pending writes. The
+//! cluster's `seen` is the trace of all effects. `idle_for` takes a number of election timeouts.
 
 use alloc::vec::Vec;
 
@@ -12,7 +23,7 @@ use super::{
 use crate::{Body, Effect, Message, PeerState, ReadTicket, Role, Status};
 
 pub(super) fn status(cluster: &mut Cluster, id: NodeId) -> Status {
-    cluster.member(id).status().expect("the member runs")
+    cluster.member(id).status().expect("the member must be running")
 }
 
 pub(super) fn others(cluster: &Cluster, except: NodeId) -> Vec<NodeId> {
@@ -25,6 +36,8 @@ pub(super) fn isolate(cluster: &mut Cluster, id: NodeId) {
     }
 }
 
+/// Proposes a configuration change, such as `add 4` or `learn 4` (add member 4 as a learner), and
+/// runs the cluster until it is idle.
 fn propose_change(cluster: &mut Cluster, id: NodeId, kind: EntryKind, text: &str) {
     let data = encode(text);
     let result = cluster.call(id, |machine, now| machine.propose_change(now, kind, data));
@@ -32,20 +45,20 @@ fn propose_change(cluster: &mut Cluster, id: NodeId, kind: EntryKind, text: &str
     cluster.run();
 }
 
-/// Advances time until another member becomes the leader while `old` is partitioned.
-fn wait_for_new_leader(cluster: &mut Cluster, old: NodeId) -> NodeId {
-    let remaining = others(cluster, old);
+/// Advances time until another member becomes the leader while `old_leader` is partitioned.
+fn wait_for_new_leader(cluster: &mut Cluster, old_leader: NodeId) -> NodeId {
+    let remaining = others(cluster, old_leader);
     for _ in 0..100 {
         cluster.elapse(&remaining, HEARTBEAT);
-        let leads = |id: &&NodeId| {
+        let is_leader = |id: &&NodeId| {
             let status = cluster.members[*id].status();
             status.is_some_and(|status| status.role == Role::Leader)
         };
-        if let Some(leader) = remaining.iter().find(leads) {
+        if let Some(leader) = remaining.iter().find(is_leader) {
             return *leader;
         }
     }
-    panic!("no member has succeeded {old} as leader");
+    panic!("no member has replaced {old_leader} as leader");
 }
 
 pub(super) fn request_read_index(cluster: &mut Cluster, id: NodeId, ticket: u64) {
@@ -57,8 +70,8 @@ pub(super) fn request_read_index(cluster: &mut Cluster, id: NodeId, ticket: u64)
 /// Every member applies the same entries and knows the leader.
 pub fn entries_reach_everybody(make: Make) {
     let (mut cluster, leader) = start_with_leader(make, 5);
-    propose(&mut cluster, leader, &["a", "b"]).expect("the member leads");
-    propose(&mut cluster, leader, &["c"]).expect("the member leads");
+    propose(&mut cluster, leader, &["a", "b"]).expect("the leader must accept the proposal");
+    propose(&mut cluster, leader, &["c"]).expect("the leader must accept the proposal");
     idle_for(&mut cluster, 1);
     for id in cluster.ids() {
         assert_eq!(commands(&mut cluster, id), ["a", "b", "c"], "at {id}");
@@ -74,7 +87,7 @@ pub fn a_leader_without_quorum_commits_nothing(make: Make) {
         cluster.member(other).crash(usize::MAX);
     }
     let commit = status(&mut cluster, leader).commit;
-    propose(&mut cluster, leader, &["x"]).expect("the member still leads");
+    propose(&mut cluster, leader, &["x"]).expect("the leader must not have stepped down yet");
     idle_for(&mut cluster, 5);
     assert_eq!(status(&mut cluster, leader).commit, commit);
     assert!(commands(&mut cluster, leader).is_empty());
@@ -85,13 +98,13 @@ pub fn a_leader_without_quorum_commits_nothing(make: Make) {
 pub fn a_leader_is_calm_if_a_peer_loses_entries(make: Make) {
     let (mut cluster, leader) = start_with_leader(make, 3);
     let peer = others(&cluster, leader)[0];
-    let copy = cluster.member(peer).disk.clone();
-    propose(&mut cluster, leader, &["a"]).expect("the member leads");
+    let old_disk = cluster.member(peer).disk.clone();
+    propose(&mut cluster, leader, &["a"]).expect("the leader must accept the proposal");
     cluster.run();
     cluster.member(peer).crash(0);
-    cluster.member(peer).disk = copy;
+    cluster.member(peer).disk = old_disk;
     cluster.with(peer, Member::start);
-    propose(&mut cluster, leader, &["b"]).expect("the member leads");
+    propose(&mut cluster, leader, &["b"]).expect("the leader must accept the proposal");
     // This panics if the members exchange messages forever.
     idle_for(&mut cluster, 1);
     assert_eq!(commands(&mut cluster, leader), ["a", "b"]);
@@ -100,12 +113,12 @@ pub fn a_leader_is_calm_if_a_peer_loses_entries(make: Make) {
 /// Committed entries survive a leader change, and the new leader appends after them.
 pub fn what_is_committed_outlives_its_leader(make: Make) {
     let (mut cluster, first) = start_with_leader(make, 3);
-    propose(&mut cluster, first, &["a"]).expect("the member leads");
+    propose(&mut cluster, first, &["a"]).expect("the leader must accept the proposal");
     cluster.run();
     cluster.member(first).crash(usize::MAX);
     let second = elect(&mut cluster);
     assert_ne!(first, second);
-    propose(&mut cluster, second, &["b"]).expect("the member leads");
+    propose(&mut cluster, second, &["b"]).expect("the leader must accept the proposal");
     cluster.run();
     cluster.member(first).flush_engine();
     cluster.with(first, Member::start);
@@ -115,8 +128,8 @@ pub fn what_is_committed_outlives_its_leader(make: Make) {
     }
 }
 
-/// The caller may report a timeout right after a message and before it polls. If that message made
-/// the member leader, the timeout must not end its leadership.
+/// The caller may pass a message to the consensus instance, and then report a timeout before it
+/// polls for effects. If the message won the election, that timeout must not depose the new leader.
 pub fn an_election_and_a_timeout_may_come_together(make: Make) {
     let (mut cluster, old) = start_with_leader(make, 3);
     idle_for(&mut cluster, 3);
@@ -149,7 +162,7 @@ pub fn an_election_and_a_timeout_may_come_together(make: Make) {
 /// Every acknowledged write survives a simultaneous crash of all members.
 pub fn all_may_restart_at_once(make: Make) {
     let (mut cluster, leader) = start_with_leader(make, 3);
-    propose(&mut cluster, leader, &["a", "b"]).expect("the member leads");
+    propose(&mut cluster, leader, &["a", "b"]).expect("the leader must accept the proposal");
     cluster.run();
     assert_eq!(commands(&mut cluster, leader), ["a", "b"]);
     for id in cluster.ids() {
@@ -159,7 +172,7 @@ pub fn all_may_restart_at_once(make: Make) {
         cluster.with(id, Member::start);
     }
     let leader = elect(&mut cluster);
-    propose(&mut cluster, leader, &["c"]).expect("the member leads");
+    propose(&mut cluster, leader, &["c"]).expect("the leader must accept the proposal");
     idle_for(&mut cluster, 1);
     for id in cluster.ids() {
         assert_eq!(commands(&mut cluster, id), ["a", "b", "c"], "at {id}");
@@ -172,7 +185,7 @@ pub fn a_follower_promises_only_what_is_durable(make: Make) {
     let slow = others(&cluster, leader)[0];
     cluster.held_disks.insert(slow);
     let before = cluster.member(slow).disk.last().index;
-    propose(&mut cluster, leader, &["x"]).expect("the member leads");
+    propose(&mut cluster, leader, &["x"]).expect("the leader must accept the proposal");
     cluster.run();
     cluster.member(leader).crash(usize::MAX);
     cluster.seen.clear();
@@ -188,17 +201,17 @@ pub fn a_follower_promises_only_what_is_durable(make: Make) {
         }
     }
     cluster.held_disks.clear();
-    let next = elect(&mut cluster);
-    propose(&mut cluster, next, &["y"]).expect("the member leads");
+    let new_leader = elect(&mut cluster);
+    propose(&mut cluster, new_leader, &["y"]).expect("the leader must accept the proposal");
     cluster.run();
-    assert_eq!(commands(&mut cluster, next), ["x", "y"], "a quorum holds every committed entry");
+    assert_eq!(commands(&mut cluster, new_leader), ["x", "y"], "the committed entry must survive");
 }
 
 /// A follower forwards proposals and reads to its leader.
 pub fn followers_pass_on_what_they_are_asked(make: Make) {
     let (mut cluster, leader) = start_with_leader(make, 3);
     let follower = others(&cluster, leader)[0];
-    propose(&mut cluster, follower, &["x"]).expect("the follower knows its leader");
+    propose(&mut cluster, follower, &["x"]).expect("the follower must know its leader");
     idle_for(&mut cluster, 1);
     assert_eq!(commands(&mut cluster, follower), ["x"]);
     let applied = cluster.member(leader).applied.index;
@@ -218,7 +231,7 @@ pub fn a_stale_leader_answers_no_read(make: Make) {
     let (mut cluster, old) = start_with_leader(make, 3);
     isolate(&mut cluster, old);
     let new = wait_for_new_leader(&mut cluster, old);
-    propose(&mut cluster, new, &["newer"]).expect("the member leads");
+    propose(&mut cluster, new, &["newer"]).expect("the leader must accept the proposal");
     cluster.run();
     take_effects(&mut cluster, old);
     request_read_index(&mut cluster, old, 1);
@@ -227,7 +240,7 @@ pub fn a_stale_leader_answers_no_read(make: Make) {
     idle_for(&mut cluster, 3);
     let outcomes: Vec<_> = take_effects(&mut cluster, old)
         .into_iter()
-        .filter(|it| matches!(it, Effect::ReadReady { .. } | Effect::ReadLost { .. }))
+        .filter(|effect| matches!(effect, Effect::ReadReady { .. } | Effect::ReadLost { .. }))
         .collect();
     assert_eq!(outcomes, [Effect::ReadLost { ticket: ReadTicket(1) }]);
 }
@@ -282,7 +295,7 @@ pub fn a_returning_member_raises_no_term(make: Make) {
 /// The leader transfers its leadership to the requested voter.
 pub fn a_successor_is_chosen(make: Make) {
     let (mut cluster, old) = start_with_leader(make, 3);
-    propose(&mut cluster, old, &["a"]).expect("the member leads");
+    propose(&mut cluster, old, &["a"]).expect("the leader must accept the proposal");
     cluster.run();
     let transferee = others(&cluster, old)[1];
     let result = cluster.call(old, |machine, now| machine.transfer(now, transferee));
@@ -291,7 +304,7 @@ pub fn a_successor_is_chosen(make: Make) {
     idle_for(&mut cluster, 1);
     assert_eq!(status(&mut cluster, transferee).role, Role::Leader);
     assert_eq!(status(&mut cluster, old).leader, Some(transferee));
-    propose(&mut cluster, transferee, &["b"]).expect("the member leads");
+    propose(&mut cluster, transferee, &["b"]).expect("the leader must accept the proposal");
     idle_for(&mut cluster, 1);
     assert_eq!(commands(&mut cluster, old), ["a", "b"]);
 }
@@ -300,29 +313,29 @@ pub fn a_successor_is_chosen(make: Make) {
 /// for a quorum.
 pub fn a_learner_becomes_a_voter(make: Make) {
     let (mut cluster, leader) = start_with_leader(make, 1);
-    let new = NodeId(2);
-    propose(&mut cluster, leader, &["a"]).expect("the member leads");
+    let newcomer = NodeId(2);
+    propose(&mut cluster, leader, &["a"]).expect("the leader must accept the proposal");
     propose_change(&mut cluster, leader, EntryKind::ConfChange, "learn 2");
     let conf = status(&mut cluster, leader).conf_state;
-    assert_eq!((conf.voters, conf.learners), (alloc::vec![leader], alloc::vec![new]));
-    propose(&mut cluster, leader, &["b"]).expect("the member leads");
+    assert_eq!((conf.voters, conf.learners), (alloc::vec![leader], alloc::vec![newcomer]));
+    propose(&mut cluster, leader, &["b"]).expect("the leader must accept the proposal");
     cluster.run();
     assert_eq!(commands(&mut cluster, leader).last().map(|last| &last[..]), Some(&b"b"[..]));
-    cluster.add(config(new));
+    cluster.add(config(newcomer));
     idle_for(&mut cluster, 1);
-    assert_eq!(cluster.members[&new].applied, cluster.members[&leader].applied);
+    assert_eq!(cluster.members[&newcomer].applied, cluster.members[&leader].applied);
     propose_change(&mut cluster, leader, EntryKind::ConfChange, "add 2");
-    assert_eq!(status(&mut cluster, leader).conf_state.voters, [leader, new]);
-    cluster.member(new).crash(usize::MAX);
-    propose(&mut cluster, leader, &["c"]).expect("the member leads");
+    assert_eq!(status(&mut cluster, leader).conf_state.voters, [leader, newcomer]);
+    cluster.member(newcomer).crash(usize::MAX);
+    propose(&mut cluster, leader, &["c"]).expect("the leader must accept the proposal");
     cluster.run();
     let last = commands(&mut cluster, leader).pop();
-    assert_eq!(last.as_deref(), Some(&b"add 2"[..]), "half of two is no majority");
+    assert_eq!(last.as_deref(), Some(&b"add 2"[..]), "one of two voters must not commit");
 }
 
-/// The only voter promotes a learner, and then crashes and loses the tail of its log before it
-/// announces the commit. The new voter now has the longer log, but does not know that it may
-/// campaign. It learns this from the old voter's vote request.
+/// The only voter promotes a learner. It then crashes and loses the tail of its log, before it has
+/// announced that the promotion is committed. The new voter now has the longer log, but does not
+/// know that it may campaign. It must learn that from the old voter's vote request.
 pub fn a_new_voter_learns_that_it_is_one(make: Make) {
     let (mut cluster, old) = start_with_leader(make, 1);
     let new = NodeId(2);
@@ -332,7 +345,7 @@ pub fn a_new_voter_learns_that_it_is_one(make: Make) {
     cluster.held_disks.insert(old);
     propose_change(&mut cluster, old, EntryKind::ConfChange, "add 2");
     cluster.with(old, |member| member.sync(usize::MAX));
-    propose(&mut cluster, old, &["x"]).expect("the member leads");
+    propose(&mut cluster, old, &["x"]).expect("the leader must accept the proposal");
     cluster.run();
     isolate(&mut cluster, old);
     cluster.with(old, |member| member.sync(1));
@@ -343,7 +356,7 @@ pub fn a_new_voter_learns_that_it_is_one(make: Make) {
     cluster.cut.clear();
     cluster.with(old, Member::start);
     let leader = elect(&mut cluster);
-    propose(&mut cluster, leader, &["y"]).expect("the member leads");
+    propose(&mut cluster, leader, &["y"]).expect("the leader must accept the proposal");
     idle_for(&mut cluster, 1);
     for id in [old, new] {
         assert_eq!(status(&mut cluster, id).conf_state.voters, [old, new]);
@@ -363,7 +376,7 @@ pub fn a_removed_voter_is_not_needed(make: Make) {
     );
     idle_for(&mut cluster, 1);
     cluster.member(others[0]).crash(usize::MAX);
-    propose(&mut cluster, leader, &["x"]).expect("the member leads");
+    propose(&mut cluster, leader, &["x"]).expect("the leader must accept the proposal");
     idle_for(&mut cluster, 1);
     assert_eq!(commands(&mut cluster, others[1]).last().map(|last| &last[..]), Some(&b"x"[..]));
     assert_eq!(status(&mut cluster, leader).conf_state.voters.len(), 2);
@@ -385,13 +398,13 @@ pub fn a_term_is_durable_before_it_has_entries(make: Make) {
     propose(&mut cluster, leader, &["forgotten"]).ok();
     let before = cluster.member(leader).disk.last();
     idle_for(&mut cluster, 3);
-    assert_eq!(cluster.member(leader).given.last(), before, "the new term is not durable");
+    assert_eq!(cluster.member(leader).given.last(), before, "no entry before the term is durable");
     assert_eq!(cluster.members[&NodeId(2)].given.last(), before);
     cluster.held_disks.clear();
     cluster.member(leader).crash(0);
     cluster.with(leader, Member::start);
     idle_for(&mut cluster, 3);
-    propose(&mut cluster, leader, &["x"]).expect("the member leads");
+    propose(&mut cluster, leader, &["x"]).expect("the leader must accept the proposal");
     idle_for(&mut cluster, 1);
     assert_eq!(cluster.members[&NodeId(2)].history, cluster.members[&leader].history);
 }
@@ -400,16 +413,17 @@ pub fn a_term_is_durable_before_it_has_entries(make: Make) {
 /// automatically.
 pub fn a_joint_change_is_left_by_itself(make: Make) {
     let (mut cluster, leader) = start_with_leader(make, 3);
-    let old = others(&cluster, leader);
+    let old_followers = others(&cluster, leader);
     cluster.add(config(NodeId(4)));
     cluster.add(config(NodeId(5)));
-    let text = alloc::format!("add 4, add 5, remove {}, remove {}", old[0], old[1]);
+    let text =
+        alloc::format!("add 4, add 5, remove {}, remove {}", old_followers[0], old_followers[1]);
     propose_change(&mut cluster, leader, EntryKind::ConfChangeV2, &text);
     idle_for(&mut cluster, 1);
     let status = status(&mut cluster, leader);
     assert_eq!(status.conf_state.voters, [leader, NodeId(4), NodeId(5)]);
     assert!(!status.conf_state.is_joint() && !status.conf_state.auto_leave, "{status:?}");
-    propose(&mut cluster, leader, &["x"]).expect("the member leads");
+    propose(&mut cluster, leader, &["x"]).expect("the leader must accept the proposal");
     idle_for(&mut cluster, 1);
     assert_eq!(cluster.members[&NodeId(5)].applied, cluster.members[&leader].applied);
 }
@@ -421,32 +435,33 @@ pub fn a_laggard_is_brought_back_by_a_snapshot(make: Make) {
     fall_behind(&mut cluster, leader, absent);
     cluster.cut.clear();
     idle_for(&mut cluster, 2);
-    propose(&mut cluster, leader, &["z"]).expect("the member leads");
+    propose(&mut cluster, leader, &["z"]).expect("the leader must accept the proposal");
     idle_for(&mut cluster, 1);
-    let wanted = cluster.seen.iter().any(
+    let is_requested = cluster.seen.iter().any(
         |seen| matches!(seen, Seen::Effect(_, Effect::SnapshotWanted { to }) if *to == absent),
     );
-    assert!(wanted, "the leader requested a snapshot");
+    assert!(is_requested, "the leader must request a snapshot");
     assert_eq!(cluster.members[&absent].applied, cluster.members[&leader].applied);
     assert_eq!(commands(&mut cluster, absent).last().map(|last| &last[..]), Some(&b"z"[..]));
 }
 
-/// The log may be trimmed during a read for a peer. The leader then no longer knows the term of the
-/// entry before those that it read, so it sends the peer a snapshot.
+/// The leader's log may be trimmed while the leader reads entries for a peer. An append needs the
+/// term of the preceding entry, which the trim has removed. The leader must then send the peer a
+/// snapshot instead.
 pub fn a_log_may_be_trimmed_while_it_is_read(make: Make) {
     let mut cluster = start_cluster(make, 3, |config| config.limits.cached_bytes_max = 0);
     let leader = elect(&mut cluster);
     let absent = others(&cluster, leader)[0];
     isolate(&mut cluster, absent);
     for command in ["w", "x", "y"] {
-        propose(&mut cluster, leader, &[command]).expect("the member leads");
+        propose(&mut cluster, leader, &[command]).expect("the leader must accept the proposal");
         cluster.run();
     }
     cluster.held_readers.insert(leader);
     cluster.cut.clear();
     idle_for(&mut cluster, 1);
     let read = cluster.member(leader).begin_read();
-    let (first, entries) = read.expect("the leader reads what the peer lacks");
+    let (first, entries) = read.expect("the leader must read the peer's missing entries");
     cluster.member(leader).flush_engine();
     cluster.with(leader, |member| member.trim(first));
     cluster.call(leader, |machine, now| machine.entries_read(now, first, entries));
@@ -455,7 +470,8 @@ pub fn a_log_may_be_trimmed_while_it_is_read(make: Make) {
     assert_eq!(cluster.members[&absent].applied, cluster.members[&leader].applied);
 }
 
-/// The leader requests a lost snapshot again after the first attempt has ended.
+/// If a snapshot transfer fails, the leader requests another snapshot, but only after the first
+/// transfer has ended.
 pub fn a_lost_snapshot_is_wanted_again(make: Make) {
     let (mut cluster, leader) = start_with_leader(make, 3);
     let absent = others(&cluster, leader)[0];
@@ -464,18 +480,19 @@ pub fn a_lost_snapshot_is_wanted_again(make: Make) {
     cluster.cut.clear();
     cluster.seen.clear();
     idle_for(&mut cluster, 3);
-    assert_eq!(snapshots_wanted(&cluster), 1, "one at a time");
+    assert_eq!(count_snapshot_requests(&cluster), 1, "only one snapshot may be in flight per peer");
     let peer = status(&mut cluster, leader).peers.into_iter().find(|peer| peer.id == absent);
     assert_eq!(peer.map(|peer| peer.state), Some(PeerState::Snapshot));
     cluster.end_snapshot(leader, absent, false);
     cluster.held_snapshots = false;
     idle_for(&mut cluster, 3);
-    assert!(snapshots_wanted(&cluster) > 1);
+    assert!(count_snapshot_requests(&cluster) > 1);
     assert_eq!(cluster.members[&absent].applied, cluster.members[&leader].applied);
 }
 
-/// While a snapshot is being installed, the node may still apply entries that were delivered
-/// earlier. Configuration changes among them apply to the configuration from before the snapshot.
+/// While a snapshot is being installed, the state machine may still apply entries that were
+/// delivered earlier. A configuration change among those entries must modify the earlier
+/// configuration, not the snapshot's.
 pub fn a_snapshot_is_not_mixed_with_what_came_before(make: Make) {
     let (mut cluster, leader) = start_with_leader(make, 3);
     let absent = others(&cluster, leader)[0];
@@ -490,10 +507,10 @@ pub fn a_snapshot_is_not_mixed_with_what_came_before(make: Make) {
     cluster.seen.clear();
     cluster.cut.clear();
     idle_for(&mut cluster, 2);
-    let installs = |effect: &Effect| matches!(effect, Effect::InstallSnapshot { .. });
+    let is_install = |effect: &Effect| matches!(effect, Effect::InstallSnapshot { .. });
     assert!(
-        take_effects(&mut cluster, absent).iter().any(installs),
-        "the member receives a snapshot"
+        take_effects(&mut cluster, absent).iter().any(is_install),
+        "the member must receive a snapshot"
     );
     while cluster.member(absent).applies() > 0 {
         cluster.with(absent, Member::apply);
@@ -513,41 +530,43 @@ pub fn a_snapshot_is_not_mixed_with_what_came_before(make: Make) {
 fn fall_behind(cluster: &mut Cluster, leader: NodeId, absent: NodeId) {
     isolate(cluster, absent);
     for _ in 0..3 {
-        propose(cluster, leader, &["x", "y"]).expect("the member leads");
+        propose(cluster, leader, &["x", "y"]).expect("the leader must accept the proposal");
         cluster.run();
     }
     idle_for(cluster, 1);
     let applied = cluster.member(leader).applied.index;
-    assert!(applied > Index(6), "the others are a quorum");
+    assert!(applied > Index(6), "the two connected members must commit the entries");
     cluster.member(leader).flush_engine();
     cluster.with(leader, |member| member.trim(applied));
 }
 
-fn snapshots_wanted(cluster: &Cluster) -> usize {
-    let wanted = |seen: &&Seen| matches!(seen, Seen::Effect(_, Effect::SnapshotWanted { .. }));
-    cluster.seen.iter().filter(wanted).count()
+fn count_snapshot_requests(cluster: &Cluster) -> usize {
+    let is_request = |seen: &&Seen| matches!(seen, Seen::Effect(_, Effect::SnapshotWanted { .. }));
+    cluster.seen.iter().filter(is_request).count()
 }
 
-/// A heartbeat must not commit a stale entry. Suppose that a later leader has replaced an entry,
-/// the member has acknowledged the replacement, and the member then restarts from an older copy of
-/// its log. The commit index in the leader's heartbeat relies on the lost acknowledgement.
+/// A heartbeat must not commit a stale entry. Suppose that a new leader replaces an entry in a
+/// member's log, and the member acknowledges the replacement. The member then restarts from an
+/// older copy of its log, which still has the stale entry. The leader's heartbeats carry a commit
+/// index that covers that entry, because the leader has received the acknowledgement.
 ///
 /// This only applies to implementations that exchange Raft messages, so `suite_of_peers!` does not
 /// include it.
 pub fn a_heartbeat_commits_no_entry_of_an_old_copy(make: Make) {
     let (mut cluster, old) = start_with_leader(make, 3);
-    let from = others(&cluster, old)[0];
+    let new_leader = others(&cluster, old)[0];
     isolate(&mut cluster, old);
-    propose(&mut cluster, old, &["replaced"]).expect("the member leads");
+    propose(&mut cluster, old, &["replaced"]).expect("the leader must accept the proposal");
     cluster.run();
     let before = status(&mut cluster, old);
     assert!(before.commit < before.persisted);
 
     let body = Body::Heartbeat { commit: before.persisted, context: Bytes::new() };
-    let heartbeat = Message { from, to: old, term: Some(Term(before.term.0 + 1)), body };
+    let heartbeat =
+        Message { from: new_leader, to: old, term: Some(Term(before.term.0 + 1)), body };
     cluster.call(old, |machine, now| machine.step(now, heartbeat));
     cluster.run();
     let after = status(&mut cluster, old);
-    assert_eq!((after.leader, after.commit), (Some(from), before.commit));
+    assert_eq!((after.leader, after.commit), (Some(new_leader), before.commit));
     assert!(commands(&mut cluster, old).is_empty());
 }

@@ -1,8 +1,16 @@
 //! Decides which call to the journal (the cluster's log in an external database) is due, and
 //! handles its response.
 //!
-//! The *head* is the journal's metadata record, a *page* is the result of one read, and a *reign*
-//! records a term's leader and first index.
+//! The terms used here are:
+//!
+//! - *Head*: the journal's metadata record. A member *acquires* a term by updating it.
+//! - *Page*: the result of one read.
+//! - *Reign*: the journal's record of a term's leader and first index.
+//! - *Fenced*: a write was rejected because the journal's term or last index did not match.
+//! - *Probe*: a write that checks whether a page that suggests data loss was current.
+//! - *Feed*: the newest known leader's *claim* (its term and commit index), and the entries that it
+//!   has sent.
+//! - *Checkpoint*: a snapshot that is stored in the journal.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -22,8 +30,9 @@ use crate::peers::FollowerTracker;
 /// The approximate size limit of a read, which keeps calls short and pages small.
 const PAGE_BYTES_MAX: usize = 4 << 20;
 
-/// Data loss is considered certain after this many consecutive fenced probes. They show that a
-/// leader is writing to that server, and a replaced primary completes no write.
+/// Data loss is considered certain after this many consecutive fenced probes. A probe is fenced if
+/// the head has changed since it was read, which shows that a leader is writing to that database
+/// server. A stale primary cannot complete writes, so the server must be the current one.
 const FENCED_PROBES_MAX: u32 = 8;
 
 /// The kind of journal call to make next.
@@ -48,9 +57,9 @@ impl JournalConsensus {
     /// Requests the call that is due, if there is one.
     pub(super) fn start_call(&mut self) -> Option<JournalEffect> {
         let (_, next) = self.next_call().filter(|(at, _)| *at <= self.now)?;
-        let (call, request) = match (next, &mut self.state) {
+        let (call, request) = match (next, &mut self.role) {
             (NextJournalCall::Acquire, _) => {
-                let (seen, term) = self.election.attempt()?;
+                let (seen, term) = self.election.start_attempt()?;
                 (
                     InFlightJournalCall::Acquire { seen, term },
                     Request::Acquire { seen, term, leader: self.id },
@@ -76,26 +85,26 @@ impl JournalConsensus {
             }
             (NextJournalCall::Read, _) => self.read_request(),
         };
-        (self.call, self.called_at) = (Some(call), self.now);
+        (self.call_in_flight, self.called_at) = (Some(call), self.now);
         self.ticket = RequestTicket(self.ticket.0 + 1);
         Some(JournalEffect::Call { ticket: self.ticket, request })
     }
 
     /// Handles the response to the call in flight.
     pub(super) fn handle_response(&mut self, ticket: RequestTicket, response: JournalResponse) {
-        assert_eq!(ticket, self.ticket, "the answer is not for the call in flight");
+        assert_eq!(ticket, self.ticket, "the response must belong to the call in flight");
         if matches!(response, JournalResponse::Written(Ok(_)) | JournalResponse::Read(Ok(_))) {
             self.latency_allowance = self.timing.latency_allowance(self.now.since(self.called_at));
         }
-        match (self.call.take(), response) {
+        match (self.call_in_flight.take(), response) {
             (
                 Some(InFlightJournalCall::Acquire { seen, term }),
                 JournalResponse::Written(result),
             ) => match result {
                 Ok(_) => self.handle_acquired(&seen, term),
-                // The next call reads the head.
+                // Another write changed the head first. The next call reads the new head.
                 Err(Error::Fenced) => {}
-                Err(Error::Unknown(_)) => self.handle_fault(),
+                Err(Error::Unknown(_)) => self.handle_call_failure(),
             },
             (Some(InFlightJournalCall::Append { last }), JournalResponse::Written(result)) => {
                 self.handle_append_result(last, &result)
@@ -110,33 +119,34 @@ impl JournalConsensus {
                 self.check_page(&known, bytes_max, page);
             }
             (Some(InFlightJournalCall::Read { .. }), JournalResponse::Read(Err(_))) => {
-                self.handle_fault()
+                self.handle_call_failure()
             }
-            (call, _) => panic!("the answer with {ticket:?} does not fit the call {call:?}"),
+            (call, _) => panic!("the response with {ticket:?} does not match the call {call:?}"),
         }
-        if let JournalRole::Leading(leader) = &mut self.state {
+        if let JournalRole::Leading(leader) = &mut self.role {
             leader.latency_allowance = self.latency_allowance;
         }
     }
 
-    /// Handles the end of a checkpoint fetch. If it failed, the next read starts another one.
+    /// Handles the end of a checkpoint fetch. If the fetch failed, the next read starts another
+    /// one.
     pub(super) fn handle_fetch_end(&mut self) {
-        let Some(CheckpointFetch::Requested(position)) = self.fetch.take() else {
+        let Some(CheckpointFetch::Requested(position)) = self.checkpoint_fetch.take() else {
             panic!("a checkpoint was fetched without a request");
         };
         if !self.local.is_installing() && self.local.last().index < position.index {
-            self.handle_fault();
+            self.handle_call_failure();
         }
     }
 
     fn next_call(&self) -> Option<(Time, NextJournalCall)> {
-        if self.call.is_some() || self.is_restoring() {
+        if self.call_in_flight.is_some() || self.is_restoring() {
             return None;
         }
         if let Some((loss, head)) = self.suspected_loss {
             return Some((self.now, NextJournalCall::Probe(loss, head)));
         }
-        match &self.state {
+        match &self.role {
             JournalRole::Leading(leader) if leader.must_read() => {
                 Some((leader.empty_call_at(), NextJournalCall::Read))
             }
@@ -149,10 +159,10 @@ impl JournalConsensus {
             }
             JournalRole::Following | JournalRole::Elected => {
                 let earliest = self.now.max(self.paused_until);
-                let read_at = self.read_at().max(earliest);
-                Some(match self.acquire_at().map(|at| at.max(earliest)) {
-                    Some(at) if at <= read_at => (at, NextJournalCall::Acquire),
-                    _ => (read_at, NextJournalCall::Read),
+                let next_read_at = self.next_read_at().max(earliest);
+                Some(match self.next_acquire_at().map(|at| at.max(earliest)) {
+                    Some(at) if at <= next_read_at => (at, NextJournalCall::Acquire),
+                    _ => (next_read_at, NextJournalCall::Read),
                 })
             }
             JournalRole::Stopped(_) => None,
@@ -166,8 +176,8 @@ impl JournalConsensus {
 
     /// Returns whether the local log lacks entries that are known to be committed.
     fn is_behind(&self) -> bool {
-        let claimed = self.feed.as_ref().map_or(Index(0), |feed| feed.claim.commit);
-        self.local.last().index < claimed.max(self.journal_commit)
+        let claimed_commit = self.feed.as_ref().map_or(Index(0), |feed| feed.claim.commit);
+        self.local.last().index < claimed_commit.max(self.journal_commit)
     }
 
     /// Returns the time at which the leader counts as silent, unless another message arrives.
@@ -177,7 +187,7 @@ impl JournalConsensus {
     }
 
     /// Returns when a member that is not the leader must next read the journal.
-    fn read_at(&self) -> Time {
+    fn next_read_at(&self) -> Time {
         let is_buffered =
             self.feed.as_ref().is_some_and(|feed| feed.has_next_entry(self.local.last()));
         let has_gap = self.is_behind() && !is_buffered && self.local.has_capacity();
@@ -191,17 +201,17 @@ impl JournalConsensus {
     }
 
     /// Returns when this member may acquire a term, or `None` if it must read the journal first.
-    fn acquire_at(&self) -> Option<Time> {
+    fn next_acquire_at(&self) -> Option<Time> {
         let (term, expires_at) = self.election.expiry()?;
-        let may_lead = matches!(self.state, JournalRole::Following) && !self.is_removed;
+        let may_lead = matches!(self.role, JournalRole::Following) && !self.is_removed;
         if !may_lead || self.is_behind() || self.has_unverified_claim() {
             return None;
         }
         if self.election.is_transfer_requested(self.now, term) {
             return Some(Time::ZERO);
         }
-        // A member with an apply backlog waits longer, because one without would serve clients
-        // sooner.
+        // A member with an apply backlog waits longer. A member without one should take over
+        // instead, because it can serve clients sooner.
         let delay = if self.local.has_backlog() { self.timing.election } else { Duration::ZERO };
         // If the journal is slow, the leader extends its own timeout, so followers wait longer too.
         let delay =
@@ -221,8 +231,8 @@ impl JournalConsensus {
         (InFlightJournalCall::Read { known, bytes_max }, Request::Read { first, since, bytes_max })
     }
 
-    /// Builds a write that succeeds only if the journal's current history matches this head. It
-    /// adds no command, and deposes no leader.
+    /// Builds a probe: a write that succeeds only if the journal still matches `head`. It adds no
+    /// command, and deposes no leader.
     fn probe_request(&self, head: Head) -> Request {
         let Head { cluster, term, leader, last, commit, .. } = head;
         match leader {
@@ -236,19 +246,20 @@ impl JournalConsensus {
 
     fn handle_probe_result(&mut self, loss: Loss, result: &Result<Head, Error>) {
         match result {
-            Err(Error::Unknown(_)) => self.handle_fault(),
+            Err(Error::Unknown(_)) => self.handle_call_failure(),
             Err(Error::Fenced) if self.fenced_probes + 1 < FENCED_PROBES_MAX => {
                 self.fenced_probes += 1;
             }
-            _ => self.state = JournalRole::Stopped(Some(loss)),
+            // The probe succeeded, or too many were fenced. Either way, the page was not stale.
+            _ => self.role = JournalRole::Stopped(Some(loss)),
         }
     }
 
     /// Handles a failed journal call. Unless this member is the leader, it backs off exponentially,
     /// from the poll interval up to the election timeout.
-    fn handle_fault(&mut self) {
-        if let JournalRole::Leading(leader) = &mut self.state {
-            return leader.handle_fault(self.now);
+    fn handle_call_failure(&mut self) {
+        if let JournalRole::Leading(leader) = &mut self.role {
+            return leader.handle_call_failure(self.now);
         }
         self.election.invalidate_head();
         self.backoff =
@@ -257,13 +268,13 @@ impl JournalConsensus {
     }
 
     fn handle_append_result(&mut self, last: Index, result: &Result<Head, Error>) {
-        // If this member has stepped down, the start of the next term determines whether the batch
-        // is committed.
-        let JournalRole::Leading(leader) = &mut self.state else { return };
+        // If this member has stepped down, the result is irrelevant. The batch is committed if the
+        // next leader's term starts after it.
+        let JournalRole::Leading(leader) = &mut self.role else { return };
         match result {
             Err(Error::Fenced) => leader.handle_fenced(),
             Err(Error::Unknown(_)) if !injected_bug!(UnknownTakenAsDone) => {
-                leader.handle_fault(self.now)
+                leader.handle_call_failure(self.now)
             }
             _ => {
                 let entries = leader.handle_write_success(self.now, last, &mut self.outbox);
@@ -274,20 +285,22 @@ impl JournalConsensus {
         }
     }
 
-    /// Handles a successfully acquired term. That write has committed all entries up to the term's
-    /// first one.
-    fn handle_acquired(&mut self, seen: &Head, term: Term) {
+    /// Handles a successfully acquired term. Acquiring appends an empty first entry of the term,
+    /// and commits that entry and all earlier ones.
+    fn handle_acquired(&mut self, expected_head: &Head, term: Term) {
         self.backoff = Duration::ZERO;
         if self.is_removed || self.feed.as_ref().is_some_and(|feed| feed.claim.term >= term) {
             return;
         }
-        let index = seen.last.next();
+        let index = expected_head.last.next();
         let mut feed = LeaderFeed::new(LeaderClaim { term, leader: self.id, commit: index });
         feed.is_verified = true;
         self.feed = Some(feed);
         self.verified_term = self.verified_term.max(term);
-        self.state = JournalRole::Elected;
-        if self.local.last() == (Position { term: seen.term, index: seen.last }) {
+        self.role = JournalRole::Elected;
+        // If the local log is complete, lead at once. Otherwise, the missing entries are read
+        // first.
+        if self.local.last() == (Position { term: expected_head.term, index: expected_head.last }) {
             self.local.update_leader_record(term, self.id);
             self.local.push(Entry { kind: EntryKind::Normal, term, index, data: Bytes::new() });
             self.become_leader();
@@ -299,20 +312,20 @@ impl JournalConsensus {
         let Position { term, index } = self.local.last();
         let fence = Fence { cluster: self.cluster, term, leader: self.id };
         assert!(
-            matches!(self.state, JournalRole::Elected),
-            "leading term {term} without being elected"
+            matches!(self.role, JournalRole::Elected),
+            "a member must acquire term {term} before it becomes the leader"
         );
         let peers = FollowerTracker::new(self.now, self.id, self.timing, &self.conf);
         let leader = JournalLeader::new(self.now, self.timing, fence, index, peers);
-        self.state = JournalRole::Leading(Box::new(leader));
+        self.role = JournalRole::Leading(Box::new(leader));
     }
 
-    /// Checks a page for data loss, and processes it if there is none. Missing entries alone do not
-    /// prove a loss, because the old primary can still serve reads after a failover, so a probe
-    /// follows.
+    /// Checks a page for data loss, and processes it if there is none. If entries are missing, this
+    /// schedules a probe. The page alone does not prove a loss, because the database's old primary
+    /// can still serve reads after a failover.
     fn check_page(&mut self, known: &KnownHistory, bytes_max: usize, page: Option<Page>) {
         let Some(page) = page.filter(|page| page.head.cluster == self.cluster) else {
-            self.state = JournalRole::Stopped(Some(Loss::Cluster));
+            self.role = JournalRole::Stopped(Some(Loss::Cluster));
             return;
         };
         if let Err(loss) = known.check(&page) {
@@ -320,20 +333,23 @@ impl JournalConsensus {
             return self.election.invalidate_head();
         }
         self.fenced_probes = 0;
-        let has_more = known.last.index < page.head.commit.max(known.commit());
+        let has_missing_entries = known.last.index < page.head.commit.max(known.commit());
         self.receive_page(known, page);
-        if bytes_max > 0 && has_more && self.local.last() == known.last && self.fetch.is_none() {
-            // The caller removed the entries from the page because the local disk is full. Wait
-            // before reading them again.
+        if bytes_max > 0
+            && has_missing_entries
+            && self.local.last() == known.last
+            && self.checkpoint_fetch.is_none()
+        {
+            // The page should have contained entries. The caller removes them from a page while the
+            // local disk is full, so wait before reading them again.
             self.paused_until = self.now + self.timing.poll_interval;
         }
     }
 
-    /// Processes a page that contains everything that was known to be committed when it was
-    /// requested.
+    /// Processes a page that has passed the check for data loss.
     fn receive_page(&mut self, known: &KnownHistory, page: Page) {
         let head = page.head;
-        let keeps_role = match &mut self.state {
+        let keeps_role = match &mut self.role {
             JournalRole::Leading(leader) => {
                 if leader.resume(self.now, &head) {
                     return;
@@ -345,8 +361,8 @@ impl JournalConsensus {
         if !keeps_role {
             self.step_down();
         }
-        // Entries from the leader arrived during the read, and the page was not checked against
-        // them.
+        // If entries from the leader were appended during the read, the page was not checked
+        // against them. Discard it, and read again.
         if self.local.last() != known.last {
             return self.election.invalidate_head();
         }
@@ -362,7 +378,7 @@ impl JournalConsensus {
         }
         self.journal_commit = head.commit;
         self.catch_up(known, page);
-        if matches!(self.state, JournalRole::Elected)
+        if matches!(self.role, JournalRole::Elected)
             && self.local.last() == (Position { term: head.term, index: head.last })
         {
             self.become_leader();
@@ -382,18 +398,18 @@ impl JournalConsensus {
         for entry in entries.into_iter().take_while(|entry| entry.index <= commit) {
             self.local.push(entry);
         }
-        let mut reached = self.local.last();
-        if let Some(checkpoint) = head.checkpoint.filter(|_| reached.index < head.trimmed) {
-            reached = checkpoint.position;
-            self.fetch = Some(CheckpointFetch::Pending(checkpoint));
+        let mut new_last = self.local.last();
+        if let Some(checkpoint) = head.checkpoint.filter(|_| new_last.index < head.trimmed) {
+            new_last = checkpoint.position;
+            self.checkpoint_fetch = Some(CheckpointFetch::Pending(checkpoint));
         }
-        if let Some(reign) = reigns.iter().find(|reign| reign.term == reached.term) {
+        if let Some(reign) = reigns.iter().find(|reign| reign.term == new_last.term) {
             self.local.update_leader_record(reign.term, reign.leader);
         }
     }
 
     /// Asks the leader named in the head to start sending messages, unless this member already
-    /// follows it.
+    /// follows it. The request is an unsolicited heartbeat response.
     fn request_heartbeats(&mut self, head: &Head) {
         if let Some(leader) = head.leader.filter(|leader| *leader != self.id)
             && self.current_leader().is_none_or(|(current, _)| current != leader)

@@ -1,7 +1,9 @@
 //! The stored reason why a member is fenced, and how many of its writes the successor lacks.
 //!
-//! A member is *fenced* if a *successor* has replaced its cluster: a cluster that was restored or
-//! forced from the same history (timeline). A fenced member exits, and refuses to start again.
+//! A member is *fenced* if a *successor* has replaced its cluster. A fenced member exits, and
+//! refuses to start again. A successor is a cluster that was restored from a snapshot of this one,
+//! or *forced* from one of its members with `--force-new-cluster`. Either way, it *forks* a new
+//! *timeline* (cluster history) from this member's.
 
 use alloc::string::String;
 use core::fmt;
@@ -10,14 +12,16 @@ use recovery::TimelineId;
 use serde::{Deserialize, Serialize};
 use units::{Index, Term};
 
-/// Why a member is fenced. Release 0.1.4 stored only the URL and the successor.
+/// Why a member is fenced. etcdd 0.1.4 stored only the URL and the successor.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct FenceReason {
     url: String,
     successor: TimelineId,
-    /// The timeline that a restore or a forced learner has created; `None` for a forced voter.
+    /// The timeline that the restore created, if the successor is treated as a restore. That
+    /// includes a forced learner. It is `None` for a forced voter.
     restore: Option<TimelineId>,
-    /// Whether a voter or a learner was forced. It only affects the wording of the message.
+    /// Whether the successor was forced, rather than restored from a snapshot. This only affects
+    /// the wording of the message.
     #[serde(default)]
     is_forced: bool,
     /// Whether this member's cluster was bootstrapped again without data, and so shares no write
@@ -28,11 +32,11 @@ pub struct FenceReason {
     fork_revision: Option<i64>,
     /// The term and index of the last entry that the forced member kept.
     forced_after: Option<(u64, u64)>,
-    /// `None` until the member's data has been measured.
+    /// How many writes the successor lacks; `None` until they have been counted.
     writes: Option<UnsharedWrites>,
 }
 
-/// The extent of a stopped member's data.
+/// How far a stopped member's data reaches, in its storage engine and its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DataExtent {
     /// The revision of the engine.
@@ -41,7 +45,7 @@ pub struct DataExtent {
     pub unapplied_writes: u64,
     /// The term of the last log entry.
     pub last_term: Term,
-    /// The term at the requested index, if the log has that entry.
+    /// The term of the entry at [`FenceReason::index_to_measure`], if the log has that entry.
     pub term_at_index: Option<Term>,
 }
 
@@ -78,22 +82,25 @@ impl FenceReason {
 
     /// Creates the fence for a member that was wiped and bootstrapped again. Every history starts
     /// at revision 1, so all later revisions count as unshared writes.
-    pub(super) fn for_second_bootstrap(url: String, original: TimelineId) -> Self {
-        Self { is_second_bootstrap: true, ..Self::for_force(url, original, 1, None, None) }
+    pub(super) fn for_second_bootstrap(url: String, successor: TimelineId) -> Self {
+        Self { is_second_bootstrap: true, ..Self::for_force(url, successor, 1, None, None) }
     }
 
     pub(super) fn for_restore(
         url: String,
         successor: TimelineId,
         revision: i64,
-        branch: TimelineId,
+        restored_id: TimelineId,
     ) -> Self {
-        Self { is_forced: false, ..Self::for_force(url, successor, revision, None, Some(branch)) }
+        Self {
+            is_forced: false,
+            ..Self::for_force(url, successor, revision, None, Some(restored_id))
+        }
     }
 
-    /// Creates the fence for a restore by `etcdd init` whose timeline does not show where it
-    /// forked.
-    pub(super) fn for_machine_restore(url: String, successor: TimelineId) -> Self {
+    /// Creates the fence for a restore that `etcdd init` has recorded. The revision at which that
+    /// restore forked is unknown.
+    pub(super) fn for_init_restore(url: String, successor: TimelineId) -> Self {
         Self { fork_revision: None, ..Self::for_restore(url, successor, 0, successor) }
     }
 
@@ -122,21 +129,21 @@ impl FenceReason {
     }
 
     /// Counts the member's writes after the point at which the successor forked.
-    pub(crate) fn count_writes(&mut self, own: DataExtent) {
+    pub(crate) fn count_writes(&mut self, extent: DataExtent) {
         let Some(fork_revision) = self.fork_revision else { return };
         let beyond_fork = |revision: i64| u64::try_from(revision - fork_revision).unwrap_or(0);
-        let applied = beyond_fork(own.revision);
-        let all = beyond_fork(own.revision.saturating_add_unsigned(own.unapplied_writes));
-        // A forced start, and a snapshot of a stopped member, keep uncommitted entries. A later
-        // leader may have overwritten those in this member's log, so the count is exact only if the
-        // logs match.
+        let applied_writes = beyond_fork(extent.revision);
+        let total = beyond_fork(extent.revision.saturating_add_unsigned(extent.unapplied_writes));
+        // A forced start keeps the member's uncommitted entries, and so does a snapshot of a
+        // stopped member. In this member's log, a later leader may have replaced those entries. So
+        // the count is reliable only if both logs are known to match up to the fork.
         let logs_match =
-            |(term, _)| own.last_term <= Term(term) || own.term_at_index == Some(Term(term));
-        let is_proven = self.is_second_bootstrap || self.forced_after.is_some_and(logs_match);
-        self.writes = Some(match (is_proven, applied == all) {
-            (true, true) => UnsharedWrites::Exactly(all),
-            (true, false) => UnsharedWrites::AtMost(all),
-            (false, _) => UnsharedWrites::AtLeast(applied),
+            |(term, _)| extent.last_term <= Term(term) || extent.term_at_index == Some(Term(term));
+        let is_fork_exact = self.is_second_bootstrap || self.forced_after.is_some_and(logs_match);
+        self.writes = Some(match (is_fork_exact, applied_writes == total) {
+            (true, true) => UnsharedWrites::Exactly(total),
+            (true, false) => UnsharedWrites::AtMost(total),
+            (false, _) => UnsharedWrites::AtLeast(applied_writes),
         });
     }
 }

@@ -73,7 +73,7 @@ fn a_forced_learner_counts_as_a_restore_at_any_url() {
         let fence = record.evaluate_reports(&forced, None).unwrap();
         assert_eq!(fence.restore(), Some(TimelineId(0xc)));
         assert!(fence.to_string().contains("was forced from"), "{fence}");
-        record.record_coexisting(record.restore_ids(&forced[0].1, RestoreScope::Voters));
+        record.record_coexisting(record.unresolved_restore_ids(&forced[0].1, RestoreScope::Voters));
         assert_eq!(record.evaluate_reports(&forced, None), None);
     }
 }

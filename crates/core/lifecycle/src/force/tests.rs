@@ -26,7 +26,7 @@ fn inputs(flag: Option<ForceFlag>, stored: Option<&str>) -> RecoveryInputs {
 #[test]
 fn the_flag_and_the_last_start_decide_when_a_member_forces() {
     let plain = || Some(ForceFlag::default());
-    let once = || ForceFlag { acts_once: true, ..ForceFlag::default() };
+    let once = || ForceFlag { is_one_shot: true, ..ForceFlag::default() };
     let with_id = |id: &str| Some(ForceFlag { id: Some(id.into()), ..once() });
     let overridden = Some(ForceFlag { token: "t1".into(), ..once() });
     for (flag, stored, timing, next) in [

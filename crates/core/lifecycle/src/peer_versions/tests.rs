@@ -126,7 +126,7 @@ fn a_member_converts_for_a_mixed_cluster_only_with_compatible_peers() {
         ));
     }
     for stopped in [
-        [absent(), ProbeOutcome::ToEtcddOnly],
+        [absent(), ProbeOutcome::ConvertingToEtcddOnly],
         [ProbeOutcome::NotProbed, ProbeOutcome::NotProbed],
         [etcd(6, 14), etcdd_without_mixed_mode()],
         [etcd(6, 14), etcdd(None, 2)],
@@ -167,17 +167,17 @@ fn the_conversion_waits_until_a_member_runs_or_a_majority_has_left_etcd() {
 fn no_majority_goes_etcdd_only_while_a_member_converts_for_a_mixed_cluster() {
     let decide =
         |outcomes: [ProbeOutcome; 2]| decide_conversion(&peers(outcomes), StartFlags::default());
-    assert_eq!(decide([ProbeOutcome::ToMixed, ProbeOutcome::Waiting]), Ok(None));
+    assert_eq!(decide([ProbeOutcome::ConvertingToMixed, ProbeOutcome::Waiting]), Ok(None));
     for running in [etcd(6, 14), etcdd(Some([3, 6, 0]), 0)] {
         let mixed = Ok(Some(ConversionPeers::Running { outdated: None }));
-        assert_eq!(decide([ProbeOutcome::ToMixed, running]), mixed);
+        assert_eq!(decide([ProbeOutcome::ConvertingToMixed, running]), mixed);
     }
-    assert!(decide_join(&peers([ProbeOutcome::ToMixed, absent()])).is_err());
+    assert!(decide_join(&peers([ProbeOutcome::ConvertingToMixed, absent()])).is_err());
 }
 
 #[test]
 fn a_peer_counts_as_converting_for_a_mixed_cluster_until_it_responds_again() {
-    let earlier = peers([ProbeOutcome::ToMixed, ProbeOutcome::Waiting]);
+    let earlier = peers([ProbeOutcome::ConvertingToMixed, ProbeOutcome::Waiting]);
     for (outcome, is_converting) in
         [(absent(), true), (failed(), true), (ProbeOutcome::Waiting, false), (etcd(6, 14), false)]
     {

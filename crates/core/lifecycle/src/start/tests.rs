@@ -52,10 +52,10 @@ fn effects<const N: usize>(machine: &mut Lifecycle, event: Event) -> [Effect; N]
 /// Returns a state machine for an empty directory that has just requested the member list.
 fn awaiting_member_list(flags: StartFlags) -> Lifecycle {
     let (mut machine, effect) = inspected(flags, DataDirKind::Etcdd(DataDirContents::default()));
-    assert_eq!(effect, Effect::Discover);
+    assert_eq!(effect, Effect::ResolveInitialCluster);
     let origin =
         InitialCluster { identity: IDENTITY, members: [1, 2, 3].map(|id| member(id, &[])).into() };
-    assert_eq!(machine.next(Event::Discovered(origin)), Effect::FetchMembers);
+    assert_eq!(machine.next(Event::InitialClusterResolved(origin)), Effect::FetchMembers);
     machine
 }
 
@@ -80,7 +80,7 @@ fn the_directory_and_the_flags_decide_the_first_step() {
         (false, true, with_note(RepairNote::Outdated), forced, outdated),
         (true, true, with_note(RepairNote::Damaged), plain, Effect::Open),
         (true, true, with_note(RepairNote::Damaged), repairing, Effect::Repair),
-        (true, true, with_note(RepairNote::LeftOpen), plain, Effect::Repair),
+        (true, true, with_note(RepairNote::PeersAreEtcddOnly), plain, Effect::Repair),
     ] {
         let contents = DataDirContents { has_engine, has_log, note };
         let effect = inspected(flags, DataDirKind::Etcdd(contents.clone())).1;
@@ -128,14 +128,14 @@ fn bootstrapping_with_etcd_enables_mixed_mode_before_the_log_is_created() {
 fn a_wiped_member_is_repaired_although_its_initial_cluster_flag_is_stale() {
     let members: Vec<Member> = (1..=4).map(|id| member(id, &["http://client"])).collect();
     let known = Membership { cluster: IDENTITY.cluster, members, first_revision: None };
-    let matched = || Event::Matched {
-        known: known.clone(),
-        own: Some(IDENTITY.node),
+    let matched = || Event::MembersMatched {
+        membership: known.clone(),
+        local_id: Some(IDENTITY.node),
         mismatch: Some("unequal".into()),
     };
     let repair = [
         Effect::MakeDirectory,
-        Effect::NoteWiped(IDENTITY.node),
+        Effect::WriteWipedNote(IDENTITY.node),
         Effect::CreateLog(IDENTITY),
         Effect::Exit {
             refusal: Some(StartRefusal::Wiped(IDENTITY.node)),
@@ -144,15 +144,18 @@ fn a_wiped_member_is_repaired_although_its_initial_cluster_flag_is_stale() {
     ];
     let repairing = StartFlags { auto_repair: true, ..StartFlags::default() };
     assert_eq!(
-        effects(&mut awaiting_member_list(StartFlags { joins: true, ..repairing }), matched()),
+        effects(
+            &mut awaiting_member_list(StartFlags { joins_existing: true, ..repairing }),
+            matched()
+        ),
         repair
     );
     assert_eq!(
         effects(&mut awaiting_member_list(repairing), Event::MembersListed(Some(known.clone()))),
         repair
     );
-    let effect =
-        awaiting_member_list(StartFlags { joins: true, ..StartFlags::default() }).next(matched());
+    let effect = awaiting_member_list(StartFlags { joins_existing: true, ..StartFlags::default() })
+        .next(matched());
     assert_eq!(effect, refused(StartRefusal::MemberMismatch("unequal".into())));
 }
 
@@ -165,7 +168,7 @@ fn a_removed_member_does_not_bootstrap_its_cluster_again() {
             )))
         };
     let (own, started) = (IDENTITY.cluster, || member(2, &["http://client"]));
-    let removed = Effect::Exit { refusal: Some(StartRefusal::Removed), next: ExitAction::Retire };
+    let removed = Effect::Exit { refusal: Some(StartRefusal::Removed), next: ExitAction::Succeed };
     assert_eq!(after(own, vec![started()]), removed);
     for (case, cluster, members) in [
         ("another cluster", ClusterId(8), vec![started()]),
@@ -183,8 +186,8 @@ fn a_cluster_is_created_in_the_journal_only_by_a_new_member() {
     let respond =
         |flags, respond| inspected(flags, empty()).0.next(Event::JournalResponded(respond));
     assert_eq!(respond(flags, Ok(None)), Effect::CreateCluster);
-    let missing = refused(StartRefusal::NotInJournal { known: None });
-    assert_eq!(respond(StartFlags { joins: true, ..flags }, Ok(None)), missing);
+    let missing = refused(StartRefusal::NotInJournal { local_cluster: None });
+    assert_eq!(respond(StartFlags { joins_existing: true, ..flags }, Ok(None)), missing);
     for kind in [FaultKind::Full, FaultKind::ReadOnly, FaultKind::Unreachable] {
         assert!(matches!(respond(flags, Err(Fault::new(kind, "a fault"))), Effect::Pause(_)));
     }
@@ -206,8 +209,13 @@ fn only_a_repairable_failure_leaves_a_repair_note() {
         (FailureCause::Damage, repairing, Some(RepairNote::Damaged), ExitAction::Repair),
         (stopped(wiped), plain, Some(RepairNote::Outdated), ExitAction::Fail),
         (stopped(foreign), repairing, None, ExitAction::Fail),
-        (stopped(StopReason::LeftOpen), plain, Some(RepairNote::LeftOpen), ExitAction::Repair),
-        (stopped(StopReason::Removed), plain, None, ExitAction::Retire),
+        (
+            stopped(StopReason::LeftOpen),
+            plain,
+            Some(RepairNote::PeersAreEtcddOnly),
+            ExitAction::Repair,
+        ),
+        (stopped(StopReason::Removed), plain, None, ExitAction::Succeed),
     ] {
         let contents = DataDirContents { has_engine: true, has_log: true, note: None };
         let mut machine = inspected(flags, DataDirKind::Etcdd(contents)).0;

@@ -1,5 +1,6 @@
 //! The timeline monitor's view of the member's peers, and its bookkeeping for periodic requests to
-//! them.
+//! them. The monitor is the background task that detects whether a restore or `--force-new-cluster`
+//! has replaced the member's cluster.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -16,8 +17,8 @@ pub struct MonitorObservation {
     pub view: MemberView,
     /// The leader, unless the member has lost its connection to it.
     pub leader: Option<NodeId>,
-    /// The peer URLs of the autopilot's known machines, which may rejoin even if they are not
-    /// members now.
+    /// With `--autopilot`, the peer URLs of all hosts that the cluster knows. A host that is not a
+    /// member now may rejoin later.
     pub machine_urls: Vec<String>,
 }
 
@@ -27,17 +28,18 @@ pub(super) struct PeriodicRequest<T> {
     /// When the in-flight request started.
     in_flight_since: Option<Duration>,
     /// When the last completed request started, and its result.
-    last: Option<(Duration, T)>,
+    last_completed: Option<(Duration, T)>,
 }
 
 impl MonitorObservation {
-    /// Returns the peers that this member monitors. A follower leaves the learners to its leader,
-    /// because there can be many.
+    /// Returns the peers that this member monitors. A follower skips the learners, because there
+    /// can be many, and the leader monitors them.
     pub(super) fn monitored_peers(&self) -> Vec<NodeId> {
-        let own = self.view.identity.node;
-        let is_follower = self.leader.is_some_and(|leader| leader != own);
+        let own_id = self.view.identity.node;
+        let is_follower = self.leader.is_some_and(|leader| leader != own_id);
         let members = self.view.members.current.iter();
-        let monitored = members.filter(|(id, it)| **id != own && !(is_follower && it.is_learner));
+        let monitored =
+            members.filter(|(id, member)| **id != own_id && !(is_follower && member.is_learner));
         monitored.map(|(id, _)| *id).collect()
     }
 
@@ -51,7 +53,10 @@ impl<T> PeriodicRequest<T> {
     /// less than `interval` ago.
     pub(super) fn try_start(&mut self, now: Duration, interval: Duration) -> bool {
         let is_due = self.in_flight_since.is_none()
-            && self.last.as_ref().is_none_or(|(started_at, _)| now >= *started_at + interval);
+            && self
+                .last_completed
+                .as_ref()
+                .is_none_or(|(started_at, _)| now >= *started_at + interval);
         if is_due {
             self.in_flight_since = Some(now);
         }
@@ -59,7 +64,7 @@ impl<T> PeriodicRequest<T> {
     }
 
     pub(super) fn finish(&mut self, result: T) {
-        self.last = self.in_flight_since.take().map(|started_at| (started_at, result));
+        self.last_completed = self.in_flight_since.take().map(|started_at| (started_at, result));
     }
 
     pub(super) fn is_in_flight(&self) -> bool {
@@ -73,6 +78,9 @@ impl<T> PeriodicRequest<T> {
 
     /// Returns the last result, if its request started at `time` or later.
     pub(super) fn result_since(&self, time: Duration) -> Option<&T> {
-        self.last.as_ref().filter(|(started_at, _)| *started_at >= time).map(|(_, result)| result)
+        self.last_completed
+            .as_ref()
+            .filter(|(started_at, _)| *started_at >= time)
+            .map(|(_, result)| result)
     }
 }

@@ -1,4 +1,4 @@
-//! Handles a `--force-new-cluster` flag that the previous start had too.
+//! Decides whether `--force-new-cluster` takes effect when the previous start also had the flag.
 //!
 //! The flag may be a leftover, so the member starts normally, and waits for the other voters. It
 //! forces a new cluster only if none of them responds.
@@ -14,26 +14,30 @@ use units::NodeId;
 
 use super::peers::{MonitorObservation, PeriodicRequest};
 use crate::fencing::TimelineRecord;
-use crate::force::REPEAT_TIMEOUT;
+use crate::force::REPEATED_FLAG_TIMEOUT;
 
-/// The current state of a repeated flag.
+/// The decision about a repeated `--force-new-cluster` so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ForceProgress {
+    /// The member is still waiting for the other voters.
     Waiting,
+    /// The flag is treated as a leftover, and has no effect.
     Ignored,
     /// No other voter has responded in time, so the flag takes effect.
     Due,
 }
 
-/// Tracks which of the member's original voters have responded. A voter that an operator adds
-/// during the wait may not be running yet, and must not be removed again.
+/// Tracks which of the other voters have responded since the member started.
+///
+/// An operator may add a voter during the wait. That voter may not be running yet, so its silence
+/// must not trigger a forced start, which would remove it again.
 #[derive(Debug)]
 pub(super) struct RepeatedForce {
     /// The member IDs at the first observation.
     first_members: Option<BTreeSet<NodeId>>,
-    /// The voters' peer URLs in the timeline record, which may be newer than the first observed
-    /// state.
-    recorded_urls: Vec<String>,
+    /// The voters' peer URLs that the previous run has stored on disk. They may be more recent than
+    /// the member list at the first observation.
+    recorded_voter_urls: Vec<String>,
     responded: BTreeSet<NodeId>,
 }
 
@@ -41,7 +45,7 @@ impl RepeatedForce {
     pub(super) fn new(record: &TimelineRecord) -> Self {
         Self {
             first_members: None,
-            recorded_urls: record.voters.clone(),
+            recorded_voter_urls: record.voters.clone(),
             responded: BTreeSet::new(),
         }
     }
@@ -53,34 +57,36 @@ impl RepeatedForce {
         pings: &BTreeMap<NodeId, PeriodicRequest<bool>>,
     ) -> ForceProgress {
         let members = &observed.view.members.current;
-        let first = self.first_members.get_or_insert_with(|| members.keys().copied().collect());
-        let responding = pings.iter().filter(|(_, it)| it.result() == Some(&true));
+        let first_members =
+            self.first_members.get_or_insert_with(|| members.keys().copied().collect());
+        let responding = pings.iter().filter(|(_, state)| state.result() == Some(&true));
         self.responded.extend(responding.map(|(peer, _)| *peer).chain(observed.leader));
         let mut voters = observed.view.peers();
         voters.retain(|member| !member.is_learner);
-        let is_new = |voter: &Member| {
-            !first.contains(&NodeId(voter.id))
-                && !voter.peer_urls.iter().any(|url| self.recorded_urls.contains(url))
+        let is_newly_added = |voter: &Member| {
+            !first_members.contains(&NodeId(voter.id))
+                && !voter.peer_urls.iter().any(|url| self.recorded_voter_urls.contains(url))
         };
-        // Require a failed ping that started after the timeout, so that a paused process tries once
-        // more before it forces.
-        let is_silent = |voter: &Member| {
+        // Require a failed ping that started after the timeout. If this process was paused during
+        // the wait, it then pings once more before it forces a new cluster.
+        let has_timed_out = |voter: &Member| {
             pings
                 .get(&NodeId(voter.id))
-                .is_some_and(|ping| ping.result_since(REPEAT_TIMEOUT).is_some())
+                .is_some_and(|ping| ping.result_since(REPEATED_FLAG_TIMEOUT).is_some())
         };
-        let is_learner = members.get(&observed.view.identity.node).is_some_and(|it| it.is_learner);
+        let is_learner =
+            members.get(&observed.view.identity.node).is_some_and(|state| state.is_learner);
         let reason = if voters.iter().any(|voter| self.responded.contains(&NodeId(voter.id))) {
             "another voter responds"
-        } else if now < REPEAT_TIMEOUT {
+        } else if now < REPEATED_FLAG_TIMEOUT {
             return ForceProgress::Waiting;
         } else if is_learner {
             "this member is a learner"
         } else if voters.is_empty() {
             "this member is the only voter"
-        } else if observed.leader.is_some() || voters.iter().any(is_new) {
+        } else if observed.leader.is_some() || voters.iter().any(is_newly_added) {
             "this member has had a quorum"
-        } else if voters.iter().all(is_silent) {
+        } else if voters.iter().all(has_timed_out) {
             warn!("no other voter has responded, so --force-new-cluster acts again");
             return ForceProgress::Due;
         } else {

@@ -1,9 +1,9 @@
 //! Computes the keyspace hash incrementally, from the previous hash and the changes since then.
 //!
-//! New versions are appended to the hashed bytes. But a write also removes the version that it
-//! supersedes from the middle of them, if that version is at or below the compacted revision. So
-//! the cache keeps a checksum for each block of versions, and rereads only the blocks that have
-//! changed.
+//! The hash is a CRC-32C over the stored versions, in revision order. A write affects that input in
+//! two ways. Its new version is appended. And if the version that it supersedes is at or below the
+//! compacted revision, that version drops out of the middle of the input. So the cache keeps a
+//! checksum for each block of versions, and rereads only the blocks that have changed.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -30,18 +30,19 @@ const SUPERSEDED_MAX: usize = if cfg!(test) { 60 } else { 1 << 20 };
 #[derive(Debug, Default)]
 pub struct HashCache {
     /// Identifies the store that was hashed.
-    origin: Arc<()>,
+    store_identity: Arc<()>,
     revision: Revision,
     compacted: Revision,
-    /// The versions at or below `compacted` that were superseded by `revision`, sorted.
+    /// The versions at or below `compacted` that are superseded as of `revision`, sorted.
     superseded: Vec<RevisionKey>,
     /// The first version and the checksum of each block. A block ends where the next one starts.
     blocks: Vec<(RevisionKey, CrcSuffix)>,
 }
 
 impl HashCache {
-    /// Returns the same hash as [`Reader::hash`], or `None` if the cache cannot compute it and the
-    /// caller must use that function. `reader` must not be older than in the previous call.
+    /// Returns the same hash as [`Reader::hash`]. Returns `None` if the cache cannot compute it;
+    /// the caller must then use [`Reader::hash`]. `reader` must not be older than in the previous
+    /// call.
     ///
     /// # Errors
     ///
@@ -59,7 +60,7 @@ impl HashCache {
         let (mut cached, compacted) = (mem::take(self), reader.store.compacted);
         // Start from scratch if the store was reopened, or if the cached revision is compacted or
         // newer than the requested one.
-        if !Arc::ptr_eq(&cached.origin, &reader.store.origin)
+        if !Arc::ptr_eq(&cached.store_identity, &reader.store.identity)
             || !(compacted..=revision).contains(&cached.revision)
         {
             cached.blocks.clear();
@@ -67,8 +68,8 @@ impl HashCache {
         let Some(stale) = cached.find_stale_blocks(reader, revision)? else { return Ok(None) };
         let blocks = cached.rehash(reader, &stale, RevisionKey::first(revision.next()))?;
         let hash = combine_checksums(blocks.iter().map(|(_, crc)| *crc));
-        let origin = Arc::clone(&reader.store.origin);
-        *self = Self { origin, revision, compacted, blocks, ..cached };
+        let store_identity = Arc::clone(&reader.store.identity);
+        *self = Self { store_identity, revision, compacted, blocks, ..cached };
         Ok(Some(Hash { hash, compacted, revision }))
     }
 
@@ -83,7 +84,8 @@ impl HashCache {
         let mut stale = alloc::vec![false; self.blocks.len()];
         // Also mark the preceding block, so that blocks that have shrunk are merged.
         let mut mark_stale = |first: RevisionKey, last: RevisionKey| {
-            let [from, to] = [first, last].map(|at| self.blocks.partition_point(|it| it.0 <= at));
+            let [from, to] =
+                [first, last].map(|at| self.blocks.partition_point(|entry| entry.0 <= at));
             stale[from.saturating_sub(2)..to].fill(true);
         };
         let mut unread = revision_range(self.revision, revision);
@@ -97,7 +99,8 @@ impl HashCache {
         }
         if compacted.0 > 0 {
             reader.each_version(unread, |at, version| {
-                let Some(previous) = version.previous.filter(|it| it.main <= compacted) else {
+                let Some(previous) = version.previous.filter(|entry| entry.main <= compacted)
+                else {
                     return;
                 };
                 if at.main > self.revision {
@@ -140,12 +143,17 @@ impl HashCache {
         blocks: &mut Vec<(RevisionKey, CrcSuffix)>,
     ) -> Result<(), Fault> {
         let (mut first, mut block) = (range.start, VersionHasher::default());
-        reader.each_hashed(range, &self.superseded, reader.store.compacted, |at, version| {
-            if block.bytes >= BLOCK_BYTES {
-                blocks.push((mem::replace(&mut first, at), mem::take(&mut block).finish()));
-            }
-            block.add(at, version);
-        })?;
+        reader.each_hashed_version(
+            range,
+            &self.superseded,
+            reader.store.compacted,
+            |at, version| {
+                if block.bytes >= BLOCK_BYTES {
+                    blocks.push((mem::replace(&mut first, at), mem::take(&mut block).finish()));
+                }
+                block.add(at, version);
+            },
+        )?;
         blocks.extend((block.bytes > 0).then(|| (first, block.finish())));
         Ok(())
     }

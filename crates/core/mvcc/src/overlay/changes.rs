@@ -1,4 +1,5 @@
-//! An overlay's buffered changes to one table, in key order.
+//! The buffered changes to one table, in key order. An overlay, the write buffer of a batch, has
+//! one such buffer for each table that it changes.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -16,7 +17,8 @@ use bytes::Bytes;
 #[derive(Default)]
 pub(super) struct TableChanges {
     tree: BTreeMap<WordComparedKey, Option<Bytes>>,
-    /// Sorted keys that are above all those in `tree`. It is empty only if `tree` is.
+    /// The changes with the highest keys, sorted. Every key here is greater than every key in
+    /// `tree`. If `tail` is empty, so is `tree`.
     tail: VecDeque<(WordComparedKey, Option<Bytes>)>,
 }
 
@@ -26,8 +28,9 @@ impl TableChanges {
         if self.tail.back().is_none_or(|(last, _)| *last < key) {
             return self.tail.push_back((key, value));
         }
-        // The key is out of order. Move the lower keys from `tail` to the tree, so that `tail`
-        // stays above it. The last key of `tail` is not lower, so `tail` never becomes empty.
+        // The key is out of order. Move all smaller keys from `tail` to `tree`, so that the keys in
+        // `tail` remain the greatest. `tail` cannot become empty, because its last key is not
+        // smaller.
         while let Some((lower, value)) = self.tail.pop_front_if(|(first, _)| *first < key) {
             self.tree.insert(lower, value);
         }
@@ -96,8 +99,8 @@ impl Ord for WordComparedKey {
         match words.find(|(left, other): &(&[u8; 8], &[u8; 8])| left != other) {
             Some((left, other)) => u64::from_be_bytes(*left).cmp(&u64::from_be_bytes(*other)),
             None => {
-                let same = self.0.len().min(other.0.len()) / 8 * 8;
-                self.0[same..].iter().cmp(&other.0[same..])
+                let compared_len = self.0.len().min(other.0.len()) / 8 * 8;
+                self.0[compared_len..].iter().cmp(&other.0[compared_len..])
             }
         }
     }

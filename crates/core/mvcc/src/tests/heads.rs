@@ -212,7 +212,7 @@ fn a_cache_with_little_memory_keeps_fewer_heads() {
         for key in ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"] {
             world.run(&[put(key, "1")]);
         }
-        world.heads.all().count()
+        world.heads.iter().count()
     };
     assert_eq!([Heads::within(0), Heads::within(usize::MAX), Heads::new()].map(cached), [3, 12, 6]);
 }

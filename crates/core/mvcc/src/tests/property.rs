@@ -209,7 +209,7 @@ fn check_memory(world: &World) {
 
 /// Checks that the cached heads equal those in the engine.
 fn check_heads(world: &World) {
-    for (key, head) in world.heads.all() {
+    for (key, head) in world.heads.iter() {
         let value = crate::Unfolded(&**world.snapshot.view()).get(HEADS, key).expect("no faults");
         let stored = KeyHead::read(&value.expect("a cached head exists")).expect("a head is valid");
         assert_eq!(stored, head, "{key:?}");

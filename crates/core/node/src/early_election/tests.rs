@@ -54,7 +54,7 @@ impl Follower {
     }
 
     fn report_down(&mut self, peer: u64) {
-        self.election.peer_down(self.now, NodeId(peer));
+        self.election.handle_peer_down(self.now, NodeId(peer));
     }
 
     fn set_leadership(&mut self, term: u64, leader: Option<u64>) {

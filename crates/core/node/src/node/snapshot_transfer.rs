@@ -1,4 +1,9 @@
-//! How the node sends snapshots to followers, and offers received ones to consensus.
+//! How the node sends snapshots to followers, and passes received ones to consensus.
+//!
+//! The node never sees a snapshot's content. Its caller buffers a received snapshot, and identifies
+//! it by a [`SpoolTicket`]. A [`Marker`] is Raft's snapshot metadata: the last position, and the
+//! configuration at that position. With a *journal* (a log in an external database), a member
+//! fetches its own snapshots, which are called *checkpoints*.
 
 use bytes::Bytes;
 use consensus::{Body, Marker};
@@ -10,12 +15,17 @@ use crate::event::SpoolTicket;
 use crate::frame;
 
 impl Node {
-    pub(super) fn snapshot_received(&mut self, from: NodeId, header: &Bytes, spool: SpoolTicket) {
+    pub(super) fn handle_snapshot_received(
+        &mut self,
+        from: NodeId,
+        header: &Bytes,
+        spool: SpoolTicket,
+    ) {
         debug_assert_eq!(
             self.incoming_snapshot, None,
             "a received snapshot was neither installed nor discarded"
         );
-        let decoded = if self.policy.fetches_snapshots && from == self.id {
+        let decoded = if self.properties.fetches_snapshots && from == self.id {
             frame::decode_checkpoint(self.id, header)
         } else {
             frame::decode(from, self.id, header).map(|(message, _)| message)
@@ -26,7 +36,7 @@ impl Node {
                     && !self.snapshots.is_installing()
                     && self.check_history(&message, header) =>
             {
-                // If consensus wants the snapshot, `drain_consensus` takes it from this field.
+                // If consensus accepts the snapshot, `drain_consensus` takes it from this field.
                 self.incoming_snapshot = Some(spool);
                 if let Some(failover) = &mut self.failover {
                     failover.observe_received(self.now, &message);
@@ -39,42 +49,42 @@ impl Node {
             }
             Ok(_) => self.effects.push_back(Effect::DiscardSnapshot { spool }),
             Err(_) => {
-                self.frames_refused += 1;
+                self.invalid_frames += 1;
                 self.effects.push_back(Effect::DiscardSnapshot { spool });
             }
         }
     }
 
-    pub(super) fn snapshot_installed(&mut self, marker: &Marker) {
+    pub(super) fn handle_snapshot_installed(&mut self, marker: &Marker) {
         assert!(
             self.applying.is_empty(),
             "a snapshot was installed before all entries were applied"
         );
         assert!(
-            marker.position.index > self.handle_applied,
+            marker.position.index > self.applied_index,
             "the installed snapshot is not newer than the applied index"
         );
         self.snapshots.finish_install();
-        self.handle_applied = marker.position.index;
+        self.applied_index = marker.position.index;
         (self.log_floor, self.committed) = (marker.position.index, marker.position);
-        self.trim.installed(marker);
-        let removed = self.membership.update(marker.conf_state.clone());
+        self.trim.reset_to_snapshot(marker);
+        let is_removed = self.membership.update(marker.conf_state.clone());
         // A leader sends snapshots only to current members, but a journal's checkpoint can contain
         // this member's removal.
         assert!(
-            !removed || self.policy.fetches_snapshots,
+            !is_removed || self.properties.fetches_snapshots,
             "the installed snapshot's configuration lacks this member"
         );
         // The deferred writes must precede any that consensus requests next.
         self.effects.append(&mut self.deferred_writes);
         self.consensus.snapshot_installed(self.now, marker);
         self.finish_reads();
-        if removed {
+        if is_removed {
             self.effects.push_back(Effect::Removed);
         }
     }
 
-    pub(super) fn snapshot_taken(&mut self, to: NodeId, marker: &Marker) {
+    pub(super) fn handle_snapshot_taken(&mut self, to: NodeId, marker: &Marker) {
         debug_assert_eq!(
             self.outgoing_snapshot, None,
             "an earlier snapshot was neither sent nor dropped"
@@ -86,11 +96,11 @@ impl Node {
         self.drain_consensus();
         if self.outgoing_snapshot.take().is_some() {
             self.effects.push_back(Effect::ForgoSnapshot { to });
-            self.snapshot_sent(to, false);
+            self.handle_snapshot_sent(to, false);
         }
     }
 
-    pub(super) fn snapshot_sent(&mut self, to: NodeId, arrived: bool) {
+    pub(super) fn handle_snapshot_sent(&mut self, to: NodeId, arrived: bool) {
         if self.snapshots.finish_transfer(self.now, to, arrived) {
             self.consensus.snapshot_ended(self.now, to, arrived);
             self.start_snapshots();

@@ -71,13 +71,12 @@ fn queued_writes_share_one_sync() {
 fn a_write_that_needs_no_sync_is_persisted_with_the_next_one() {
     let disk = Disk::new();
     let mut writer = writer(&disk);
-    let mut write_and_sync =
-        |work| names(&write_and_sync(&mut writer, [work]).expect("the disk is sound"));
-    assert!(write_and_sync(append(1, 1, false)).is_empty());
+    let mut run = |work| names(&write_and_sync(&mut writer, [work]).expect("the disk is sound"));
+    assert!(run(append(1, 1, false)).is_empty());
     assert!(disk.unsynced() > 0);
-    assert_eq!(write_and_sync(append(2, 2, true)), ["persisted 2"]);
-    assert!(write_and_sync(append(3, 3, false)).is_empty());
-    write_and_sync(LogWork::Finish);
+    assert_eq!(run(append(2, 2, true)), ["persisted 2"]);
+    assert!(run(append(3, 3, false)).is_empty());
+    run(LogWork::Finish);
     assert_eq!(disk.unsynced(), 0);
 }
 

@@ -18,13 +18,14 @@ use crate::apply::context::ApplyContext;
 use crate::codec::operation::{CommandOp, v2_request};
 use crate::tables::{APPLIED, LEASE_KEYS, META, attachment_lease_id, damaged, encode_position};
 
-/// The memory that pending changes may use before a group ends, or a single command is split into
-/// chunks. It holds about 14,000 short keys, so the overhead of another batch is negligible.
+/// The memory that pending changes may use before the batch is written, or a single command is
+/// split into chunks. It fits about 14,000 short keys, so the fixed cost of each batch is
+/// negligible.
 pub(crate) const BATCH_BYTES_MAX: usize = 16 << 20;
 
-/// The size of every chunk after the first. The first limit is large because only a command that is
-/// not split keeps its watch events in memory. Once a command is split, smaller chunks are faster,
-/// because they fit into the CPU cache.
+/// The size of every chunk after the first. The first chunk may be larger so that few commands are
+/// split, because a split command does not keep its watch events in memory. Once a command is
+/// split, smaller chunks are faster, because they fit into the CPU cache.
 const LATER_CHUNK_BYTES_MAX: usize = 1 << 20;
 
 /// The progress of a partly written command, as stored with each chunk.
@@ -37,10 +38,10 @@ pub(crate) struct UnfinishedCommand {
 
 impl UnfinishedCommand {
     /// Parses the bytes that follow the applied position.
-    pub(crate) fn read(mut bytes: Bytes) -> Result<Self, Fault> {
-        let read = bytes.try_get_u32().ok().zip(Command::decode(bytes).ok());
+    pub(crate) fn decode(mut bytes: Bytes) -> Result<Self, Fault> {
+        let decoded = bytes.try_get_u32().ok().zip(Command::decode(bytes).ok());
         let (changes, continuation) =
-            read.ok_or_else(|| damaged(META, "an unfinished command is malformed"))?;
+            decoded.ok_or_else(|| damaged(META, "an unfinished command is malformed"))?;
         Ok(Self { changes, continuation })
     }
 }
@@ -49,7 +50,7 @@ impl ApplyContext<'_> {
     /// Returns how much memory the current command may use before a chunk is written.
     pub(crate) fn chunk_bytes_max(&self) -> usize {
         let limit = self.batch_bytes_max;
-        if self.group.has_pieces() { limit.min(LATER_CHUNK_BYTES_MAX) } else { limit }
+        if self.batch.has_pieces() { limit.min(LATER_CHUNK_BYTES_MAX) } else { limit }
     }
 
     /// Writes a chunk if the current command has reached its memory limit. Call this before each
@@ -58,7 +59,7 @@ impl ApplyContext<'_> {
         &mut self,
         continuation: &dyn Fn() -> Command,
     ) -> Result<(), Fault> {
-        if self.group.command_bytes() < self.chunk_bytes_max() {
+        if self.batch.command_bytes() < self.chunk_bytes_max() {
             return Ok(());
         }
         self.write_chunk(&continuation())
@@ -67,23 +68,24 @@ impl ApplyContext<'_> {
     /// Writes the changes so far as a chunk. `continuation` must make the remaining changes.
     pub(crate) fn write_chunk(&mut self, continuation: &Command) -> Result<(), Fault> {
         self.mark_applied(
-            &[&self.group.changes().to_be_bytes()[..], &continuation.encode_to_vec()].concat(),
+            &[&self.batch.changes().to_be_bytes()[..], &continuation.encode_to_vec()].concat(),
         );
         if let Some(after_chunk) = &mut self.after_chunk {
             after_chunk(self.lessor);
         }
-        self.group.write_piece(self.backend)
+        self.batch.write_piece(self.backend)
     }
 
-    /// Adds the position of the current entry to the batch as the applied position, followed by the
-    /// `unfinished` bytes. Also records which leases gain keys in this batch.
+    /// Adds the position of the current entry to the batch as the applied position. `unfinished` is
+    /// stored after it: an encoded [`UnfinishedCommand`], or nothing if the entry is complete. Also
+    /// records which leases gain keys in this batch.
     pub(crate) fn mark_applied(&mut self, unfinished: &[u8]) {
-        for key in self.group.tables().written(LEASE_KEYS) {
+        for key in self.batch.tables().written(LEASE_KEYS) {
             self.last_attached.record(attachment_lease_id(key), self.position.index);
         }
         let mut applied = encode_position(self.position);
         applied.extend_from_slice(unfinished);
-        self.group.tables_mut().put(META, APPLIED, applied);
+        self.batch.tables_mut().put(META, APPLIED, applied);
     }
 
     /// Runs the continuation of an interrupted command. Alarms, permissions and quotas are not
@@ -98,7 +100,7 @@ impl ApplyContext<'_> {
         } else if let Err(refusal) = self.execute(continuation, CommandOp::of(continuation))? {
             return Err(damaged(META, format_args!("an unfinished command is refused: {refusal}")));
         }
-        self.group.end();
+        self.batch.end();
         Ok(())
     }
 }

@@ -1,8 +1,15 @@
 //! Applies a single command: checks alarms, permissions and the storage quota, and then dispatches
-//! on the operation.
+//! on the operation. The inner result is the command's [`Verdict`] (its response), or a [`Refusal`]
+//! that every member returns alike. The outer error stops the member.
 //!
-//! A command that was added after the first release is refused until the cluster has reached its
-//! command [`Level`].
+//! A command [`Level`] is the set of commands and rules that a cluster has enabled. A command is
+//! refused until the cluster has reached the level that introduced it. A *mixed* cluster, which
+//! etcd can join, stays at the first level, and has an `open_version`: the etcd version that it
+//! accepts. An etcdd-only cluster can be *reopened*, which makes it mixed again and resets its
+//! level.
+//!
+//! The *registry* is the replicated state for automatic cluster management. A *timeline* identifies
+//! one history of a cluster, and forks at each restore or forced start.
 
 use alloc::format;
 use alloc::sync::Arc;
@@ -42,7 +49,7 @@ impl ApplyContext<'_> {
         command: &Command,
         data: &[u8],
     ) -> Result<Result<Verdict, Refusal>, Halt> {
-        let before = self.group.operations();
+        let operations_before = self.batch.operations();
         let result = if self.level == Level::FIRST {
             self.apply_as_etcd(command, data)?
         } else if introduced_at(CommandOp::of(command)) > self.level {
@@ -55,8 +62,8 @@ impl ApplyContext<'_> {
         self.stats.record(
             CommandKind::of(command),
             has_succeeded(&result),
-            before,
-            self.group.operations(),
+            operations_before,
+            self.batch.operations(),
         );
         match self.collector {
             ResponseCollector::Collecting(bytes) => self.response_bytes += bytes,
@@ -87,18 +94,18 @@ impl ApplyContext<'_> {
                 &self.auth,
                 PermissionRules::of(self.level, self.open_version),
                 command,
-                self.group.tables(),
+                self.batch.tables(),
                 self.lease_writers,
             )?
         {
             return Ok(Err(refusal));
         }
         let fits = self.fits_quota(cost(command));
-        // The quota may differ between members, so it must not decide whether the command runs.
+        // The quota may differ between members, so the command runs even if it exceeds the quota.
+        // Only its result changes, below.
         let result = self.execute(command, operation)?;
-        // This runs for a refused command too. Such a command changed nothing, so it creates no
-        // revision.
-        self.events.extend(self.group.end());
+        // End the command even if it was refused. It then changed nothing, and creates no revision.
+        self.events.extend(self.batch.end());
         if !fits && has_succeeded(&result) {
             self.quota_exceeded = true;
             return Ok(Err(Refusal::NoSpace));
@@ -106,11 +113,11 @@ impl ApplyContext<'_> {
         Ok(result)
     }
 
-    /// Whether this member's quota has space for a command of this cost. Call this before the
-    /// command runs, because the cost estimates what the command adds to the current size.
+    /// Returns whether this member's quota has space for a command of this cost. Call this before
+    /// the command runs, because the cost estimates what the command adds to the current size.
     pub(crate) fn fits_quota(&self, cost: u64) -> bool {
         let quota = StorageQuota { bytes_max: self.config.quota_bytes }.or_shared(&self.registry);
-        quota.allows(quota::size(self.group.store(), self.lessor.count(), self.v2), cost)
+        quota.allows(quota::size(self.batch.store(), self.lessor.count(), self.v2), cost)
     }
 
     /// Executes a command that has passed the checks in
@@ -127,8 +134,8 @@ impl ApplyContext<'_> {
                 Ok(Verdict::DeleteRange(self.delete_range(request, &|| command.clone())?))
             }
             CommandOp::Range(request) => {
-                self.group.note_range();
-                self.collector.range(&self.group.reader(), request)?.map(Verdict::Range)
+                self.batch.note_range();
+                self.collector.range(&self.batch.reader(), request)?.map(Verdict::Range)
             }
             CommandOp::Alarm(request) => {
                 self.record_corruption(request)?;
@@ -144,19 +151,19 @@ impl ApplyContext<'_> {
                 self.compact(Revision(request.revision)).map(Verdict::Compact)
             }
             CommandOp::Grant(request) => self.grant(request).map(Verdict::LeaseGrant),
-            CommandOp::RememberOrigin(version, request) => {
-                self.remember_origin(version);
+            CommandOp::RecordOrigin(version, request) => {
+                self.store_origin(version);
                 self.apply_alarm(request)
             }
             CommandOp::Revoke(request) => self.revoke(request)?.map(Verdict::LeaseRevoke),
             CommandOp::SetAttributes(request) => {
-                let nothing = Attributes::default();
-                let attributes = request.member_attributes.as_ref().unwrap_or(&nothing);
-                let tables = self.group.tables_mut();
+                let empty_attributes = Attributes::default();
+                let attributes = request.member_attributes.as_ref().unwrap_or(&empty_attributes);
+                let tables = self.batch.tables_mut();
                 apply_attributes(request.member_id, attributes, &mut self.members, tables);
                 Ok(Verdict::Done)
             }
-            CommandOp::SetDowngrade(request) => downgrade::apply(request, self.group.tables_mut())
+            CommandOp::SetDowngrade(request) => downgrade::apply(request, self.batch.tables_mut())
                 .map(|target| {
                     self.downgrade = target;
                     Verdict::Done
@@ -169,11 +176,11 @@ impl ApplyContext<'_> {
             CommandOp::ReadUsers(_) | CommandOp::TestDowngrade(_) => Ok(Verdict::Done),
             // Check the level again, because the cluster may have been reopened for etcd since the
             // command was proposed.
-            CommandOp::SetRegistry(next) if self.level >= Level::REGISTRY => {
-                self.set_registry(next)
+            CommandOp::SetRegistry(encoded_registry) if self.level >= Level::REGISTRY => {
+                self.set_registry(encoded_registry)
             }
             CommandOp::RecordBackup(identity) if self.level >= Level::BACKUPS => {
-                backups::change(self.group.tables_mut(), |it| it.add_identity(identity))?;
+                backups::change(self.batch.tables_mut(), |ledger| ledger.add_identity(identity))?;
                 Ok(Verdict::Done)
             }
             // `check_and_execute` handles `ChangeLimits` and `V2` itself, so they do not get here.
@@ -186,12 +193,12 @@ impl ApplyContext<'_> {
     }
 
     fn checked_put(&mut self, request: &PutRequest) -> Result<Result<Verdict, Refusal>, Fault> {
-        if let Err(refusal) = check_put(&self.group.reader(), self.lessor, request)? {
+        if let Err(refusal) = check_put(&self.batch.reader(), self.lessor, request)? {
             return Ok(Err(refusal));
         }
         if self.limits.covers(&request.key)
             && let Some(quota) =
-                self.limits.exceeded_by(&self.group.reader(), &[KeyChange::Put(request)])?
+                self.limits.exceeded_by(&self.batch.reader(), &[KeyChange::Put(request)])?
         {
             return Ok(Ok(Verdict::OverQuota(quota.into())));
         }
@@ -199,18 +206,19 @@ impl ApplyContext<'_> {
     }
 
     fn apply_alarm(&mut self, request: &AlarmRequest) -> Result<Verdict, Refusal> {
-        let revision = current_revision(&self.group);
-        let tables = self.group.tables_mut();
+        let revision = current_revision(&self.batch);
+        let tables = self.batch.tables_mut();
         alarm::apply(request, &mut self.alarms, tables, revision).map(Verdict::Alarm)
     }
 
-    /// Records a new CORRUPT alarm, and every request to clear one, in the backup ledger. A repair
-    /// ends with such a request, even if no alarm is active.
+    /// Records a new CORRUPT alarm, and every request to clear one, in the backup ledger (the
+    /// cluster's replicated record of its backups). The repair of a member ends with a request to
+    /// clear the alarm, even if none is active.
     fn record_corruption(&mut self, request: &AlarmRequest) -> Result<(), Fault> {
         let (member, index) = (request.member_id, self.position.index.0);
         let should_record = match request.action() {
             AlarmAction::Activate => {
-                self.alarms.of(AlarmType::Corrupt).iter().all(|it| it.member_id != member)
+                self.alarms.of(AlarmType::Corrupt).iter().all(|active| active.member_id != member)
             }
             AlarmAction::Deactivate => true,
             AlarmAction::Get => false,
@@ -218,15 +226,15 @@ impl ApplyContext<'_> {
         if !should_record || request.alarm() != AlarmType::Corrupt || self.level < Level::BACKUPS {
             return Ok(());
         }
-        backups::change(self.group.tables_mut(), |ledger| ledger.add_corruption(member, index))
+        backups::change(self.batch.tables_mut(), |ledger| ledger.add_corruption(member, index))
     }
 
-    /// Applies a command that sets the cluster version and the command level. `text` contains both,
-    /// as in `3.7.0+8`.
+    /// Applies a command that sets the cluster version and the command level. `version_text`
+    /// contains both, as in `3.7.0+8`.
     fn apply_set_version(
         &mut self,
         command: &Command,
-        text: &str,
+        version_text: &str,
     ) -> Result<Result<Verdict, Refusal>, Fault> {
         // The cluster was reopened for etcd after its leader proposed this level. Raising the level
         // now would lock etcd out again.
@@ -240,22 +248,28 @@ impl ApplyContext<'_> {
             self.detach_orphaned_keys(command)?;
         }
         let previous_level = self.level;
-        let verdict = self.set_cluster_version(text).inspect(|_| self.adopt_timeline(command));
-        // From this level on, deleting a user revokes its certificates, so catch up on the users
-        // that were deleted earlier. Skip this while authentication is disabled, because a deleted
-        // user's certificate then still works and may be in use.
+        let result =
+            self.set_cluster_version(version_text).inspect(|_| self.adopt_timeline(command));
+        // From this level on, deleting a user revokes its certificates. So also revoke the
+        // certificates of users that were deleted earlier. Skip this while authentication is
+        // disabled, because a deleted user's certificate then still works and may be in use.
         if previous_level < Level::SHARED_SETTINGS
             && self.level >= Level::SHARED_SETTINGS
             && self.auth.is_enabled()
         {
             let is_deleted = |name: &str| self.auth.users().all(|user| user != name);
-            registry::revoke_users(&mut self.registry, self.group.tables_mut(), is_deleted);
+            registry::revoke_user_certificates(
+                &mut self.registry,
+                self.batch.tables_mut(),
+                is_deleted,
+            );
         }
-        Ok(verdict)
+        Ok(result)
     }
 
     /// Adopts the timeline that [`with_timeline`](crate::with_timeline) has attached to the
-    /// command. A command without one drops a provisional timeline.
+    /// command. Below [`Level::TIMELINES`], a timeline is only provisional, and a command that
+    /// carries none drops it.
     fn adopt_timeline(&mut self, command: &Command) {
         let proposed = timeline::proposed_by(command).filter(|_| self.open_version.is_none());
         let Some(proposed) = proposed else {
@@ -271,7 +285,7 @@ impl ApplyContext<'_> {
         } else if self.timeline.id.is_some() {
             return;
         }
-        self.group.tables_mut().put(CLUSTER, TIMELINE, format!("{proposed}").into_bytes());
+        self.batch.tables_mut().put(CLUSTER, TIMELINE, format!("{proposed}").into_bytes());
         self.timeline = Arc::new(proposed);
     }
 
@@ -279,16 +293,16 @@ impl ApplyContext<'_> {
     /// timelines.
     pub(crate) fn drop_timeline(&mut self) {
         if !self.timeline.is_unknown() {
-            self.group.tables_mut().delete(CLUSTER, TIMELINE);
+            self.batch.tables_mut().delete(CLUSTER, TIMELINE);
             self.timeline = Arc::default();
         }
     }
 
-    /// Makes the current entry the log floor: a peer that lacks this entry gets a snapshot instead
-    /// of older entries.
+    /// Makes the current entry the *floor* of the log: a peer that lacks this entry must get a
+    /// snapshot, instead of replaying older entries.
     pub(crate) fn set_floor(&mut self) {
         self.floor = Some(self.position);
-        self.group.tables_mut().put(CLUSTER, FLOOR, encode_position(self.position));
+        self.batch.tables_mut().put(CLUSTER, FLOOR, encode_position(self.position));
     }
 
     /// Applies a command built by [`change_limits`](crate::change_limits).
@@ -304,33 +318,34 @@ impl ApplyContext<'_> {
         if let Err(refusal) = self.auth.check_root(user) {
             return Ok(Err(refusal.into()));
         }
-        Ok(match Arc::make_mut(&mut self.limits).change(change, &mut self.group)? {
+        Ok(match Arc::make_mut(&mut self.limits).change(change, &mut self.batch)? {
             Ok(()) => Ok(Verdict::Done),
             Err(LimitChangeError::Missing) => Err(Refusal::KeyNotFound),
             Err(LimitChangeError::OutOfBounds) => Err(Refusal::KeyLength),
         })
     }
 
-    fn set_registry(&mut self, next: &[u8]) -> Result<Verdict, Refusal> {
-        self.registry = Arc::new(registry::replace(&self.registry, next, self.group.tables_mut())?);
+    fn set_registry(&mut self, encoded_registry: &[u8]) -> Result<Verdict, Refusal> {
+        self.registry =
+            Arc::new(registry::replace(&self.registry, encoded_registry, self.batch.tables_mut())?);
         Ok(Verdict::Done)
     }
 
-    fn compact(&mut self, to: Revision) -> Result<CompactionResponse, Refusal> {
-        let Store { compacted: before, finished, .. } = *self.group.store();
-        self.group.compact(to)?;
-        let is_first = self.compacted.replace(to).is_none();
-        // The compaction hash is valid only if this is the only compaction in the group, and the
-        // previous one has finished.
-        self.compacted_before = (is_first && before == finished).then_some(before);
-        Ok(CompactionResponse { header: header(current_revision(&self.group)) })
+    fn compact(&mut self, revision: Revision) -> Result<CompactionResponse, Refusal> {
+        let Store { compacted: previous, finished, .. } = *self.batch.store();
+        self.batch.compact(revision)?;
+        let is_first = self.compacted.replace(revision).is_none();
+        // The compaction hash is valid only if this is the only compaction in the batch, and the
+        // previous compaction has finished.
+        self.compacted_before = (is_first && previous == finished).then_some(previous);
+        Ok(CompactionResponse { header: header(current_revision(&self.batch)) })
     }
 
     /// Sets the cluster version. The command level can rise, but never falls. Raising the level
     /// turns a mixed cluster into an etcdd-only cluster.
-    fn set_cluster_version(&mut self, text: &str) -> Result<Verdict, Refusal> {
+    fn set_cluster_version(&mut self, version_text: &str) -> Result<Verdict, Refusal> {
         let CommonVersion { version, level } =
-            CommonVersion::read(text).ok_or(Refusal::Unsupported)?;
+            CommonVersion::read(version_text).ok_or(Refusal::Unsupported)?;
         // Never lower the version that is reported to etcd. If a member reported the old versions
         // that it replays from the log, a leader that runs etcd 3.5 would lower the cluster
         // version.
@@ -340,10 +355,10 @@ impl ApplyContext<'_> {
         Ok(Verdict::Done)
     }
 
-    /// Stores the cluster version, the command level and the open version. `open_version` is `None`
-    /// for an etcdd-only cluster.
+    /// Stores the cluster version, the command level, and the etcd version that a mixed cluster
+    /// accepts. `open_version` is `None` for an etcdd-only cluster.
     pub(crate) fn store_versions(&mut self, common: CommonVersion, open_version: Option<Version>) {
-        let tables = self.group.tables_mut();
+        let tables = self.batch.tables_mut();
         tables.put(CLUSTER, CLUSTER_VERSION, format!("{common}").into_bytes());
         match open_version {
             Some(version) => tables.put(CLUSTER, OPEN, format!("{version}").into_bytes()),

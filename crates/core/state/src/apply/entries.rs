@@ -1,8 +1,10 @@
-//! Applies a group of log entries: decodes each one, and dispatches it as a command, a membership
-//! change or a request of etcd's v2 API.
+//! Applies a batch of log entries: decodes each one, and dispatches it as a command, a membership
+//! change or a request of etcd's v2 API. A request's result is a [`Verdict`] (its response), or a
+//! [`Refusal`] that every member returns alike.
 //!
-//! In a mixed cluster, where etcd is also a member, the log can contain an entry that etcdd cannot
-//! apply as etcd does. The member then halts or goes [out of service](OutOfService).
+//! In a mixed cluster, which etcd can join and in which `open_version` is set, the log can contain
+//! an entry that etcdd cannot apply as etcd does. The member then halts, or goes [out of
+//! service](OutOfService): it keeps voting, but stops serving clients.
 
 use alloc::format;
 use alloc::string::String;
@@ -45,20 +47,20 @@ pub(crate) enum OnIncompatible {
     LeaveService,
 }
 
-/// The `completions` and `conf_changes` fields of [`AppliedGroup`](crate::AppliedGroup).
-pub(crate) type GroupResults = (Vec<Completion>, Vec<(Index, bool)>);
+/// The `completions` and `conf_changes` fields of [`AppliedBatch`](crate::AppliedBatch).
+pub(crate) type BatchResults = (Vec<Completion>, Vec<(Index, bool)>);
 
 /// A request ID (0 if there is none) and the result of that request.
 type RequestResult = (u64, Result<Verdict, Refusal>);
 
 impl ApplyContext<'_> {
-    /// Applies entries in order, until none are left or the group reaches its memory limit.
+    /// Applies entries in order, until none are left or the batch reaches its memory limit.
     pub(crate) fn apply_entries(
         &mut self,
         unapplied: &[Entry],
         is_awaited: &dyn Fn(u64) -> bool,
         on_incompatible: OnIncompatible,
-    ) -> Result<GroupResults, Halt> {
+    ) -> Result<BatchResults, Halt> {
         let (mut completions, mut conf_changes) = (Vec::with_capacity(unapplied.len()), Vec::new());
         let mut commands = Vec::with_capacity(unapplied.len().min(DECODE_AHEAD));
         for entries in unapplied.chunks(DECODE_AHEAD) {
@@ -67,33 +69,44 @@ impl ApplyContext<'_> {
                 EntryKind::Normal => decode(entry.data.clone()),
                 EntryKind::ConfChange | EntryKind::ConfChangeV2 => Ok(Command::default()),
             }));
-            self.group.prefetch(commands.iter().flatten().filter_map(prefetch_key));
+            self.batch.prefetch(commands.iter().flatten().filter_map(prefetch_key));
             for (entry, command) in entries.iter().zip(&commands) {
-                assert_eq!(entry.index, self.position.index.next(), "entries must be without gaps");
+                assert_eq!(
+                    entry.index,
+                    self.position.index.next(),
+                    "entries must be applied without gaps"
+                );
                 if entry.term != self.position.term {
                     self.lessor.begin_term(self.now);
                 }
                 self.position = Position { term: entry.term, index: entry.index };
-                let outcome = match self.apply_entry(entry, command, is_awaited) {
+                let entry_result = match self.apply_entry(entry, command, is_awaited) {
                     Err(Halt::Incompatible { why, .. })
                         if on_incompatible == OnIncompatible::LeaveService
                             && self.open_version.is_some() =>
                     {
+                        // This text follows "since entry N, " in a message about this member.
                         self.leave_service(format!("which it cannot apply as etcd does: {why}"));
                         None
                     }
-                    outcome => outcome?,
+                    entry_result => entry_result?,
                 };
                 if entry.kind != EntryKind::Normal {
                     conf_changes.push((
                         entry.index,
-                        outcome.as_ref().is_some_and(|(_, outcome)| outcome.is_ok()),
+                        entry_result.as_ref().is_some_and(|(_, entry_result)| entry_result.is_ok()),
                     ));
                 }
-                if let Some((request, result)) = outcome.filter(|(request, _)| *request != 0) {
-                    completions.push(Completion { index: entry.index, request, result });
+                if let Some((request_id, result)) =
+                    entry_result.filter(|(request_id, _)| *request_id != 0)
+                {
+                    completions.push(Completion {
+                        index: entry.index,
+                        request: request_id,
+                        result,
+                    });
                 }
-                if self.group.is_full(self.batch_bytes_max.saturating_sub(self.response_bytes)) {
+                if self.batch.is_full(self.batch_bytes_max.saturating_sub(self.response_bytes)) {
                     return Ok((completions, conf_changes));
                 }
             }
@@ -132,8 +145,9 @@ impl ApplyContext<'_> {
                         }
                     },
                 };
-                // Stop before an entry that raises the level beyond this release takes effect.
-                // After an upgrade, the member can then apply it.
+                // If this entry raises the command level (the cluster's enabled features) beyond
+                // what this release supports, stop before it takes effect. The member can apply it
+                // after an upgrade.
                 check_level(target_level(command), self.config.level)?;
                 let header_id = command.header.as_ref().map_or(0, |header_id| header_id.id);
                 let request = if header_id == 0 { command.id } else { header_id };
@@ -160,22 +174,22 @@ impl ApplyContext<'_> {
     /// Determines the effect of an entry that does not decode as a command. As in etcd, such an
     /// entry can be a v2 API request.
     ///
-    /// This applies at every level, because a member can propose such a request just before the
-    /// cluster becomes etcdd-only.
+    /// Such requests are accepted at every command level, because a member can propose one just
+    /// before a mixed cluster becomes etcdd-only.
     #[cold]
     fn interpret_undecodable(
         &self,
         entry: &Entry,
         error: &prost::DecodeError,
     ) -> Result<V2Effect, Halt> {
-        let incompatible = |why: String| Halt::Incompatible { index: entry.index, why };
+        let incompatible = |reason: String| Halt::Incompatible { index: entry.index, why: reason };
         if let Some(request) = V2Request::read(&entry.data) {
-            return request.effect().map_err(|why| incompatible(why.to_string()));
+            return request.effect().map_err(|reason| incompatible(reason.to_string()));
         }
         match UndecodableCommand::read(&entry.data) {
             Some(UndecodableCommand::Equivalent(command)) => Ok(V2Effect::Command(command)),
             Some(command) => match command.incompatibility(&self.auth) {
-                Some(why) => Err(incompatible(why.into())),
+                Some(reason) => Err(incompatible(reason.into())),
                 None => Ok(V2Effect::Read),
             },
             None if self.open_version.is_some() => Err(incompatible(format!("{error}"))),
@@ -183,20 +197,20 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Takes a member of a mixed cluster out of service. If it already is, the first reason is
-    /// kept.
-    pub(crate) fn leave_service(&mut self, why: String) {
+    /// Takes a member of a mixed cluster out of service. If it is out of service already, the
+    /// earlier reason is retained.
+    pub(crate) fn leave_service(&mut self, reason: String) {
         let Some(version) = self.open_version.filter(|_| self.out_of_service.is_none()) else {
             return;
         };
-        let reason = OutOfService { index: self.position.index, why };
-        reason.write(self.group.tables_mut(), version);
-        self.out_of_service = Some(Arc::new(reason));
+        let out_of_service = OutOfService { index: self.position.index, why: reason };
+        out_of_service.write(self.batch.tables_mut(), version);
+        self.out_of_service = Some(Arc::new(out_of_service));
     }
 
     /// Applies a normal entry while the member is out of service. Only updates of member attributes
-    /// take effect. A waiting caller gets no result, because the other members do apply its
-    /// command.
+    /// take effect. A waiting caller gets no result: a refusal would be wrong, because the other
+    /// members do apply the command.
     #[cold]
     fn apply_out_of_service(
         &mut self,
@@ -217,7 +231,7 @@ impl ApplyContext<'_> {
                 set.member_id,
                 &attributes,
                 &mut self.members,
-                self.group.tables_mut(),
+                self.batch.tables_mut(),
             );
         }
         Ok(())
@@ -233,16 +247,16 @@ impl ApplyContext<'_> {
         };
         let limit = learner_limit(self.level, self.cluster_version, self.config.learners_max);
         let state = (&mut self.members, &mut self.conf_state);
-        if let Err(refusal) = apply_change(change.clone(), state, self.group.tables_mut(), limit) {
+        if let Err(refusal) = apply_change(change.clone(), state, self.batch.tables_mut(), limit) {
             return Ok(Err(refusal));
         }
         self.track_v2_member_change(&change)?;
         Ok(Ok(Verdict::Members(self.members.clone())))
     }
 
-    /// Returns the commands that this member must propose after the group: a NOSPACE alarm, if a
+    /// Returns the commands that this member must propose after the batch: a NOSPACE alarm, if a
     /// command exceeded the storage quota.
-    pub(crate) fn proposals(&self) -> Vec<Command> {
+    pub(crate) fn follow_up_proposals(&self) -> Vec<Command> {
         // A NOSPACE alarm for any member already makes all members refuse commands that consume
         // space.
         if !self.quota_exceeded || self.alarms.any(AlarmType::Nospace) {
@@ -284,8 +298,8 @@ fn prefetch_key(command: &Command) -> Option<&[u8]> {
     }
 }
 
-/// Builds the fault for a malformed committed entry. The member must stop, because it would
-/// otherwise diverge from the others.
+/// Builds the data corruption error for a malformed committed entry. The member must stop, because
+/// it would otherwise diverge from the others.
 fn malformed_entry(entry: &Entry, error: &prost::DecodeError) -> Fault {
     Fault::Corrupt { file: format!("log entry {}", entry.index), what: format!("{error}") }
 }

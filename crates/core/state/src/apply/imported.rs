@@ -3,11 +3,12 @@
 //!
 //! In etcd, such a permission grants nothing, and such a key is not attached to any lease. Older
 //! etcdd releases treat both differently, and all members must agree. So etcd's rules take effect
-//! only once the cluster reaches the command level [`Level::IMPORTED`]. Below that level, a member
-//! does not propose a command whose result depends on them.
+//! only once the cluster has enabled them, by raising its command level to [`Level::IMPORTED`].
+//! Below that level, a member does not propose a command whose result depends on them.
 //!
-//! etcd's rules also apply at [`Level::FIRST`], where etcd may be a member. That makes no
-//! difference to the first etcdd release, whose data never contains such records.
+//! etcd's rules also apply at [`Level::FIRST`], the level of a mixed cluster that etcd can join.
+//! The first etcdd release uses that level too, but is not affected, because its data never
+//! contains such records.
 
 use alloc::vec::Vec;
 use core::ops::Bound;
@@ -19,7 +20,7 @@ use units::LeaseId;
 
 use crate::Command;
 use crate::apply::context::ApplyContext;
-use crate::apply::keys::attach;
+use crate::apply::keys::move_attachment;
 use crate::codec::entry::required_level;
 use crate::codec::operation::CommandOp;
 use crate::level::Level;
@@ -68,18 +69,18 @@ impl Published {
         {
             return Ok(Err(refusal));
         }
-        let mut needed = required_level(command);
+        let mut needed_level = required_level(command);
         // Below `IMPORTED`, a new lease would adopt the keys that already refer to its ID. In etcd
         // it does not.
         if let CommandOp::Grant(grant) = CommandOp::of(command)
             && !lease_exists(view, LeaseId(grant.id))?
         {
             for_each_attached_key(view, LeaseId(grant.id), &[], &mut |_| {
-                needed = needed.max(Level::IMPORTED);
+                needed_level = needed_level.max(Level::IMPORTED);
                 Step::Stop
             })?;
         }
-        Ok(Ok(needed))
+        Ok(Ok(needed_level))
     }
 }
 
@@ -90,11 +91,12 @@ impl ApplyContext<'_> {
     pub(crate) fn detach_orphaned_keys(&mut self, command: &Command) -> Result<(), Fault> {
         // The cached permission checks were made under the rules of a lower level.
         *self.lease_writers = LeaseWriterCache::default();
-        let mut first = Bytes::new();
+        let mut resume_at = Bytes::new();
         loop {
             let (mut orphaned, mut bytes) = (Vec::new(), 0);
-            let bounds = (Bound::Included(&first[..]), Bound::Unbounded);
-            let view = Unfolded(self.group.tables());
+            let bounds = (Bound::Included(&resume_at[..]), Bound::Unbounded);
+            // Long keys are stored in a shortened form. `Unfolded` restores the original keys.
+            let view = Unfolded(self.batch.tables());
             view.scan(
                 LEASE_KEYS,
                 bounds,
@@ -110,25 +112,24 @@ impl ApplyContext<'_> {
                     if bytes < self.batch_bytes_max { Step::Next } else { Step::Stop }
                 },
             )?;
-            orphaned.iter().for_each(|key| self.group.tables_mut().delete_folded(LEASE_KEYS, key));
+            orphaned.iter().for_each(|key| self.batch.tables_mut().delete_folded(LEASE_KEYS, key));
             match orphaned.pop() {
-                Some(last) if bytes >= self.batch_bytes_max => first = last,
+                Some(last) if bytes >= self.batch_bytes_max => resume_at = last,
                 Some(_) | None => return Ok(()),
             }
             self.write_chunk(command)?;
         }
     }
 
-    /// Attaches a key that is put again with the lease ID that it already has. This is needed if
-    /// the lease was granted after the key first referred to it, so that the key is not attached
-    /// yet.
+    /// Handles a put that keeps the key's lease ID, by attaching the key if it is not attached yet.
+    /// That happens if the key referred to the lease ID before that lease was granted.
     pub(crate) fn reattach(&mut self, key: &[u8], id: LeaseId) -> Result<(), Fault> {
         if self.level.has_imported_rules()
             && self.lessor.record(id).is_some()
-            && Unfolded(self.group.tables()).get(LEASE_KEYS, &attachment_key(id, key))?.is_none()
+            && Unfolded(self.batch.tables()).get(LEASE_KEYS, &attachment_key(id, key))?.is_none()
         {
-            attach(self.group.tables_mut(), key, LeaseId::NONE, id);
-            self.lease_writers.forget(id);
+            move_attachment(self.batch.tables_mut(), key, LeaseId::NONE, id);
+            self.lease_writers.invalidate(id);
         }
         Ok(())
     }

@@ -1,4 +1,6 @@
-//! Applies puts and range deletes, and maintains the index of the keys attached to each lease.
+//! Applies puts and range deletes, and maintains the index of the keys attached to each lease. A
+//! [`Refusal`] rejects the request, identically on every member. A [`Fault`] is a disk or data
+//! error.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -73,10 +75,10 @@ fn check_key_exists(
 impl ApplyContext<'_> {
     /// Executes a put that has passed [`check_put`]. With `ignore_value` or `ignore_lease`, an
     /// earlier operation of the same transaction may have deleted the key. The put then uses an
-    /// empty value and no lease. etcd panics in this case.
+    /// empty value and no lease, whereas etcd panics.
     pub(crate) fn put(&mut self, request: &PutRequest) -> Result<PutResponse, Fault> {
         let (mut value, mut lease) = (request.value.clone(), LeaseId(request.lease));
-        let reader = self.group.reader();
+        let reader = self.batch.reader();
         if request.ignore_lease {
             lease = reader.meta(&request.key)?.map_or(LeaseId::NONE, |existing| existing.lease);
         }
@@ -88,17 +90,17 @@ impl ApplyContext<'_> {
             let before = QuotaUsage::stored(&reader, &request.key)?;
             self.update_usage(&request.key, before, QuotaUsage::of(&request.key, &value));
         }
-        let previous = self.group.put(&request.key, &value, lease)?;
+        let previous = self.batch.put(&request.key, &value, lease)?;
         let before = previous.as_ref().map_or(LeaseId::NONE, |previous| previous.lease);
-        attach(self.group.tables_mut(), &request.key, before, lease);
+        move_attachment(self.batch.tables_mut(), &request.key, before, lease);
         if before == lease && lease != LeaseId::NONE {
             self.reattach(&request.key, lease)?;
         }
         let prev_kv = match previous.filter(|_| request.prev_kv) {
-            Some(previous) => self.collector.prev_kv(&self.group.reader(), &previous)?,
+            Some(previous) => self.collector.prev_kv(&self.batch.reader(), &previous)?,
             None => None,
         };
-        Ok(PutResponse { header: header(current_revision(&self.group)), prev_kv })
+        Ok(PutResponse { header: header(current_revision(&self.batch)), prev_kv })
     }
 
     /// Deletes a range of keys, and detaches them from their leases. A large range is written in
@@ -115,23 +117,28 @@ impl ApplyContext<'_> {
         while let Some(keys) = remaining {
             self.write_chunk_if_full(continuation)?;
             let removed;
-            (removed, remaining) = self.group.delete_some(&keys, self.chunk_bytes_max())?;
+            (removed, remaining) = self.batch.delete_some(&keys, self.chunk_bytes_max())?;
             deleted += removed.len() as u64;
             for previous in &removed {
-                attach(self.group.tables_mut(), &previous.key, previous.lease, LeaseId::NONE);
+                move_attachment(
+                    self.batch.tables_mut(),
+                    &previous.key,
+                    previous.lease,
+                    LeaseId::NONE,
+                );
                 if self.limits.covers(&previous.key) {
-                    let before = QuotaUsage::of(
+                    let previous_usage = QuotaUsage::of(
                         &previous.key,
-                        &self.group.reader().record(previous)?.value(),
+                        &self.batch.reader().record(previous)?.value(),
                     );
-                    self.update_usage(&previous.key, before, QuotaUsage::default());
+                    self.update_usage(&previous.key, previous_usage, QuotaUsage::default());
                 }
                 if request.prev_kv {
-                    prev_kvs.extend(self.collector.prev_kv(&self.group.reader(), previous)?);
+                    prev_kvs.extend(self.collector.prev_kv(&self.batch.reader(), previous)?);
                 }
             }
         }
-        let header = header(current_revision(&self.group));
+        let header = header(current_revision(&self.batch));
         Ok(DeleteRangeResponse { header, deleted: count_to_i64(deleted), prev_kvs })
     }
 
@@ -142,15 +149,16 @@ impl ApplyContext<'_> {
                 key,
                 before,
                 after,
-                self.group.tables_mut(),
+                self.batch.tables_mut(),
             );
         }
     }
 }
 
 /// Moves a key from one lease to another in the index of attached keys. Either lease can be
-/// [`LeaseId::NONE`]. Every put and delete updates the index through this function.
-pub(crate) fn attach(tables: &mut Overlay, key: &[u8], from: LeaseId, to: LeaseId) {
+/// [`LeaseId::NONE`]. Every put and delete updates the index through this function. The `_folded`
+/// methods support keys that are longer than the engine's limit.
+pub(crate) fn move_attachment(tables: &mut Overlay, key: &[u8], from: LeaseId, to: LeaseId) {
     if from == to {
         return;
     }

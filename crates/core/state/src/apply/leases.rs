@@ -1,4 +1,5 @@
-//! Applies the lease commands: grant, revoke and checkpoint.
+//! Applies the lease commands: grant, revoke and checkpoint. A checkpoint stores a lease's
+//! remaining TTL, so that the TTL does not start over after a leader change.
 
 use alloc::vec::Vec;
 
@@ -59,10 +60,10 @@ impl ApplyContext<'_> {
             return Err(Refusal::LeaseNotFound);
         }
         let record = self.lessor.grant(self.now, id, request.ttl)?;
-        store_lease(self.group.tables_mut(), record);
+        store_lease(self.batch.tables_mut(), record);
         self.stats.granted_ttls_s.push(record.ttl_s);
         Ok(LeaseGrantResponse {
-            header: header(current_revision(&self.group)),
+            header: header(current_revision(&self.batch)),
             id: id.0,
             ttl: record.ttl_s,
             ..LeaseGrantResponse::default()
@@ -80,13 +81,13 @@ impl ApplyContext<'_> {
         }
         // The lease record is deleted last, so that the revoke can be resumed after a crash.
         let continuation = || Command { lease_revoke: Some(*request), ..Command::default() };
-        let mut next = Some(Bytes::new());
-        while let Some(first) = next.take() {
+        let mut resume_at = Some(Bytes::new());
+        while let Some(start_key) = resume_at.take() {
             let (mut keys, mut bytes) = (Vec::new(), 0);
-            for_each_attached_key(self.group.tables(), id, &first, &mut |key| {
+            for_each_attached_key(self.batch.tables(), id, &start_key, &mut |key| {
                 let key = Bytes::copy_from_slice(key);
                 if bytes >= self.batch_bytes_max {
-                    next = Some(key);
+                    resume_at = Some(key);
                     return Step::Stop;
                 }
                 bytes += change_memory(key.len(), 0);
@@ -98,15 +99,16 @@ impl ApplyContext<'_> {
                 self.delete_range(&request, &continuation)?;
             }
         }
-        self.group.tables_mut().delete(LEASES, lease_key(id));
+        self.batch.tables_mut().delete(LEASES, lease_key(id));
         self.stats.revoked_leases += 1;
-        Ok(Ok(LeaseRevokeResponse { header: header(current_revision(&self.group)) }))
+        Ok(Ok(LeaseRevokeResponse { header: header(current_revision(&self.batch)) }))
     }
 
     /// Stores or removes lease checkpoints. `command_id` is the command's `ID` field.
     pub(crate) fn checkpoint(&mut self, command_id: u64, request: &LeaseCheckpointRequest) {
-        // The cluster was reopened for etcd after this command was proposed, so ignore the command.
-        // To its proposer, this looks like a lost proposal.
+        // This command is valid only in a cluster without etcd members, but the cluster was
+        // reopened for etcd after it was proposed. So ignore it. To its proposer, this looks like a
+        // lost proposal.
         if command_id == ETCDD_ONLY_ID && self.level < Level::MIGRATION {
             return;
         }
@@ -118,20 +120,20 @@ impl ApplyContext<'_> {
             // may be the next leader.
             let record = self.lessor.checkpoint(self.now, LeaseId(*id), *remaining_ttl);
             if let Some(record) = record.filter(|_| is_persisted) {
-                store_lease(self.group.tables_mut(), record);
+                store_lease(self.batch.tables_mut(), record);
             }
         }
     }
 
-    /// Removes all lease checkpoints, because etcd renews a lease without removing its checkpoint.
-    /// Call this before making any other change for `command`, because `command` runs again if a
-    /// crash interrupts the removal.
+    /// Removes all lease checkpoints before etcd may join the cluster, because etcd renews a lease
+    /// without removing its checkpoint. Call this before making any other change for `command`,
+    /// because `command` runs again if a crash interrupts the removal.
     pub(crate) fn remove_checkpoints(&mut self, command: &Command) -> Result<(), Fault> {
         self.lessor.remove_checkpoints(self.now);
         // Read the checkpoints from the table, which is identical on all members. The lessors may
         // differ, because they can hold checkpoints that are not persisted.
         let mut cleared = Vec::new();
-        for_each_lease(self.group.tables(), &mut |record| {
+        for_each_lease(self.batch.tables(), &mut |record| {
             if record.remaining_s != 0 {
                 cleared.push(LeaseRecord { remaining_s: 0, ..record });
             }
@@ -142,7 +144,7 @@ impl ApplyContext<'_> {
                 self.write_chunk(command)?;
             }
             for record in chunk {
-                store_lease(self.group.tables_mut(), *record);
+                store_lease(self.batch.tables_mut(), *record);
             }
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Counters that describe an applied group of entries, for metrics.
+//! Counters that describe an applied batch of log entries, for metrics.
 
 use alloc::vec::Vec;
 
@@ -18,8 +18,8 @@ macro_rules! kinds {
                 #[doc = concat!("A command with the field `", stringify!($field), "`.")]
                 $kind,
             )*
-            /// A command that etcdd encodes as a range (such as a v2 API request or a change of
-            /// limits), or a command without a known field.
+            /// One of etcdd's own commands, which are encoded as range requests (such as a v2 API
+            /// write or a quota change), or a command without a known field.
             Unknown,
         }
 
@@ -87,7 +87,7 @@ kinds! {
     downgrade_version_test DowngradeVersionTest,
 }
 
-/// Counters for one applied group of entries.
+/// Counters for one applied batch of entries.
 #[derive(Clone, Debug, Default)]
 pub struct ApplyStats {
     /// The numbers of refused and of successful commands, in that order, for each [`CommandKind`].
@@ -103,7 +103,7 @@ pub struct ApplyStats {
 }
 
 impl ApplyStats {
-    /// Counts a command. `before` and `after` are the group's operation counters before and after
+    /// Counts a command. `before` and `after` are the batch's operation counters before and after
     /// the command.
     pub(crate) fn record(
         &mut self,

@@ -1,5 +1,10 @@
 //! Executes transactions in three steps: evaluate all comparisons to choose the branches, check the
 //! chosen operations, and then run them.
+//!
+//! The inner result is the response (a [`Verdict`]), or a [`Refusal`] that every member returns
+//! alike. The outer error, a [`Fault`], is a disk or data error. A large transaction is written in
+//! several chunks. Each chunk stores a *continuation*: a command that makes the remaining changes
+//! after a crash.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -24,8 +29,8 @@ use crate::records::limits::KeyChange;
 use crate::refusal::{Refusal, header};
 use crate::verdict::Verdict;
 
-/// A range with at most this limit is ignored when the size of a response is bounded. Lock clients
-/// read such ranges with every request.
+/// [`response_size_factor`] ignores a range whose limit is at most this. Lock clients read such
+/// small ranges with every request.
 const SMALL_RANGE_LIMIT: i64 = 16;
 
 /// Returns whether a transaction only reads, and so need not go through the Raft log. A transaction
@@ -50,7 +55,7 @@ impl ApplyContext<'_> {
         &mut self,
         request: &TxnRequest,
     ) -> Result<Result<Verdict, Refusal>, Fault> {
-        let reader = self.group.reader();
+        let reader = self.batch.reader();
         let plan = TxnPlan::choose(&reader, request)?;
         if let Err(refusal) = plan.check(&reader, Some(self.lessor))? {
             return Ok(Err(refusal));
@@ -61,14 +66,14 @@ impl ApplyContext<'_> {
             return Ok(Ok(Verdict::OverQuota(quota.into())));
         }
         let mut response = plan.run(self, &plan, &mut 0)?;
-        response.header = header(current_revision(&self.group));
+        response.header = header(current_revision(&self.batch));
         Ok(Ok(Verdict::Txn(response)))
     }
 
     /// Executes the [continuation](TxnPlan::continuation) of an interrupted transaction. It is not
     /// checked again, because the earlier operations have already changed the state.
     pub(crate) fn finish_txn(&mut self, continuation: &TxnRequest) -> Result<(), Fault> {
-        let plan = TxnPlan::choose(&self.group.reader(), continuation)?;
+        let plan = TxnPlan::choose(&self.batch.reader(), continuation)?;
         plan.run(self, &plan, &mut 0).map(drop)
     }
 
@@ -88,9 +93,9 @@ impl ApplyContext<'_> {
                 Some(Response::ResponsePut(self.put(request)?))
             }
             Some(Request::RequestRange(request)) => {
-                self.group.note_range();
-                let (collector, reader) = (&mut self.collector, self.group.reader());
-                Some(Response::ResponseRange(checked_range(collector, &reader, request)?))
+                self.batch.note_range();
+                let (collector, reader) = (&mut self.collector, self.batch.reader());
+                Some(Response::ResponseRange(read_checked_range(collector, &reader, request)?))
             }
             Some(Request::RequestTxn(_)) | None => None,
         })
@@ -114,7 +119,7 @@ pub(crate) fn execute_read_only(
         let Some(Request::RequestRange(request)) = &op.request else {
             return Ok(Err(Refusal::Unsupported));
         };
-        let response = checked_range(&mut collector, reader, request)?;
+        let response = read_checked_range(&mut collector, reader, request)?;
         if collector == ResponseCollector::TooLarge {
             return Ok(Ok(None));
         }
@@ -148,7 +153,7 @@ pub(crate) fn checked_operations<'a>(
 /// Returns an upper bound on the size of the response, as a multiple of the store's size. It covers
 /// all branches, and ignores operations that read only a few records.
 pub(crate) fn response_size_factor(txn: &TxnRequest) -> u64 {
-    let count = |op: &RequestOp| match &op.request {
+    let op_factor = |op: &RequestOp| match &op.request {
         Some(Request::RequestDeleteRange(delete)) => {
             PREV_KV_FACTOR * u64::from(delete.prev_kv && !delete.range_end.is_empty())
         }
@@ -159,16 +164,18 @@ pub(crate) fn response_size_factor(txn: &TxnRequest) -> u64 {
         Some(Request::RequestTxn(txn)) => response_size_factor(txn),
         Some(Request::RequestPut(_)) | None => 0,
     };
-    txn.success.iter().chain(&txn.failure).map(count).sum()
+    txn.success.iter().chain(&txn.failure).map(op_factor).sum()
 }
 
-/// See [`read::estimate_response_bytes`](crate::read::estimate_response_bytes).
+/// Estimates the size of a transaction's response. See
+/// [`read::estimate_response_bytes`](crate::read::estimate_response_bytes).
 pub(crate) fn estimate_response_bytes(
     reader: &Reader<'_>,
     txn: &TxnRequest,
 ) -> Result<usize, Fault> {
+    // `measure` returns the number of records and their encoded size as its first two values.
     let measure = |range: &RangeRequest| match reader.resolve(Revision(range.revision)) {
-        Ok(at) if !range.count_only => RangeQuery::new(range).measure(reader, at),
+        Ok(revision) if !range.count_only => RangeQuery::new(range).measure(reader, revision),
         Ok(_) | Err(_) => Ok((0, 0, false)),
     };
     let mut bytes = 0;
@@ -232,7 +239,7 @@ impl<'a> TxnPlan<'a> {
                 (Some(Request::RequestRange(range)), _) => check_range(reader, range),
                 (Some(Request::RequestPut(put)), Some(lessor)) => check_put(reader, lessor, put)?,
                 (Some(Request::RequestTxn(_)), _) => {
-                    let plan = nested.next().expect("the plan contains each nested one");
+                    let plan = nested.next().expect("every nested transaction has a plan");
                     plan.check(reader, lessor)?
                 }
                 // Only a transaction without puts is checked without a lessor.
@@ -250,7 +257,7 @@ impl<'a> TxnPlan<'a> {
         let (mut nested, mut flat) = (self.nested.iter(), Vec::new());
         for op in self.ops {
             if let Some(Request::RequestTxn(_)) = op.request {
-                flat.extend(nested.next().expect("the plan contains each nested one").flatten());
+                flat.extend(nested.next().expect("every nested transaction has a plan").flatten());
             } else {
                 flat.push(op);
             }
@@ -270,31 +277,31 @@ impl<'a> TxnPlan<'a> {
         self.flatten().into_iter().filter_map(change).collect()
     }
 
-    /// Builds a command that makes the changes that remain after the first `done` [flattened
+    /// Builds a command that makes the changes that remain after the first `ops_done` [flattened
     /// operations](Self::flatten).
-    fn continuation(&self, done: usize) -> Command {
-        let writes = |op: &&RequestOp| !matches!(op.request, Some(Request::RequestRange(_)));
-        let success = self.flatten().into_iter().skip(done).filter(writes).cloned().collect();
+    fn continuation(&self, ops_done: usize) -> Command {
+        let is_write = |op: &&RequestOp| !matches!(op.request, Some(Request::RequestRange(_)));
+        let success = self.flatten().into_iter().skip(ops_done).filter(is_write).cloned().collect();
         Command { txn: Some(TxnRequest { success, ..TxnRequest::default() }), ..Command::default() }
     }
 
-    /// Executes the operations. `done` counts how many [flattened operations](Self::flatten) of the
-    /// `outermost` plan have run.
+    /// Executes the operations. `ops_done` counts how many [flattened operations](Self::flatten) of
+    /// the `outermost` plan have run.
     fn run(
         &self,
         cx: &mut ApplyContext<'_>,
         outermost: &Self,
-        done: &mut usize,
+        ops_done: &mut usize,
     ) -> Result<TxnResponse, Fault> {
         let mut nested = self.nested.iter();
         let mut responses = Vec::with_capacity(self.ops.len());
         for op in self.ops {
             responses.push(response_op(if let Some(Request::RequestTxn(_)) = op.request {
-                let plan = nested.next().expect("the plan contains each nested one");
-                Some(Response::ResponseTxn(plan.run(cx, outermost, done)?))
+                let plan = nested.next().expect("every nested transaction has a plan");
+                Some(Response::ResponseTxn(plan.run(cx, outermost, ops_done)?))
             } else {
-                let before = mem::replace(done, *done + 1);
-                cx.execute_op(op, &|| outermost.continuation(before))?
+                let op_index = mem::replace(ops_done, *ops_done + 1);
+                cx.execute_op(op, &|| outermost.continuation(op_index))?
             }));
         }
         // Only the outermost transaction has a revision in its header, as in etcd. `apply_txn` sets
@@ -319,13 +326,13 @@ fn check_range(reader: &Reader<'_>, request: &RangeRequest) -> Result<(), Refusa
 }
 
 /// Reads a range that has passed [`check_range`].
-fn checked_range(
+fn read_checked_range(
     collector: &mut ResponseCollector,
     reader: &Reader<'_>,
     request: &RangeRequest,
 ) -> Result<RangeResponse, Fault> {
     let response = collector.range(reader, request)?;
-    Ok(response.expect("the revision was checked, and a txn cannot compact it"))
+    Ok(response.expect("the revision was checked, and a transaction cannot compact it"))
 }
 
 fn response_op(response: Option<Response>) -> ResponseOp {

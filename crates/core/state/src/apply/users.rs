@@ -1,4 +1,5 @@
-//! Applies the authentication commands: changes to users and roles, and logins.
+//! Applies the authentication commands: changes to users and roles, and logins. A command's result
+//! is a [`Verdict`] (its response), or a [`Refusal`] that every member returns alike.
 
 use alloc::format;
 use alloc::string::String;
@@ -27,12 +28,12 @@ impl ApplyContext<'_> {
         command: &Command,
         user_change: UserChange<'_>,
     ) -> Result<Verdict, Refusal> {
-        let former_roles = affected_user_roles(&self.auth, user_change);
+        let previous_roles = affected_user_roles(&self.auth, user_change);
         let auth = Arc::make_mut(&mut self.auth);
-        let changes = change(auth, user_change);
+        let changes = apply_to_auth(auth, user_change);
         self.auth_reports.push(AuthCommandReport {
             command: command.clone(),
-            previous_roles: former_roles,
+            previous_roles,
             roles: affected_user_roles(auth, user_change),
             changed: changes
                 .as_ref()
@@ -49,12 +50,16 @@ impl ApplyContext<'_> {
             UserChange::ChangePassword(user) => Some(TokenChange::UserEnded(user.name.clone())),
             _ => None,
         });
-        let tables = self.group.tables_mut();
+        let tables = self.batch.tables_mut();
         changes.into_iter().for_each(|record| store(tables, record));
+        // From this command level on, deleting a user also revokes the client certificates that the
+        // cluster has issued to that user.
         if let UserChange::DeleteUser(user) = user_change
             && self.level >= Level::SHARED_SETTINGS
         {
-            registry::revoke_users(&mut self.registry, tables, |name| name == user.name);
+            registry::revoke_user_certificates(&mut self.registry, tables, |name| {
+                name == user.name
+            });
         }
         Ok(Verdict::Done)
     }
@@ -63,9 +68,9 @@ impl ApplyContext<'_> {
     /// password. The token contains the entry's index, so that another member can wait until it has
     /// applied that entry before it validates the token.
     ///
-    /// etcd uses the index of the previous entry, except that versions up to 3.5.2 use the entry's
-    /// own index. So at the first level, where etcd may be a member, both tokens are valid, and the
-    /// user gets the one that a newer etcd accepts.
+    /// etcd puts the index of the previous entry into the token, except that versions up to 3.5.2
+    /// use the entry's own index. At the first command level, etcd may be a member of the cluster,
+    /// so both tokens are issued. The user receives the one that a newer etcd accepts.
     pub(crate) fn log_in(
         &mut self,
         request: &InternalAuthenticateRequest,
@@ -74,22 +79,22 @@ impl ApplyContext<'_> {
             auth::AuthRefusal::NoPassword => auth::AuthRefusal::LoginFailed,
             refusal => refusal,
         })?;
-        let mut grant = |index: u64| {
+        let mut issue_token = |index: u64| {
             let token = format!("{}.{index}", request.simple_token);
             self.token_changes
                 .push(TokenChange::Granted { user: request.name.clone(), token: token.clone() });
             token
         };
-        let mut token = grant(self.position.index.0);
+        let mut token = issue_token(self.position.index.0);
         if self.level == Level::FIRST {
-            token = grant(self.position.index.0 - 1);
+            token = issue_token(self.position.index.0 - 1);
         }
         Ok(AuthenticateResponse { token, ..AuthenticateResponse::default() })
     }
 }
 
 /// Applies a change to the in-memory users and roles. Returns the records to persist.
-pub(crate) fn change(
+pub(crate) fn apply_to_auth(
     auth: &mut Auth,
     user_change: UserChange<'_>,
 ) -> Result<Vec<Change>, auth::AuthRefusal> {

@@ -1,4 +1,8 @@
 //! Applies writes of etcd's v2 API to the v2 store.
+//!
+//! A write can fail in three ways. A [`Rejection`] is a v2 API error, such as a missing key, and is
+//! part of the response ([`Verdict`]). A [`Refusal`] comes from an alarm, a permission or the
+//! quota. A [`Fault`] is a disk or data error, and stops the member.
 
 use backend::Fault;
 use prost::Message;
@@ -36,10 +40,11 @@ impl ApplyContext<'_> {
         let user = command.header.as_ref().map_or("", |header| &header.username);
         if needs_checks
             && request.method() != Method::Sync
-            && let Err(refusal) = check_user(&self.auth, self.group.tables(), user)?
+            && let Err(refusal) = check_user(&self.auth, self.batch.tables(), user)?
         {
             return Ok(Err(refusal));
         }
+        // The quota may differ between members, so the write runs even if it exceeds the quota.
         let fits = self.fits_quota(cost);
         let response = match self.write_v2(&request)? {
             Ok(_) if !fits => {
@@ -62,19 +67,19 @@ impl ApplyContext<'_> {
         request: &Request,
     ) -> Result<Result<Option<Event>, Rejection>, Fault> {
         let bytes_max = self.batch_bytes_max;
-        let first = v2store::apply(self.group.tables_mut(), request, bytes_max)?;
-        // The group counts only the memory of keyspace changes. Adding the v2 changes here makes
-        // them count towards its limit too.
-        self.response_bytes += first.memory_bytes;
-        self.v2 = first.summary;
-        self.track_v2_write(request, first.events);
-        let mut remaining = first.rest;
+        let first_chunk = v2store::apply(self.batch.tables_mut(), request, bytes_max)?;
+        // The batch counts only the memory of v3 keyspace changes. Add the v2 changes to
+        // `response_bytes`, so that they count towards the batch's memory limit too.
+        self.response_bytes += first_chunk.memory_bytes;
+        self.v2 = first_chunk.summary;
+        self.track_v2_write(request, first_chunk.events);
+        let mut remaining = first_chunk.continuation;
         while let Some(request) = remaining {
             self.write_chunk(&v2_command(&request))?;
-            let written = v2store::apply(self.group.tables_mut(), &request, bytes_max)?;
-            self.track_v2_write(&request, written.events);
-            (self.v2, remaining) = (written.summary, written.rest);
+            let chunk = v2store::apply(self.batch.tables_mut(), &request, bytes_max)?;
+            self.track_v2_write(&request, chunk.events);
+            (self.v2, remaining) = (chunk.summary, chunk.continuation);
         }
-        Ok(first.result)
+        Ok(first_chunk.result)
     }
 }

@@ -1,9 +1,10 @@
 //! Converts between commands and log entry payloads, and determines the command level that a
 //! command needs.
 //!
-//! A command [`Level`] is a set of features that all members support. The first etcdd release knows
-//! nothing about levels, so an entry that needs one starts with a marker that makes that release
-//! stop instead of diverging.
+//! A command [`Level`] is a set of features that all members of a cluster support. The first etcdd
+//! release knows nothing about levels. So an entry that needs a higher level starts with a *level
+//! marker*, a prefix that the first release cannot decode. That release then stops, instead of
+//! skipping the entry and diverging.
 
 use bytes::Bytes;
 use prost::{DecodeError, Message};
@@ -56,9 +57,11 @@ fn puts_long_key(txn: &TxnRequest) -> bool {
     })
 }
 
-/// Returns the level below which members skip the command. A put with a long key is never skipped:
-/// no member proposes one too early, but a log converted from etcd can contain one at any level.
-/// The same applies to v2 API requests in such a log.
+/// Returns the level that introduced the command. Below that level, members skip the command.
+///
+/// Unlike [`required_level`], this returns the first level for a put with a long key, and for a v2
+/// API request imported from etcd. etcdd never proposes those too early, but a log that was
+/// converted from etcd can contain them at any level, and they must be applied.
 #[inline]
 pub(crate) fn introduced_at(operation: CommandOp<'_>) -> Level {
     match operation {
@@ -87,7 +90,7 @@ pub fn encode(command: &Command) -> Bytes {
         return command.encode_to_vec().into();
     }
     let mut bytes = LEVEL_MARKER.to_vec();
-    command.encode(&mut bytes).expect("a vector grows");
+    command.encode(&mut bytes).expect("encoding into a Vec cannot run out of space");
     bytes.into()
 }
 

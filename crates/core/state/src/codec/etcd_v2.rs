@@ -74,7 +74,8 @@ pub struct V2Request {
     pub refresh: Option<bool>,
 }
 
-/// Why etcdd cannot apply one of etcd's v2 requests. Each variant has its method and path.
+/// The reason why etcdd cannot apply one of etcd's v2 requests. Each variant contains the request's
+/// method and path. The message is printed after "cannot apply entry N as etcd does: ".
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum UnsupportedV2Write {
     #[error("it is a write of the v2 API whose key is too long or too deep ({0})")]
@@ -110,7 +111,8 @@ impl V2Request {
         (entry.kind == EntryKind::Normal).then(|| Self::read(&entry.data))?
     }
 
-    /// Returns whether etcdd can apply the request as etcd does, which a mixed cluster requires.
+    /// Returns whether etcdd can apply the request as etcd does. A cluster with both etcd and etcdd
+    /// members requires that.
     #[must_use]
     pub fn is_applicable(&self) -> bool {
         self.effect().is_ok()
@@ -133,8 +135,9 @@ impl V2Request {
         request.prev_value = replace_invalid_utf8(&self.prev_value);
         request.prev_index = self.prev_index;
         request.prev_exist = self.prev_exist;
-        let creates = matches!(request.action(), Action::Set | Action::Create);
-        let is_permanent = self.expiry_ns == 0 || (creates && self.expiry_ns < EARLIEST_EXPIRY_NS);
+        let is_creation = matches!(request.action(), Action::Set | Action::Create);
+        let is_permanent =
+            self.expiry_ns == 0 || (is_creation && self.expiry_ns < EARLIEST_EXPIRY_NS);
         request.expiry_ns = if is_permanent { 0 } else { self.expiry_ns.max(1) };
         request.is_recursive = self.is_recursive;
         request.is_refresh = self.refresh == Some(true);
@@ -147,22 +150,25 @@ impl V2Request {
     }
 
     /// Builds the request that sets a member's attributes.
-    pub(crate) fn set_attributes(id: u64, set: &ClusterMemberAttrSetRequest) -> Self {
-        let Attributes { name, client_urls } = set.member_attributes.clone().unwrap_or_default();
+    pub(crate) fn set_attributes(id: u64, request: &ClusterMemberAttrSetRequest) -> Self {
+        let Attributes { name, client_urls } =
+            request.member_attributes.clone().unwrap_or_default();
         let json = AttributesJson { name, client_urls: Some(client_urls) };
         let [prefix, suffix] = ATTRIBUTES_PATH;
         Self {
             id,
             method: "PUT".into(),
-            path: format!("{prefix}{:x}{suffix}", set.member_id).into(),
-            value: serde_json::to_vec(&json).expect("attributes are plain data").into(),
+            path: format!("{prefix}{:x}{suffix}", request.member_id).into(),
+            value: serde_json::to_vec(&json)
+                .expect("serializing member attributes to JSON cannot fail")
+                .into(),
             ..Self::default()
         }
     }
 
     /// Builds the request that sets the cluster version.
-    pub(crate) fn set_version(id: u64, set: &ClusterVersionSetRequest) -> Self {
-        let (path, value) = (VERSION_PATH.into(), set.ver.clone().into());
+    pub(crate) fn set_version(id: u64, request: &ClusterVersionSetRequest) -> Self {
+        let (path, value) = (VERSION_PATH.into(), request.ver.clone().into());
         Self { id, method: "PUT".into(), path, value, ..Self::default() }
     }
 
@@ -174,7 +180,7 @@ impl V2Request {
 
     /// Classifies the request. If etcdd cannot apply it, the error describes why.
     pub(crate) fn effect(&self) -> Result<V2Effect, UnsupportedV2Write> {
-        let described = || {
+        let method_and_path = || {
             format!(
                 "{} {}",
                 truncated_for_display(self.method.as_bytes()),
@@ -183,13 +189,13 @@ impl V2Request {
         };
         match self.to_store_request() {
             Some(request) if request.creates_too_long_path() => {
-                Err(UnsupportedV2Write::LongKey(described()))
+                Err(UnsupportedV2Write::LongKey(method_and_path()))
             }
             Some(request) => Ok(V2Effect::Write(self.id, Box::new(request))),
             None if self.method == "QGET" => Ok(V2Effect::Read),
             None => match self.to_command().filter(|_| self.method == "PUT") {
                 Some(command) => Ok(V2Effect::Command(Box::new(command))),
-                None => Err(UnsupportedV2Write::UnknownPath(described())),
+                None => Err(UnsupportedV2Write::UnknownPath(method_and_path())),
             },
         }
     }
@@ -200,7 +206,7 @@ impl V2Request {
         let path = str::from_utf8(&self.path).ok()?;
         let mut command = Command { id: self.id, ..Command::default() };
         if path == VERSION_PATH {
-            // etcd's versions never have a `+level` suffix.
+            // etcdd can append its command level to a version, as in `3.7.0+8`. etcd never does.
             let version = str::from_utf8(&self.value).ok().filter(|text| !text.contains('+'))?;
             command.cluster_version_set = Some(ClusterVersionSetRequest { ver: version.into() });
             return Some(command);

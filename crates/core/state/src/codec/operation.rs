@@ -17,8 +17,10 @@
 //! ```
 //!
 //! The registry is the replicated state of the autopilot, which manages members, certificates and
-//! backups. Finish and reopen switch between a mixed cluster, which etcd can join, and an
-//! etcdd-only cluster: see [`open`](crate::open).
+//! backups. A backup's identity is a random ID that the cluster commits for it. *Finish* turns a
+//! mixed cluster, which etcd can join, into an etcdd-only cluster, and *reopen* does the reverse:
+//! see [`open`](crate::open). The *origin* is the etcd version that the cluster migrated from. A
+//! command *level* is the set of commands and rules that a cluster has enabled.
 
 use mvcc::Crc32c;
 use prost::Message;
@@ -81,9 +83,9 @@ pub enum CommandOp<'a> {
     /// Records the identity of a backup.
     #[doc(hidden)]
     RecordBackup(u64),
-    /// Records the etcd version that the cluster ran before it became etcdd-only. Below the level
-    /// that stores this, the command only lists alarms.
-    RememberOrigin(Version, &'a AlarmRequest),
+    /// Records the etcd version that the cluster ran before it became etcdd-only. Below
+    /// [`Level::CORRECTED`](crate::Level::CORRECTED), the command only lists alarms.
+    RecordOrigin(Version, &'a AlarmRequest),
     /// Revokes a lease, and deletes its keys.
     Revoke(&'a LeaseRevokeRequest),
     /// Publishes a member's name and client URLs.
@@ -96,8 +98,8 @@ pub enum CommandOp<'a> {
     SetVersion(&'a ClusterVersionSetRequest),
     /// Has no effect. etcd's downgrade tests use it.
     TestDowngrade(&'a DowngradeVersionTestRequest),
-    /// Switches between a mixed and an etcdd-only cluster. The digest identifies the members for
-    /// which this was proposed.
+    /// Switches between a mixed and an etcdd-only cluster. The digest identifies the membership at
+    /// the time of the proposal.
     Transition(ClusterTransition, MembersDigest),
     /// Runs a transaction.
     Txn(&'a TxnRequest),
@@ -189,7 +191,7 @@ impl<'a> CommandOp<'a> {
             _ if request.action != i32::from(AlarmAction::Get) => None,
             FINISH_ID => Some(Self::Transition(ClusterTransition::Finish, members)),
             REOPEN_ID => Some(Self::Transition(ClusterTransition::Reopen(version), members)),
-            ORIGIN_ID => Some(Self::RememberOrigin(version, request)),
+            ORIGIN_ID => Some(Self::RecordOrigin(version, request)),
             _ => None,
         }
     }
@@ -211,11 +213,13 @@ impl V2Write<'_> {
         (self.0.limit != 0).then_some(self.0.limit.unsigned_abs())
     }
 
+    /// Returns whether the request was imported from etcd's log.
     pub(crate) fn is_imported(self) -> bool {
         self.0.serializable
     }
 
-    pub(crate) fn bytes(self) -> usize {
+    /// Returns the size of the encoded request.
+    pub(crate) fn encoded_len(self) -> usize {
         self.0.range_end.len()
     }
 

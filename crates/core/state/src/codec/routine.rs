@@ -22,14 +22,15 @@ pub enum RoutineWrite {
 }
 
 impl RoutineWrite {
-    /// Classifies an entry by its first byte. This works because fields are encoded in the order of
-    /// their numbers, so the request comes before the header. Returns `None` for all other
-    /// commands, and for an entry that starts with the level marker.
+    /// Classifies an entry by its first byte, which is the tag of its first field. Fields are
+    /// encoded in the order of their numbers, so the request comes before the header. Returns
+    /// `None` for all other commands, including those with the prefix that marks a newer etcdd
+    /// feature (see `codec/entry.rs`).
     #[inline]
     #[must_use]
     pub fn of(entry: &Entry) -> Option<Self> {
-        let key = entry.data.first().filter(|_| entry.kind == EntryKind::Normal)?;
-        match (key >> 3, key & 7) {
+        let tag = entry.data.first().filter(|_| entry.kind == EntryKind::Normal)?;
+        match (tag >> 3, tag & 7) {
             (4, LENGTH_DELIMITED) => Some(Self::Put),
             (5, LENGTH_DELIMITED) => Some(Self::Delete),
             (6, LENGTH_DELIMITED) => Some(Self::Txn),
@@ -86,10 +87,10 @@ mod tests {
     use super::*;
     use crate::{Command, encode};
 
-    fn kind_of(kind: EntryKind, set: fn(&mut Command)) -> Option<RoutineWrite> {
+    fn kind_of(kind: EntryKind, set_request: fn(&mut Command)) -> Option<RoutineWrite> {
         let mut command = Command::default();
         command.header.get_or_insert_default().id = 7;
-        set(&mut command);
+        set_request(&mut command);
         RoutineWrite::of(&Entry { kind, term: Term(1), index: Index(1), data: encode(&command) })
     }
 
@@ -99,26 +100,41 @@ mod tests {
         for (range_end, expected) in [("", false), ("b", true)] {
             let (key, range_end) = ("a".into(), range_end.into());
             let delete = DeleteRangeRequest { key, range_end, prev_kv: true };
-            let (mut alone, mut txn) = (Command::default(), Command::default());
-            alone.delete_range = Some(delete.clone());
+            let (mut standalone, mut txn) = (Command::default(), Command::default());
+            standalone.delete_range = Some(delete.clone());
             let request = Some(Request::RequestDeleteRange(delete));
             txn.txn.get_or_insert_default().failure.push(RequestOp { request });
-            assert_eq!([alone, txn].map(|command| deletes_many(&encode(&command))), [expected; 2]);
+            assert_eq!(
+                [standalone, txn].map(|command| deletes_many(&encode(&command))),
+                [expected; 2]
+            );
         }
     }
 
     #[test]
     fn only_key_and_lease_writes_are_routine() {
         use RoutineWrite::{Delete, Lease, Put, Txn};
-        let of = |set| kind_of(EntryKind::Normal, set);
-        assert_eq!(of(|it| _ = it.put.get_or_insert_default()), Some(Put));
-        assert_eq!(of(|it| _ = it.delete_range.get_or_insert_default()), Some(Delete));
-        assert_eq!(of(|it| _ = it.txn.get_or_insert_default()), Some(Txn));
-        assert_eq!(of(|it| _ = it.lease_grant.get_or_insert_default()), Some(Lease));
-        assert_eq!(of(|it| _ = it.lease_revoke.get_or_insert_default()), Some(Lease));
-        assert_eq!(of(|it| _ = it.compaction.get_or_insert_default()), None);
-        assert_eq!(of(|it| _ = it.alarm.get_or_insert_default()), None);
-        assert_eq!(of(|_| ()), None);
-        assert_eq!(kind_of(EntryKind::ConfChange, |it| _ = it.put.get_or_insert_default()), None);
+        let classify = |set_request| kind_of(EntryKind::Normal, set_request);
+        assert_eq!(classify(|command| _ = command.put.get_or_insert_default()), Some(Put));
+        assert_eq!(
+            classify(|command| _ = command.delete_range.get_or_insert_default()),
+            Some(Delete)
+        );
+        assert_eq!(classify(|command| _ = command.txn.get_or_insert_default()), Some(Txn));
+        assert_eq!(
+            classify(|command| _ = command.lease_grant.get_or_insert_default()),
+            Some(Lease)
+        );
+        assert_eq!(
+            classify(|command| _ = command.lease_revoke.get_or_insert_default()),
+            Some(Lease)
+        );
+        assert_eq!(classify(|command| _ = command.compaction.get_or_insert_default()), None);
+        assert_eq!(classify(|command| _ = command.alarm.get_or_insert_default()), None);
+        assert_eq!(classify(|_| ()), None);
+        assert_eq!(
+            kind_of(EntryKind::ConfChange, |command| _ = command.put.get_or_insert_default()),
+            None
+        );
     }
 }

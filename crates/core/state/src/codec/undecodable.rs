@@ -1,9 +1,9 @@
 //! Classifies the commands in etcd's log that etcdd cannot decode.
 //!
-//! Up to 3.6, etcd accepts names that are not valid UTF-8, and transactions nested to any depth. It
-//! proposes a request before it authorizes the caller, so any client can get such a command into
-//! the log. Nearly all of them change nothing, because a state that etcdd has loaded contains no
-//! such name.
+//! Up to 3.6, etcd accepts user and role names that are not valid UTF-8, and transactions nested to
+//! any depth. It proposes a request before it authorizes the caller, so any client can get such a
+//! command into the log. Nearly all of these commands change nothing: no user or role in etcdd's
+//! state has an invalid name, so a command that refers to one fails.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -104,20 +104,20 @@ impl UndecodableCommand {
     /// if its effect is unknown.
     #[must_use]
     pub fn read(data: &Bytes) -> Option<Self> {
-        let outline = RawCommand::decode(data.clone()).ok()?;
-        let header = outline.header.unwrap_or_default();
+        let raw = RawCommand::decode(data.clone()).ok()?;
+        let header = raw.header.unwrap_or_default();
         let is_invalid_name = |user: &RawName| str::from_utf8(&user.name).is_err();
-        Some(if outline.txn.is_some() {
+        Some(if raw.txn.is_some() {
             Self::DeepTransaction(header)
-        } else if outline.reference.is_some()
-            || outline.change_password.as_ref().is_some_and(is_invalid_name)
+        } else if raw.reference.is_some()
+            || raw.change_password.as_ref().is_some_and(is_invalid_name)
         {
             Self::NoEffect
-        } else if outline.user_add.or(outline.change_password).or(outline.role_add).is_some() {
+        } else if raw.user_add.or(raw.change_password).or(raw.role_add).is_some() {
             Self::InvalidAccount(header)
         } else {
             // etcd stores the attributes as JSON, which also replaces invalid UTF-8.
-            let RawAttributeSet { member_id, attributes } = outline.attributes?;
+            let RawAttributeSet { member_id, attributes } = raw.attributes?;
             let RawAttributes { name, client_urls } = attributes?;
             let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
             let client_urls = client_urls.iter().map(text).collect();
@@ -130,9 +130,9 @@ impl UndecodableCommand {
         })
     }
 
-    /// Returns a description of the change that etcd makes for this command and etcdd cannot
-    /// reproduce, or `None` if there is none. `auth` determines whether etcd would let the caller
-    /// make the change.
+    /// Returns the reason why etcdd cannot apply this command as etcd does, or `None` if it can.
+    /// `auth` determines whether etcd would let the caller run the command. The reason is printed
+    /// after "cannot apply entry N as etcd does: ".
     #[must_use]
     pub fn incompatibility(&self, auth: &Auth) -> Option<&'static str> {
         match self {

@@ -9,6 +9,10 @@
 //! The file is sorted by revision, but most engine tables are sorted by key. Their records pass
 //! through a temporary scratch engine, which sorts them. The key versions, which contain the large
 //! values, bypass it and are written only once.
+//!
+//! The `heads` and `history` tables index the versions by key. A [`Group`] is a write batch for the
+//! keyspace, and [`Heads`] is its cache of each key's newest version. A [`Fault`] is a disk or data
+//! error. A *mixed* cluster has both etcd and etcdd members.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -31,7 +35,7 @@ use super::{
     FINISHED_COMPACT_REV, KEY, LIMITS, MEMBERS, MEMBERS_REMOVED, META, REGISTRY,
     SCHEDULED_COMPACT_REV, TIMELINE, V2,
 };
-use crate::apply::keys::attach;
+use crate::apply::keys::move_attachment;
 use crate::published::Published;
 use crate::records::limits::Limits;
 use crate::records::timeline;
@@ -44,15 +48,15 @@ const BATCH_BYTES: usize = 1 << 20;
 /// The estimated overhead of a record in a batch, in addition to its own bytes.
 const RECORD_OVERHEAD: usize = 256;
 
-/// The cluster version and command level of a loaded state. The level is the lowest that supports
-/// users. It is fixed instead of following the newest level, because the members of one cluster may
-/// be loaded by different etcdd releases.
+/// The cluster version and command level (the set of enabled features) of a loaded state. The level
+/// is the lowest that supports users. It is fixed instead of following the newest level, because
+/// the members of one cluster may be loaded by different etcdd releases.
 const LOADED_VERSION: CommonVersion =
     CommonVersion { version: Version { major: 3, minor: 7, patch: 0 }, level: Level::LOADED };
 
-/// The reason why a mixed cluster cannot load a file with the empty record that `--bump-revision`
-/// leaves. etcd treats that record as a key that cannot be deleted, so no compaction removes it
-/// from etcd's hash.
+/// The reason why a mixed cluster cannot load a file that was restored with `--bump-revision`. That
+/// flag leaves an empty record, which etcdd does not store. etcd includes the record in its hash,
+/// and never compacts it, so the members' hashes would differ forever.
 const BUMPED_REVISION_ERROR: &str = "it was restored with --bump-revision, which leaves a record \
     that only etcd hashes; stop all members and start them with etcdd together, or copy the keys \
     to a new cluster";
@@ -78,18 +82,18 @@ pub struct CompactionRevisions {
 
 impl DatabaseFile<'_> {
     /// Builds the fault for a malformed record.
-    pub fn damaged(&self, bucket: &str, key: &[u8], what: impl fmt::Display) -> Fault {
+    pub fn damaged(&self, bucket: &str, key: &[u8], problem: impl fmt::Display) -> Fault {
         let record = match RevisionKey::of_etcd_key(key).filter(|_| bucket == KEY) {
-            Some((at, _)) => format!("revision {}", at.main),
+            Some((revision_key, _)) => format!("revision {}", revision_key.main),
             None => format!("record \"{}\"", key.escape_ascii()),
         };
-        let what = format!("bucket {bucket}, {record}: {what}");
-        Fault::Corrupt { file: self.name.clone(), what }
+        let problem = format!("bucket {bucket}, {record}: {problem}");
+        Fault::Corrupt { file: self.name.clone(), what: problem }
     }
 
     /// Builds the fault for an intact file that a member of a mixed cluster cannot use.
-    pub(super) fn incompatible(&self, why: &str) -> Fault {
-        Fault::Io { doing: self.load_description(), error: why.into() }
+    pub(super) fn incompatible(&self, reason: &str) -> Fault {
+        Fault::Io { doing: self.load_description(), error: reason.into() }
     }
 
     /// Returns whether the file's content caused the fault, so that a retry would fail too.
@@ -101,6 +105,8 @@ impl DatabaseFile<'_> {
         }
     }
 
+    /// Describes the operation for an error message: loading the file into a mixed cluster. It also
+    /// identifies the errors that `incompatible` builds.
     fn load_description(&self) -> String {
         format!("loading {} beside members of etcd", self.name)
     }
@@ -111,7 +117,7 @@ impl DatabaseFile<'_> {
     ///
     /// Fails if the record is malformed.
     pub fn parse_version(&self, key: &[u8], value: Bytes) -> Result<Stored, Fault> {
-        Stored::read(key, value).map_err(|what| self.damaged(KEY, key, what))
+        Stored::read(key, value).map_err(|problem| self.damaged(KEY, key, problem))
     }
 
     /// Finds a record in a small bucket, and parses its value.
@@ -143,7 +149,7 @@ impl DatabaseFile<'_> {
     pub fn compactions(&self) -> Result<CompactionRevisions, Fault> {
         let read = |name| {
             let found = self.read_value(META, name, RevisionKey::of_etcd_key);
-            found.map(|found| found.map_or(Revision(-1), |(at, _)| at.main))
+            found.map(|found| found.map_or(Revision(-1), |(revision_key, _)| revision_key.main))
         };
         let finished = read(FINISHED_COMPACT_REV)?;
         Ok(CompactionRevisions { scheduled: read(SCHEDULED_COMPACT_REV)?.max(finished), finished })
@@ -186,8 +192,8 @@ impl DatabaseFile<'_> {
     }
 }
 
-/// Replaces the content of `into` with the keys, leases, users, roles, alarms, limits and v2 store
-/// of a file. The new state has no members until [`set_members`] is called. `scratch` must be
+/// Replaces the content of `destination` with the keys, leases, users, roles, alarms, limits and v2
+/// store of a file. The new state has no members until [`set_members`] is called. `scratch` must be
 /// empty, and can be deleted afterwards.
 ///
 /// # Errors
@@ -196,30 +202,30 @@ impl DatabaseFile<'_> {
 pub fn load(
     file: &DatabaseFile<'_>,
     scratch: &dyn Backend,
-    into: &dyn Backend,
+    destination: &dyn Backend,
 ) -> Result<(), Fault> {
     let mut loader = DatabaseLoader::new(file, scratch, LoadTarget::EtcddOnly)?;
     for record in (file.bucket)(V2)? {
         let (number, record) = record?;
         let malformed = || file.damaged(V2, &number, "it is malformed");
         let (key, value) = split_v2(&record).ok_or_else(malformed)?;
-        loader.group.tables_mut().put(v2store::TABLE, key.to_vec(), value.to_vec());
+        loader.batch.tables_mut().put(v2store::TABLE, key.to_vec(), value.to_vec());
         loader.count_and_flush(record.len())?;
     }
     if let Some(registry) =
-        file.read_value(REGISTRY, tables::REGISTRY, |it| Registry::decode(it).ok())?
+        file.read_value(REGISTRY, tables::REGISTRY, |bytes| Registry::decode(bytes).ok())?
     {
-        loader.group.tables_mut().put(tables::CLUSTER, tables::REGISTRY, registry.encode_to_vec());
+        loader.batch.tables_mut().put(tables::CLUSTER, tables::REGISTRY, registry.encode_to_vec());
     }
-    if let Some(saved) = file.read_value(TIMELINE, tables::TIMELINE, timeline::parse)? {
-        loader.group.tables_mut().put(
+    if let Some(saved_timeline) = file.read_value(TIMELINE, tables::TIMELINE, timeline::parse)? {
+        loader.batch.tables_mut().put(
             tables::CLUSTER,
             tables::TIMELINE,
-            saved.to_string().into_bytes(),
+            saved_timeline.to_string().into_bytes(),
         );
     }
-    into.replace(&mut loader)?;
-    load_limits(file, into)
+    destination.replace(&mut loader)?;
+    load_limits(file, destination)
 }
 
 /// Adds a file's limits to an engine that already has its keys, and computes the usage of each
@@ -228,19 +234,19 @@ pub fn load(
 /// # Errors
 ///
 /// Fails if the storage engine does, or if the limits are invalid.
-pub fn load_limits(file: &DatabaseFile<'_>, into: &dyn Backend) -> Result<(), Fault> {
+pub fn load_limits(file: &DatabaseFile<'_>, destination: &dyn Backend) -> Result<(), Fault> {
     let Some(list) = file.read_value(LIMITS, RECORD_KEY, LimitList::from_record)? else {
         return Ok(());
     };
-    let mut group = Group::new(&Snapshot::open(into.view())?, Heads::new());
+    let mut batch = Group::new(&Snapshot::open(destination.view())?, Heads::new());
     let mut limits = Limits::default();
     let quotas = list.quotas.into_iter().map(LimitChange::SetQuota);
     for change in quotas.chain(list.users.into_iter().map(LimitChange::SetUserLimit)) {
-        if limits.change(change, &mut group)?.is_err() {
+        if limits.change(change, &mut batch)?.is_err() {
             return Err(file.damaged(LIMITS, RECORD_KEY, "it has too many or too long names"));
         }
     }
-    into.write(group.finish().0)
+    destination.write(batch.finish().0)
 }
 
 /// Splits a record of the [`V2`] bucket into its key and value.
@@ -255,16 +261,21 @@ fn split_v2(record: &[u8]) -> Option<(&[u8], &[u8])> {
 /// # Errors
 ///
 /// Fails if the storage engine does.
-pub fn set_members(into: &dyn Backend, members: &Members, applied: Position) -> Result<(), Fault> {
-    let mut overlay = Overlay::new(into.view());
+pub fn set_members(
+    destination: &dyn Backend,
+    members: &Members,
+    applied: Position,
+) -> Result<(), Fault> {
+    let mut overlay = Overlay::new(destination.view());
     members.store(&mut overlay);
     overlay.put(tables::META, tables::APPLIED, tables::encode_position(applied));
     overlay.put(tables::CLUSTER, tables::CLUSTER_VERSION, LOADED_VERSION.to_string().into_bytes());
-    into.write(overlay.into_batch())
+    destination.write(overlay.into_batch())
 }
 
-/// Starts a new timeline that branches off the one in the loaded file, if the file had one. This
-/// lets members tell the restored cluster from the original. Call this before [`bump_revision`].
+/// Starts a new timeline (an ID for one history of a cluster) that branches off the one in the
+/// loaded file, if the file had one. This lets members tell the restored cluster from the original.
+/// Call this before [`bump_revision`].
 ///
 /// # Errors
 ///
@@ -281,22 +292,22 @@ pub fn fork_timeline(backend: &dyn Backend, bump_amount: u64) -> Result<(), Faul
     backend.write(overlay.into_batch())
 }
 
-/// Raises the revision by `by`, and schedules the compaction of all older revisions. Returns the
-/// new revision, or `None` if it would be too large.
+/// Raises the revision by `amount`, and schedules the compaction of all older revisions. Returns
+/// the new revision, or `None` if it would be too large.
 ///
 /// # Errors
 ///
 /// Fails if the storage engine does.
-pub fn bump_revision(backend: &dyn Backend, by: u64) -> Result<Option<Revision>, Fault> {
+pub fn bump_revision(backend: &dyn Backend, amount: u64) -> Result<Option<Revision>, Fault> {
     let snapshot = Snapshot::open(backend.view())?;
-    let to = Revision(snapshot.revision().0.saturating_add_unsigned(by));
-    if to > RevisionKey::MAIN_MAX {
+    let new_revision = Revision(snapshot.revision().0.saturating_add_unsigned(amount));
+    if new_revision > RevisionKey::MAIN_MAX {
         return Ok(None);
     }
-    let mut group = Group::new(&snapshot, Heads::new());
-    group.set_compacted(to, snapshot.store().finished);
-    backend.write(group.finish().0)?;
-    Ok(Some(to))
+    let mut batch = Group::new(&snapshot, Heads::new());
+    batch.set_compacted(new_revision, snapshot.store().finished);
+    backend.write(batch.finish().0)?;
+    Ok(Some(new_revision))
 }
 
 /// The kind of cluster for which a file is loaded.
@@ -314,11 +325,11 @@ pub(super) struct DatabaseLoader<'a, 'f> {
     target: LoadTarget,
     file: &'a DatabaseFile<'f>,
     scratch: &'a dyn Backend,
-    group: Group,
-    group_bytes: usize,
+    batch: Group,
+    batch_bytes: usize,
     versions: BucketRecords<'f>,
     /// The revision key of the previous version, to check the order.
-    last: RevisionKey,
+    previous_key: RevisionKey,
     /// The contents of the scratch engine. `None` until all versions have been read.
     sorted: Option<StateExport>,
 }
@@ -335,21 +346,21 @@ impl<'a, 'f> DatabaseLoader<'a, 'f> {
             target,
             file,
             scratch,
-            group: Group::new(&Snapshot::open(scratch.view())?, Heads::new()),
-            group_bytes: 0,
+            batch: Group::new(&Snapshot::open(scratch.view())?, Heads::new()),
+            batch_bytes: 0,
             versions: (file.bucket)(KEY)?,
-            last: RevisionKey::default(),
+            previous_key: RevisionKey::default(),
             sorted: None,
         };
-        for (name, origin) in BUCKETS {
-            let BucketSource::Table(table) = origin else { continue };
+        for (name, source) in BUCKETS {
+            let BucketSource::Table(table) = source else { continue };
             for record in (file.bucket)(name)? {
                 let (key, value) = record?;
                 if target == LoadTarget::Mixed && is_first_auth_revision(table, &key, &value) {
                     continue;
                 }
                 let bytes = key.len() + value.len();
-                loader.group.tables_mut().put(table, key.to_vec(), value.to_vec());
+                loader.batch.tables_mut().put(table, key.to_vec(), value.to_vec());
                 loader.count_and_flush(bytes)?;
             }
         }
@@ -358,7 +369,7 @@ impl<'a, 'f> DatabaseLoader<'a, 'f> {
 
     /// Returns the scratch tables, including all records added so far.
     pub(super) fn tables(&self) -> &Overlay {
-        self.group.tables()
+        self.batch.tables()
     }
 
     /// Returns the next key version, and adds its index records to the scratch engine.
@@ -366,7 +377,8 @@ impl<'a, 'f> DatabaseLoader<'a, 'f> {
         while let Some((etcd_key, value)) = self.versions.next().transpose()? {
             self.count_and_flush(value.len())?;
             let stored = self.file.parse_version(&etcd_key, value)?;
-            if mem::replace(&mut self.last, stored.at) >= stored.at {
+            // The versions must be in strictly ascending revision order.
+            if mem::replace(&mut self.previous_key, stored.at) >= stored.at {
                 return Err(self.file.damaged(
                     KEY,
                     &etcd_key,
@@ -378,30 +390,31 @@ impl<'a, 'f> DatabaseLoader<'a, 'f> {
                 return Err(self.file.incompatible(BUMPED_REVISION_ERROR));
             }
             let key = stored.record.as_ref().map(mvcc::Record::key).unwrap_or_default();
-            let Some(inserted) = self.group.insert(&stored)? else { continue };
+            let Some(inserted) = self.batch.insert(&stored)? else { continue };
             let live = stored.record.filter(|_| !stored.tombstone);
             let mut lease = live.map_or(LeaseId::NONE, |record| record.meta.lease);
             if is_mixed && lease != LeaseId::NONE && !tables::lease_exists(self.tables(), lease)? {
                 lease = LeaseId::NONE;
             }
-            attach(self.group.tables_mut(), &key, inserted.former_lease, lease);
+            move_attachment(self.batch.tables_mut(), &key, inserted.former_lease, lease);
             return Ok(Some(inserted.version));
         }
         Ok(None)
     }
 
-    /// Counts a record of `bytes` bytes, and flushes the group if it is full.
+    /// Counts a record of `bytes` bytes, and flushes the batch if it is full.
     fn count_and_flush(&mut self, bytes: usize) -> Result<(), Fault> {
-        self.group_bytes += RECORD_OVERHEAD + bytes;
-        if self.group_bytes < BATCH_BYTES { Ok(()) } else { self.flush() }
+        self.batch_bytes += RECORD_OVERHEAD + bytes;
+        if self.batch_bytes < BATCH_BYTES { Ok(()) } else { self.flush() }
     }
 
     fn flush(&mut self) -> Result<(), Fault> {
-        let (scratch, store) = (self.scratch, Arc::new(self.group.store().clone()));
-        let empty = || Group::new(&Snapshot::new(scratch.view(), Arc::clone(&store)), Heads::new());
-        scratch.write(mem::replace(&mut self.group, empty()).finish().0)?;
-        // The next group needs a view that contains this batch.
-        (self.group, self.group_bytes) = (empty(), 0);
+        let (scratch, store) = (self.scratch, Arc::new(self.batch.store().clone()));
+        let new_batch =
+            || Group::new(&Snapshot::new(scratch.view(), Arc::clone(&store)), Heads::new());
+        scratch.write(mem::replace(&mut self.batch, new_batch()).finish().0)?;
+        // Start the next batch again, because it needs a view that contains the batch just written.
+        (self.batch, self.batch_bytes) = (new_batch(), 0);
         Ok(())
     }
 }
@@ -415,7 +428,7 @@ impl Records for DatabaseLoader<'_, '_> {
             return Ok(Some(version));
         }
         let CompactionRevisions { scheduled, finished } = self.file.compactions()?;
-        self.group.set_compacted(scheduled, finished);
+        self.batch.set_compacted(scheduled, finished);
         self.flush()?;
         self.sorted.insert(StateExport::of_view(self.scratch.view())).next()
     }
@@ -429,12 +442,12 @@ impl Records for DatabaseLoader<'_, '_> {
 /// Fails if the engine or the file cannot be read, or at the first record that differs.
 pub fn compare(published: &Published, file: &DatabaseFile<'_>) -> Result<u64, Fault> {
     let mut count = 0;
-    for (name, origin) in BUCKETS {
-        if matches!(origin, BucketSource::Computed(_)) {
+    for (name, source) in BUCKETS {
+        if matches!(source, BucketSource::Computed(_)) {
             continue;
         }
-        let differs = |key: &[u8]| file.damaged(name, key, "it differs from its copy");
-        let is_optional = |key: &[u8], value: &[u8]| match origin {
+        let mismatch = |key: &[u8]| file.damaged(name, key, "it differs from its copy");
+        let is_optional = |key: &[u8], value: &[u8]| match source {
             BucketSource::Table(table) => is_first_auth_revision(table, key, value),
             // The keyspace does not store the empty record that `--bump-revision` leaves.
             BucketSource::Versions => value.is_empty(),
@@ -445,18 +458,18 @@ pub fn compare(published: &Published, file: &DatabaseFile<'_>) -> Result<u64, Fa
         };
         let mut file_records = (file.bucket)(name)?
             .filter(|record| !matches!(record, Ok((key, value)) if is_optional(key, value)));
-        origin.for_each_record(published, &mut |key, value| {
+        source.for_each_record(published, &mut |key, value| {
             count += 1;
             if is_optional(key, value) {
                 return Ok(());
             }
             match file_records.next().transpose()? {
                 Some(record) if record.0 == key && record.1 == value => Ok(()),
-                _ => Err(differs(key)),
+                _ => Err(mismatch(key)),
             }
         })??;
         if let Some((key, _)) = file_records.next().transpose()? {
-            return Err(differs(&key));
+            return Err(mismatch(&key));
         }
     }
     Ok(count)

@@ -1,9 +1,9 @@
-//! Converts between the state and the database files that etcd members of a [mixed
-//! cluster](crate::open) send and receive.
+//! Converts between the state and the database files that etcd members send and receive in a [mixed
+//! cluster](crate::open) of etcd and etcdd.
 //!
-//! Unlike a saved snapshot, such a file continues a running cluster. It includes the cluster
-//! version and the downgrade setting. It never includes the v2 store, which etcd keeps separately
-//! [as JSON](crate::open::write_store).
+//! Unlike a saved snapshot, such a file brings a member of a running cluster up to date. So it
+//! includes the cluster version and the downgrade setting. It never includes the v2 store, which
+//! etcd keeps separately [as JSON](crate::open::write_store).
 
 use alloc::format;
 use alloc::string::String;
@@ -54,18 +54,19 @@ pub fn dump_for_etcd<E>(
     published: &Published,
     visit: &mut dyn FnMut(DumpItem<'_>) -> Result<(), E>,
 ) -> Result<Result<(), E>, Fault> {
-    let text = |version: Version| Bytes::from(format!("{version}"));
+    let encode_version = |version: Version| Bytes::from(format!("{version}"));
     let version = published.cluster_version;
-    let storage_version = version.filter(|version| *version >= Version::etcd(6)).map(text);
+    let storage_version =
+        version.filter(|version| *version >= Version::etcd(6)).map(encode_version);
     let downgrade = published.snapshot.view().get(tables::CLUSTER, DOWNGRADE)?;
-    let cluster = [(CLUSTER_VERSION, version.map(text)), (DOWNGRADE, downgrade)];
+    let cluster_records = [(CLUSTER_VERSION, version.map(encode_version)), (DOWNGRADE, downgrade)];
     let mut bucket = "";
     dump(published, &mut |item| {
-        if let DumpItem::BucketRecords(name) = item {
+        if let DumpItem::BucketStart(name) = item {
             // Always write the auth revision, which sorts last in its bucket. etcdd does not store
-            // it until users or roles change. etcd stores the initial revision only at startup, so
-            // after a snapshot without this key it would count from 0, and stay one behind the
-            // other members.
+            // it until users or roles change, and etcd stores the initial revision only at startup.
+            // If a running etcd received a snapshot without this key, it would count from 0, and
+            // stay one revision behind the other members.
             if bucket == AUTH_BUCKET {
                 visit(DumpItem::Record(AUTH_REVISION, &published.auth.revision().to_be_bytes()))?;
             }
@@ -74,9 +75,9 @@ pub fn dump_for_etcd<E>(
         match item {
             _ if bucket == V2 || bucket == LIMITS => Ok(()),
             DumpItem::Record(key, _) if bucket == AUTH_BUCKET && key == AUTH_REVISION => Ok(()),
-            DumpItem::BucketRecords(CLUSTER) => {
+            DumpItem::BucketStart(CLUSTER) => {
                 visit(item)?;
-                for (key, value) in &cluster {
+                for (key, value) in &cluster_records {
                     if let Some(value) = value {
                         visit(DumpItem::Record(key, value))?;
                     }
@@ -95,8 +96,8 @@ pub fn dump_for_etcd<E>(
 }
 
 /// Converts a database file from an etcd member into engine records, and passes them to `consume`
-/// in the order of [`TABLES`](crate::TABLES). `scratch` must be empty, and can be deleted
-/// afterwards.
+/// in the order of [`TABLES`](crate::TABLES). `scratch` is a temporary engine that sorts the
+/// records. It must be empty, and can be deleted afterwards.
 ///
 /// # Errors
 ///
@@ -127,7 +128,8 @@ pub fn stream_from_etcd(
 }
 
 /// Like [`stream_from_etcd`], but for when etcdd cannot use the file. The records contain only the
-/// members and the versions, and mark the state as [out of service](Published::out_of_service).
+/// members and the versions, and mark the state as [out of service](Published::out_of_service): the
+/// member still votes, but does not serve clients.
 ///
 /// # Errors
 ///
@@ -135,12 +137,12 @@ pub fn stream_from_etcd(
 pub fn stream_out_of_service(
     scratch: &dyn Backend,
     state: &MixedClusterState,
-    why: String,
+    reason: String,
     consume: &mut dyn FnMut(&mut dyn Records) -> Result<(), Fault>,
 ) -> Result<(), Fault> {
     let mut overlay = Overlay::new(scratch.view());
     let open_version = write_members(&mut overlay, state);
-    OutOfService { index: state.applied.index, why }.write(&mut overlay, open_version);
+    OutOfService { index: state.applied.index, why: reason }.write(&mut overlay, open_version);
     scratch.write(overlay.into_batch())?;
     consume(&mut StateExport::of_view(scratch.view()))
 }

@@ -1,6 +1,9 @@
-//! The [`Machine`] itself: opens the stored state, applies committed entries in groups, and
-//! compacts history incrementally. Each group is written as one atomic batch, and then published to
-//! readers.
+//! The [`Machine`] itself: opens the stored state, applies committed entries in batches, and
+//! compacts history incrementally. Each batch is written atomically, and then published to readers
+//! as an immutable [`Published`] state. A [`Group`] collects the writes of one batch.
+//!
+//! In a *mixed* cluster, which etcd can join, a member that cannot apply an entry as etcd does goes
+//! *out of service*: it keeps voting, but stops serving clients.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -17,7 +20,7 @@ use units::{Entry, Index, LeaseId, Revision, Time, injected_bug};
 use crate::Command;
 use crate::apply::chunks::{BATCH_BYTES_MAX, UnfinishedCommand};
 use crate::apply::context::ApplyContext;
-use crate::apply::entries::{GroupResults, OnIncompatible};
+use crate::apply::entries::{BatchResults, OnIncompatible};
 use crate::apply::leases;
 use crate::apply::stats::ApplyStats;
 use crate::codec::entry::target_level;
@@ -54,8 +57,8 @@ pub struct Machine {
     /// An active alarm that etcd 3.4 and 3.5 ignore. This is used only to detect a
     /// [`DivergenceRisk`].
     ignored_alarm: Option<AlarmType>,
-    /// The cache of each key's newest version, for the next group. A running group takes ownership
-    /// of it, so it is lost if the group fails.
+    /// The cache of each key's newest version, for the next batch. A running batch takes ownership
+    /// of the cache, so the cache is lost if the batch fails.
     heads: Heads,
     /// The compaction in progress.
     compaction: Option<Compaction>,
@@ -63,9 +66,9 @@ pub struct Machine {
     compactor: Option<AutoCompactor>,
 }
 
-/// The result of applying a group of entries.
+/// The result of applying a batch of entries.
 #[derive(Clone, Debug)]
-pub struct AppliedGroup {
+pub struct AppliedBatch {
     /// The result of each entry that has a request ID, in log order. Successful commands that no
     /// caller is waiting for are omitted.
     pub completions: Vec<Completion>,
@@ -75,16 +78,16 @@ pub struct AppliedGroup {
     pub events: Vec<Arc<Changes>>,
     /// The revision that follows `events`, if it has too many events to keep in memory.
     pub large_revision: Option<LargeRevision>,
-    /// The state after the group. It has been written to the engine, but is not yet durable.
+    /// The state after the batch. It has been written to the engine, but is not yet durable.
     pub published: Arc<Published>,
-    /// The revision of a compaction in the group, below which reads are refused. If it is set, call
+    /// The revision of a compaction in the batch, below which reads are refused. If it is set, call
     /// [`Machine::compaction_step`] to remove the history.
     pub compacted: Option<Revision>,
-    /// The compacted revision before the group, if that compaction has finished and the group
-    /// contains exactly one new compaction. Only then can
+    /// The compacted revision before the batch. It is set only if that earlier compaction has
+    /// finished and the batch contains exactly one new compaction. Only then can
     /// [`hash_compaction`](crate::read::hash_compaction) be used.
     pub compacted_before: Option<Revision>,
-    /// The commands that this member must propose as a result of the group: a NOSPACE alarm, if the
+    /// The commands that this member must propose as a result of the batch: a NOSPACE alarm, if the
     /// quota was reached.
     pub proposals: Vec<Command>,
     /// The auth tokens that were issued or invalidated, in log order.
@@ -116,7 +119,7 @@ impl Machine {
     /// # Errors
     ///
     /// Fails if the storage engine does, a record is malformed, or this release does not support
-    /// the cluster's command level.
+    /// the cluster's command [`Level`] (its set of enabled features).
     pub fn open(backend: Arc<dyn Backend>, config: Config) -> Result<Self, Halt> {
         let view = backend.view();
         let common = read_common_version(&*view)?;
@@ -163,12 +166,13 @@ impl Machine {
         };
         machine.update_compactor();
         if !unfinished.is_empty() {
-            let UnfinishedCommand { changes, continuation } = UnfinishedCommand::read(unfinished)?;
-            let group = Group::resume(&machine.published.snapshot, changes);
-            machine.run_group(Time::ZERO, group, None, |cx| {
+            let UnfinishedCommand { changes, continuation } =
+                UnfinishedCommand::decode(unfinished)?;
+            let batch = Group::resume(&machine.published.snapshot, changes);
+            machine.run_batch(Time::ZERO, batch, None, |cx| {
                 check_level(target_level(&continuation), config.level)?;
                 cx.finish_command(&continuation)?;
-                Ok(Some(GroupResults::default()))
+                Ok(Some(BatchResults::default()))
             })?;
         }
         Ok(machine)
@@ -193,23 +197,23 @@ impl Machine {
     }
 
     /// Applies committed entries that no caller is waiting for, in as many
-    /// [groups](Self::apply_group) as needed. Returns the result of the last group.
+    /// [batches](Self::apply_group) as needed. Returns the result of the last batch.
     ///
     /// # Errors
     ///
     /// Returns a [`Halt`] if the member must stop. Unlike [`apply_group`](Self::apply_group), this
     /// also halts at an entry that would take the member out of service.
-    pub fn apply(&mut self, now: Time, entries: &[Entry]) -> Result<AppliedGroup, Halt> {
+    pub fn apply(&mut self, now: Time, entries: &[Entry]) -> Result<AppliedBatch, Halt> {
         loop {
             let applied =
-                self.apply_next_group(now, entries, &|_| false, OnIncompatible::Halt, None)?;
+                self.apply_next_batch(now, entries, &|_| false, OnIncompatible::Halt, None)?;
             if entries.last().is_none_or(|last| last.index <= applied.published.applied.index) {
                 return Ok(applied);
             }
         }
     }
 
-    /// Applies one group of committed entries, and publishes the new state. The group has at least
+    /// Applies one batch of committed entries, and publishes the new state. The batch has at least
     /// one entry, and ends at the memory limit. Entries that are already applied are skipped; the
     /// others must follow the applied index without a gap. `is_awaited` returns whether a caller is
     /// waiting for a request ID. In a mixed cluster, an entry that cannot be applied as etcd does
@@ -223,27 +227,27 @@ impl Machine {
         now: Time,
         entries: &[Entry],
         is_awaited: &dyn Fn(u64) -> bool,
-    ) -> Result<AppliedGroup, Halt> {
-        self.apply_next_group(now, entries, is_awaited, OnIncompatible::LeaveService, None)
+    ) -> Result<AppliedBatch, Halt> {
+        self.apply_next_batch(now, entries, is_awaited, OnIncompatible::LeaveService, None)
     }
 
-    /// Like [`apply_group`](Self::apply_group), but lets leases be renewed during a large command.
-    /// It calls `keep_alive` for each chunk, and passes it a function that works like
-    /// [`Machine::keep_alive`].
+    /// Like [`apply_group`](Self::apply_group), but lets leases be renewed while a large command is
+    /// written in chunks. It calls `keep_alive` for each chunk, and passes it a function that works
+    /// like [`Machine::keep_alive`].
     ///
     /// # Errors
     ///
     /// Returns a [`Halt`] if the member must stop.
     #[doc(hidden)]
-    pub fn apply_group_renewing(
+    pub fn apply_group_renewing_leases(
         &mut self,
         now: Time,
         entries: &[Entry],
         is_awaited: &dyn Fn(u64) -> bool,
         mut keep_alive: impl FnMut(&mut dyn FnMut(Time, LeaseId) -> RenewalOutcome),
-    ) -> Result<AppliedGroup, Halt> {
+    ) -> Result<AppliedBatch, Halt> {
         let renew = &mut |lessor: &mut Lessor| keep_alive(&mut |now, id| lessor.renew(now, id));
-        self.apply_next_group(now, entries, is_awaited, OnIncompatible::LeaveService, Some(renew))
+        self.apply_next_batch(now, entries, is_awaited, OnIncompatible::LeaveService, Some(renew))
     }
 
     /// Takes the member [out of service](Published::out_of_service). Has no effect in an etcdd-only
@@ -252,17 +256,17 @@ impl Machine {
     /// # Errors
     ///
     /// Returns a [`Halt`] if the member must stop.
-    pub fn leave_service(&mut self, now: Time, why: String) -> Result<(), Halt> {
-        let group = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
-        let result = self.run_group(now, group, None, |cx| {
-            cx.leave_service(why);
-            Ok(Some(GroupResults::default()))
+    pub fn leave_service(&mut self, now: Time, reason: String) -> Result<(), Halt> {
+        let batch = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
+        let result = self.run_batch(now, batch, None, |cx| {
+            cx.leave_service(reason);
+            Ok(Some(BatchResults::default()))
         });
         result.map(drop)
     }
 
-    /// Turns a new, [undecided](Published::is_undecided) cluster into a mixed cluster, because one
-    /// of its bootstrap members runs etcd of this version. Has no effect on any other cluster.
+    /// Marks a [newly bootstrapped](Published::is_undecided) cluster as mixed, because one of its
+    /// bootstrap members runs etcd of this version. Has no effect on any other cluster.
     ///
     /// # Errors
     ///
@@ -271,28 +275,29 @@ impl Machine {
         if !self.published.is_undecided() {
             return Ok(());
         }
-        let group = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
-        self.run_group(now, group, None, |cx| {
+        let batch = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
+        self.run_batch(now, batch, None, |cx| {
             cx.bootstrap_as_mixed(version)?;
-            Ok(Some(GroupResults::default()))
+            Ok(Some(BatchResults::default()))
         })?;
-        // Sync at once: this change is not in the log, so it is not replayed after a crash, and
-        // etcd's later entries end the undecided state.
+        // Sync at once, because this change is not in the log and is not replayed after a crash.
+        // Nor could it be made again: after etcd's next entries, the cluster no longer counts as
+        // newly bootstrapped.
         Ok(self.backend.sync()?)
     }
 
-    fn apply_next_group(
+    fn apply_next_batch(
         &mut self,
         now: Time,
         entries: &[Entry],
         is_awaited: &dyn Fn(u64) -> bool,
         on_incompatible: OnIncompatible,
         after_chunk: Option<&mut dyn FnMut(&mut Lessor)>,
-    ) -> Result<AppliedGroup, Halt> {
+    ) -> Result<AppliedBatch, Halt> {
         let applied = self.published.applied.index;
         let unapplied = &entries[entries.partition_point(|entry| entry.index <= applied)..];
-        let group = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
-        self.run_group(now, group, after_chunk, |cx| {
+        let batch = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
+        self.run_batch(now, batch, after_chunk, |cx| {
             (!unapplied.is_empty())
                 .then(|| cx.apply_entries(unapplied, is_awaited, on_incompatible))
                 .transpose()
@@ -301,36 +306,36 @@ impl Machine {
 
     /// Runs commands, writes their effects together with the applied position, and publishes the
     /// new state. `run` returns `None` if there is nothing to write.
-    fn run_group(
+    fn run_batch(
         &mut self,
         now: Time,
-        group: Group,
+        batch: Group,
         after_chunk: Option<&mut dyn FnMut(&mut Lessor)>,
-        run: impl FnOnce(&mut ApplyContext<'_>) -> Result<Option<GroupResults>, Halt>,
-    ) -> Result<AppliedGroup, Halt> {
-        let mut cx = ApplyContext::new(self, group, now);
+        run: impl FnOnce(&mut ApplyContext<'_>) -> Result<Option<BatchResults>, Halt>,
+    ) -> Result<AppliedBatch, Halt> {
+        let mut cx = ApplyContext::new(self, batch, now);
         cx.after_chunk = after_chunk.map(|hook| hook as _);
         let results = run(&mut cx)?;
-        let proposals = cx.proposals();
+        let proposals = cx.follow_up_proposals();
         cx.mark_applied(&[]);
-        let ApplyContext { group, members, conf_state, alarms, auth, limits, .. } = cx;
+        let ApplyContext { batch, members, conf_state, alarms, auth, limits, .. } = cx;
         let ApplyContext { token_changes, auth_reports, .. } = cx;
         let ApplyContext { cluster_version, downgrade, level, registry, timeline, .. } = cx;
         let (events, compacted, stats) = (cx.events, cx.compacted, cx.stats);
         let (applied, compacted_before, v2) = (cx.position, cx.compacted_before, cx.v2);
         let (open_version, floor, divergence_risks) =
             (cx.open_version, cx.floor, cx.divergence_risks);
-        let (large_revision, out_of_service) = (group.unlisted().cloned(), cx.out_of_service);
-        let (batch, store, heads) = group.finish();
+        let (large_revision, out_of_service) = (batch.unlisted().cloned(), cx.out_of_service);
+        let (writes, store, heads) = batch.finish();
         if results.is_some() {
             if injected_bug!(EarlyAppliedIndex) {
                 let mut early = backend::Batch::new();
                 early.put(META, APPLIED, encode_position(applied));
                 self.backend.write(early)?;
             }
-            self.backend.write(batch)?;
+            self.backend.write(writes)?;
             self.published = Arc::new(Published {
-                // Take the view after the write, so that it contains the whole group.
+                // Take the view after the write, so that it contains the whole batch.
                 snapshot: Snapshot::new(self.backend.view(), Arc::new(store)),
                 applied,
                 conf_state,
@@ -354,7 +359,7 @@ impl Machine {
         self.update_compactor();
         self.heads = heads;
         let (completions, conf_changes) = results.unwrap_or_default();
-        Ok(AppliedGroup {
+        Ok(AppliedBatch {
             completions,
             conf_changes,
             events,
@@ -383,13 +388,13 @@ impl Machine {
         let Some(mut compaction) = pending else {
             return Ok(None);
         };
-        let mut group = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
-        let done = compaction.step(&mut group, budget)?;
+        let mut batch = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
+        let done = compaction.step(&mut batch, budget)?;
         let finished = done.then_some(compaction.to());
         self.compaction = (!done).then_some(compaction);
-        let dropped = group.operations().dropped;
-        let (batch, store, heads) = group.finish();
-        self.backend.write(batch)?;
+        let dropped = batch.operations().dropped;
+        let (writes, store, heads) = batch.finish();
+        self.backend.write(writes)?;
         self.heads = heads;
         let snapshot = Snapshot::new(self.backend.view(), Arc::new(store));
         self.published = Arc::new(Published { snapshot, ..Published::clone(&self.published) });
@@ -408,7 +413,8 @@ impl Machine {
         if retention != self.compactor.as_ref().map(|compactor| compactor.retention) {
             // A proposal can be lost, so a compaction is retried after the same delay as a lease
             // revocation.
-            self.compactor = retention.map(|it| AutoCompactor::new(it, self.config.lease.retry));
+            self.compactor =
+                retention.map(|mode| AutoCompactor::new(mode, self.config.lease.retry));
         }
     }
 
@@ -425,17 +431,19 @@ impl Machine {
     /// term.
     pub fn handle_timeout(&mut self, now: Time) -> Vec<Command> {
         let mut commands = self.due_lease_commands(now);
-        let (keys, is_leader) = (&self.published.snapshot, self.is_primary());
+        let (keyspace, is_leader) = (&self.published.snapshot, self.is_primary());
         commands.extend(
-            self.compactor.as_mut().and_then(|compactor| compactor.due(now, keys, is_leader)),
+            self.compactor
+                .as_mut()
+                .and_then(|compactor| compactor.poll_compaction(now, keyspace, is_leader)),
         );
         commands
     }
 }
 
 impl<'a> ApplyContext<'a> {
-    /// Creates the context for a new group from the published state.
-    fn new(machine: &'a mut Machine, group: Group, now: Time) -> Self {
+    /// Creates the context for a new batch from the published state.
+    fn new(machine: &'a mut Machine, batch: Group, now: Time) -> Self {
         let Machine {
             backend,
             config,
@@ -447,7 +455,7 @@ impl<'a> ApplyContext<'a> {
             ..
         } = machine;
         Self {
-            group,
+            batch,
             backend: &**backend,
             batch_bytes_max: *batch_bytes_max,
             collector: ResponseCollector::NotAwaited,

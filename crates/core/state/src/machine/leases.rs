@@ -1,5 +1,6 @@
 //! The state machine's lease methods: keep-alives, expiry and checkpoints. Only the leader tracks
-//! lease deadlines.
+//! lease deadlines. A checkpoint stores a lease's remaining TTL through the Raft log, so that the
+//! TTL does not start over after a leader change.
 
 use alloc::vec::Vec;
 
@@ -35,9 +36,9 @@ impl Machine {
         }
     }
 
-    /// Takes over from the `previous` state machine of the same member. Call this instead of
-    /// [`promote`](Self::promote) when one replaces the other. If `previous` was the leader's, this
-    /// one becomes the leader's too.
+    /// Takes over the leader's lease tracking from `previous`, the state machine that this one
+    /// replaces on the same member. Call this instead of [`promote`](Self::promote). Has no effect
+    /// unless the member is the leader.
     pub fn continue_term_of(&mut self, now: Time, previous: &Self) {
         if previous.is_primary() {
             self.promote(now);
@@ -72,7 +73,7 @@ impl Machine {
     /// Builds the command that removes a lease's checkpoint, which is its stored remaining TTL.
     #[must_use]
     pub fn clear_checkpoint(id: LeaseId) -> Command {
-        checkpoints(&[(id, 0)])
+        checkpoint_command(&[(id, 0)])
     }
 
     /// Returns the remaining TTL of a lease, or `None` if there is no such lease. Use
@@ -99,10 +100,12 @@ impl Machine {
         while let Some(effect) = self.lessor.poll() {
             match effect {
                 Effect::Checkpoint(remaining) => {
+                    // Mark the command, so that it is ignored if etcd is allowed to join the
+                    // cluster before it is applied.
                     let stores_ttl = remaining.iter().any(|(_, remaining_s)| *remaining_s > 0);
                     let is_etcdd_only = stores_ttl && self.can_rely_on_checkpoint_removal();
                     let id = if is_etcdd_only { ETCDD_ONLY_ID } else { 0 };
-                    commands.push(Command { id, ..checkpoints(&remaining) });
+                    commands.push(Command { id, ..checkpoint_command(&remaining) });
                 }
                 Effect::Expire(ids) => commands.extend(ids.into_iter().map(revoke_command)),
             }
@@ -111,20 +114,20 @@ impl Machine {
     }
 
     /// Returns whether every possible leader removes a lease's checkpoint before renewing the
-    /// lease. etcd does that only with a feature gate, and can be a member below
-    /// [`Level::MIGRATION`].
+    /// lease. etcd does that only with a feature gate. So this requires the command level
+    /// [`Level::MIGRATION`], from which etcd cannot be a member.
     fn can_rely_on_checkpoint_removal(&self) -> bool {
         self.published().level >= Level::MIGRATION
     }
 }
 
-fn checkpoints(remaining: &[(LeaseId, i64)]) -> Command {
+fn checkpoint_command(remaining: &[(LeaseId, i64)]) -> Command {
     let to_proto = |(id, remaining_ttl): &(LeaseId, i64)| LeaseCheckpoint {
         id: id.0,
         remaining_ttl: *remaining_ttl,
     };
-    let checkpoints = remaining.iter().map(to_proto).collect();
-    let lease_checkpoint = Some(LeaseCheckpointRequest { checkpoints });
+    let encoded = remaining.iter().map(to_proto).collect();
+    let lease_checkpoint = Some(LeaseCheckpointRequest { checkpoints: encoded });
     Command { lease_checkpoint, ..Command::default() }
 }
 

@@ -13,15 +13,16 @@ use crate::codec::operation::CommandOp;
 use crate::codec::users::set_hash;
 use crate::level::Version;
 
-/// etcd's default cost. It is a constant, because a member's flags must not affect the replicated
-/// state. Tests use a lower one.
+/// etcd's default bcrypt cost. It is a constant, because a member's flags must not affect the
+/// replicated state. Tests use a lower cost.
 const BCRYPT_COST: u32 = if cfg!(test) { 4 } else { 10 };
 
 /// The longest password that bcrypt accepts. Depending on the build, etcd truncates or refuses a
 /// longer one.
 pub(super) const PASSWORD_BYTES_MAX: usize = 72;
 
-/// Returns the password that etcd of this version hashes when it applies the command, if any.
+/// Returns the plaintext password that etcd of this version would hash when it applies the command,
+/// if there is one.
 pub(super) fn plain_password(command: &Command, version: Option<Version>) -> Option<&str> {
     let CommandOp::ChangeUsers(change) = CommandOp::of(command) else { return None };
     let (plain, hashed) = change.password()?;
@@ -38,7 +39,8 @@ pub(super) fn with_hash(command: &Command, password: &str, index: Index) -> Box<
     // clusters.
     let id = command.header.as_ref().map_or(command.id, |header| header.id);
     let salt = ((u128::from(id) << 64) | u128::from(index.0)).to_be_bytes();
-    let hash = bcrypt::hash_with_salt(password, BCRYPT_COST, salt).expect("the cost is allowed");
+    let hash = bcrypt::hash_with_salt(password, BCRYPT_COST, salt)
+        .expect("BCRYPT_COST is within bcrypt's limits");
     let mut command = Box::new(command.clone());
     set_hash(&mut command, STANDARD.encode(hash.format_for_version(bcrypt::Version::TwoA)));
     command

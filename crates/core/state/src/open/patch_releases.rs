@@ -1,13 +1,14 @@
 //! Handles commands that some etcd patch releases refuse and others apply. In a mixed cluster of
-//! etcd and etcdd, such a command can make the members diverge.
+//! etcd and etcdd, such a command can make the members diverge. Each [`ApplyRule`] names one check
+//! that some etcd releases lack.
 //!
 //! A member checks such a command before proposing it, to keep commands that etcdd would refuse out
 //! of the log. If the log contains one anyway, the state machine reports a [`DivergenceRisk`].
 //!
-//! While an alarm is active, such a report is only a guess. etcd 3.4 and 3.5 can ignore an alarm,
-//! but enforce it again after they restart or install a snapshot, which the log does not show. The
-//! risk is reported anyway, because a false positive costs only a comparison of the members'
-//! hashes.
+//! While an alarm is active, such a report is only a guess. etcd 3.4 and 3.5 can ignore an active
+//! alarm (see `track_ignored_alarm`). They enforce it again after a restart or a snapshot, and the
+//! log shows neither. The risk is reported anyway, because a false positive costs only a comparison
+//! of the members' hashes.
 
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -25,7 +26,7 @@ use crate::apply::command::{check_alarms, consumes_space};
 use crate::apply::context::ApplyContext;
 use crate::apply::keys::check_put_in_view;
 use crate::apply::txn::checked_operations;
-use crate::apply::users::change;
+use crate::apply::users::apply_to_auth;
 use crate::codec::operation::CommandOp;
 use crate::codec::users::UserChange::GrantPermission;
 use crate::divergence::DivergenceRisk;
@@ -41,7 +42,7 @@ impl Published {
     #[must_use]
     pub fn needs_precheck(&self, command: &Command) -> bool {
         // During an alarm, etcd 3.4 and 3.5 check no permissions at all, and can ignore the alarm.
-        if self.alarms.restrict_commands() {
+        if self.alarms.is_restricting_commands() {
             return true;
         }
         let txn = match CommandOp::of(command) {
@@ -76,7 +77,7 @@ impl Published {
                 checked_operations(&self.snapshot.reader(), view, txn)?.map(drop)
             }
             CommandOp::ChangeUsers(grant @ GrantPermission(_)) => {
-                change(&mut Auth::clone(&self.auth), grant).map(drop).map_err(Refusal::from)
+                apply_to_auth(&mut Auth::clone(&self.auth), grant).map(drop).map_err(Refusal::from)
             }
             _ => Ok(()),
         })
@@ -89,9 +90,9 @@ impl ApplyContext<'_> {
         [AlarmType::Nospace, AlarmType::Corrupt].map(|kind| self.alarms.any(kind))
     }
 
-    /// Updates the ignored alarm, given the [active alarms](Self::active_alarms) before an alarm
-    /// command. When one alarm is raised or cleared, etcd 3.4 and 3.5 stop enforcing the other.
-    /// This member tracks that only in memory, until it restarts.
+    /// Tracks which active alarm etcd 3.4 and 3.5 ignore: when one alarm is raised or cleared, they
+    /// stop enforcing the other. The argument is the [active alarms](Self::active_alarms) before an
+    /// alarm command. The result is not persisted, so it is lost when this member restarts.
     pub(super) fn track_ignored_alarm(&mut self, [had_nospace, was_corrupt]: [bool; 2]) {
         let [has_nospace, is_corrupt] = self.active_alarms();
         if has_nospace != had_nospace {
@@ -101,15 +102,16 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Returns the risk to report if this command is applied, and is a permission grant that may
-    /// leave the role with different access in etcd.
+    /// If the operation grants a permission, and the role's resulting access may differ in etcd,
+    /// returns the risk to report once the grant is applied.
     pub(super) fn grant_divergence_risk(&self, operation: CommandOp<'_>) -> Option<DivergenceRisk> {
         let CommandOp::ChangeUsers(GrantPermission(grant)) = operation else { return None };
         let risk = DivergenceRisk { index: self.position.index, rule: ApplyRule::PermissionOrder };
         self.auth.grant_depends_on_order(&grant.name, grant.perm.as_ref()?).then_some(risk)
     }
 
-    /// Reports a risk for each rule without which a refused command would have changed the state.
+    /// Reports a risk for each rule that caused this refusal and that some etcd releases lack. Such
+    /// a release would have applied the command.
     pub(super) fn report_divergence_risks(
         &mut self,
         command: &Command,
@@ -129,7 +131,7 @@ impl ApplyContext<'_> {
     /// Returns the rules that caused the refusal, and that some etcd releases lack.
     fn refusing_rules(&self, command: &Command, refusal: Refusal) -> Result<Vec<ApplyRule>, Fault> {
         let is_permitted = |command: &Command| {
-            check_permissions(&self.auth, self.open_version, self.group.tables(), command)
+            check_permissions(&self.auth, self.open_version, self.batch.tables(), command)
                 .map(|result| result.is_ok())
         };
         let (mut rules, operation) = (Vec::new(), CommandOp::of(command));
@@ -137,7 +139,7 @@ impl ApplyContext<'_> {
             let is_put = |op: &RequestOp| matches!(op.request, Some(Request::RequestPut(_)));
             let has_only_nested_puts =
                 matches!(operation, CommandOp::Txn(txn) if !operations(txn).any(is_put));
-            // Older versions check no permissions during an alarm that they do not ignore.
+            // Before 3.6, etcd checks no permissions while it enforces an alarm.
             let is_before_3_6 = self.cluster_version < Some(Version::etcd(6));
             let is_nospace = refusal == Refusal::NoSpace;
             if is_nospace && has_only_nested_puts && (is_before_3_6 || is_permitted(command)?) {
@@ -145,13 +147,16 @@ impl ApplyContext<'_> {
             }
             let alarm = if is_nospace { AlarmType::Nospace } else { AlarmType::Corrupt };
             if is_before_3_6 && *self.ignored_alarm == Some(alarm) {
-                let has_both = self.active_alarms() == [true; 2];
-                let passes =
-                    if has_both { !consumes_space(operation) } else { is_permitted(command)? };
-                rules.extend(passes.then_some(ApplyRule::SeparateAlarms));
+                let has_both_alarms = self.active_alarms() == [true; 2];
+                let passes_other_checks = if has_both_alarms {
+                    !consumes_space(operation)
+                } else {
+                    is_permitted(command)?
+                };
+                rules.extend(passes_other_checks.then_some(ApplyRule::SeparateAlarms));
             }
         } else if !is_permitted(command)? {
-            if self.alarms.restrict_commands() {
+            if self.alarms.is_restricting_commands() {
                 rules.push(ApplyRule::PermissionsDuringAlarms);
             }
             if let CommandOp::Txn(txn) = operation {
@@ -190,14 +195,14 @@ impl ApplyContext<'_> {
 
     /// Returns whether a command would change the state if alarms and permissions let it run.
     fn would_change(&self, operation: CommandOp<'_>) -> Result<bool, Fault> {
-        let (reader, view) = (self.group.reader(), self.group.tables());
+        let (reader, view) = (self.batch.reader(), self.batch.tables());
         let txn = match operation {
             CommandOp::Put(put) => return Ok(check_put_in_view(&reader, view, put)?.is_ok()),
             CommandOp::DeleteRange(delete) => return deletes_any(&reader, delete),
             CommandOp::Revoke(revoke) => return lease_exists(view, LeaseId(revoke.id)),
             CommandOp::Grant(grant) => return Ok(!lease_exists(view, LeaseId(grant.id))?),
             CommandOp::ChangeUsers(user_change) => {
-                let changes = change(&mut Auth::clone(&self.auth), user_change);
+                let changes = apply_to_auth(&mut Auth::clone(&self.auth), user_change);
                 return Ok(changes.is_ok_and(|changes| !changes.is_empty()));
             }
             CommandOp::Txn(txn) => txn,
@@ -205,11 +210,11 @@ impl ApplyContext<'_> {
         };
         let Ok(ops) = checked_operations(&reader, view, txn)? else { return Ok(false) };
         for op in ops {
-            let writes = match &op.request {
+            let is_write = match &op.request {
                 Some(Request::RequestDeleteRange(delete)) => deletes_any(&reader, delete)?,
                 request => matches!(request, Some(Request::RequestPut(_))),
             };
-            if writes {
+            if is_write {
                 return Ok(true);
             }
         }
@@ -256,10 +261,10 @@ fn clear_put_options(txn: &mut TxnRequest) {
 fn deletes_any(reader: &Reader<'_>, request: &DeleteRangeRequest) -> Result<bool, Fault> {
     let keys = Interval::new(request.key.clone(), request.range_end.clone());
     let walk = Walk { order: Direction::Ascending, projection: Projection::Keys, ahead: 1 };
-    let mut any = false;
+    let mut has_key = false;
     reader.scan(&keys, reader.newest(), walk, &mut |_| {
-        any = true;
+        has_key = true;
         ControlFlow::Break(())
     })?;
-    Ok(any)
+    Ok(has_key)
 }

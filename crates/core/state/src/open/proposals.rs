@@ -1,5 +1,9 @@
 //! Restricts what a member of a mixed cluster may propose, and encodes its proposals so that the
 //! etcd members can apply them.
+//!
+//! A mixed cluster is one that etcd can join. Messages call it *open* for etcd, and `open_version`
+//! is the etcd version that it accepts. It stays at the first command [`Level`], which enables none
+//! of etcdd's own features.
 
 use alloc::string::String;
 
@@ -60,7 +64,8 @@ pub enum Forbidden {
     /// The request changes a prefix quota or a per-user rate limit.
     #[error("quotas and limits cannot be set, because etcd does not enforce them; {}", REMEDY)]
     Limits,
-    /// The request changes the autopilot's replicated state.
+    /// The request changes the registry, the replicated state of the autopilot (automatic cluster
+    /// management).
     #[error("the autopilot is not available, because etcd does not store its state; {}", REMEDY)]
     Registry,
 }
@@ -71,8 +76,8 @@ impl Published {
     #[must_use]
     pub fn forbids(&self, command: &Command) -> Option<Forbidden> {
         let open_version = self.open_version?;
-        let oldest = Version::etcd(4);
-        let has_etcd_3_4 = open_version == oldest || self.cluster_version == Some(oldest);
+        let etcd_3_4 = Version::etcd(4);
+        let has_etcd_3_4 = open_version == etcd_3_4 || self.cluster_version == Some(etcd_3_4);
         match CommandOp::of(command) {
             CommandOp::V2(_) => {
                 v2_sync_time_ns(command, open_version).is_none().then_some(Forbidden::V2Api)
@@ -81,8 +86,8 @@ impl Published {
             CommandOp::RecordBackup(_) | CommandOp::SetRegistry(_) => Some(Forbidden::Registry),
             CommandOp::SetDowngrade(_) | CommandOp::TestDowngrade(_) => Some(Forbidden::Downgrade),
             CommandOp::SetVersion(set) => {
-                // The cluster version follows the etcd members from bootstrap on, so it may only
-                // rise.
+                // From bootstrap on, the cluster version follows that of the etcd members. So this
+                // member may only raise it.
                 let is_upgrade = |version| self.cluster_version < Some(version);
                 (!set.ver.parse().is_ok_and(is_upgrade)).then_some(Forbidden::ClusterVersion)
             }
@@ -125,8 +130,8 @@ impl Published {
         if let Some(time_ns) = v2_sync_time_ns(command, version) {
             return V2Request::sync(id, time_ns).encode_to_vec().into();
         }
-        // Decide by the open version, not the cluster version: a new member replays old cluster
-        // versions, and this v2 request crashes etcd 3.7.
+        // Check `open_version`, not the cluster version. A new member sees old cluster versions
+        // while it replays the log, and this v2 request would crash etcd 3.7.
         if version == Version::etcd(4)
             && let CommandOp::SetAttributes(set) = CommandOp::of(command)
         {
@@ -142,8 +147,7 @@ impl Published {
         let header = match &command.header {
             // etcd crashes on a command without a header.
             None => RequestHeader::default(),
-            // The revocation of an expired lease has no auth revision, and etcd 3.5 may refuse it
-            // for that.
+            // The revocation of an expired lease has no auth revision, so etcd 3.5 may refuse it.
             Some(header) if is_revocation && is_lease_expiry(header) => {
                 RequestHeader { auth_revision: u64::MAX, ..header.clone() }
             }
@@ -153,14 +157,15 @@ impl Published {
     }
 
     /// Returns whether a normal entry that a peer has forwarded may be appended to the log. An
-    /// entry that would take a member out of service may not.
+    /// entry is rejected if etcdd could not apply it as etcd does, because that would take the
+    /// member out of service.
     #[must_use]
     pub fn admits_proposal(&self, data: &Bytes) -> bool {
         match (decode(data.clone()), self.open_version) {
             (decoded, None) => decoded.is_ok(),
             (Ok(command), Some(_)) => {
-                // A command with the level marker comes from a member that has not yet seen that
-                // the cluster is mixed.
+                // The level marker is the prefix of a command that needs a higher level. Such a
+                // command comes from a member that has not yet seen that the cluster is mixed.
                 let is_outdated = has_level_marker(data) && self.forbids(&command).is_some();
                 !is_outdated
                     && !matches!(CommandOp::of(&command), CommandOp::V2(_))
@@ -180,9 +185,9 @@ impl Published {
     }
 }
 
-/// Returns the time in a command that removes expired v2 nodes, if etcd of this version has such a
-/// `SYNC` request. Only the leader proposes it, so an etcdd leader has to do so for the etcd
-/// members.
+/// If the command removes expired v2 nodes, and etcd of this version has the equivalent `SYNC`
+/// request, returns the time up to which nodes expire. Only the leader proposes `SYNC`, so an etcdd
+/// leader must propose it on behalf of the etcd members.
 fn v2_sync_time_ns(command: &Command, version: Version) -> Option<i64> {
     let request = v2_request(command)?;
     (request.method() == Method::Sync && version < FIRST_WITHOUT_V2).then_some(request.time_ns)

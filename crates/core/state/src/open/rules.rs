@@ -1,5 +1,9 @@
 //! Applies a command with exactly the effect that it has in etcd. This is used at the first command
-//! level, where the cluster may be a mixed cluster of etcd and etcdd members.
+//! [`Level`], which enables none of etcdd's own features, so that the cluster can be a *mixed*
+//! cluster of etcd and etcdd members. In a mixed cluster, `open_version` is set.
+//!
+//! A command's result is a [`Verdict`] (its response), or a [`Refusal`] that every member returns
+//! alike. A [`Halt`] stops the member.
 
 use backend::Fault;
 use proto::ApplyRule;
@@ -27,26 +31,27 @@ impl ApplyContext<'_> {
         data: &[u8],
     ) -> Result<Result<Verdict, Refusal>, Halt> {
         assert_eq!(self.level, Level::FIRST, "etcd's rules apply only at the first level");
-        let mut hashed = None;
+        let mut with_hashed_password = None;
         let operation = CommandOp::of(command);
         if introduced_at(operation) > Level::FIRST {
-            let why = incompatibility(command, self.cluster_version);
-            // A command with the level marker was proposed by etcdd. In an etcdd-only cluster, skip
-            // it, as the first release does. In a mixed cluster, it was proposed just before the
-            // cluster was reopened, and etcd applies it. Apply it too if possible, and otherwise
-            // skip it, because it must not halt all members.
+            let reason = incompatibility(command, self.cluster_version);
+            // etcdd prefixes a command that needs a higher level with the level marker. In an
+            // etcdd-only cluster, skip such a command, as the first etcdd release does. In a mixed
+            // cluster, it was proposed just before the cluster became mixed, and etcd applies it.
+            // Apply it too if possible. Otherwise skip it, because it must not halt all members.
             let is_skipped =
-                has_level_marker(data) && (self.open_version.is_none() || why.is_some());
+                has_level_marker(data) && (self.open_version.is_none() || reason.is_some());
             if is_skipped || matches!(operation, CommandOp::V2(_)) {
                 return Ok(Err(Refusal::Unsupported));
             }
-            if let Some(why) = why {
-                return Err(Halt::Incompatible { index: self.position.index, why: why.into() });
+            if let Some(reason) = reason {
+                return Err(Halt::Incompatible { index: self.position.index, why: reason.into() });
             }
             let password = plain_password(command, self.cluster_version);
-            hashed = password.map(|password| with_hash(command, password, self.position.index));
+            with_hashed_password =
+                password.map(|password| with_hash(command, password, self.position.index));
         }
-        let command = hashed.as_deref().unwrap_or(command);
+        let command = with_hashed_password.as_deref().unwrap_or(command);
         if let CommandOp::Transition(ClusterTransition::Finish, _) = operation {
             check_level(Level::MIGRATION, self.config.level)?;
         }
@@ -54,13 +59,13 @@ impl ApplyContext<'_> {
             matches!(operation, CommandOp::Alarm(_)).then(|| self.active_alarms());
         let risk = self.grant_divergence_risk(operation);
         match self.check_and_execute(command)? {
-            Ok(outcome) => {
+            Ok(response) => {
                 self.divergence_risks.extend(risk);
                 if let Some(previous) = previous_alarms {
                     self.track_ignored_alarm(previous);
                 }
                 self.track_v2_command(operation)?;
-                Ok(Ok(outcome))
+                Ok(Ok(response))
             }
             Err(refusal) => Ok(self.retry_without_ranges(command, refusal)?),
         }
@@ -69,9 +74,10 @@ impl ApplyContext<'_> {
     /// Applies the writes of a refused transaction, if etcd of the cluster version would. Otherwise
     /// returns the refusal, and reports any divergence risk.
     ///
-    /// Up to etcd 3.6, only the member with the waiting caller evaluates a transaction's top-level
-    /// ranges. All other members apply its writes even if a range fails. In that case the caller
-    /// gets no records, because it may lack permission to read them.
+    /// Up to etcd 3.6, only the member that received the request evaluates a transaction's
+    /// top-level ranges. All other members apply the transaction's writes even if a range fails.
+    /// This member does the same, but then returns no records, because the caller may lack
+    /// permission to read them.
     fn retry_without_ranges(
         &mut self,
         command: &Command,
@@ -79,17 +85,17 @@ impl ApplyContext<'_> {
     ) -> Result<Result<Verdict, Refusal>, Fault> {
         let ignores_ranges =
             |version: Version| (Version::etcd(4)..Version::etcd(7)).contains(&version);
-        let may_be_range =
+        let may_come_from_range =
             matches!(refusal, Refusal::Auth(_) | Refusal::Compacted | Refusal::Future);
-        let writes = if self.cluster_version.is_some_and(ignores_ranges) {
+        let writes_only = if self.cluster_version.is_some_and(ignores_ranges) {
             without_ranges(command)
         } else {
             None
         };
-        let refusal = match &writes {
-            Some(writes) if may_be_range => {
+        let refusal = match &writes_only {
+            Some(writes_only) if may_come_from_range => {
                 self.collector = ResponseCollector::NotAwaited;
-                match self.check_and_execute(writes)? {
+                match self.check_and_execute(writes_only)? {
                     Ok(_) => {
                         let rule = ApplyRule::RangesInTransactions;
                         self.divergence_risks
@@ -101,13 +107,13 @@ impl ApplyContext<'_> {
             }
             Some(_) | None => refusal,
         };
-        self.report_divergence_risks(writes.as_ref().unwrap_or(command), refusal)?;
+        self.report_divergence_risks(writes_only.as_ref().unwrap_or(command), refusal)?;
         Ok(Err(refusal))
     }
 }
 
 /// Returns the reason why etcdd cannot apply the command as etcd of this version does, or `None` if
-/// it can.
+/// it can. The reason is printed after "cannot apply entry N as etcd does: ".
 #[must_use]
 pub fn incompatibility(command: &Command, version: Option<Version>) -> Option<&'static str> {
     if plain_password(command, version).is_some_and(|plain| plain.len() > PASSWORD_BYTES_MAX) {

@@ -20,7 +20,7 @@ use serde_json::{Map, Value, json};
 use units::NodeId;
 use v2store::{EVENTS_MAX, Node, Path};
 
-use super::times::{read_expiry, write_expiry};
+use super::times::{format_expiry, parse_expiry};
 use super::v2::V2Content;
 use crate::level::Version;
 use crate::records::members::{Member, Members};
@@ -40,8 +40,8 @@ pub struct V2StoreSnapshot {
 #[must_use]
 pub fn read_store(json: &[u8]) -> Option<V2StoreSnapshot> {
     let store: Value = serde_json::from_slice(json).ok()?;
-    let top = &store.get("Root").filter(|root| root.is_object())?["Children"];
-    Some(V2StoreSnapshot { v2: read_v2(&store)?, ..read_cluster(&top["0"]["Children"])? })
+    let subtrees = &store.get("Root").filter(|root| root.is_object())?["Children"];
+    Some(V2StoreSnapshot { v2: read_v2(&store)?, ..read_cluster(&subtrees["0"]["Children"])? })
 }
 
 /// Like [`read_store`], but skips the v2 API's data, however deeply it is nested.
@@ -86,13 +86,13 @@ fn read_cluster(cluster: &Value) -> Option<V2StoreSnapshot> {
 /// Extracts the v2 API's data from a parsed store. Returns `None` if it is malformed.
 #[must_use]
 pub fn read_v2(store: &Value) -> Option<V2Content> {
-    let top = &store["Root"]["Children"];
+    let subtrees = &store["Root"]["Children"];
     let mut nodes = Vec::new();
-    for (_, node) in children(&top["1"]) {
+    for (_, node) in children(&subtrees["1"]) {
         collect_nodes(node, &mut nodes)?;
     }
-    if !top["2"].is_null() {
-        collect_nodes(&top["2"], &mut nodes)?;
+    if !subtrees["2"].is_null() {
+        collect_nodes(&subtrees["2"], &mut nodes)?;
     }
     let index = store.get("CurrentIndex").map_or(Some(0), Value::as_u64)?;
     // The store increments the index, so reject one that is large enough to overflow.
@@ -104,10 +104,9 @@ pub fn read_v2(store: &Value) -> Option<V2Content> {
 pub fn write_store(members: &Members, version: Option<Version>, v2: &V2Content) -> Vec<u8> {
     let mut tree = json!({"0": {"members": {}, "removed_members": {}}, "1": {}});
     for member in members.current.values() {
-        let raft = json!({"peerURLs": member.peer_urls, "isLearner": member.is_learner});
+        let raft_attributes = json!({"peerURLs": member.peer_urls, "isLearner": member.is_learner});
         let attributes = json!({"name": member.name, "clientURLs": member.client_urls});
-        tree["0"]["members"][format!("{:x}", member.id)] =
-            json!({"raftAttributes": raft.to_string(), "attributes": attributes.to_string()});
+        tree["0"]["members"][format!("{:x}", member.id)] = json!({"raftAttributes": raft_attributes.to_string(), "attributes": attributes.to_string()});
     }
     for id in &members.removed {
         tree["0"]["removed_members"][format!("{:x}", id.0)] = "".into();
@@ -142,7 +141,7 @@ fn collect_nodes(json: &Value, nodes: &mut Vec<Node>) -> Option<()> {
         Node::directory(&path, created)
     };
     node.modified = json["ModifiedIndex"].as_u64()?;
-    node.expiry_ns = read_expiry(json["ExpireTime"].as_str()?)?;
+    node.expiry_ns = parse_expiry(json["ExpireTime"].as_str()?)?;
     nodes.push(node);
     children(json).try_for_each(|(_, child)| collect_nodes(child, nodes))
 }
@@ -158,7 +157,7 @@ fn insert_node(root: &mut Value, node: &Node) {
     json["Path"] = path.into_owned().into();
     json["CreatedIndex"] = node.created.into();
     json["ModifiedIndex"] = node.modified.into();
-    json["ExpireTime"] = write_expiry(node.expiry_ns).into();
+    json["ExpireTime"] = format_expiry(node.expiry_ns).into();
     json["Value"] = String::from_utf8_lossy(node.value()).into_owned().into();
     if node.is_directory && json["Children"].is_null() {
         json["Children"] = Value::Object(Map::new());

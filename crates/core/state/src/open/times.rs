@@ -14,17 +14,18 @@ const DAY_S: i64 = 86_400;
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
 /// Formats a node's expiry time. An `expiry_ns` of 0 means never.
-pub(super) fn write_expiry(expiry_ns: i64) -> String {
+pub(super) fn format_expiry(expiry_ns: i64) -> String {
     if expiry_ns <= 0 {
         return NEVER.into();
     }
-    let time = Timestamp::from_nanosecond(expiry_ns.into()).expect("64 bits end in the year 2262");
+    let time = Timestamp::from_nanosecond(expiry_ns.into())
+        .expect("an i64 of nanoseconds is within the range of Timestamp");
     format!("{time:.9}")
 }
 
 /// Parses a node's expiry time, which etcd writes in its host's time zone. All etcdd releases must
 /// accept exactly the same strings, so this does not use `jiff`'s parser.
-pub(super) fn read_expiry(text: &str) -> Option<i64> {
+pub(super) fn parse_expiry(text: &str) -> Option<i64> {
     let (date, time) = text.split_once('T')?;
     let (time, zone) = time.split_at(time.find(['Z', '+', '-'])?);
     let (time, fraction) = time.split_once('.').unwrap_or((time, "0"));
@@ -38,11 +39,12 @@ pub(super) fn read_expiry(text: &str) -> Option<i64> {
         }
     };
     let fraction_ns = format!("{fraction:0<9.9}").parse::<u32>().ok()?;
-    // Clamp the year to the range of `Date`. Its last year overflows the result just as any later
-    // year would.
+    // Clamp the year to the range of `Date`. This does not change the result, because the maximum
+    // year already overflows an `i64` of nanoseconds.
     let year = i16::try_from(year.min(Date::MAX.year().into())).ok()?;
-    let month_s = Date::new(year, month.try_into().ok()?, 1).ok()?.duration_since(EPOCH).as_secs();
-    let seconds = month_s + (day - 1) * DAY_S + hour * 3600 + minute * 60 + second - offset_s;
+    let month_start_s =
+        Date::new(year, month.try_into().ok()?, 1).ok()?.duration_since(EPOCH).as_secs();
+    let seconds = month_start_s + (day - 1) * DAY_S + hour * 3600 + minute * 60 + second - offset_s;
     let time_ns = i128::from(seconds) * i128::from(SECOND_NS) + i128::from(fraction_ns);
     // A time that does not fit into an `i64`, such as `NEVER`, means no expiry. Any other time is
     // at least 1, because 0 means never.
@@ -73,11 +75,11 @@ mod tests {
             ("2027-01-15T08:00:00", None),
             ("soon", None),
         ] {
-            assert_eq!(read_expiry(text), expected, "{text}");
+            assert_eq!(parse_expiry(text), expected, "{text}");
         }
-        assert_eq!(write_expiry(1_709_251_199 * SECOND_NS), "2024-02-29T23:59:59.000000000Z");
+        assert_eq!(format_expiry(1_709_251_199 * SECOND_NS), "2024-02-29T23:59:59.000000000Z");
         for time_ns in (0..5000).map(|step| step * (i64::MAX / 5000)).chain([1, i64::MAX]) {
-            assert_eq!(read_expiry(&write_expiry(time_ns)), Some(time_ns));
+            assert_eq!(parse_expiry(&format_expiry(time_ns)), Some(time_ns));
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Switches between a mixed cluster, in which etcd may be a member, and an etcdd-only cluster. This
-//! implements `etcdctl migrate finish` and `etcdctl migrate reopen`.
+//! implements `etcdctl migrate finish`, which makes a cluster etcdd-only, and `etcdctl migrate
+//! reopen`, which makes it mixed (*open* for etcd) again. A mixed cluster is always at the first
+//! command [`Level`], which enables none of etcdd's own features.
 //!
 //! The proposer first queries whether each member runs etcd or etcdd. The command therefore carries
 //! a digest of the member IDs, and is refused if the membership has changed since. For etcd, the
@@ -50,8 +52,8 @@ pub fn finish(members: &Members) -> Command {
 }
 
 /// Builds the command that reopens a cluster for a minor version of etcd. It is refused as
-/// [unsupported](Refusal::Unsupported) if the membership no longer matches `members`, or if there
-/// are [obstacles](Published::obstacles_to_reopen).
+/// [unsupported](Refusal::Unsupported) if the membership no longer matches `members`, or if the
+/// cluster [uses something that etcd does not support](Published::obstacles_to_reopen).
 #[must_use]
 pub fn reopen(members: &Members, version: Version) -> Command {
     transition_command(
@@ -76,7 +78,8 @@ pub fn seed(backend: &dyn Backend, version: Version) -> Result<(), Fault> {
     backend.sync()
 }
 
-/// Stores the [origin](Published::origin) in an engine that is being converted from etcd's files.
+/// Stores the cluster's [origin](Published::origin), the etcd version that it migrated from, in an
+/// engine that is being converted from etcd's files.
 ///
 /// # Errors
 ///
@@ -107,7 +110,7 @@ impl Published {
     ///
     /// Fails if the storage engine does.
     pub fn obstacles_to_reopen(&self, version: Version) -> Result<Vec<String>, Fault> {
-        let cluster = ReopenCheck {
+        let check = ReopenCheck {
             view: &**self.snapshot.view(),
             members: &self.members,
             alarms: &self.alarms,
@@ -118,15 +121,15 @@ impl Published {
             level: self.level,
             open_version: self.open_version,
         };
-        cluster.obstacles(version.without_patch())
+        check.blockers(version.without_patch())
     }
 }
 
 impl ApplyContext<'_> {
     /// Stores the etcd version from which the cluster migrated, if the level supports that.
-    pub(crate) fn remember_origin(&mut self, version: Version) {
+    pub(crate) fn store_origin(&mut self, version: Version) {
         if self.level >= Level::CORRECTED {
-            self.group.tables_mut().put(CLUSTER, ORIGIN, format!("{version}").into_bytes());
+            self.batch.tables_mut().put(CLUSTER, ORIGIN, format!("{version}").into_bytes());
         }
     }
 
@@ -135,15 +138,15 @@ impl ApplyContext<'_> {
         &mut self,
         command: &Command,
         transition: ClusterTransition,
-        proposed_for: MembersDigest,
+        proposed_digest: MembersDigest,
     ) -> Result<Result<Verdict, Refusal>, Fault> {
-        let members = MembersDigest::of(self.members.current.keys());
-        if proposed_for != members || !self.can_apply_transition(transition)? {
+        let current_digest = MembersDigest::of(self.members.current.keys());
+        if proposed_digest != current_digest || !self.can_apply_transition(transition)? {
             return Ok(Err(Refusal::Unsupported));
         }
-        // The levels before and after a transition both follow the rules in `apply/imported.rs`, so
-        // no key is attached to a missing lease. Apart from the removal of checkpoints, the changes
-        // fit into one batch.
+        // A transition never has to detach keys from missing leases, because the levels before and
+        // after it both follow the rules in `apply/imported.rs`. So all changes fit into one batch,
+        // except for the removal of lease checkpoints.
         match transition {
             ClusterTransition::Finish => {
                 self.store_versions(
@@ -154,19 +157,21 @@ impl ApplyContext<'_> {
             ClusterTransition::Reopen(version) => {
                 self.remove_checkpoints(command)?;
                 self.prepare_v2_for_reopen()?;
-                self.group.tables_mut().delete(CLUSTER, BACKUPS);
-                self.group.tables_mut().delete(CLUSTER, ORIGIN);
-                self.group.tables_mut().delete(CLUSTER, REGISTRY);
+                self.batch.tables_mut().delete(CLUSTER, BACKUPS);
+                self.batch.tables_mut().delete(CLUSTER, ORIGIN);
+                self.batch.tables_mut().delete(CLUSTER, REGISTRY);
                 self.registry = Arc::default();
                 if is_first_auth_revision(AUTH, AUTH_REVISION, &self.auth.revision().to_be_bytes())
                 {
-                    self.group.tables_mut().delete(AUTH, AUTH_REVISION);
+                    self.batch.tables_mut().delete(AUTH, AUTH_REVISION);
                 }
                 self.store_versions(CommonVersion { version, level: Level::FIRST }, Some(version));
             }
         }
         // The cached permission checks were made under the rules of another level.
         *self.lease_writers = LeaseWriterCache::default();
+        // A peer that lacks this entry must get a snapshot, because it may not be able to apply
+        // older entries.
         self.set_floor();
         Ok(Ok(Verdict::Done))
     }
@@ -175,8 +180,8 @@ impl ApplyContext<'_> {
         let ClusterTransition::Reopen(version) = transition else {
             return Ok(self.level == Level::FIRST);
         };
-        let cluster = ReopenCheck {
-            view: self.group.tables(),
+        let check = ReopenCheck {
+            view: self.batch.tables(),
             members: &self.members,
             alarms: &self.alarms,
             auth: &self.auth,
@@ -186,7 +191,7 @@ impl ApplyContext<'_> {
             level: self.level,
             open_version: self.open_version,
         };
-        Ok(cluster.obstacles(version)?.is_empty())
+        Ok(check.blockers(version)?.is_empty())
     }
 }
 
@@ -219,49 +224,49 @@ struct ReopenCheck<'a> {
 }
 
 impl ReopenCheck<'_> {
-    fn obstacles(&self, version: Version) -> Result<Vec<String>, Fault> {
+    fn blockers(&self, version: Version) -> Result<Vec<String>, Fault> {
         let etcd = format!("etcd {}.{}", version.major, version.minor);
-        let mut obstacles = Vec::new();
+        let mut blockers = Vec::new();
         if !(OLDEST_ETCD..=NEWEST_ETCD).contains(&version) {
-            obstacles.push(format!("{etcd} cannot be a member: choose a version from 3.4 to 3.7"));
+            blockers.push(format!("{etcd} cannot be a member: choose a version from 3.4 to 3.7"));
         }
         if let Some(Version { major, minor, .. }) = self.open_version {
-            obstacles.push(format!(
+            blockers.push(format!(
                 "the cluster is open for etcd {major}.{minor}: run `etcdctl migrate finish` first"
             ));
         } else if self.level < Level::MIGRATION {
-            obstacles.push(format!(
+            blockers.push(format!(
                 "the cluster uses command level {}, and needs level {}: upgrade all members, and \
                  run `etcdctl upgrade finish`",
                 self.level,
                 Level::MIGRATION
             ));
         }
-        obstacles.extend(v2::reopen_obstacle(self.view, version)?.map(String::from));
-        obstacles.extend(self.limits.obstacle().map(String::from));
-        obstacles.extend(registry::reopen_obstacle(self.registry).map(String::from));
+        blockers.extend(v2::reopen_blocker(self.view, version)?.map(String::from));
+        blockers.extend(self.limits.obstacle().map(String::from));
+        blockers.extend(registry::reopen_blocker(self.registry).map(String::from));
         for member in self.members.current.values() {
             for url in member.peer_urls.iter().filter(|url| !can_etcd_parse(url, version)) {
                 let id = member.id;
-                obstacles
+                blockers
                     .push(format!("{etcd} cannot parse the peer URL {url}: update member {id:x}"));
             }
         }
         let learners = self.members.current.len() - self.members.voters();
         if learners > learner_limit(Level::FIRST, Some(version), usize::MAX) {
-            obstacles.push(format!(
+            blockers.push(format!(
                 "{etcd} allows one learner, and the cluster has {learners}: promote or remove some"
             ));
         }
         if version == OLDEST_ETCD && self.auth.is_enabled() {
-            obstacles.push(format!("{etcd} cannot be a member with authentication: disable it"));
+            blockers.push(format!("{etcd} cannot be a member with authentication: disable it"));
         }
         if let Some(target) = self.downgrade {
-            obstacles.push(format!("a downgrade to {target} is enabled: cancel it"));
+            blockers.push(format!("a downgrade to {target} is enabled: cancel it"));
         }
         if self.alarms.any(AlarmType::Corrupt) {
-            obstacles.push("the alarm CORRUPT is active: repair or replace the member".into());
+            blockers.push("the alarm CORRUPT is active: repair or replace the member".into());
         }
-        Ok(obstacles)
+        Ok(blockers)
     }
 }

@@ -1,10 +1,10 @@
-//! Keeps the v2 store of a mixed cluster in step with its etcd members. Clients write to that store
-//! through etcd 3.4 and 3.5.
+//! Keeps the v2 store of a mixed cluster (one that etcd can join, so `open_version` is set) in step
+//! with its etcd members. Clients write to that store through etcd 3.4 and 3.5.
 //!
-//! etcd's v2 index names the keys that a `POST` creates, and `prevIndex` is compared with it. The
-//! index also advances on changes to the membership, member attributes and the cluster version. So
-//! a member of a mixed cluster tracks it in a separate record, and applies each write as an
-//! [imported request](Request::imported_after).
+//! etcd's v2 store has its own index, which clients can observe: a `POST` uses it as the name of
+//! the new key, and `prevIndex` is compared with it. The index also advances on changes to the
+//! membership, member attributes and the cluster version. So a member of a mixed cluster tracks it
+//! in a separate record, and passes it to each write as [`Request::imported_after`].
 //!
 //! The store's table then depends only on the nodes and on that index. It has no event history, so
 //! it is identical on a member that replayed the log and on one that loaded a snapshot from etcd.
@@ -30,8 +30,8 @@ pub(super) const FIRST_WITHOUT_V2: Version = Version::etcd(6);
 /// From this version on, etcd refuses to update a directory.
 const FIRST_WITHOUT_DIRECTORY_UPDATES: Version = Version::etcd(5);
 
-/// The largest v2 store with which a cluster can be reopened for etcd. Its JSON is several times as
-/// large, and a snapshot message is limited to 64 MiB.
+/// The largest v2 store with which an etcdd-only cluster can be reopened for etcd (made mixed
+/// again). The store's JSON is several times as large, and a snapshot message is limited to 64 MiB.
 const REOPEN_BYTES_MAX: u64 = 8 << 20;
 
 /// The client data in etcd's v2 store.
@@ -92,15 +92,15 @@ pub fn is_refused_by_version(
     view: &dyn View,
     version: Option<Version>,
 ) -> Result<bool, Fault> {
-    let applies =
+    let rejects_directory =
         request.action() == Action::Update && version >= Some(FIRST_WITHOUT_DIRECTORY_UPDATES);
-    let Some(path) = request.path().filter(|_| applies) else { return Ok(false) };
+    let Some(path) = request.path().filter(|_| rejects_directory) else { return Ok(false) };
     Ok(Store::open(view)?.node(&path)?.is_some_and(|node| node.is_directory))
 }
 
 /// Returns the reason why the v2 data cannot be handed to etcd of this version, as a message for
 /// the operator.
-pub(super) fn reopen_obstacle(
+pub(super) fn reopen_blocker(
     view: &dyn View,
     version: Version,
 ) -> Result<Option<&'static str>, Fault> {
@@ -128,27 +128,27 @@ impl ApplyContext<'_> {
     /// or v3 authentication.
     pub(crate) fn write_v2_as_etcd(&mut self, mut request: Request) -> Result<(), Halt> {
         if self.open_version.is_none() {
-            // A leader can propose an expiry just before the cluster becomes etcdd-only. Skipping
-            // it is safe, because the leader proposes it again.
+            // A leader can propose the removal of expired nodes just before the cluster becomes
+            // etcdd-only. Skipping it is safe, because the leader proposes it again.
             if request.stored_bytes().is_none() {
                 return Ok(());
             }
-            let why = "it is a write of the v2 API, and this member is not in an open cluster";
-            return Err(Halt::Incompatible { index: self.position.index, why: why.into() });
+            let reason = "it is a write of the v2 API, and this member is not in an open cluster";
+            return Err(Halt::Incompatible { index: self.position.index, why: reason.into() });
         }
-        if !is_refused_by_version(&request, self.group.tables(), self.cluster_version)? {
-            request.imported_after = Some(read_index(self.group.tables())?);
+        if !is_refused_by_version(&request, self.batch.tables(), self.cluster_version)? {
+            request.imported_after = Some(read_index(self.batch.tables())?);
             // The etcd member that received the request responds to the client.
             let _response = self.write_v2(&request)?;
         }
         Ok(())
     }
 
-    /// Stores etcd's v2 index after a request, or one chunk of a request, that produced `events`
-    /// events.
-    pub(crate) fn track_v2_write(&mut self, request: &Request, events: u64) {
+    /// Stores etcd's v2 index after a request, or one chunk of a request. The index advances by
+    /// `event_count`, the number of events that the request produced.
+    pub(crate) fn track_v2_write(&mut self, request: &Request, event_count: u64) {
         if let Some(before) = request.imported_after.filter(|_| self.open_version.is_some()) {
-            write_index(self.group.tables_mut(), before.saturating_add(events));
+            write_index(self.batch.tables_mut(), before.saturating_add(event_count));
         }
     }
 
@@ -177,12 +177,12 @@ impl ApplyContext<'_> {
     /// loads a snapshot from etcd has no history, so it would differ from the others once the
     /// cluster is etcdd-only again.
     pub(super) fn prepare_v2_for_reopen(&mut self) -> Result<(), Fault> {
-        if !Store::open(self.group.tables())?.has_data()? {
+        if !Store::open(self.batch.tables())?.has_data()? {
             return self.clear_v2();
         }
-        write_index(self.group.tables_mut(), self.v2.index);
-        v2store::forget_history(self.group.tables_mut())?;
-        self.v2 = Store::open(self.group.tables())?.summary();
+        write_index(self.batch.tables_mut(), self.v2.index);
+        v2store::forget_history(self.batch.tables_mut())?;
+        self.v2 = Store::open(self.batch.tables())?.summary();
         Ok(())
     }
 
@@ -192,10 +192,10 @@ impl ApplyContext<'_> {
         debug_assert_eq!(
             (self.level.0, self.open_version),
             (0, None),
-            "the cluster must be undecided"
+            "a newly bootstrapped cluster must be at level 0, and not yet mixed"
         );
         let record = alloc::format!("{version}").into_bytes();
-        self.group.tables_mut().put(CLUSTER, crate::tables::OPEN, record);
+        self.batch.tables_mut().put(CLUSTER, crate::tables::OPEN, record);
         self.open_version = Some(version);
         self.drop_timeline();
         let members = self.members.current.values();
@@ -207,7 +207,7 @@ impl ApplyContext<'_> {
         if self.open_version.is_some() {
             // No node expires by time 0, so this request only stores the index.
             let mut request = Request::sync(0);
-            request.imported_after = Some(read_index(self.group.tables())?.saturating_add(changes));
+            request.imported_after = Some(read_index(self.batch.tables())?.saturating_add(changes));
             let _response = self.write_v2(&request)?;
         }
         Ok(())
@@ -217,14 +217,14 @@ impl ApplyContext<'_> {
     /// event history has at most [`v2store::EVENTS_MAX`] records.
     fn clear_v2(&mut self) -> Result<(), Fault> {
         let mut keys = Vec::new();
-        for_each_record(self.group.tables(), v2store::TABLE, &mut |key, _| {
+        for_each_record(self.batch.tables(), v2store::TABLE, &mut |key, _| {
             keys.push(key.to_vec());
             Ok(())
         })?;
         for key in keys {
-            self.group.tables_mut().delete(v2store::TABLE, key);
+            self.batch.tables_mut().delete(v2store::TABLE, key);
         }
-        self.v2 = Store::open(self.group.tables())?.summary();
+        self.v2 = Store::open(self.batch.tables())?.summary();
         Ok(())
     }
 }

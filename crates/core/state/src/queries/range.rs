@@ -1,4 +1,7 @@
 //! Executes range requests: selects, filters, sorts and limits keys, within a memory budget.
+//!
+//! In the nested results, the outer error ([`Fault`]) is a disk or data error. The inner error
+//! ([`Refusal`]) means that the requested revision is compacted or in the future.
 
 use alloc::boxed::Box;
 use alloc::vec::{self, Vec};
@@ -15,17 +18,19 @@ use units::Revision;
 
 use crate::refusal::{Refusal, header};
 
-/// A sorted range with a limit prunes the records beyond the limit once it holds twice that many,
-/// but only if it holds at least this many, so that it rarely has to sort.
+/// A sorted range with a limit prunes its buffer once it holds twice the limit, by sorting it and
+/// dropping the records beyond the limit. The buffer must also hold at least this many records, so
+/// that a small limit does not cause frequent sorting.
 const PRUNE_RECORDS_MIN: usize = if cfg!(test) { 8 } else { 1024 };
 
 /// The resources that one read attempt may use. A read that needs more returns no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReadBudget {
-    /// The most keys that a short read may visit; `None` for a read that is allowed to take long.
+    /// The maximum number of keys to visit, for a read that must be quick; `None` for a read that
+    /// is allowed to take long.
     pub keys: Option<u64>,
-    /// The most bytes of records to hold in memory. The last record can exceed this.
+    /// The maximum size of the records to hold in memory. The last record can exceed this.
     pub bytes: usize,
 }
 
@@ -38,7 +43,7 @@ impl ReadBudget {
 
     /// Returns whether the number of keys that a range visits is within the budget. Deleted keys
     /// are not counted.
-    pub(crate) fn covers(self, reader: &Reader<'_>, request: &RangeRequest) -> Result<bool, Fault> {
+    pub(crate) fn allows(self, reader: &Reader<'_>, request: &RangeRequest) -> Result<bool, Fault> {
         let Some(keys_max) = self.keys else { return Ok(true) };
         Ok(RangeQuery::new(request).visited_keys(reader, keys_max)? <= keys_max)
     }
@@ -50,7 +55,7 @@ pub(crate) fn range(
     reader: &Reader<'_>,
     request: &RangeRequest,
 ) -> Result<Result<RangeResponse, Refusal>, Fault> {
-    Ok(range_start(reader, request, usize::MAX)?.map(|(response, _)| response))
+    Ok(range_first_fragment(reader, request, usize::MAX)?.map(|(response, _)| response))
 }
 
 /// Like [`range`], at an already resolved revision. Returns `None` if the range needs more than
@@ -58,11 +63,11 @@ pub(crate) fn range(
 pub(crate) fn range_within(
     reader: &Reader<'_>,
     request: &RangeRequest,
-    at: Revision,
+    revision: Revision,
     bytes_max: usize,
 ) -> Result<Option<RangeResponse>, Fault> {
     let query = RangeQuery { sorted_bytes_max: bytes_max, ..RangeQuery::new(request) };
-    let result = query.execute(reader, at, bytes_max)?;
+    let result = query.execute(reader, revision, bytes_max)?;
     Ok(result.and_then(|(response, rest)| rest.is_none().then_some(response)))
 }
 
@@ -72,14 +77,15 @@ pub(crate) fn range_in_budget(
     request: &RangeRequest,
     budget: ReadBudget,
 ) -> Result<Result<Option<RangeResponse>, Refusal>, Fault> {
-    let at = match reader.resolve(Revision(request.revision)) {
-        Ok(at) => at,
+    let revision = match reader.resolve(Revision(request.revision)) {
+        Ok(revision) => revision,
         Err(refused) => return Ok(Err(refused.into())),
     };
-    if !budget.covers(reader, request)? {
+    if !budget.allows(reader, request)? {
         return Ok(Ok(None));
     }
-    let result = RangeQuery::with_budget(request, budget).execute(reader, at, budget.bytes)?;
+    let result =
+        RangeQuery::with_budget(request, budget).execute(reader, revision, budget.bytes)?;
     Ok(Ok(result.and_then(|(response, rest)| rest.is_none().then_some(response))))
 }
 
@@ -87,31 +93,36 @@ pub(crate) fn range_in_budget(
 pub(crate) type RemainingRange = Option<Box<RangeRequest>>;
 
 /// Like [`range`], but a range in key order stops once its records reach `bytes_max` bytes. If
-/// records remain, the request for them is returned too, and `more` is not yet known.
-pub(crate) fn range_start(
+/// records remain, the request for them is returned too. The response's `more` field is then not
+/// yet valid.
+pub(crate) fn range_first_fragment(
     reader: &Reader<'_>,
     request: &RangeRequest,
     bytes_max: usize,
 ) -> Result<Result<(RangeResponse, RemainingRange), Refusal>, Fault> {
-    let at = match reader.resolve(Revision(request.revision)) {
-        Ok(at) => at,
+    let revision = match reader.resolve(Revision(request.revision)) {
+        Ok(revision) => revision,
         Err(refused) => return Ok(Err(refused.into())),
     };
-    Ok(Ok(RangeQuery::new(request).execute(reader, at, bytes_max)?.expect("sorting has no limit")))
+    Ok(Ok(RangeQuery::new(request)
+        .execute(reader, revision, bytes_max)?
+        .expect("a read without a sort memory limit always returns a result")))
 }
 
-/// Like [`range_start`], for one chunk of a stream in key order. It counts only its own records,
+/// Like [`range_first_fragment`], for one chunk of a stream in key order. It counts only its own records,
 /// because counting the remaining keys for every chunk takes quadratic time at an old revision.
 pub(crate) fn stream_chunk(
     reader: &Reader<'_>,
     request: &RangeRequest,
     bytes_max: usize,
 ) -> Result<Result<RangeResponse, Refusal>, Fault> {
-    let at = match reader.resolve(Revision(request.revision)) {
-        Ok(at) => at,
+    let revision = match reader.resolve(Revision(request.revision)) {
+        Ok(revision) => revision,
         Err(refused) => return Ok(Err(refused.into())),
     };
-    let page = RangeQuery::new(request).read(reader, at, bytes_max)?.expect("sorting has no limit");
+    let page = RangeQuery::new(request)
+        .read(reader, revision, bytes_max)?
+        .expect("a read without a sort memory limit always returns a result");
     let (count, more) = (count_to_i64(page.kvs.len() as u64), page.more || page.rest.is_some());
     Ok(Ok(RangeResponse { kvs: page.kvs, count, more, ..RangeResponse::default() }))
 }
@@ -130,24 +141,24 @@ pub(crate) struct SortedRange {
 
 /// Reads a range that is sorted by a field other than the key. Returns `None` if that exceeds the
 /// budget.
-pub(crate) fn sorted(
+pub(crate) fn read_sorted_range(
     reader: &Reader<'_>,
     request: &RangeRequest,
     budget: ReadBudget,
 ) -> Result<Result<Option<SortedRange>, Refusal>, Fault> {
-    let at = match reader.resolve(Revision(request.revision)) {
-        Ok(at) => at,
+    let revision = match reader.resolve(Revision(request.revision)) {
+        Ok(revision) => revision,
         Err(refused) => return Ok(Err(refused.into())),
     };
-    if !budget.covers(reader, request)? {
+    if !budget.allows(reader, request)? {
         return Ok(Ok(None));
     }
     let query = RangeQuery::with_budget(request, budget);
-    let by = query.target.unwrap_or(SortTarget::Key);
-    let Some((records, more, visited)) = query.read_sorted(reader, at, by)? else {
+    let target = query.target.unwrap_or(SortTarget::Key);
+    let Some((records, more, visited)) = query.read_sorted(reader, revision, target)? else {
         return Ok(Ok(None));
     };
-    let count = visited.map_or_else(|| reader.count(&query.keys, at), Ok)?;
+    let count = visited.map_or_else(|| reader.count(&query.keys, revision), Ok)?;
     let records =
         records.iter().map(|record| query.encode_record(record)).collect::<Vec<_>>().into_iter();
     Ok(Ok(Some(SortedRange { records, more, count })))
@@ -181,6 +192,7 @@ type SortedRecords = (Vec<Record>, bool, Option<u64>);
 #[derive(Default)]
 pub(crate) struct RangePage<'a> {
     pub(crate) kvs: Records,
+    /// The request for the records that did not fit into the size limit.
     pub(crate) rest: RemainingRange,
     /// Whether the limit left out records.
     more: bool,
@@ -224,8 +236,8 @@ impl<'a> RangeQuery<'a> {
         Self { sorted_bytes_max: budget.bytes, scanned_bytes_max, ..Self::new(request) }
     }
 
-    /// Estimates how many keys the query visits. The keys are counted only if the request itself
-    /// does not show that there are at most `threshold`.
+    /// Estimates how many keys the query visits. If the request alone shows that there are at most
+    /// `threshold`, the keys are not counted.
     pub(crate) fn visited_keys(&self, reader: &Reader<'_>, threshold: u64) -> Result<u64, Fault> {
         if self.keys.as_single().is_some() || self.request.count_only && self.request.revision <= 0
         {
@@ -234,8 +246,8 @@ impl<'a> RangeQuery<'a> {
         let limit = self.limit as u64;
         // Even with a limit, the response includes the count of all keys, so counting must be cheap
         // too.
-        let at = self.request.revision;
-        let counts_quickly = at <= 0 || reader.counts_quickly(Revision(at));
+        let revision = self.request.revision;
+        let counts_quickly = revision <= 0 || reader.counts_quickly(Revision(revision));
         if self.can_stop_at_limit
             && !has_filters(self.request)
             && limit <= threshold
@@ -246,24 +258,24 @@ impl<'a> RangeQuery<'a> {
         reader.count(&self.keys, reader.newest())
     }
 
-    /// Implements [`range_start`]. Returns `None` if there are too many records to sort.
+    /// Implements [`range_first_fragment`]. Returns `None` if there are too many records to sort.
     fn execute(
         &self,
         reader: &Reader<'_>,
-        at: Revision,
+        revision: Revision,
         bytes_max: usize,
     ) -> Result<Option<(RangeResponse, RemainingRange)>, Fault> {
         let mut response =
             RangeResponse { header: header(reader.newest()), ..RangeResponse::default() };
         if self.request.count_only {
-            response.count = count_to_i64(reader.count(&self.keys, at)?);
+            response.count = count_to_i64(reader.count(&self.keys, revision)?);
             return Ok(Some((response, None)));
         }
-        let Some(page) = self.read(reader, at, bytes_max)? else { return Ok(None) };
+        let Some(page) = self.read(reader, revision, bytes_max)? else { return Ok(None) };
         response.count = count_to_i64(match (page.total_keys, &page.counter) {
             (Some(total_keys), _) => total_keys,
             (None, Some(counter)) => reader.count_on(&self.keys, counter)?,
-            (None, None) => reader.count(&self.keys, at)?,
+            (None, None) => reader.count(&self.keys, revision)?,
         });
         (response.kvs, response.more) = (page.kvs, page.more);
         Ok(Some((response, page.rest)))
@@ -273,20 +285,17 @@ impl<'a> RangeQuery<'a> {
     fn read<'r>(
         &self,
         reader: &'r Reader<'_>,
-        at: Revision,
+        revision: Revision,
         bytes_max: usize,
     ) -> Result<Option<RangePage<'r>>, Fault> {
         if let Some(key) = self.keys.as_single() {
-            return Ok(Some(self.single_key_page(reader.get(key, at)?)));
+            return Ok(Some(self.single_key_page(reader.get(key, revision)?)));
         }
         let Some(target) = self.target else {
-            return self.read_in_key_order(reader, at, bytes_max).map(Some);
+            return self.read_in_key_order(reader, revision, bytes_max).map(Some);
         };
-        Ok(self.read_sorted(reader, at, target)?.map(|(records, more, total_keys)| RangePage {
-            kvs: self.encode_all(&records),
-            more,
-            total_keys,
-            ..RangePage::default()
+        Ok(self.read_sorted(reader, revision, target)?.map(|(records, more, total_keys)| {
+            RangePage { kvs: self.encode_all(&records), more, total_keys, ..RangePage::default() }
         }))
     }
 
@@ -300,7 +309,7 @@ impl<'a> RangeQuery<'a> {
     pub(crate) fn read_in_key_order<'r>(
         &self,
         reader: &'r Reader<'_>,
-        at: Revision,
+        revision: Revision,
         bytes_max: usize,
     ) -> Result<RangePage<'r>, Fault> {
         let mut page = RangePage::default();
@@ -308,23 +317,24 @@ impl<'a> RangeQuery<'a> {
         // A counter saves work only if a limit can stop the scan early. It needs the keys in
         // ascending order.
         let is_paginated = self.limit < usize::MAX && self.order == Direction::Ascending;
-        let mut counter = if is_paginated { reader.counter(&self.keys, at) } else { None };
+        let mut counter = if is_paginated { reader.counter(&self.keys, revision) } else { None };
         let walk =
             Walk { order: self.order, projection: self.projection, ahead: self.read_ahead() };
-        reader.scan(&self.keys, at, walk, &mut |found| {
+        reader.scan(&self.keys, revision, walk, &mut |scanned| {
             if let Some(counter) = &mut counter {
-                counter.meet(found.key());
+                counter.meet(scanned.key());
             }
-            if self.passes_filters(&found.meta) {
+            if self.passes_filters(&scanned.meta) {
                 if page.kvs.len() == self.limit {
                     page.more = true;
                     return ControlFlow::Break(());
                 }
                 if page.kvs.encoded_len() >= bytes_max {
-                    page.rest = Some(self.remaining_request(found.key(), page.kvs.len(), at));
+                    page.rest =
+                        Some(self.remaining_request(scanned.key(), page.kvs.len(), revision));
                     return ControlFlow::Break(());
                 }
-                self.append_record(&found, &mut page.kvs);
+                self.append_record(&scanned, &mut page.kvs);
             }
             // The count includes the keys that the filters leave out, as in etcd.
             visited += 1;
@@ -336,13 +346,18 @@ impl<'a> RangeQuery<'a> {
     }
 
     /// Builds the request for the records from `key` on, after `returned` records have been read.
-    fn remaining_request(&self, key: &[u8], returned: usize, at: Revision) -> Box<RangeRequest> {
+    fn remaining_request(
+        &self,
+        key: &[u8],
+        returned: usize,
+        revision: Revision,
+    ) -> Box<RangeRequest> {
         debug_assert!(
             returned < self.limit,
-            "{returned} records leave nothing of the limit {}",
+            "the {returned} records already returned must be fewer than the limit of {}",
             self.limit
         );
-        let mut rest = Box::new(RangeRequest { revision: at.0, ..self.request.clone() });
+        let mut rest = Box::new(RangeRequest { revision: revision.0, ..self.request.clone() });
         match self.order {
             Direction::Ascending => rest.key = Bytes::copy_from_slice(key),
             Direction::Descending => rest.range_end = [key, &[0]].concat().into(),
@@ -359,27 +374,27 @@ impl<'a> RangeQuery<'a> {
     pub(crate) fn measure(
         &self,
         reader: &Reader<'_>,
-        at: Revision,
+        revision: Revision,
     ) -> Result<(usize, usize, bool), Fault> {
         let (mut records, mut bytes, mut more) = (0, 0, Ok(false));
-        let length = |found: &ScannedRecord<'_>| match found.whole_length() {
-            _ if self.request.keys_only => Ok(found.key_only().len()),
+        let length = |scanned: &ScannedRecord<'_>| match scanned.whole_length() {
+            _ if self.request.keys_only => Ok(scanned.key_only().len()),
             Some(length) => Ok(length),
-            None => Ok(reader.get(found.key(), at)?.map_or(0, |record| record.bytes.len())),
+            None => Ok(reader.get(scanned.key(), revision)?.map_or(0, |record| record.bytes.len())),
         };
         let walk =
             Walk { order: self.order, projection: Projection::Keys, ahead: self.read_ahead() };
-        reader.scan(&self.keys, at, walk, &mut |found| {
-            if !self.passes_filters(&found.meta) {
+        reader.scan(&self.keys, revision, walk, &mut |scanned| {
+            if !self.passes_filters(&scanned.meta) {
                 return ControlFlow::Continue(());
             }
-            match length(&found) {
+            match length(&scanned) {
                 Ok(length) if records < self.limit => {
                     (records, bytes) = (records + 1, bytes + Records::encoded_len_of(length));
                     ControlFlow::Continue(())
                 }
-                end => {
-                    more = end.map(|_| true);
+                result => {
+                    more = result.map(|_| true);
                     ControlFlow::Break(())
                 }
             }
@@ -387,48 +402,50 @@ impl<'a> RangeQuery<'a> {
         more.map(|more| (records, bytes, more))
     }
 
-    /// Reads the records, sorts them by the field `by`, and applies the limit. Returns `None` if
-    /// that needs too much memory.
+    /// Reads the records, sorts them by the field `target`, and applies the limit. Returns `None`
+    /// if that needs too much memory.
     fn read_sorted(
         &self,
         reader: &Reader<'_>,
-        at: Revision,
-        by: SortTarget,
+        revision: Revision,
+        target: SortTarget,
     ) -> Result<Option<SortedRecords>, Fault> {
         let sort = |records: &mut Vec<Record>| {
-            records.sort_by(|one, other| {
-                let order = compare(by, one, other);
+            records.sort_by(|left, right| {
+                let order = compare(target, left, right);
                 if self.order == Direction::Descending { order.reverse() } else { order }
             });
         };
-        let memory = |record: &Record| size_of::<Record>() + record.bytes.len();
+        let record_memory = |record: &Record| size_of::<Record>() + record.bytes.len();
         let mut arena = Arena::new();
         let mut records: Vec<Record> = Vec::new();
         let (mut visited, mut bytes, mut stopped_at_limit, mut fits) = (0, 0, false, true);
-        let (mut scanned, prune_at) =
+        let (mut scanned_bytes, prune_at) =
             (0, self.read_ahead().saturating_mul(2).max(PRUNE_RECORDS_MIN));
         let ahead = if self.can_stop_at_limit { self.read_ahead() } else { usize::MAX };
         let walk = Walk { order: Direction::Ascending, projection: self.projection, ahead };
-        reader.scan(&self.keys, at, walk, &mut |found| {
+        reader.scan(&self.keys, revision, walk, &mut |scanned| {
             visited += 1;
-            if self.passes_filters(&found.meta) {
-                let record = found.record(&mut arena);
-                bytes += memory(&record);
-                scanned += memory(&record);
+            if self.passes_filters(&scanned.meta) {
+                let record = scanned.record(&mut arena);
+                bytes += record_memory(&record);
+                scanned_bytes += record_memory(&record);
                 records.push(record);
             }
             let is_full = bytes > self.sorted_bytes_max;
-            if scanned > self.scanned_bytes_max || is_full && records.len() <= self.read_ahead() {
+            if scanned_bytes > self.scanned_bytes_max
+                || is_full && records.len() <= self.read_ahead()
+            {
                 fits = false;
             } else if is_full || records.len() >= prune_at {
                 // Prune the records beyond the limit, which cannot be in the response. If memory is
                 // full, continue only if pruning frees half of it, so that sorting stays rare.
                 sort(&mut records);
                 records.truncate(self.read_ahead());
-                bytes = records.iter().map(memory).sum();
+                bytes = records.iter().map(record_memory).sum();
                 fits = !is_full || bytes <= self.sorted_bytes_max / 2;
-                // Copy the remaining records, which would otherwise keep the pruned ones in the
-                // same arena page alive.
+                // Copy the remaining records. They share arena pages with the pruned records, and
+                // would otherwise keep that memory allocated.
                 records.iter_mut().for_each(|record| record.bytes = arena.keep(&record.bytes));
             }
             stopped_at_limit = self.can_stop_at_limit && records.len() > self.limit;
@@ -466,13 +483,13 @@ impl<'a> RangeQuery<'a> {
     }
 
     /// Appends a record to the response, in its wire encoding.
-    fn append_record(&self, found: &ScannedRecord<'_>, kvs: &mut Records) {
+    fn append_record(&self, scanned: &ScannedRecord<'_>, kvs: &mut Records) {
         if self.request.keys_only {
-            kvs.push(found.key_only());
-        } else if let Some(shared) = found.shared() {
+            kvs.push(scanned.key_only());
+        } else if let Some(shared) = scanned.shared() {
             kvs.push_shared(shared.clone());
         } else {
-            kvs.push(found.bytes());
+            kvs.push(scanned.bytes());
         }
     }
 
@@ -484,8 +501,8 @@ impl<'a> RangeQuery<'a> {
         kvs
     }
 
-    /// Returns the wire encoding of a record. A `keys_only` request does not get the lease either,
-    /// unless it sorts by value, for which etcd reads the whole record.
+    /// Returns the wire encoding of a record. As in etcd, a `keys_only` request omits the lease as
+    /// well as the value, unless it sorts by value, for which etcd reads the whole record.
     fn encode_record(&self, record: &Record) -> Bytes {
         match (self.request.keys_only, self.projection) {
             (false, _) => record.bytes.clone(),
@@ -506,17 +523,17 @@ pub(crate) fn has_filters(request: &RangeRequest) -> bool {
     .any(|bound| *bound != 0)
 }
 
-fn compare(by: SortTarget, one: &Record, other: &Record) -> Ordering {
-    match by {
-        SortTarget::Create => one.meta.create.cmp(&other.meta.create),
-        SortTarget::Key => one.key().cmp(&other.key()),
-        SortTarget::Mod => one.meta.modified.cmp(&other.meta.modified),
-        SortTarget::Value => one.value().cmp(&other.value()),
-        SortTarget::Version => one.meta.version.cmp(&other.meta.version),
+fn compare(target: SortTarget, left: &Record, right: &Record) -> Ordering {
+    match target {
+        SortTarget::Create => left.meta.create.cmp(&right.meta.create),
+        SortTarget::Key => left.key().cmp(&right.key()),
+        SortTarget::Mod => left.meta.modified.cmp(&right.meta.modified),
+        SortTarget::Value => left.value().cmp(&right.value()),
+        SortTarget::Version => left.meta.version.cmp(&right.meta.version),
     }
 }
 
 /// Converts a count to the signed type that responses use.
 pub(crate) fn count_to_i64(count: u64) -> i64 {
-    i64::try_from(count).expect("a count fits into 63 bits")
+    i64::try_from(count).expect("a key count fits into an i64")
 }

@@ -1,8 +1,8 @@
 //! Large range responses, which are read fragment by fragment while they are being sent.
 //!
-//! A gRPC message starts with its length. So the first fragment of the response is read into
-//! memory, and the remainder is only measured at first, and read later. Both passes use the same
-//! snapshot.
+//! A gRPC message starts with its length, so the size of the whole response must be known before it
+//! is sent. Only the first fragment is read into memory at once. The remainder is measured from the
+//! key index, and read later. Both passes use the same snapshot of the keyspace.
 
 use alloc::boxed::Box;
 use core::ops::Range;
@@ -18,13 +18,13 @@ use units::Revision;
 
 use crate::published::Published;
 use crate::queries::range::{
-    RangePage, RangeQuery, ReadBudget, RemainingRange, range_in_budget, range_start,
+    RangePage, RangeQuery, ReadBudget, RemainingRange, range_first_fragment, range_in_budget,
 };
 use crate::refusal::Refusal;
 
-/// A range whose number of keys is within these bounds is read as two halves in parallel. Fewer
-/// keys take less than two milliseconds. With more, the first half alone would fill the first
-/// fragment.
+/// A range whose number of keys is within these bounds is read as two halves in parallel. A smaller
+/// range takes less than two milliseconds anyway. In a larger range, the first half alone would
+/// fill the first fragment.
 const PARALLEL_KEYS: Range<u64> = if cfg!(test) { 100..2000 } else { 10_000..500_000 };
 
 /// Runs two functions, in parallel if possible, and returns when both have finished.
@@ -62,11 +62,11 @@ impl RangeRemainder {
         let reader = published.snapshot.reader();
         let first = match split_key(&reader, request) {
             Some(split_key) => read_halves(&reader, request, split_key, bytes_max, join_parallel)?,
-            None => range_start(&reader, request, bytes_max)?,
+            None => range_first_fragment(&reader, request, bytes_max)?,
         };
         let (RangeResponse { header, kvs, count, .. }, request) = match first {
             Ok((response, Some(rest))) => (response, *rest),
-            all => return Ok(all.map(|(response, _)| (response, None))),
+            complete => return Ok(complete.map(|(response, _)| (response, None))),
         };
         let (records, bytes, more) =
             RangeQuery::new(&request).measure(&reader, Revision(request.revision))?;
@@ -116,9 +116,9 @@ impl RangeRemainder {
     /// Fails if the storage engine does, or if the records do not have the lengths that were
     /// measured from the key index.
     pub fn read(self, bytes_max: usize) -> Result<RangeFragment, Fault> {
-        let (reader, at) = (self.snapshot.reader(), Revision(self.request.revision));
+        let (reader, revision) = (self.snapshot.reader(), Revision(self.request.revision));
         let RangePage { kvs, rest, .. } =
-            RangeQuery::new(&self.request).read_in_key_order(&reader, at, bytes_max)?;
+            RangeQuery::new(&self.request).read_in_key_order(&reader, revision, bytes_max)?;
         let trailer = if rest.is_none() { self.trailer.clone() } else { RangeResponse::default() };
         let fragment = RangeResponse { kvs, ..trailer };
         match (rest, self.bytes.checked_sub(fragment.encoded_len())) {
@@ -127,6 +127,8 @@ impl RangeRemainder {
                 let records = self.records.saturating_sub(fragment.kvs.len());
                 Ok((fragment, Some(Box::new(Self { request: *request, records, bytes, ..self }))))
             }
+            // The `heads` table is the key index. It records the length of each key's newest
+            // version.
             _ => Err(Fault::Corrupt {
                 file: "table heads".into(),
                 what: "the length of a version differs from that in its head".into(),
@@ -137,15 +139,19 @@ impl RangeRemainder {
 
 /// Returns the first key of the second half, if the range is worth reading in parallel.
 fn split_key(reader: &Reader<'_>, request: &RangeRequest) -> Option<Bytes> {
-    let ascends = request.sort_target == i32::from(SortTarget::Key)
+    let is_ascending_by_key = request.sort_target == i32::from(SortTarget::Key)
         && request.sort_order != i32::from(SortOrder::Descend);
-    if request.range_end.is_empty() || request.limit > 0 || request.count_only || !ascends {
+    if request.range_end.is_empty()
+        || request.limit > 0
+        || request.count_only
+        || !is_ascending_by_key
+    {
         return None;
     }
     reader.middle(&Interval::new(request.key.clone(), request.range_end.clone()), PARALLEL_KEYS)
 }
 
-/// Like [`range_start`], but reads the keys before and from `split_key` in parallel.
+/// Like [`range_first_fragment`], but reads the keys before and from `split_key` in parallel.
 fn read_halves(
     reader: &Reader<'_>,
     request: &RangeRequest,
@@ -155,20 +161,20 @@ fn read_halves(
 ) -> Result<Result<(RangeResponse, RemainingRange), Refusal>, Fault> {
     let lower = RangeRequest { range_end: split_key.clone(), ..request.clone() };
     let upper = RangeRequest { key: split_key, ..request.clone() };
-    let read = |half| Some(range_start(reader, half, bytes_max.div_ceil(2)));
+    let read = |half| Some(range_first_fragment(reader, half, bytes_max.div_ceil(2)));
     let (mut low, mut high) = (None, None);
     join_parallel(&mut || high = read(&upper), &mut || low = read(&lower));
-    let (low, high) = low.zip(high).expect("both functions have run");
-    let ((mut low, low_rest), (high, high_rest)) = match (low?, high?) {
+    let (low, high) = low.zip(high).expect("join_parallel runs both functions before it returns");
+    let ((mut low, low_remainder), (high, high_remainder)) = match (low?, high?) {
         (Ok(low), Ok(high)) => (low, high),
         (Err(refusal), _) | (_, Err(refusal)) => return Ok(Err(refusal)),
     };
     low.count += high.count;
-    if let Some(mut rest) = low_rest {
+    if let Some(mut rest) = low_remainder {
         // The first half is incomplete, so discard the second. It is read again with the remainder.
         rest.range_end = upper.range_end;
         return Ok(Ok((low, Some(rest))));
     }
     low.kvs.append(high.kvs);
-    Ok(Ok((low, high_rest)))
+    Ok(Ok((low, high_remainder)))
 }

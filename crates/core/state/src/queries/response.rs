@@ -1,7 +1,7 @@
 //! Limits the size of the records in the response to a transaction or a delete.
 //!
-//! A short request can ask for the whole keyspace many times over. So only the member with the
-//! waiting caller reads these records, and it stops at a limit. Reading changes nothing, so the
+//! A short request can ask for the whole keyspace many times over. So only the member on which the
+//! caller is waiting reads these records, and it stops at a limit. Reading changes nothing, so the
 //! state stays the same on all members.
 
 use backend::Fault;
@@ -23,8 +23,9 @@ pub const RESPONSE_BYTES_MAX: usize = if cfg!(test) { 1 << 20 } else { 256 << 20
 /// be half empty.
 pub(crate) const PREV_KV_OVERHEAD: usize = 96;
 
-/// The most memory that `prev_kv` records can take per byte of the store's size. That size counts
-/// at least a third of [`PREV_KV_OVERHEAD`] for each version.
+/// An upper bound on the memory of `prev_kv` records, per byte of the store's size. The factor is
+/// enough because the store's size includes at least a third of [`PREV_KV_OVERHEAD`] for each
+/// version.
 pub(crate) const PREV_KV_FACTOR: u64 = 3;
 
 /// Reads the records for the response to one request, within the size limit.
@@ -52,13 +53,16 @@ impl ResponseCollector {
         reader: &Reader<'_>,
         request: &RangeRequest,
     ) -> Result<Result<RangeResponse, Refusal>, Fault> {
-        let at = match reader.resolve(Revision(request.revision)) {
-            Ok(at) => at,
+        let revision = match reader.resolve(Revision(request.revision)) {
+            Ok(revision) => revision,
             Err(refused) => return Ok(Err(refused.into())),
         };
         let Self::Collecting(bytes) = *self else { return Ok(Ok(RangeResponse::default())) };
-        assert!(bytes <= RESPONSE_BYTES_MAX, "still collecting at {bytes} bytes");
-        let response = range_within(reader, request, at, RESPONSE_BYTES_MAX - bytes)?;
+        assert!(
+            bytes <= RESPONSE_BYTES_MAX,
+            "the collector must stop at its size limit, but has {bytes} bytes"
+        );
+        let response = range_within(reader, request, revision, RESPONSE_BYTES_MAX - bytes)?;
         match &response {
             Some(response) => self.add_bytes(response.kvs.encoded_len()),
             None => *self = Self::TooLarge,
@@ -82,9 +86,9 @@ impl ResponseCollector {
         Ok(Some(record))
     }
 
-    fn add_bytes(&mut self, more: usize) {
+    fn add_bytes(&mut self, added: usize) {
         if let Self::Collecting(bytes) = self {
-            *bytes += more;
+            *bytes += added;
             if *bytes > RESPONSE_BYTES_MAX {
                 *self = Self::TooLarge;
             }

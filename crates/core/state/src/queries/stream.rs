@@ -13,7 +13,7 @@ use units::Revision;
 
 use crate::published::Published;
 use crate::queries::range::{
-    ReadBudget, SortedRange, count_to_i64, has_filters, range, sorted, stream_chunk,
+    ReadBudget, SortedRange, count_to_i64, has_filters, range, read_sorted_range, stream_chunk,
 };
 use crate::refusal::{Refusal, header};
 
@@ -36,7 +36,8 @@ pub struct ChunkedRange {
     /// The unsent records of a range that is not sorted by key. Such a range is read all at once,
     /// with the first chunk.
     sorted: Option<SortedRange>,
-    sent: u64,
+    /// The number of keys in the chunks returned so far.
+    sent_keys: u64,
     is_finished: bool,
 }
 
@@ -73,13 +74,13 @@ impl ChunkedRange {
             chunk_bytes,
             start_revision,
             sorted,
-            sent: 0,
+            sent_keys: 0,
             is_finished: false,
         })
     }
 
-    /// Reads and sorts the records of a new stream that has a sort target, and returns a copy of
-    /// the stream that holds them. Returns `None` if that exceeds the budget.
+    /// For a new stream that is sorted by a field other than the key, reads and sorts all records.
+    /// Returns a copy of the stream that holds them, or `None` if that exceeds the budget.
     ///
     /// # Errors
     ///
@@ -91,9 +92,16 @@ impl ChunkedRange {
         budget: ReadBudget,
     ) -> Result<Result<Option<Self>, Refusal>, Fault> {
         let (reader, request) = (published.snapshot.reader(), self.request.clone());
-        let (all, start_revision) = (sorted(&reader, &request, budget)?, Some(reader.newest()));
-        Ok(all
-            .map(|all| all.map(|all| Self { request, start_revision, sorted: Some(all), ..*self })))
+        let (sorted_range, start_revision) =
+            (read_sorted_range(&reader, &request, budget)?, Some(reader.newest()));
+        Ok(sorted_range.map(|sorted_range| {
+            sorted_range.map(|sorted_range| Self {
+                request,
+                start_revision,
+                sorted: Some(sorted_range),
+                ..*self
+            })
+        }))
     }
 
     /// Returns the memory held by sorted records that have not been sent yet.
@@ -153,8 +161,8 @@ impl ChunkedRange {
         };
         // The request starts after the keys that were already sent, so its count does not include
         // them.
-        let sent = self.sent;
-        self.sent += chunk.kvs.len() as u64;
+        let sent_before = self.sent_keys;
+        self.sent_keys += chunk.kvs.len() as u64;
         let reached_limit = limit.is_some_and(|limit| chunk.kvs.len() == limit);
         // The stream must end when it reaches its limit, because a remaining limit of 0 would mean
         // no limit.
@@ -164,7 +172,7 @@ impl ChunkedRange {
                 let keys = mvcc::Interval::new(request.key, request.range_end);
                 chunk.count = count_to_i64(reader.count(&keys, Revision(request.revision))?);
             }
-            chunk.count += count_to_i64(sent);
+            chunk.count += count_to_i64(sent_before);
             return Ok(Ok(Some(chunk)));
         }
         self.advance(&chunk, limit);
@@ -180,10 +188,13 @@ impl ChunkedRange {
     ) -> Result<Result<Option<RangeResponse>, Refusal>, Fault> {
         let mut remaining = match self.sorted.take() {
             Some(remaining) => remaining,
-            None => match sorted(reader, &self.request, ReadBudget::new(None, usize::MAX))? {
-                Ok(all) => all.expect("sorting has no limit"),
-                Err(refusal) => return Ok(Err(refusal)),
-            },
+            None => {
+                match read_sorted_range(reader, &self.request, ReadBudget::new(None, usize::MAX))? {
+                    Ok(sorted_range) => sorted_range
+                        .expect("a read with an unlimited budget always returns a result"),
+                    Err(refusal) => return Ok(Err(refusal)),
+                }
+            }
         };
         let mut chunk = RangeResponse::default();
         for record in remaining.records.by_ref().take(self.chunk_keys) {
@@ -204,18 +215,22 @@ impl ChunkedRange {
 
     /// Moves the start of the request past the last key of `chunk`.
     fn advance(&mut self, chunk: &RangeResponse, limit: Option<usize>) {
-        let last = chunk.kvs.last().expect("a chunk that is not the last has keys");
-        let last = mvcc::Record::read(Bytes::copy_from_slice(last)).expect("a record is valid");
+        let last_record = chunk.kvs.last().expect("every chunk but the last contains a key");
+        let last_record = mvcc::Record::read(Bytes::copy_from_slice(last_record))
+            .expect("a record that was just read from the store is valid");
         // Appending a zero byte gives the smallest key after the last one.
-        self.request.key = Bytes::from([&last.key()[..], &[0]].concat());
+        self.request.key = Bytes::from([&last_record.key()[..], &[0]].concat());
         if let Some(limit) = limit {
-            debug_assert!(chunk.kvs.len() < limit, "a chunk has used up the limit of {limit} keys");
+            debug_assert!(
+                chunk.kvs.len() < limit,
+                "a chunk that is not the last must stay below the limit of {limit} keys"
+            );
             self.request.limit = count_to_i64((limit - chunk.kvs.len()) as u64);
         }
         self.adapt_chunk_size(chunk);
     }
 
-    /// Adapts the number of keys per chunk to the size of the last chunk, and marks the stream as
+    /// Adapts the number of keys per chunk to the size of `chunk`, and marks the stream as
     /// unfinished.
     fn adapt_chunk_size(&mut self, chunk: &RangeResponse) {
         let bytes = chunk.encoded_len();

@@ -41,7 +41,7 @@ impl Alarms {
     }
 
     /// Returns whether an active alarm makes members refuse commands.
-    pub(crate) fn restrict_commands(&self) -> bool {
+    pub(crate) fn is_restricting_commands(&self) -> bool {
         self.any(AlarmType::Nospace) || self.any(AlarmType::Corrupt)
     }
 

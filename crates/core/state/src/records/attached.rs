@@ -13,8 +13,9 @@ const SLOTS: usize = 1 << 14;
 /// The index at which each lease last gained a key, in a fixed-size hash table. Until a lease gains
 /// another key, a permission check of all its keys stays valid.
 ///
-/// All published states share one table. A reader of an older state may therefore see a newer
-/// index, and repeat a check unnecessarily. The same happens if leases share a slot.
+/// All versions of the state that readers can see share one table. A reader of an older state may
+/// therefore see a newer index, and repeat a check unnecessarily. The same happens if leases share
+/// a slot.
 pub(crate) struct LastAttached(Box<[AtomicU64]>);
 
 impl LastAttached {
@@ -24,10 +25,10 @@ impl LastAttached {
         Self((0..SLOTS).map(|_| AtomicU64::new(applied.0)).collect())
     }
 
-    /// Records that a lease gains a key at index `at`. Call this before the state at that index is
-    /// published, so that every reader of that state sees the update.
-    pub(crate) fn record(&self, id: LeaseId, at: Index) {
-        self.slot(id).store(at.0, Ordering::Relaxed);
+    /// Records that a lease gains a key at `index`. Call this before the state at that index is
+    /// published to readers, so that every reader of that state sees the update.
+    pub(crate) fn record(&self, id: LeaseId, index: Index) {
+        self.slot(id).store(index.0, Ordering::Relaxed);
     }
 
     /// Returns whether the lease may have gained a key after `index`.
@@ -38,7 +39,7 @@ impl LastAttached {
     fn slot(&self, LeaseId(id): LeaseId) -> &AtomicU64 {
         let slots = self.0.len() as u64;
         let slot = usize::try_from(id.cast_unsigned() % slots);
-        &self.0[slot.expect("there are few slots")]
+        &self.0[slot.expect("a slot number is below SLOTS, so it fits into a usize")]
     }
 }
 

@@ -1,6 +1,7 @@
 //! Stores the downgrade target: the version to which an operator wants to lower the cluster.
 //!
-//! A downgrade lowers etcd's cluster version. It does not lower etcdd's command level.
+//! A downgrade lowers etcd's cluster version. It does not lower etcdd's command level, which is the
+//! set of etcdd features that the cluster has enabled.
 
 use alloc::string::{String, ToString};
 
@@ -51,6 +52,10 @@ pub(crate) fn apply(
 ) -> Result<Option<Version>, Refusal> {
     let info = DowngradeInfo { target: request.ver.clone(), enabled: request.enabled };
     let target = info.target().map_err(|()| Refusal::Unsupported)?;
-    tables.put(CLUSTER, DOWNGRADE, serde_json::to_vec(&info).expect("it is plain data"));
+    tables.put(
+        CLUSTER,
+        DOWNGRADE,
+        serde_json::to_vec(&info).expect("serializing the downgrade record to JSON cannot fail"),
+    );
     Ok(target)
 }

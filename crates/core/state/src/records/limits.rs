@@ -34,7 +34,8 @@ const SCAN_READ_AHEAD: usize = 256;
 /// The prefix quotas and the per-user rate limits.
 #[derive(Clone, Debug, Default)]
 pub struct Limits {
-    /// Sorted by prefix. This is shared, so that a group that changes keys has to copy only `used`.
+    /// The quotas, sorted by prefix. They are in an `Arc`, so that a write batch that changes keys
+    /// has to copy only `used`.
     rules: Arc<Vec<QuotaRule>>,
     /// The usage for each of `rules`.
     used: Vec<QuotaUsage>,
@@ -62,7 +63,8 @@ struct QuotaRule {
     prefix: Bytes,
     bytes_max: Option<u64>,
     keys_max: Option<u64>,
-    /// The index of the closest enclosing rule: the one with the longest prefix of `prefix`.
+    /// The index of the closest enclosing rule: the one whose prefix is the longest proper prefix
+    /// of `prefix`.
     parent: Option<usize>,
 }
 
@@ -119,7 +121,8 @@ impl Limits {
         (is_all || *interval == prefix_interval(&prefix)).then_some(usage)
     }
 
-    /// Returns the reason why these limits prevent a return to etcd, as a message for the operator.
+    /// If there are any limits, returns a message that tells the operator why the cluster cannot be
+    /// migrated back to etcd.
     #[must_use]
     pub fn obstacle(&self) -> Option<&'static str> {
         (!self.is_empty()).then_some(
@@ -145,20 +148,20 @@ impl Limits {
         Ok(limits)
     }
 
-    /// Applies a change, and adds it to the group's batch.
+    /// Applies a change to the limits, and adds it to the write batch.
     pub(crate) fn change(
         &mut self,
         change: LimitChange,
-        group: &mut Group,
+        batch: &mut Group,
     ) -> Result<Result<(), LimitChangeError>, Fault> {
         if !change.is_valid() {
             return Ok(Err(LimitChangeError::OutOfBounds));
         }
         Ok(match change {
-            LimitChange::SetQuota(quota) => self.set_quota(quota, group)?,
-            LimitChange::DeleteQuota(prefix) => self.delete_quota(&prefix, group.tables_mut()),
-            LimitChange::SetUserLimit(limit) => self.set_user(limit, group.tables_mut()),
-            LimitChange::DeleteUserLimit(user) => self.delete_user(&user, group.tables_mut()),
+            LimitChange::SetQuota(quota) => self.set_quota(quota, batch)?,
+            LimitChange::DeleteQuota(prefix) => self.delete_quota(&prefix, batch.tables_mut()),
+            LimitChange::SetUserLimit(limit) => self.set_user(limit, batch.tables_mut()),
+            LimitChange::DeleteUserLimit(user) => self.delete_user(&user, batch.tables_mut()),
             _ => Err(LimitChangeError::OutOfBounds),
         })
     }
@@ -191,16 +194,16 @@ impl Limits {
     ) -> Result<Option<PrefixQuota>, Fault> {
         let NetEffect { puts, deletes } = self.net_effect(reader, changes)?;
         let deletes = merge_intervals(deletes);
-        let mut sums = BTreeMap::new();
+        let mut new_usage = BTreeMap::new();
         for (key, (before, after)) in &puts {
             for index in covering_rules(&self.rules, key) {
-                let sum = sums.entry(index).or_insert(self.used[index]);
-                *sum = sum.plus(*after).minus(*before);
+                let usage = new_usage.entry(index).or_insert(self.used[index]);
+                *usage = usage.plus(*after).minus(*before);
             }
         }
-        for (index, mut after) in sums.into_iter().rev() {
+        for (index, mut after) in new_usage.into_iter().rev() {
             let (rule, before) = (&self.rules[index], self.used[index]);
-            // Deletes only lower the usage, so their keys are scanned only while it is over the
+            // Deletes can only lower the usage, so scan their keys only while the usage is over the
             // limit.
             for keys in &deletes {
                 let start = keys.start().max(&rule.prefix);
@@ -224,8 +227,8 @@ impl Limits {
         Ok(None)
     }
 
-    /// Computes the usage before and after the command of each key that is put, without making the
-    /// changes.
+    /// For each key that is put, computes its usage before and after the command. Also collects the
+    /// deleted ranges. Changes nothing.
     fn net_effect<'a>(
         &self,
         reader: &Reader<'_>,
@@ -237,7 +240,7 @@ impl Limits {
                 KeyChange::Put(put) if self.covers(&put.key) => {
                     let key = &put.key[..];
                     let (before, current) = match effect.puts.get(key) {
-                        Some(known) => *known,
+                        Some(earlier) => *earlier,
                         None => {
                             let stored = QuotaUsage::stored(reader, key)?;
                             let is_deleted = effect.deletes.iter().any(|keys| keys.contains(key));
@@ -265,7 +268,7 @@ impl Limits {
     fn set_quota(
         &mut self,
         mut quota: PrefixQuota,
-        group: &mut Group,
+        batch: &mut Group,
     ) -> Result<Result<(), LimitChangeError>, Fault> {
         let mut quotas = self.quotas();
         let (index, used) = match self.find(&quota.prefix) {
@@ -274,10 +277,10 @@ impl Limits {
                 (index, self.used[index])
             }
             Err(_) if quotas.len() >= LIMITS_MAX => return Ok(Err(LimitChangeError::OutOfBounds)),
-            Err(index) => (index, Self::count_usage(&group.reader(), &quota)?),
+            Err(index) => (index, Self::count_usage(&batch.reader(), &quota)?),
         };
         (quota.keys, quota.bytes, quota.counted_at) = (used.keys, used.bytes, 0);
-        store_quota(&quota, group.tables_mut());
+        store_quota(&quota, batch.tables_mut());
         quotas.insert(index, quota);
         self.set_quotas(quotas);
         Ok(Ok(()))
@@ -336,7 +339,7 @@ impl Limits {
 /// The combined effect of a command's changes.
 #[derive(Default)]
 struct NetEffect<'a> {
-    /// The usage before and after the command of each key that is put under a quota.
+    /// For each key that is put under a quota, its usage before and after the command.
     puts: BTreeMap<&'a [u8], (QuotaUsage, QuotaUsage)>,
     deletes: Vec<&'a Interval>,
 }
@@ -373,8 +376,8 @@ impl QuotaUsage {
         Self { keys: self.keys + other.keys, bytes: self.bytes + other.bytes }
     }
 
-    /// Subtracts with saturation, because a member with a corrupt value must keep running until it
-    /// is repaired.
+    /// Subtracts with saturation. A corrupt value can make the counts wrong, and the member must
+    /// then keep running until it is repaired.
     fn minus(self, other: Self) -> Self {
         let (keys, bytes) = (self.keys, self.bytes);
         Self { keys: keys.saturating_sub(other.keys), bytes: bytes.saturating_sub(other.bytes) }
@@ -383,8 +386,8 @@ impl QuotaUsage {
 
 /// Returns the indexes of the rules that cover a key, from the longest prefix to the shortest.
 fn covering_rules(rules: &[QuotaRule], key: &[u8]) -> impl Iterator<Item = usize> {
-    // Every rule that covers the key is the last rule that sorts at or before the key, or one of
-    // its ancestors.
+    // Every rule that covers the key is either the last rule that sorts at or before the key, or
+    // one of that rule's ancestors.
     let last = rules.partition_point(|rule| rule.prefix[..] <= *key).checked_sub(1);
     successors(last, move |index| rules[*index].parent)
         .filter(move |index| key.starts_with(&rules[*index].prefix))
@@ -393,7 +396,7 @@ fn covering_rules(rules: &[QuotaRule], key: &[u8]) -> impl Iterator<Item = usize
 /// Merges intervals into disjoint ones that cover the same keys.
 fn merge_intervals(mut intervals: Vec<&Interval>) -> Vec<Interval> {
     intervals.retain(|keys| keys.contains(keys.start()));
-    intervals.sort_by(|one, other| one.start().cmp(other.start()));
+    intervals.sort_by(|left, right| left.start().cmp(right.start()));
     let mut disjoint: Vec<Interval> = Vec::new();
     for keys in intervals {
         let Some(last) = disjoint.last_mut().filter(|last| last.contains(keys.start())) else {
@@ -430,7 +433,7 @@ fn scan(
         projection: Projection::Records,
         ahead: SCAN_READ_AHEAD,
     };
-    reader.scan(keys, reader.newest(), walk, &mut |found| {
-        visit(found.key(), QuotaUsage::of(found.key(), found.value()))
+    reader.scan(keys, reader.newest(), walk, &mut |scanned| {
+        visit(scanned.key(), QuotaUsage::of(scanned.key(), scanned.value()))
     })
 }

@@ -97,16 +97,16 @@ impl Members {
 
     /// Writes these members and their Raft configuration into a state that has no members.
     pub(crate) fn store(&self, tables: &mut Overlay) {
-        let mut state = ConfState::default();
+        let mut conf = ConfState::default();
         for (id, member) in self.current.iter().filter(|(id, _)| !self.removed.contains(id)) {
             insert_sorted(
-                if member.is_learner { &mut state.learners } else { &mut state.voters },
+                if member.is_learner { &mut conf.learners } else { &mut conf.voters },
                 *id,
             );
             write_member(tables, member);
         }
         self.removed.iter().for_each(|id| write_removed(tables, *id));
-        tables.put(META, CONF_STATE, encode_conf_state(&state));
+        tables.put(META, CONF_STATE, encode_conf_state(&conf));
     }
 
     /// Marks the members with these IDs as learners. This corrects etcd's member list: after etcd
@@ -223,7 +223,7 @@ pub(crate) fn apply_change(
         MemberChange::Promote { .. } => {
             remove_sorted(&mut state.learners, id);
             insert_sorted(&mut state.voters, id);
-            let member = existing.as_mut().expect("a known member is admitted");
+            let member = existing.as_mut().expect("`admit` has checked that the member exists");
             member.is_learner = false;
             write_member(tables, member);
         }
@@ -235,7 +235,7 @@ pub(crate) fn apply_change(
             write_removed(tables, id);
         }
         MemberChange::Update { peer_urls, .. } => {
-            let member = existing.as_mut().expect("a known member is admitted");
+            let member = existing.as_mut().expect("`admit` has checked that the member exists");
             member.peer_urls = peer_urls;
             write_member(tables, member);
         }
@@ -244,14 +244,16 @@ pub(crate) fn apply_change(
     Ok(())
 }
 
-/// Returns the learner limit to enforce when applying a change, at this command level and cluster
-/// version. etcd 3.4 and 3.5 always allow exactly one learner, and all members must refuse the same
-/// changes. From [`Level::CORRECTED`] on, only the proposing member enforces its limit, because
-/// members can be configured with different limits.
+/// Returns the learner limit to enforce when applying a change, given the command level (the
+/// features that the cluster has enabled) and the cluster version. etcd 3.4 and 3.5 always allow
+/// exactly one learner, and all members must refuse the same changes. From [`Level::CORRECTED`] on,
+/// only the proposing member enforces its limit, because members can be configured with different
+/// limits.
 pub(crate) fn learner_limit(level: Level, version: Option<Version>, configured: usize) -> usize {
-    let is_fixed = |version: Version| (Version::etcd(4)..Version::etcd(6)).contains(&version);
+    let allows_one_learner =
+        |version: Version| (Version::etcd(4)..Version::etcd(6)).contains(&version);
     match level {
-        Level::FIRST if version.is_some_and(is_fixed) => 1,
+        Level::FIRST if version.is_some_and(allows_one_learner) => 1,
         _ if level >= Level::CORRECTED => usize::MAX,
         _ => configured,
     }
@@ -291,10 +293,10 @@ impl MemberChange {
 
     /// Converts this into a Raft configuration change, with the context that etcd members expect.
     #[must_use]
-    pub fn to_conf_change(&self, request: u64) -> ConfChange {
+    pub fn to_conf_change(&self, request_id: u64) -> ConfChange {
         let context = |member: &Member, is_promote| {
             let context = ConfChangeContext { member: member.clone(), is_promote };
-            serde_json::to_vec(&context).expect("a member is plain data")
+            serde_json::to_vec(&context).expect("serializing a member to JSON cannot fail")
         };
         let bare_member = |id: &NodeId, peer_urls: &[String]| Member {
             id: id.0,
@@ -312,11 +314,12 @@ impl MemberChange {
             Self::Remove { .. } => (ConfChangeKind::RemoveNode, Vec::new()),
             Self::Update { id, peer_urls } => {
                 let member = bare_member(id, peer_urls);
-                let json = serde_json::to_vec(&member).expect("a member is plain data");
+                let json =
+                    serde_json::to_vec(&member).expect("serializing a member to JSON cannot fail");
                 (ConfChangeKind::UpdateNode, json)
             }
         };
-        ConfChange { id: request, kind, node: Some(self.id()), context: context.into() }
+        ConfChange { id: request_id, kind, node: Some(self.id()), context: context.into() }
     }
 
     /// Parses a change from the log. Both the change type and the context say whether a new member
@@ -332,7 +335,7 @@ impl MemberChange {
         };
         let kind = raftpb::ConfChangeType::try_from(change.r#type.unwrap_or_default())
             .map_err(|_| Refusal::Unsupported)?;
-        let learner = kind == raftpb::ConfChangeType::ConfChangeAddLearnerNode;
+        let is_learner = kind == raftpb::ConfChangeType::ConfChangeAddLearnerNode;
         Ok(match kind {
             raftpb::ConfChangeType::ConfChangeAddNode
             | raftpb::ConfChangeType::ConfChangeAddLearnerNode => {
@@ -340,7 +343,7 @@ impl MemberChange {
                 if is_promote {
                     Self::Promote { id: NodeId(id) }
                 } else {
-                    Self::Add(Member { is_learner: learner, ..member })
+                    Self::Add(Member { is_learner, ..member })
                 }
             }
             raftpb::ConfChangeType::ConfChangeRemoveNode => Self::Remove { id: NodeId(id) },
@@ -352,7 +355,7 @@ impl MemberChange {
 }
 
 fn write_member(tables: &mut Overlay, member: &Member) {
-    let json = serde_json::to_vec(member).expect("a member is plain data");
+    let json = serde_json::to_vec(member).expect("serializing a member to JSON cannot fail");
     tables.put(MEMBERS, member_key(NodeId(member.id)), json);
 }
 

@@ -1,13 +1,13 @@
-//! The out-of-service state, which a member of a mixed cluster enters when its data no longer
-//! matches that of the etcd members.
+//! The out-of-service state. In a mixed cluster of etcd and etcdd, an etcdd member enters this
+//! state when its data no longer matches that of the etcd members.
 //!
 //! Such a member applies only changes to the membership and to member attributes. It still stores
 //! the log, votes and trims its log like any other member, so the cluster keeps its quorum. Its
 //! keys, leases and users are wrong, and must not be served to any client or peer. A snapshot from
 //! the leader returns it to service.
 //!
-//! The reason is appended to the record that holds the [open
-//! version](crate::Published::open_version). Releases up to 0.1.2 then cannot parse that record, so
+//! The reason is appended to the `open` record, which holds the [etcd version of the mixed
+//! cluster](crate::Published::open_version). Releases up to 0.1.2 then cannot parse that record, so
 //! they refuse the data instead of serving it.
 
 use alloc::format;
@@ -45,7 +45,8 @@ impl fmt::Display for OutOfService {
     }
 }
 
-/// Reads the open version, and the reason if the member is out of service.
+/// Reads the `open` record. Returns the etcd version if the cluster is mixed, and the reason if the
+/// member is out of service.
 pub(crate) fn read_open_record(
     view: &dyn View,
 ) -> Result<(Option<Version>, Option<Arc<OutOfService>>), Fault> {

@@ -27,15 +27,16 @@ pub struct StorageQuota {
 }
 
 impl StorageQuota {
-    /// Returns the quota in the cluster-wide settings of `registry` if there is one, and otherwise
-    /// this quota.
+    /// Returns the cluster-wide quota if one is set, and otherwise this quota. Cluster-wide
+    /// settings are stored in `registry`, which is part of the replicated state.
     #[must_use]
     pub fn or_shared(self, registry: &Registry) -> Self {
         registry.quota_bytes.map_or(self, |bytes| Self { bytes_max: bytes.try_into().ok() })
     }
 
-    /// Returns whether a command of this `cost` is allowed when `bytes` are stored. A command with
-    /// no cost is always allowed, because such commands free space.
+    /// Returns whether a command of this `cost` (the bytes that it may add) is allowed when `bytes`
+    /// are stored. A command with no cost is always allowed, because such commands are needed to
+    /// free space.
     #[must_use]
     pub fn allows(&self, bytes: u64, cost: u64) -> bool {
         cost == 0 || self.bytes_max.is_none_or(|max| bytes.saturating_add(cost) < max)

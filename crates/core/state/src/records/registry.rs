@@ -19,8 +19,8 @@ pub(crate) fn open(view: &dyn View) -> Result<Registry, Fault> {
     Registry::decode(stored).map_err(|_| damaged(CLUSTER, "the registry is malformed"))
 }
 
-/// Replaces `current` with the `encoded` registry, which must have the next version. See
-/// [`set_registry`](crate::set_registry).
+/// Replaces `current` with the `encoded` registry, which must have the next version. A version
+/// conflict is reported as [`Refusal::Compacted`]. See [`set_registry`](crate::set_registry).
 pub(crate) fn replace(
     current: &Registry,
     encoded: &[u8],
@@ -29,36 +29,38 @@ pub(crate) fn replace(
     if encoded.len() > Registry::BYTES_MAX {
         return Err(Refusal::NoSpace);
     }
-    let next = Registry::decode(encoded).map_err(|_| Refusal::Unsupported)?;
-    if Some(next.version) != current.version.checked_add(1) {
+    let updated = Registry::decode(encoded).map_err(|_| Refusal::Unsupported)?;
+    if Some(updated.version) != current.version.checked_add(1) {
         return Err(Refusal::Compacted);
     }
     tables.put(CLUSTER, REGISTRY, encoded.to_vec());
-    Ok(next)
+    Ok(updated)
 }
 
 /// Revokes the certificates of deleted users, so that a new user with the same name does not
 /// inherit them.
-pub(crate) fn revoke_users(
+pub(crate) fn revoke_user_certificates(
     registry: &mut Arc<Registry>,
     tables: &mut Overlay,
     is_deleted: impl Fn(&str) -> bool,
 ) {
-    let mut next = Registry::clone(registry);
-    for certificate in next.certificates.iter_mut().filter(|it| !it.is_anonymous) {
+    let mut updated = Registry::clone(registry);
+    for certificate in updated.certificates.iter_mut().filter(|issued| !issued.is_anonymous) {
         certificate.is_revoked |= is_deleted(&certificate.user);
     }
-    if next != **registry {
-        next.version = next.version.saturating_add(1);
+    if updated != **registry {
+        updated.version = updated.version.saturating_add(1);
         // Each member encodes the registry itself here, and an older release drops fields that it
-        // does not know. So a new field needs a command level before it is used.
-        tables.put(CLUSTER, REGISTRY, next.encode_to_vec());
-        *registry = Arc::new(next);
+        // does not know. So a new field may be used only once all members support it, which
+        // requires a new command level.
+        tables.put(CLUSTER, REGISTRY, updated.encode_to_vec());
+        *registry = Arc::new(updated);
     }
 }
 
-/// Returns the reason why this registry prevents a return to etcd, as a message for the operator.
-pub(crate) fn reopen_obstacle(registry: &Registry) -> Option<&'static str> {
+/// If the cluster issues its own certificates, returns a message that tells the operator why it
+/// cannot be migrated back to etcd.
+pub(crate) fn reopen_blocker(registry: &Registry) -> Option<&'static str> {
     (!registry.machines.is_empty()).then_some(
         "the cluster renews and revokes its own certificates, and etcd does not: restore a \
          snapshot with etcd instead",

@@ -1,13 +1,14 @@
 //! Stores the cluster's [`Timeline`], which identifies its history since the last bootstrap,
 //! restore or forced start. Members on different timelines exchange no data.
 //!
-//! The timeline travels in the command that sets the cluster version, in the header's `username`,
-//! which etcd and older releases ignore there. So a cluster gets its timeline in the same entry
-//! that raises it to [`Level::TIMELINES`](crate::Level::TIMELINES).
+//! The command that sets the cluster version and the command level (the set of enabled features)
+//! also carries the timeline. It uses the header's `username` field, which etcd and older releases
+//! ignore in that command. So a cluster gets its timeline in the same entry that raises it to
+//! [`Level::TIMELINES`](crate::Level::TIMELINES).
 //!
-//! A new or restored cluster reaches that level only once all members have started. Its first
-//! leader therefore commits a provisional timeline at once. If a member turns out not to support
-//! the level, a command without a timeline drops the provisional one.
+//! A new or restored cluster reaches that level only once all members have started. To have a
+//! timeline before then, its first leader commits a provisional one at once. If a member turns out
+//! not to support the level, a later command without a timeline drops the provisional one.
 
 use alloc::string::ToString;
 

@@ -78,10 +78,11 @@ pub(crate) fn open(view: &dyn View) -> Result<Auth, Fault> {
         Ok(())
     })?;
     let auth = Auth::open(enabled, revision, users, roles);
-    let what = "a name is not UTF-8; if etcd has stored it, delete that user or role with etcd";
-    auth.ok_or_else(|| damaged(AUTH_USERS, what))
+    let problem = "a name is not UTF-8; if etcd has stored it, delete that user or role with etcd";
+    auth.ok_or_else(|| damaged(AUTH_USERS, problem))
 }
 
+/// Writes one changed auth record: the enabled flag, the revision, a role or a user.
 pub(crate) fn store(tables: &mut Overlay, change: Change) {
     let mut record = |table, name: String, record: Option<Vec<u8>>| match record {
         Some(record) => tables.put(table, name.into_bytes(), record),

@@ -34,7 +34,7 @@ pub(super) fn collect_buckets(
     let (mut buckets, mut current) = (Buckets::new(), "");
     let result = dump(&mut |item| {
         match item {
-            DumpItem::BucketRecords(name) => current = name,
+            DumpItem::BucketStart(name) => current = name,
             DumpItem::Record(key, value) => {
                 let record = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
                 buckets.entry(current.into()).or_default().push(record);

@@ -22,7 +22,7 @@ use super::users::{auth_setup_commands, with_user};
 use super::world::{CONFIG, World};
 use crate::open::seed;
 use crate::{
-    AppliedGroup, Command, CommonVersion, Halt, Level, Machine, Refusal, Verdict, Version,
+    AppliedBatch, Command, CommonVersion, Halt, Level, Machine, Refusal, Verdict, Version,
 };
 
 /// Returns a new member of an etcd `3.minor` cluster, before its first entry.
@@ -73,13 +73,13 @@ fn url(id: u64) -> String {
 }
 
 impl World {
-    fn apply_bytes(&mut self, data: Vec<u8>) -> Result<AppliedGroup, Halt> {
+    fn apply_bytes(&mut self, data: Vec<u8>) -> Result<AppliedBatch, Halt> {
         let entry = self.entry(EntryKind::Normal, data);
         self.machine.apply_group(self.now, &[entry], &|_| true)
     }
 
     /// Applies a command as etcd encodes it, without the level marker.
-    fn apply_from_etcd(&mut self, mut command: Command) -> Result<AppliedGroup, Halt> {
+    fn apply_from_etcd(&mut self, mut command: Command) -> Result<AppliedBatch, Halt> {
         command.header.get_or_insert_default().id = 7;
         self.apply_bytes(command.encode_to_vec())
     }

@@ -19,7 +19,7 @@ use proto::spliced;
 use units::{Entry, EntryKind, Index, NodeId, Revision, Term, Time};
 
 use crate::{
-    AppliedGroup, Command, CommonVersion, Config, Level, Machine, Member, MemberChange, Published,
+    AppliedBatch, Command, CommonVersion, Config, Level, Machine, Member, MemberChange, Published,
     Refusal, Verdict, Version, read,
 };
 
@@ -96,7 +96,7 @@ impl World {
     }
 
     /// Applies one command in a group of its own.
-    pub(super) fn apply(&mut self, command: Command) -> AppliedGroup {
+    pub(super) fn apply(&mut self, command: Command) -> AppliedBatch {
         let entry = self.command_entry(command);
         self.machine.apply_group(self.now, &[entry], &|_| true).expect("no faults")
     }

@@ -15,7 +15,7 @@ use tracing::{info, warn};
 use units::{NodeId, Revision};
 
 use super::alarms::PendingAlarms;
-use super::verdict::{
+use super::evaluation::{
     Fingerprint, Fingerprints, LeaderPosition, collect_hashes, find_outliers, take_etcd_members,
 };
 use crate::broadcast::{Broadcast, PeerResponses};
@@ -23,7 +23,7 @@ use crate::effect::{Task, TaskId};
 use crate::error::TaskError;
 use crate::facts::{LeaderTimer, UpkeepFacts};
 use crate::io::TaskIo;
-use crate::peer_rpc::{CheckHashRequest, Hashed, PeerRequest, PeerResponse};
+use crate::peer_rpc::{CheckHashRequest, HashReport, PeerRequest, PeerResponse};
 use crate::request_error::RequestError;
 
 /// How many compaction hashes a member retains, as in etcd. The oldest one is dropped first.
@@ -33,7 +33,7 @@ pub const COMPACTION_HASHES_MAX: usize = 10;
 #[derive(Default)]
 pub(crate) struct CompactionChecks {
     timer: LeaderTimer,
-    /// The unverified compactions for which this member has a hash.
+    /// The revisions of the unverified compactions for which this member has a hash.
     unverified: BTreeSet<Revision>,
     /// How many compactions this round has compared.
     checked: usize,
@@ -44,9 +44,12 @@ pub(crate) struct CompactionChecks {
 enum CompactionCheckPhase {
     #[default]
     Idle,
-    /// Refreshing the state, before checking the newest compaction below this revision.
+    /// Refreshing the local state, before checking the newest compaction below this revision.
     ReadingState(Revision, TaskId),
+    /// Waiting for each member's hash of the compaction to this revision. Also holds the leader's
+    /// position and the membership at the time of the request.
     Hashing(Revision, LeaderPosition, Arc<Members>, Broadcast),
+    /// Waiting for the etcd members' `HashKV` responses. Also holds the hashes collected so far.
     QueryingEtcd(Revision, LeaderPosition, Arc<Members>, Fingerprints, Broadcast),
     RaisingAlarms(PendingAlarms),
 }
@@ -65,8 +68,11 @@ impl CompactionChecks {
         self.unverified.clear();
     }
 
+    /// Moves the check to its next phase. Returns `None` if the current phase has to wait, so `?`
+    /// works like `.await`: the method is called again after the next event.
     pub(crate) fn advance(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
         use CompactionCheckPhase::*;
+        // `next` is `None` when the round has finished.
         let next = match &mut self.phase {
             Idle => {
                 self.timer.wait(io, facts, facts.config.checks.compactions)?;
@@ -96,22 +102,20 @@ impl CompactionChecks {
                 let mut responses = broadcast.wait(io)?;
                 let etcd_members = take_etcd_members(facts, &mut responses);
                 let broadcast = Broadcast::start(io, etcd_members, PeerRequest::Hash(at.0));
-                let hashes = collect_hashes(io.node, at.0, responses).into_iter();
-                let contents: Fingerprints =
-                    hashes.map(|(id, one)| (id, Fingerprint::of(one))).collect();
-                Some(QueryingEtcd(*at, *before, Arc::clone(members), contents, broadcast))
+                let reports = collect_hashes(io.node, at.0, responses).into_iter();
+                let hashes: Fingerprints =
+                    reports.map(|(id, report)| (id, Fingerprint::of(report))).collect();
+                Some(QueryingEtcd(*at, *before, Arc::clone(members), hashes, broadcast))
             }
-            QueryingEtcd(at, before, members, contents, broadcast) => {
+            QueryingEtcd(at, before, members, hashes, broadcast) => {
                 let responses = broadcast.wait(io)?;
-                let (contents, lacking) =
-                    add_etcd_hashes(contents.clone(), io.node, *at, responses);
-                let (corrupt, peers) =
-                    (find_outliers(&contents, members), contents.len().max(1) - 1);
+                let (hashes, missing) = add_etcd_hashes(hashes.clone(), io.node, *at, responses);
+                let (corrupt, peers) = (find_outliers(&hashes, members), hashes.len().max(1) - 1);
                 if !corrupt.is_empty() {
                     let message = "Detected compaction hash mismatch";
-                    Some(RaisingAlarms(PendingAlarms::new(*before, (contents, corrupt), message)))
-                } else if contents.len() + lacking == members.current.len() {
-                    log_match(*at, peers, lacking);
+                    Some(RaisingAlarms(PendingAlarms::new(*before, (hashes, corrupt), message)))
+                } else if hashes.len() + missing == members.current.len() {
+                    log_match(*at, peers, missing);
                     self.unverified.retain(|revision| revision > at);
                     None
                 } else {
@@ -136,34 +140,38 @@ impl CompactionChecks {
     }
 }
 
-/// Adds the etcd members' hashes to `contents`. Also returns how many etcd members have no hash of
-/// this compaction: etcd loses the hash when it restarts, and older releases do not store one.
+/// Adds the etcd members' hashes of the compaction to revision `at` to `hashes`. Also returns how
+/// many etcd members have no hash of this compaction: etcd loses the hash when it restarts, and
+/// older etcd releases do not store one.
 fn add_etcd_hashes(
-    mut contents: Fingerprints,
+    mut hashes: Fingerprints,
     node: NodeId,
     at: Revision,
     mut responses: PeerResponses,
 ) -> (Fingerprints, usize) {
-    let (own, queried) = (contents.get(&node).map(|own| own.compacted), responses.len());
+    let (own_compacted, queried) =
+        (hashes.get(&node).map(|own_compacted| own_compacted.compacted), responses.len());
     responses.retain(|_, response| match response {
-        Ok(PeerResponse::Hashed(hashed)) => Some(hashed.compacted) == own,
+        Ok(PeerResponse::HashReport(report)) => Some(report.compacted) == own_compacted,
         Err(TaskError::Request(RequestError::Refused(Refusal::Compacted))) => false,
         _ => true,
     });
-    let lacking = queried - responses.len();
-    for (id, hashed) in collect_hashes(node, at.0, responses) {
+    let missing = queried - responses.len();
+    for (id, report) in collect_hashes(node, at.0, responses) {
         // Before 3.6, etcd's response does not include the revision.
-        contents.insert(id, Fingerprint::of(Hashed { revision: at.0, ..hashed }));
+        hashes.insert(id, Fingerprint::of(HashReport { revision: at.0, ..report }));
     }
-    (contents, lacking)
+    (hashes, missing)
 }
 
-fn log_match(at: Revision, peers: usize, lacking: usize) {
-    let checked = if lacking == 0 { "whole cluster" } else { "all members that have it" };
+/// Logs that all hashes of a compaction match. `missing` counts the members that have no hash of
+/// it.
+fn log_match(at: Revision, peers: usize, missing: usize) {
+    let scope = if missing == 0 { "whole cluster" } else { "all members that have it" };
     info!(
         "number-of-peers-checked" = peers,
         "revision" = at.0,
-        "successfully checked hash on {checked}"
+        "successfully checked hash on {scope}"
     );
 }
 
@@ -172,17 +180,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn etcd_counts_only_if_it_has_the_hash_of_the_compaction() {
-        let own = Hashed { hash: 1, revision: 10, compacted: 3, newest: 12 };
+    fn an_etcd_member_is_compared_only_if_it_has_the_compaction_hash() {
+        let own = HashReport { hash: 1, revision: 10, compacted: 3, newest: 12 };
         let response =
-            |compacted| Ok(PeerResponse::Hashed(Hashed { revision: 0, compacted, ..own }));
+            |compacted| Ok(PeerResponse::HashReport(HashReport { revision: 0, compacted, ..own }));
         let refused = |refusal| Err(TaskError::Request(RequestError::Refused(refusal)));
         let responses =
             [response(3), response(10), refused(Refusal::Compacted), refused(Refusal::Future)];
         let responses: PeerResponses = (2..).map(NodeId).zip(responses).collect();
-        let of = |id| (NodeId(id), Fingerprint::of(own));
+        let entry = |id| (NodeId(id), Fingerprint::of(own));
         let found =
-            add_etcd_hashes(Fingerprints::from([of(1)]), NodeId(1), Revision(10), responses);
-        assert_eq!(found, (Fingerprints::from([of(1), of(2)]), 2));
+            add_etcd_hashes(Fingerprints::from([entry(1)]), NodeId(1), Revision(10), responses);
+        assert_eq!(found, (Fingerprints::from([entry(1), entry(2)]), 2));
     }
 }

@@ -3,9 +3,10 @@
 //! Hashing a large keyspace takes longer than the peer RPC timeout. So the hash is computed in the
 //! background, and the leader resends its request until the hash is ready.
 //!
-//! The leader specifies whether it needs the hash of the stored keyspace or that of a compaction.
-//! `HashKV` returns whichever one the member has. That is unsuitable for a check, because by etcd's
-//! rules the two hashes of one revision can differ if that revision deleted the last key.
+//! The leader specifies which of two hashes it needs: a fresh hash of the stored keyspace, or the
+//! hash that was recorded during a compaction. etcd's `HashKV` returns whichever of them the member
+//! has, which is unsuitable for a check. By etcd's rules, the two hashes of one revision can differ
+//! if that revision deleted the last key.
 
 use units::{Index, Revision, Time};
 
@@ -23,7 +24,7 @@ pub(crate) struct CheckHasher([Option<(CheckHashRequest, HashPhase)>; 2]);
 
 enum HashPhase {
     /// Waiting until the request's index is applied, or until this deadline.
-    Applying(Time),
+    AwaitingIndex(Time),
     Hashing(TaskId),
     Done(PeerResponse),
 }
@@ -42,7 +43,10 @@ impl CheckHasher {
                 Some(response.clone())
             }
             slot @ (None | Some((_, HashPhase::Done(_)))) => {
-                *slot = Some((request, HashPhase::Applying(io.now + facts.config.request_timeout)));
+                *slot = Some((
+                    request,
+                    HashPhase::AwaitingIndex(io.now + facts.config.request_timeout),
+                ));
                 None
             }
             Some((current, _)) => {
@@ -51,12 +55,15 @@ impl CheckHasher {
         }
     }
 
+    /// Moves one request to its next phase. Returns `None` if all requests have to wait, so `?`
+    /// works like `.await`: the method is called again after the next event.
     pub(crate) fn advance(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
         self.0.iter_mut().flatten().find_map(|(request, phase)| {
             *phase = match *phase {
-                // A member that has applied the index but lacks the revision has lost a write. It
-                // responds with the revision that it has, so that the leader sees the mismatch.
-                HashPhase::Applying(_)
+                // If this member has applied the index but lacks the requested revision, it has
+                // lost a write. It then hashes at its own latest revision, so that the leader sees
+                // the mismatch.
+                HashPhase::AwaitingIndex(_)
                     if io.has_reached(facts.state.applied.index, Index(request.index)) =>
                 {
                     let revision = Revision(request.revision);
@@ -67,12 +74,12 @@ impl CheckHasher {
                         Task::Hash(revision.max(facts.state.snapshot.compacted()))
                     }))
                 }
-                HashPhase::Applying(deadline) => {
+                HashPhase::AwaitingIndex(deadline) => {
                     io.wait_until(deadline)?;
                     HashPhase::Done(RequestError::TimedOut(TimeoutCause::Applying).into())
                 }
                 HashPhase::Hashing(task) => HashPhase::Done(match io.result(task)? {
-                    Ok(TaskOutput::Hashed(hashed)) => PeerResponse::Hashed(hashed),
+                    Ok(TaskOutput::HashReport(report)) => PeerResponse::HashReport(report),
                     Ok(output) => unreachable!("expected a hash, got {output:?}"),
                     Err(TaskError::Request(error)) => error.into(),
                     // Any other error is an engine fault, which stops the member.

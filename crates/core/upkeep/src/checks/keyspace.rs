@@ -1,9 +1,12 @@
 //! The leader's periodic corruption check: compares the keyspace hashes of all members at the
 //! leader's latest revision, and raises the CORRUPT alarm on a mismatch.
 //!
-//! If the hashes do not show which member is corrupt, the alarm is raised for [`UNKNOWN`], and the
-//! comparison is retried. etcd members do not implement `PeerRequest::CheckHash`, so they are sent
-//! `HashKV` instead.
+//! If the hashes do not show which member is corrupt, the alarm is raised for [`UNKNOWN_MEMBER`] (member
+//! ID 0), and the comparison is retried. etcd members do not implement `PeerRequest::CheckHash`, so
+//! they are sent `HashKV` instead.
+//!
+//! Nothing here blocks. A function that has to wait returns `None`, and is called again after the
+//! next event, so `?` on an `Option` works like `.await`.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -16,8 +19,8 @@ use tracing::{info, warn};
 use units::{NodeId, injected_bug};
 
 use super::alarms::PendingAlarms;
-use super::verdict::{
-    LeaderPosition, UNKNOWN, collect_hashes, comparable_etcd_hashes, drop_unstable_hashes,
+use super::evaluation::{
+    LeaderPosition, UNKNOWN_MEMBER, collect_hashes, comparable_etcd_hashes, drop_unstable_hashes,
     evaluate, take_etcd_members,
 };
 use crate::broadcast::Broadcast;
@@ -26,48 +29,52 @@ use crate::error::TaskError;
 use crate::facts::{LeaderTimer, UpkeepFacts};
 use crate::io::TaskIo;
 use crate::mark::corrupt_alarm;
-use crate::peer_rpc::{CheckHashRequest, Hashed, PeerRequest};
+use crate::peer_rpc::{CheckHashRequest, HashReport, PeerRequest};
 
-/// How often a check retries the comparison to identify the corrupt member. An election or a repair
-/// can invalidate a comparison.
+/// The maximum number of additional comparisons that a check runs to identify the corrupt member.
+/// One may not be enough, because an election or a repair can invalidate a comparison.
 const RETRIES_MAX: usize = 3;
 
-/// The members that a check has verified. The list is empty unless all compared members match, they
-/// include a majority of the voters, and no CORRUPT alarm is active.
+/// The members that a check has verified. The list is empty unless all compared members match, the
+/// compared members include a majority of the voters, and no CORRUPT alarm is active.
 type CheckResult = Result<Vec<NodeId>, TaskError>;
 
-/// The state machine that runs the periodic checks, and those requested before a learner promotion
-/// or a checkpoint. One check runs at a time.
+/// The state machine that runs corruption checks, one at a time. A check runs periodically, and on
+/// request: before a learner is promoted, and before a checkpoint of the state is saved to
+/// PostgreSQL.
 #[derive(Default)]
 pub(crate) struct KeyspaceChecks {
     timer: LeaderTimer,
     is_requested: bool,
     /// The result of the requested check.
-    take_result: Option<CheckResult>,
+    result: Option<CheckResult>,
     /// The initial comparison of the running check.
-    first: Option<FirstComparison>,
-    /// The search for the corrupt member, if the initial comparison reported [`UNKNOWN`].
+    initial: Option<InitialComparison>,
+    /// The search for the corrupt member, if the initial comparison reported [`UNKNOWN_MEMBER`].
     search: Option<CorruptMemberSearch>,
-    /// The proposal that clears the alarm for [`UNKNOWN`].
-    clearing: Option<TaskId>,
+    /// The proposal that clears the alarm for [`UNKNOWN_MEMBER`].
+    clear_proposal: Option<TaskId>,
 }
 
-struct FirstComparison {
+/// The first comparison of a check, and the conditions under which it started.
+struct InitialComparison {
     comparison: HashComparison,
     is_requested: bool,
-    /// Whether the alarm for [`UNKNOWN`] was already active when the check started.
-    was_raised: bool,
+    /// Whether the alarm for [`UNKNOWN_MEMBER`] was already active when the check started.
+    had_unknown_alarm: bool,
     replacements: u64,
 }
 
-/// The comparisons that follow an alarm for [`UNKNOWN`], to identify the corrupt member.
+/// The comparisons that follow an alarm for [`UNKNOWN_MEMBER`], to identify the corrupt member.
 ///
-/// That alarm has stopped all writes, so all intact members now report the same hash. It is cleared
-/// once each corrupt suspect has its own alarm or is repaired, because it would otherwise stay
-/// active after the repair.
+/// That alarm has stopped all writes, so all intact members report the same hash. A repair clears
+/// only the repaired member's own alarm, so the search must clear the alarm for [`UNKNOWN_MEMBER`]. It
+/// does so once each corrupt suspect has its own alarm, or has been repaired.
 struct CorruptMemberSearch {
+    /// The members whose hashes the initial comparison covered.
     suspects: Vec<NodeId>,
-    /// The value of [`UpkeepFacts::replacements`] before the mismatch was found.
+    /// The value of [`UpkeepFacts::replacements`] before the mismatch was found. That counter
+    /// increases with each repair.
     replacements: u64,
     retries: usize,
     comparison: Option<HashComparison>,
@@ -81,21 +88,22 @@ impl KeyspaceChecks {
 
     /// Takes the result of the requested check. Returns `None` until that check has finished.
     pub(crate) fn take_result(&mut self) -> Option<CheckResult> {
-        self.take_result.take()
+        self.result.take()
     }
 
+    /// Takes one step of the running check, or starts a check that is due or requested.
     pub(crate) fn advance(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
-        if let Some(task) = self.clearing {
+        if let Some(task) = self.clear_proposal {
             if let Err(error) = io.result(task)? {
                 warn!("error" = %error, "failed to check hash KV");
             }
-            self.clearing = None;
-        } else if let Some(first) = &mut self.first {
-            let findings = first.comparison.wait(io, facts)?;
-            let first = self.first.take()?;
-            let confirmed = findings.map(|findings| self.conclude(io, facts, &first, findings));
-            match confirmed {
-                _ if first.is_requested => self.take_result = Some(confirmed),
+            self.clear_proposal = None;
+        } else if let Some(initial) = &mut self.initial {
+            let findings = initial.comparison.wait(io, facts)?;
+            let initial = self.initial.take()?;
+            let verified = findings.map(|findings| self.conclude(io, facts, &initial, findings));
+            match verified {
+                _ if initial.is_requested => self.result = Some(verified),
                 Err(error) => warn!("error" = %error, "failed to check hash KV"),
                 Ok(_) => {}
             }
@@ -103,15 +111,15 @@ impl KeyspaceChecks {
             if let Some(comparison) = &mut search.comparison {
                 match comparison.wait(io, facts)? {
                     Ok(findings) if search.is_resolved_by(&findings, facts) => {
-                        self.clearing = clear_unknown_alarm(io)
+                        self.clear_proposal = clear_unknown_alarm(io)
                     }
                     Ok(_) => {}
                     Err(error) => warn!("error" = %error, "failed to find the member that differs"),
                 }
                 search.comparison = None;
-            } else if search.retries == RETRIES_MAX || !facts.has_alarm(UNKNOWN) {
+            } else if search.retries == RETRIES_MAX || !facts.has_alarm(UNKNOWN_MEMBER) {
                 self.search = None;
-            } else if facts.is_in_repair {
+            } else if facts.is_under_repair {
                 return None;
             } else {
                 search.retries += 1;
@@ -122,38 +130,47 @@ impl KeyspaceChecks {
             if !is_requested {
                 self.timer.wait(io, facts, facts.config.checks.keyspace)?;
             }
-            let (was_raised, replacements) = (facts.has_alarm(UNKNOWN), facts.replacements);
+            let (had_unknown_alarm, replacements) =
+                (facts.has_alarm(UNKNOWN_MEMBER), facts.replacements);
             let comparison = HashComparison::start(io);
-            self.first =
-                Some(FirstComparison { comparison, is_requested, was_raised, replacements });
+            self.initial = Some(InitialComparison {
+                comparison,
+                is_requested,
+                had_unknown_alarm,
+                replacements,
+            });
         }
         Some(())
     }
 
-    /// Acts on the initial comparison of a check. Returns the members that it has verified.
+    /// Acts on the initial comparison of a check: clears the alarm for [`UNKNOWN_MEMBER`], or starts the
+    /// search for the corrupt member, if either is needed. Returns the members that the check has
+    /// verified.
     fn conclude(
         &mut self,
         io: &mut TaskIo,
         facts: &UpkeepFacts,
-        first: &FirstComparison,
+        initial: &InitialComparison,
         findings: ComparisonFindings,
     ) -> Vec<NodeId> {
         let all_members: Vec<NodeId> = findings.members.current.keys().copied().collect();
-        if first.was_raised && findings.explains_mismatch(&all_members) {
-            self.clearing = clear_unknown_alarm(io);
-        } else if !first.was_raised && findings.corrupt == [UNKNOWN] {
-            let (suspects, replacements) = (findings.compared.clone(), first.replacements);
+        if initial.had_unknown_alarm && findings.explains_mismatch(&all_members) {
+            self.clear_proposal = clear_unknown_alarm(io);
+        } else if !initial.had_unknown_alarm && findings.corrupt == [UNKNOWN_MEMBER] {
+            let (suspects, replacements) = (findings.compared.clone(), initial.replacements);
             self.search =
                 Some(CorruptMemberSearch { suspects, replacements, retries: 0, comparison: None });
         }
-        let is_confirmed = findings.corrupt.is_empty()
+        let is_verified = findings.corrupt.is_empty()
             && findings.members.is_majority(|id| findings.compared.contains(&id))
             && !facts.state.alarms.any(AlarmType::Corrupt);
-        if is_confirmed { findings.compared } else { Vec::new() }
+        if is_verified { findings.compared } else { Vec::new() }
     }
 }
 
 impl CorruptMemberSearch {
+    /// Returns whether the alarm for [`UNKNOWN_MEMBER`] can be cleared, because a repair has removed the
+    /// mismatch, or the corrupt members have their own alarms.
     fn is_resolved_by(&self, findings: &ComparisonFindings, facts: &UpkeepFacts) -> bool {
         let is_repaired = facts.replacements != self.replacements;
         is_repaired && findings.all_match(&self.suspects)
@@ -162,32 +179,32 @@ impl CorruptMemberSearch {
 }
 
 fn clear_unknown_alarm(io: &mut TaskIo) -> Option<TaskId> {
-    Some(io.propose_urgently(corrupt_alarm(AlarmAction::Deactivate, UNKNOWN)))
+    Some(io.propose_urgently(corrupt_alarm(AlarmAction::Deactivate, UNKNOWN_MEMBER)))
 }
 
 /// One comparison: requests a keyspace hash from every member, and raises the alarm if the hashes
 /// differ.
 enum HashComparison {
     Starting(TaskId),
-    Hashing(CollectedHashes, Broadcast),
-    QueryingEtcd(CollectedHashes, Broadcast),
-    /// Waiting for a read index, so that this member has applied every entry that a peer had
-    /// applied when it hashed.
-    Linearizing(CollectedHashes, TaskId),
-    ReadingState(CollectedHashes, TaskId),
+    Hashing(HashRound, Broadcast),
+    QueryingEtcd(HashRound, Broadcast),
+    /// Waiting for a read index. A peer may have been ahead of this member when it hashed, so this
+    /// member must catch up before it evaluates the hashes.
+    Linearizing(HashRound, TaskId),
+    ReadingState(HashRound, TaskId),
     RaisingAlarms(Arc<Members>, PendingAlarms),
 }
 
 /// The hashes collected by one comparison, and the leader's state before it requested them.
 #[derive(Clone)]
-struct CollectedHashes {
+struct HashRound {
     before: LeaderPosition,
     /// Whether any key existed at the time of `before`.
     has_keys: bool,
     members: Arc<Members>,
-    hashes: Vec<(NodeId, Hashed)>,
+    hashes: Vec<(NodeId, HashReport)>,
     /// The `HashKV` results of the etcd members.
-    etcd_hashes: Vec<(NodeId, Hashed)>,
+    etcd_hashes: Vec<(NodeId, HashReport)>,
 }
 
 impl HashComparison {
@@ -215,7 +232,7 @@ impl HashComparison {
                         Broadcast::start(io, facts.members(), PeerRequest::CheckHash(request));
                     let (has_keys, hashes, etcd_hashes) = (facts.has_keys, Vec::new(), Vec::new());
                     Self::Hashing(
-                        CollectedHashes { before, has_keys, members, hashes, etcd_hashes },
+                        HashRound { before, has_keys, members, hashes, etcd_hashes },
                         broadcast,
                     )
                 }),
@@ -235,7 +252,7 @@ impl HashComparison {
                     .result(*task)?
                     .map(|_| Self::ReadingState(round.clone(), io.run(Task::ReportState))),
                 Self::ReadingState(round, task) => io.result(*task)?.map(|_| {
-                    let CollectedHashes { before, has_keys, members, mut hashes, etcd_hashes } =
+                    let HashRound { before, has_keys, members, mut hashes, etcd_hashes } =
                         round.clone();
                     let after = LeaderPosition::of(facts);
                     let etcd_hashes = drop_unstable_hashes(
@@ -244,15 +261,15 @@ impl HashComparison {
                         has_keys,
                     );
                     hashes.extend(etcd_hashes);
-                    let verdict = evaluate(before, after, &hashes, &members);
+                    let evaluation = evaluate(before, after, &hashes, &members);
                     Self::RaisingAlarms(
                         members,
-                        PendingAlarms::new(before, verdict, "found hash mismatch"),
+                        PendingAlarms::new(before, evaluation, "found hash mismatch"),
                     )
                 }),
                 Self::RaisingAlarms(members, alarms) => {
                     alarms.raise_all(io, facts)?;
-                    let compared: Vec<NodeId> = alarms.contents.keys().copied().collect();
+                    let compared: Vec<NodeId> = alarms.fingerprints.keys().copied().collect();
                     let peers = compared.iter().filter(|id| **id != io.node).count();
                     info!("number-of-peers-checked" = peers, "finished peer corruption check");
                     let (corrupt, alarmed) = (alarms.corrupt.clone(), alarms.alarmed.clone());
@@ -273,7 +290,7 @@ struct ComparisonFindings {
     members: Arc<Members>,
     /// The members whose hashes were compared.
     compared: Vec<NodeId>,
-    /// The members found to be corrupt, or [`UNKNOWN`].
+    /// The members found to be corrupt, or [`UNKNOWN_MEMBER`].
     corrupt: Vec<NodeId>,
     /// The corrupt members for which the alarm is active.
     alarmed: Vec<NodeId>,
@@ -288,7 +305,7 @@ impl ComparisonFindings {
     /// Returns whether all suspects were compared, at least one member differs from the majority,
     /// and every such member has an alarm.
     fn explains_mismatch(&self, suspects: &[NodeId]) -> bool {
-        let has_culprit = !self.corrupt.is_empty() && self.corrupt != [UNKNOWN];
+        let has_culprit = !self.corrupt.is_empty() && self.corrupt != [UNKNOWN_MEMBER];
         has_culprit && self.alarmed == self.corrupt && self.covers(suspects)
     }
 
@@ -304,17 +321,17 @@ mod tests {
     #[test]
     fn a_mismatch_is_explained_only_if_all_suspects_were_compared() {
         let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
-        let explained = |compared, corrupt, alarmed| {
+        let outcome = |compared, corrupt, alarmed| {
             let (compared, corrupt, alarmed) = (ids(compared), ids(corrupt), ids(alarmed));
             let findings =
                 ComparisonFindings { members: Arc::default(), compared, corrupt, alarmed };
             (findings.explains_mismatch(&ids(&[1, 2])), findings.all_match(&ids(&[1, 2])))
         };
-        assert_eq!(explained(&[1, 2, 3], &[2], &[2]), (true, false));
-        assert_eq!(explained(&[1, 2], &[], &[]), (false, true));
-        assert_eq!(explained(&[1, 2, 3], &[0], &[0]), (false, false));
-        assert_eq!(explained(&[1, 2, 3, 4, 5], &[2, 3], &[2]), (false, false));
-        assert_eq!(explained(&[1, 3, 4, 5], &[3], &[3]), (false, false));
-        assert_eq!(explained(&[1, 3], &[], &[]), (false, false));
+        assert_eq!(outcome(&[1, 2, 3], &[2], &[2]), (true, false));
+        assert_eq!(outcome(&[1, 2], &[], &[]), (false, true));
+        assert_eq!(outcome(&[1, 2, 3], &[0], &[0]), (false, false));
+        assert_eq!(outcome(&[1, 2, 3, 4, 5], &[2, 3], &[2]), (false, false));
+        assert_eq!(outcome(&[1, 3, 4, 5], &[3], &[3]), (false, false));
+        assert_eq!(outcome(&[1, 3], &[], &[]), (false, false));
     }
 }

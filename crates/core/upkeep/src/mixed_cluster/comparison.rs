@@ -7,6 +7,9 @@
 //!
 //! etcd commits no writes while it hashes, so the interval between rounds grows with the data size.
 //! An idle cluster is not compared again.
+//!
+//! Nothing here blocks. A function that has to wait returns `None`, and is called again after the
+//! next event, so `?` on an `Option` works like `.await`.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -26,13 +29,13 @@ use crate::error::TaskError;
 use crate::facts::UpkeepFacts;
 use crate::io::TaskIo;
 use crate::mark::corrupt_alarm;
-use crate::peer_rpc::{Hashed, LeaseTtlQuery, PeerRequest, PeerResponse};
+use crate::peer_rpc::{HashReport, LeaseTtlQuery, PeerRequest, PeerResponse};
 
 /// The minimum regular interval between two rounds.
 const INTERVAL_MIN: Duration = Duration::from_secs(10);
 
-/// The regular interval is one second for this many bytes of data. etcd hashes several hundred
-/// times as much per second.
+/// Scales the regular interval with the data size: one second for every MiB. etcd hashes several
+/// hundred MiB per second, so it spends only a small fraction of its time hashing.
 const BYTES_PER_SECOND: u64 = 1 << 20;
 
 /// The factor by which the interval shrinks after a suspected mismatch, or after an entry that etcd
@@ -40,12 +43,12 @@ const BYTES_PER_SECOND: u64 = 1 << 20;
 /// because a peer may apply that entry later than this member.
 const SPEEDUP: u32 = 32;
 
-/// How long a different hash or a higher revision must persist before it counts. A compaction can
-/// cause one briefly.
+/// How long a different hash or a higher revision must persist before it counts as divergence. A
+/// compaction can cause a brief mismatch.
 const MISMATCH_GRACE: Duration = Duration::from_millis(500);
 
-/// How long a peer must stay at the same lower revision before it counts. Only the duration
-/// distinguishes a peer that lost a write from one that lags.
+/// How long a peer must stay at the same lower revision before that counts as divergence. Only the
+/// duration distinguishes a peer that lost a write from one that lags.
 const LAG_GRACE: Duration = Duration::from_secs(5);
 
 /// The state machine that compares this member's data with its peers', one round at a time.
@@ -56,11 +59,11 @@ pub(crate) struct PeerComparisons {
     /// The divisor of the regular interval. Values up to 1 have no effect.
     speedup: u32,
     /// The applied index at which all peers last matched this member.
-    verified: Option<Index>,
+    verified_index: Option<Index>,
     /// The symptom of each peer that seems to have diverged, and when it was first seen.
     suspects: BTreeMap<NodeId, (Symptom, Time)>,
     /// The requests that are waiting for a comparison to finish.
-    waiting: Vec<PeerRequestId>,
+    waiters: Vec<PeerRequestId>,
     round: ComparisonRound,
     phase: ComparisonPhase,
 }
@@ -70,7 +73,8 @@ pub(crate) struct PeerComparisons {
 enum Symptom {
     /// The peer has a different hash, or a revision that this member lacks.
     Mismatch,
-    /// The peer is at this revision, although it has applied the entries that create later ones.
+    /// The peer is still at this revision, although it has applied entries that should have created
+    /// later revisions.
     StuckAt(i64),
 }
 
@@ -79,13 +83,14 @@ enum Symptom {
 struct ComparisonRound {
     /// This member's applied index and revision before it queried any peer.
     before: (Index, i64),
-    /// Whether [`UpkeepFacts::has_keys`] was true both before and after the peers hashed.
+    /// Whether the keyspace had a live key both before and after the peers hashed. Without one,
+    /// etcd's hash depends on the progress of its compaction.
     has_keys: bool,
     etcd_peers: BTreeSet<NodeId>,
     /// The peers that have applied every entry that they know to be committed.
     caught_up: BTreeSet<NodeId>,
     /// The peer hashes that have not been compared yet.
-    hashes: Vec<(NodeId, Hashed)>,
+    hashes: Vec<(NodeId, HashReport)>,
     results: BTreeMap<NodeId, DataMatch>,
     symptoms: BTreeMap<NodeId, Symptom>,
 }
@@ -96,38 +101,41 @@ enum ComparisonPhase {
     #[default]
     Idle,
     ReadingState(TaskId),
-    /// Waiting for a read index. Its heartbeats tell a majority that this member's entries are
-    /// committed.
+    /// Waiting for a read index. As a side effect, the leader's heartbeats tell a majority that the
+    /// entries that this member has applied are committed.
     Linearizing(TaskId),
     QueryingStatus(Broadcast),
     /// Waiting for a lease TTL request that serves as a barrier: etcd responds to it only after it
     /// has applied its committed entries.
     AwaitingPeers(Broadcast),
     QueryingHashes(Broadcast),
-    /// Waiting for a read index, so that this member has applied every entry that a peer had
-    /// applied when it hashed.
+    /// Waiting for a read index. A peer may have been ahead of this member when it hashed, so this
+    /// member must catch up.
     CatchingUp(TaskId),
     ReadingStateAgain(TaskId),
+    /// Hashing the local keyspace at this revision, which a peer has reported.
     Hashing(i64, TaskId),
-    Acting(TaskId),
+    /// Taking this member out of service, or raising an alarm.
+    HandlingMismatch(TaskId),
 }
 
 impl PeerComparisons {
     /// Shortens the intervals before the next rounds.
     pub(crate) fn speed_up(&mut self) {
-        (self.speedup, self.verified) = (2 * SPEEDUP, None);
+        (self.speedup, self.verified_index) = (2 * SPEEDUP, None);
     }
 
-    /// Queues a request, which completes after a round that leaves no suspected mismatch undecided.
+    /// Queues a request for a comparison. It completes after the first round in which every
+    /// suspected mismatch is either confirmed or gone.
     pub(crate) fn request(&mut self, id: PeerRequestId) {
-        self.waiting.push(id);
-        self.verified = None;
+        self.waiters.push(id);
+        self.verified_index = None;
     }
 
     /// Discards all findings, for example because this member's data was replaced.
     pub(crate) fn reset(&mut self) {
-        let waiting = mem::take(&mut self.waiting);
-        *self = Self { ended_at: self.ended_at, waiting, ..Self::default() };
+        let waiters = mem::take(&mut self.waiters);
+        *self = Self { ended_at: self.ended_at, waiters, ..Self::default() };
     }
 
     pub(crate) fn advance(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
@@ -144,6 +152,7 @@ impl PeerComparisons {
         Some(())
     }
 
+    /// Completes the current phase, and returns the next one.
     fn step(
         &mut self,
         io: &mut TaskIo,
@@ -153,7 +162,7 @@ impl PeerComparisons {
         let round = &mut self.round;
         Some(match &mut self.phase {
             Idle => {
-                if self.waiting.is_empty() || !self.suspects.is_empty() {
+                if self.waiters.is_empty() || !self.suspects.is_empty() {
                     let regular = Duration::from_secs(facts.state.size() / BYTES_PER_SECOND);
                     io.wait_until(self.ended_at + regular.max(INTERVAL_MIN) / self.speedup.max(1))?;
                 }
@@ -161,7 +170,7 @@ impl PeerComparisons {
             }
             ReadingState(task) => io.result(*task)?.map(|_| {
                 let before = (facts.state.applied.index, facts.state.snapshot.revision().0);
-                if self.verified == Some(before.0) {
+                if self.verified_index == Some(before.0) {
                     return self.end_round(io.now);
                 }
                 let has_keys = facts.has_keys;
@@ -180,17 +189,17 @@ impl PeerComparisons {
                 let mut responses = broadcast.wait(io)?;
                 round
                     .caught_up
-                    .extend(responses.iter().filter(|(_, one)| one.is_ok()).map(|(id, _)| id));
-                responses.retain(|_, one| {
-                    !matches!(one, Err(TaskError::Call(_))) || is_unsupported(one)
+                    .extend(responses.iter().filter(|(_, reply)| reply.is_ok()).map(|(id, _)| id));
+                responses.retain(|_, reply| {
+                    !matches!(reply, Err(TaskError::Call(_))) || is_unsupported(reply)
                 });
                 let peers = responses.into_keys();
                 Ok(QueryingHashes(Broadcast::start(io, peers, PeerRequest::Hash(0))))
             }
             QueryingHashes(broadcast) => {
                 for (id, response) in broadcast.wait(io)? {
-                    if let Ok(PeerResponse::Hashed(hashed)) = response {
-                        round.hashes.push((id, hashed));
+                    if let Ok(PeerResponse::HashReport(report)) = response {
+                        round.hashes.push((id, report));
                     }
                 }
                 Ok(CatchingUp(io.run(Task::Linearize)))
@@ -208,7 +217,7 @@ impl PeerComparisons {
                 round.compare_hashes(*revision, own);
                 Ok(self.hash_or_conclude(io, facts))
             }
-            Acting(task) => io.result(*task)?.map(|_| {
+            HandlingMismatch(task) => io.result(*task)?.map(|_| {
                 self.complete_requests(io);
                 self.end_round(io.now)
             }),
@@ -218,12 +227,12 @@ impl PeerComparisons {
     /// Starts the local hash for the next peer revision. If none is left, acts on the round's
     /// results.
     fn hash_or_conclude(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> ComparisonPhase {
-        if let Some((_, Hashed { newest, .. })) = self.round.hashes.first() {
+        if let Some((_, HashReport { newest, .. })) = self.round.hashes.first() {
             return ComparisonPhase::Hashing(*newest, io.run(Task::HashAsEtcd(Revision(*newest))));
         }
         let is_undecided = self.confirm_symptoms(io.now, facts);
         let ComparisonRound { results, etcd_peers, before: (index, _), .. } = &self.round;
-        let different = results.iter().filter(|(_, one)| **one == DataMatch::Different);
+        let different = results.iter().filter(|(_, result)| **result == DataMatch::Different);
         let different = join_ids(different.map(|(id, _)| *id));
         let skipped = join_ids(facts.peers().filter(|id| !results.contains_key(id)));
         if is_undecided {
@@ -236,14 +245,14 @@ impl PeerComparisons {
                 "found data inconsistency with peers; see `etcdctl migrate status`"
             );
         } else if skipped.is_empty() {
-            self.verified = Some(*index).filter(|_| self.speedup <= 1);
-            if !self.waiting.is_empty() {
+            self.verified_index = Some(*index).filter(|_| self.speedup <= 1);
+            if !self.waiters.is_empty() {
                 info!(
                     "local-member-id" = %io.node,
                     "initial corruption checking passed; no corruption"
                 );
             }
-        } else if !self.waiting.is_empty() {
+        } else if !self.waiters.is_empty() {
             warn!(
                 "remote-peer-ids" = skipped,
                 "the data was not compared with these members; run `etcdctl migrate status`"
@@ -251,14 +260,15 @@ impl PeerComparisons {
         }
         match decide_action(io.node, &facts.state.members, results, etcd_peers) {
             MismatchAction::LeaveService => {
+                // The reason is displayed after "since entry N, ".
                 let reason =
                     format!("at which its data differs from that of the members {different}");
-                return ComparisonPhase::Acting(io.run(Task::LeaveService(reason)));
+                return ComparisonPhase::HandlingMismatch(io.run(Task::LeaveService(reason)));
             }
             MismatchAction::Alarm(ids) => {
                 if let Some(id) = ids.into_iter().find(|id| !facts.has_alarm(*id)) {
                     let alarm = corrupt_alarm(AlarmAction::Activate, id);
-                    return ComparisonPhase::Acting(io.propose_urgently(alarm));
+                    return ComparisonPhase::HandlingMismatch(io.propose_urgently(alarm));
                 }
             }
             MismatchAction::Serve => {}
@@ -272,7 +282,7 @@ impl PeerComparisons {
     fn confirm_symptoms(&mut self, now: Time, facts: &UpkeepFacts) -> bool {
         let ComparisonRound { results, symptoms, .. } = &mut self.round;
         self.suspects
-            .retain(|id, _| symptoms.contains_key(id) && facts.peers().any(|one| one == *id));
+            .retain(|id, _| symptoms.contains_key(id) && facts.peers().any(|peer| peer == *id));
         let mut is_undecided = false;
         for (&id, &symptom) in &*symptoms {
             let suspect = self.suspects.entry(id).or_insert((symptom, now));
@@ -284,8 +294,9 @@ impl PeerComparisons {
                     continue;
                 }
             }
-            let needed = if symptom == Symptom::Mismatch { MISMATCH_GRACE } else { LAG_GRACE };
-            if now.since(suspect.1) >= needed {
+            let grace_period =
+                if symptom == Symptom::Mismatch { MISMATCH_GRACE } else { LAG_GRACE };
+            if now.since(suspect.1) >= grace_period {
                 results.insert(id, DataMatch::Different);
             } else {
                 is_undecided = true;
@@ -299,14 +310,16 @@ impl PeerComparisons {
         ComparisonPhase::Idle
     }
 
+    /// Responds to all requests that are waiting for a comparison.
     fn complete_requests(&mut self, io: &mut TaskIo) {
         let done = |id| Effect::Respond { id, response: Some(PeerResponse::Done(())) };
-        io.effects.extend(self.waiting.drain(..).map(done));
+        io.effects.extend(self.waiters.drain(..).map(done));
     }
 }
 
 impl ComparisonRound {
-    /// Records which peers are out of service or run etcd. Returns those that can be compared.
+    /// Records which peers are out of service (they vote, but do not serve their data), and which
+    /// run etcd. Returns the peers that can be compared.
     fn record_statuses(&mut self, responses: PeerResponses) -> Vec<NodeId> {
         let mut peers = Vec::new();
         for (id, response) in responses {
@@ -324,25 +337,25 @@ impl ComparisonRound {
     fn compare_revisions(&mut self, facts: &UpkeepFacts) {
         let snapshot = &facts.state.snapshot;
         self.has_keys &= facts.has_keys;
-        self.hashes.retain(|(id, hashed)| {
-            if hashed.newest > snapshot.revision().0 {
+        self.hashes.retain(|(id, report)| {
+            if report.newest > snapshot.revision().0 {
                 self.symptoms.insert(*id, Symptom::Mismatch);
                 return false;
             }
             // Before the first compaction, the compacted revision is -1 or 0.
-            hashed.compacted.max(0) == snapshot.compacted().0.max(0)
+            report.compacted.max(0) == snapshot.compacted().0.max(0)
         });
     }
 
     /// Compares the peer hashes at `revision` with `own`, the output of [`Task::HashAsEtcd`].
     fn compare_hashes(&mut self, revision: i64, own: Option<TaskOutput>) {
-        let peers = self.hashes.extract_if(.., |(_, hashed)| hashed.newest == revision);
-        for (id, hashed) in peers.collect::<Vec<_>>() {
-            let Some(TaskOutput::Hashed(own)) = &own else { continue };
-            if own.compacted.max(0) != hashed.compacted.max(0) {
+        let peers = self.hashes.extract_if(.., |(_, report)| report.newest == revision);
+        for (id, report) in peers.collect::<Vec<_>>() {
+            let Some(TaskOutput::HashReport(own)) = &own else { continue };
+            if own.compacted.max(0) != report.compacted.max(0) {
                 continue;
             }
-            if own.hash != hashed.hash {
+            if own.hash != report.hash {
                 if self.has_keys || own.compacted <= 0 {
                     self.symptoms.insert(id, Symptom::Mismatch);
                 }

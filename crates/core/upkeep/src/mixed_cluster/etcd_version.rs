@@ -2,8 +2,8 @@
 //! version. It sets the version of a new cluster, and raises it once all etcd members are upgraded.
 //!
 //! etcdd applies entries by the rules of the cluster version, whereas an upgraded etcd uses its new
-//! rules immediately. etcd cannot raise the cluster version itself, because etcdd reports the old
-//! version to it.
+//! rules immediately. So the cluster version must follow an upgrade quickly. An etcd leader does
+//! not raise it, because each etcdd member reports the current cluster version as its own version.
 
 use core::time::Duration;
 
@@ -25,7 +25,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The state machine that polls the etcd members, and proposes their version as the cluster
 /// version.
 pub(crate) enum VersionTracker {
+    /// Waiting until this time for the next poll.
     Idle(Time),
+    /// Identifying the etcd members, which do not implement the `Status` request.
     QueryingStatus(Broadcast),
     /// Querying the versions of the etcd members only.
     QueryingVersions(Broadcast),
@@ -33,11 +35,14 @@ pub(crate) enum VersionTracker {
 }
 
 impl VersionTracker {
+    /// Moves to the next state. Returns `None` if the current state has to wait, so `?` works like
+    /// `.await`: the method is called again after the next event.
     pub(crate) fn advance(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
         let next = match self {
             Self::Idle(until) => {
-                let can_rise = facts.state.cluster_version < Some(newest_supported(facts));
-                (facts.policy().pinned.is_some() && can_rise && !facts.is_out_of_service())
+                let can_raise = facts.state.cluster_version < Some(newest_supported(facts));
+                // `pinned` is set only in a mixed cluster.
+                (facts.policy().pinned.is_some() && can_raise && !facts.is_out_of_service())
                     .then_some(())?;
                 io.wait_until(*until)?;
                 let broadcast = Broadcast::start(io, facts.peers(), PeerRequest::Status(()));
@@ -45,13 +50,17 @@ impl VersionTracker {
             }
             Self::QueryingStatus(broadcast) => {
                 let statuses = broadcast.wait(io)?;
-                let etcd = statuses.iter().filter(|(_, response)| is_unsupported(response));
+                let etcd_members = statuses.iter().filter(|(_, response)| is_unsupported(response));
                 // A member that is down may still run the old etcd version.
                 let all_responded =
                     statuses.values().all(|response| response.is_ok() || is_unsupported(response));
                 all_responded.then(|| {
-                    let etcd = etcd.map(|(id, _)| *id);
-                    Self::QueryingVersions(Broadcast::start(io, etcd, PeerRequest::Version(())))
+                    let etcd_members = etcd_members.map(|(id, _)| *id);
+                    Self::QueryingVersions(Broadcast::start(
+                        io,
+                        etcd_members,
+                        PeerRequest::Version(()),
+                    ))
                 })
             }
             Self::QueryingVersions(broadcast) => {

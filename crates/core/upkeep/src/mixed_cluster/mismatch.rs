@@ -1,9 +1,10 @@
 //! Decides which members stop serving when the data in a mixed cluster (one with etcd members) has
 //! diverged.
 //!
-//! Members that run the same binary can all be wrong in the same way, and etcd holds the data that
-//! clients saw before the migration. So an etcdd member takes itself out of service whenever the
-//! cluster can keep serving without it.
+//! A majority alone does not prove which data is right: all etcdd members run the same code, and
+//! can be wrong in the same way. etcd also holds the data that clients saw before the migration. So
+//! an etcdd member that differs takes itself out of service whenever the cluster can keep serving
+//! without it.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -16,7 +17,7 @@ use units::NodeId;
 pub(super) enum DataMatch {
     Equal,
     Different,
-    /// The peer is out of service, so its data is ignored.
+    /// The peer has already stopped serving its data, so that data is ignored.
     OutOfService,
 }
 
@@ -32,30 +33,34 @@ pub(super) enum MismatchAction {
 }
 
 /// Decides how the member `node` reacts to a comparison. `peers` omits the peers that could not be
-/// compared, and `etcd` contains those that run etcd.
+/// compared, and `etcd_peers` contains those that run etcd.
 pub(super) fn decide_action(
     node: NodeId,
     members: &Members,
     peers: &BTreeMap<NodeId, DataMatch>,
-    etcd: &BTreeSet<NodeId>,
+    etcd_peers: &BTreeSet<NodeId>,
 ) -> MismatchAction {
     let has_result = |id: NodeId, result| peers.get(&id) == Some(&result);
     let voters = members.current.iter().filter(|(id, member)| !member.is_learner && **id != node);
     let voters = voters.map(|(id, _)| *id);
-    if members.current.get(&node).is_none_or(|own| own.is_learner) {
-        let any = |result| voters.clone().any(|id| has_result(id, result));
-        let is_alone = any(DataMatch::Different) && !any(DataMatch::Equal);
-        return if is_alone { MismatchAction::LeaveService } else { MismatchAction::Serve };
+    if members.current.get(&node).is_none_or(|local_member| local_member.is_learner) {
+        let any_voter_has = |result| voters.clone().any(|id| has_result(id, result));
+        let matches_no_voter =
+            any_voter_has(DataMatch::Different) && !any_voter_has(DataMatch::Equal);
+        return if matches_no_voter { MismatchAction::LeaveService } else { MismatchAction::Serve };
     }
     if members.is_majority(|id| has_result(id, DataMatch::Different)) {
         return MismatchAction::LeaveService;
     }
-    let etcd_voters: Vec<NodeId> = voters.clone().filter(|id| etcd.contains(id)).collect();
+    let etcd_voters: Vec<NodeId> = voters.clone().filter(|id| etcd_peers.contains(id)).collect();
     if etcd_voters.is_empty() || !etcd_voters.iter().all(|id| has_result(*id, DataMatch::Different))
     {
-        // If the etcd members differ among themselves, they would keep serving without etcdd too.
+        // At least one etcd voter is not known to differ from this member, or there is none. If the
+        // etcd members differ among themselves, keep serving: they would also do so in a cluster
+        // without etcdd.
         MismatchAction::Serve
     } else if members.is_majority(|id| id == node || has_result(id, DataMatch::Equal)) {
+        // All etcd voters differ from a majority that agrees with this member.
         MismatchAction::Alarm(etcd_voters)
     } else if voters.clone().all(|id| peers.contains_key(&id)) {
         MismatchAction::LeaveService
@@ -71,16 +76,17 @@ mod tests {
     use super::*;
 
     /// Returns the action of member 0. Each character of `text` describes a peer: `e` is equal, `d`
-    /// is different, `v` is out of service, and `s` is silent. Uppercase peers run etcd.
+    /// is different, `v` is out of service (it only votes), and `s` is silent (it does not
+    /// respond). Uppercase peers run etcd.
     fn action_for(is_learner: bool, text: &str) -> MismatchAction {
-        let (mut members, mut peers, mut etcd) =
+        let (mut members, mut peers, mut etcd_peers) =
             (Members::default(), BTreeMap::new(), BTreeSet::new());
         for (id, letter) in (0..).map(NodeId).zip("-".chars().chain(text.chars())) {
             let (peer_urls, client_urls, name) = Default::default();
             let is_learner = is_learner && id.0 == 0;
             let member = state::Member { id: id.0, is_learner, peer_urls, client_urls, name };
             members.current.insert(id, member);
-            etcd.extend(letter.is_uppercase().then_some(id));
+            etcd_peers.extend(letter.is_uppercase().then_some(id));
             let result = match letter.to_ascii_lowercase() {
                 'e' => DataMatch::Equal,
                 'd' => DataMatch::Different,
@@ -89,7 +95,7 @@ mod tests {
             };
             peers.insert(id, result);
         }
-        decide_action(NodeId(0), &members, &peers, &etcd)
+        decide_action(NodeId(0), &members, &peers, &etcd_peers)
     }
 
     #[test]

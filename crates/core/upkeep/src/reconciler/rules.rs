@@ -1,14 +1,16 @@
 //! The rules by which the leader picks its next membership change or leadership transfer, given the
 //! health of the members.
 //!
-//! The desired state is in the *registry*, the autopilot's replicated record of the target voter
-//! count, the wanted member names, and the machines. A *replica* is a learner.
+//! The autopilot is automatic membership management. Its desired state is in the *registry*, a
+//! replicated record of the target voter count, the names of the *wanted* members, and the machines
+//! (hosts) that have joined. A *replica* is a learner. A *drained* member is one that an operator
+//! is about to stop.
 //!
 //! - A voter is removed only if the healthy voters form a quorum without it.
 //! - A dead voter is removed before a replica is promoted. In the other order, the quorum size
 //!   would grow while a voter is missing.
-//! - A removal is first recorded in the registry. That distinguishes it from an operator's removal,
-//!   which is permanent.
+//! - Before the autopilot removes a member, it adds the member to `Registry::replaced`. Such a
+//!   member may rejoin, whereas a removal by an operator is permanent.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -20,11 +22,12 @@ use units::{NodeId, Time};
 
 use crate::peer_rpc::ReconcilerSettings;
 
-/// For how many consecutive rounds a voter must be healthy before its priority makes it the leader.
+/// How many consecutive rounds a voter must be healthy before leadership is transferred to it
+/// because of its priority.
 const STABLE_ROUNDS: u32 = 5;
 
-/// How many replaced members the registry remembers. An older one is treated as removed by an
-/// operator.
+/// The maximum length of `Registry::replaced`. A member that drops out of that list is treated as
+/// removed by an operator.
 const REPLACED_MAX: usize = 1_000;
 
 /// The leader's observations of one member.
@@ -33,37 +36,39 @@ pub(super) struct MemberHealth {
     pub(super) settings: ReconcilerSettings,
     /// For how many consecutive rounds the member has responded, and has kept up with the log.
     pub(super) healthy_rounds: u32,
-    pub(super) silent_since: Option<Time>,
+    pub(super) unresponsive_since: Option<Time>,
     /// Whether the member has been unresponsive for longer than `--autopilot-replace-after`.
     pub(super) is_dead: bool,
-    pub(super) receives_snapshot: bool,
+    pub(super) is_receiving_snapshot: bool,
 }
 
+/// A change that the leader makes to the cluster.
 #[derive(Debug, PartialEq)]
 pub(super) enum ReconcileAction {
     SetRegistry(Box<Registry>),
     Remove(NodeId),
-    Transfer(NodeId),
+    TransferLeader(NodeId),
 }
 
+/// Why an action is taken. The text is logged, and shown to operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ActionReason {
     #[error("all live members have the autopilot, so it keeps the present number of voters")]
-    Adopted,
+    InitialVoterTarget,
     #[error("the replica has been silent for --autopilot-replace-after")]
     DeadReplica,
     #[error("the voter has been silent for --autopilot-replace-after, and a replica is ready")]
     DeadVoter,
     #[error("the former leader is drained")]
-    Drained,
+    LeaderDrained,
     #[error("the former leader is about to be removed")]
-    Leaving,
+    LeaderBeingRemoved,
     #[error("it has a higher --leader-priority")]
-    Preferred,
+    HigherPriority,
     #[error("an operator has removed a member, so its machine loses its certificates")]
-    Revoked,
+    RemovedByOperator,
     #[error("the cluster has more voters than wanted")]
-    Surplus,
+    SurplusVoter,
     #[error("the member is not among the wanted ones")]
     Unwanted,
 }
@@ -82,42 +87,47 @@ pub(super) struct ActionPlanner<'a> {
 }
 
 impl ActionPlanner<'_> {
+    /// Returns the most urgent action, or `None` if nothing needs to change, or no change is safe.
     pub(super) fn next_action(&self) -> Option<(ReconcileAction, ActionReason)> {
-        let change = || {
+        let plan_change = || {
             self.plan_revocation()
                 .or_else(|| self.plan_voter_target())
                 .or_else(|| self.plan_removal())
         };
-        self.has_autopilot.then(change).flatten().or_else(|| self.plan_transfer())
+        self.has_autopilot.then(plan_change).flatten().or_else(|| self.plan_transfer())
     }
 
+    /// Returns whether a voter seat is vacant, and the learner `id` is eligible for it.
     pub(super) fn may_promote(&self, id: NodeId) -> bool {
         self.vacancies() > 0
-            && self.members.current.get(&id).is_some_and(|it| self.is_promotable(it))
+            && self.members.current.get(&id).is_some_and(|learner| self.is_promotable(learner))
     }
 
-    /// Revokes the certificates of a machine whose member an operator has removed.
+    /// Plans to revoke the certificates of a machine whose member an operator has removed.
     fn plan_revocation(&self) -> Option<(ReconcileAction, ActionReason)> {
         let was_removed_by_operator = |id: u64| {
             self.members.removed.contains(&NodeId(id)) && !self.registry.replaced.contains(&id)
         };
         let mut machines = self.registry.machines.iter();
-        let at = machines
+        let index = machines
             .position(|machine| !machine.is_revoked && was_removed_by_operator(machine.member))?;
         Some((
-            self.update_registry(|registry| registry.machines[at].is_revoked = true),
-            ActionReason::Revoked,
+            self.update_registry(|registry| registry.machines[index].is_revoked = true),
+            ActionReason::RemovedByOperator,
         ))
     }
 
-    /// Sets the initial voter target to the current voter count, once all live members run the
-    /// autopilot.
+    /// Plans to set the initial voter target to the current voter count, once all live members run
+    /// the autopilot.
     fn plan_voter_target(&self) -> Option<(ReconcileAction, ActionReason)> {
-        let mut health = self.all_members().map(|member| self.health(member));
-        let is_ready = health.all(|it| it.settings.has_autopilot || it.is_dead);
+        let mut all_health = self.all_members().map(|member| self.health(member));
+        let is_ready = all_health.all(|health| health.settings.has_autopilot || health.is_dead);
         let voters = u32::try_from(self.members.voters()).ok()?;
         (is_ready && self.registry.voters == 0).then(|| {
-            (self.update_registry(|registry| registry.voters = voters), ActionReason::Adopted)
+            (
+                self.update_registry(|registry| registry.voters = voters),
+                ActionReason::InitialVoterTarget,
+            )
         })
     }
 
@@ -126,27 +136,28 @@ impl ActionPlanner<'_> {
         self.removal_candidates()
             .into_iter()
             .flatten()
-            .find_map(|(member, reason)| self.remove(member, reason))
+            .find_map(|(member, reason)| self.plan_removal_of(member, reason))
     }
 
     /// Returns the next action toward removing `member`, if the removal is safe.
-    fn remove(
+    fn plan_removal_of(
         &self,
         member: &Member,
         reason: ActionReason,
     ) -> Option<(ReconcileAction, ActionReason)> {
         let (id, health) = (NodeId(member.id), self.health(member));
-        let healthy = self.voters().filter(|it| it.id != id.0 && self.is_healthy(it)).count();
-        let keeps_quorum = member.is_learner || 2 * healthy >= self.members.voters();
+        let other_healthy_voters =
+            self.voters().filter(|voter| voter.id != id.0 && self.is_healthy(voter)).count();
+        let keeps_quorum = member.is_learner || 2 * other_healthy_voters >= self.members.voters();
         // A running member without the autopilot would exit and never rejoin.
-        let can_rejoin = health.settings.has_autopilot || health.silent_since.is_some();
+        let can_rejoin = health.settings.has_autopilot || health.unresponsive_since.is_some();
         if !keeps_quorum || !can_rejoin {
             return None;
         }
         if id == self.leader {
             return Some((
-                ReconcileAction::Transfer(self.successor(|_| true)?),
-                ActionReason::Leaving,
+                ReconcileAction::TransferLeader(self.successor(|_| true)?),
+                ActionReason::LeaderBeingRemoved,
             ));
         }
         if self.registry.replaced.contains(&id.0) {
@@ -165,18 +176,24 @@ impl ActionPlanner<'_> {
     fn removal_candidates(&self) -> [Option<(&Member, ActionReason)>; 4] {
         let is_dead = |member: &&Member| self.health(member).is_dead;
         let learners = || self.all_members().filter(|member| member.is_learner);
-        let has_spare = learners().filter(|it| self.is_promotable(it)).count() > self.vacancies();
+        let has_spare =
+            learners().filter(|learner| self.is_promotable(learner)).count() > self.vacancies();
         let dead = self.voters().find(is_dead).filter(|_| has_spare);
         [
             self.surplus_voter(),
             dead.map(|voter| (voter, ActionReason::DeadVoter)),
-            learners().find(|it| !self.is_wanted(it)).map(|it| (it, ActionReason::Unwanted)),
-            learners().find(is_dead).map(|it| (it, ActionReason::DeadReplica)),
+            learners()
+                .find(|learner| !self.is_wanted(learner))
+                .map(|learner| (learner, ActionReason::Unwanted)),
+            learners().find(is_dead).map(|learner| (learner, ActionReason::DeadReplica)),
         ]
     }
 
+    /// Returns the voter to remove if there are more voters than the target. Prefers a dead voter,
+    /// then an unwanted one, then an unhealthy one, then the lowest priority.
     fn surplus_voter(&self) -> Option<(&Member, ActionReason)> {
-        // An operator who has just added a voter is about to start it, and to remove another one.
+        // A voter without a name has never started. An operator has probably just added it, and is
+        // about to start it and remove another voter, so do not interfere.
         let is_unstarted = |voter: &Member| voter.name.is_empty() && !self.health(voter).is_dead;
         if self.members.voters() <= self.registry.voters as usize || self.voters().any(is_unstarted)
         {
@@ -190,33 +207,39 @@ impl ActionPlanner<'_> {
         })?;
         Some((
             voter,
-            if self.is_wanted(voter) { ActionReason::Surplus } else { ActionReason::Unwanted },
+            if self.is_wanted(voter) { ActionReason::SurplusVoter } else { ActionReason::Unwanted },
         ))
     }
 
     fn plan_transfer(&self) -> Option<(ReconcileAction, ActionReason)> {
         if self.registry.drained.contains(&self.leader.0) {
             return Some((
-                ReconcileAction::Transfer(self.successor(|_| true)?),
-                ActionReason::Drained,
+                ReconcileAction::TransferLeader(self.successor(|_| true)?),
+                ActionReason::LeaderDrained,
             ));
         }
-        // A new leader would have to restart the snapshot transfer.
-        if self.health.values().any(|health| health.receives_snapshot) {
+        // Do not transfer leadership while a snapshot is in flight, because the new leader would
+        // have to send it again.
+        if self.health.values().any(|health| health.is_receiving_snapshot) {
             return None;
         }
-        let own = self.health.get(&self.leader)?.settings.priority;
+        let leader_priority = self.health.get(&self.leader)?.settings.priority;
         let is_preferred = |MemberHealth { settings, healthy_rounds, .. }| {
-            settings.priority > own
+            settings.priority > leader_priority
                 && !settings.declines_leadership
                 && healthy_rounds >= STABLE_ROUNDS
         };
-        Some((ReconcileAction::Transfer(self.successor(is_preferred)?), ActionReason::Preferred))
+        Some((
+            ReconcileAction::TransferLeader(self.successor(is_preferred)?),
+            ActionReason::HigherPriority,
+        ))
     }
 
+    /// Returns the best healthy and eligible voter to transfer leadership to.
     fn successor(&self, is_eligible: impl Fn(MemberHealth) -> bool) -> Option<NodeId> {
-        let others = self.voters().filter(|it| it.id != self.leader.0 && self.is_healthy(it));
-        let best = others.filter(|it| is_eligible(self.health(it))).max_by_key(|voter| {
+        let others =
+            self.voters().filter(|other| other.id != self.leader.0 && self.is_healthy(other));
+        let best = others.filter(|other| is_eligible(self.health(other))).max_by_key(|voter| {
             let ReconcilerSettings { priority, declines_leadership, .. } =
                 self.health(voter).settings;
             (self.is_wanted(voter), !declines_leadership, priority, Reverse(&voter.name))
@@ -224,9 +247,10 @@ impl ActionPlanner<'_> {
         best.map(|voter| NodeId(voter.id))
     }
 
+    /// Returns how many more wanted voters are needed to reach the target.
     fn vacancies(&self) -> usize {
-        let present = self.voters().filter(|voter| self.is_wanted(voter)).count();
-        (self.registry.voters as usize).saturating_sub(present)
+        let wanted_voters = self.voters().filter(|voter| self.is_wanted(voter)).count();
+        (self.registry.voters as usize).saturating_sub(wanted_voters)
     }
 
     fn is_promotable(&self, member: &Member) -> bool {
@@ -273,20 +297,23 @@ mod tests {
 
     use super::*;
 
-    /// Returns the action that leader 1 picks. Each word describes a member: `v`oter or `l`earner,
-    /// and `s`ilent, `d`ead, `u`nwanted, d`r`ained, `p`referred, `y`ielding (declines leadership),
-    /// `m`anual (without the autopilot), or `c`atching up from a snapshot.
-    fn planned_action(voters: u32, words: &str) -> String {
+    /// Returns the action that leader 1 picks, given a target of `voters`. `description` has one
+    /// word for each member, starting with member 1. Its letters mean:
+    /// - `v`: voter; `l`: learner
+    /// - `s`: silent (unresponsive); `d`: dead; `c`: catching up from a snapshot
+    /// - `u`: unwanted; `r`: drained; `m`: manual (without the autopilot)
+    /// - `p`: preferred (higher priority); `y`: yielding (declines leadership)
+    fn planned_action(voters: u32, description: &str) -> String {
         let (mut members, mut health) = (Members::default(), BTreeMap::new());
         let mut registry = proto::message!(Registry { voters: voters, replaced: (1..9).collect() });
-        for (id, word) in (1..).zip(words.split(' ')) {
+        for (id, word) in (1..).zip(description.split(' ')) {
             let (name, has) = (format!("m{id}"), |letter: char| word.contains(letter));
             registry.names.extend((!has('u')).then(|| name.clone()));
             registry.drained.extend(has('r').then_some(id));
             let member =
                 Member { id, name, is_learner: has('l'), peer_urls: vec![], client_urls: vec![] };
             members.current.insert(NodeId(id), member);
-            let silent_since = (has('s') || has('d')).then_some(Time::ZERO);
+            let unresponsive_since = (has('s') || has('d')).then_some(Time::ZERO);
             let (has_autopilot, priority) = (!has('m'), has('p').into());
             let settings = ReconcilerSettings {
                 has_autopilot,
@@ -294,15 +321,15 @@ mod tests {
                 declines_leadership: has('y'),
                 ..ReconcilerSettings::default()
             };
-            let healthy_rounds = silent_since.map_or(STABLE_ROUNDS, |_| 0);
+            let healthy_rounds = unresponsive_since.map_or(STABLE_ROUNDS, |_| 0);
             health.insert(
                 NodeId(id),
                 MemberHealth {
                     settings,
                     healthy_rounds,
-                    silent_since,
+                    unresponsive_since,
                     is_dead: has('d'),
-                    receives_snapshot: has('c'),
+                    is_receiving_snapshot: has('c'),
                 },
             );
         }
@@ -321,7 +348,7 @@ mod tests {
                 format!("want {}", registry.voters)
             }
             Some((ReconcileAction::Remove(id), _)) => format!("remove {id}"),
-            Some((ReconcileAction::Transfer(id), _)) => format!("transfer {id}"),
+            Some((ReconcileAction::TransferLeader(id), _)) => format!("transfer {id}"),
             None => promoted.map_or("wait".to_string(), |id| format!("promote {id}")),
         }
     }

@@ -1,5 +1,10 @@
-//! The download stage of a repair: receives a copy of the state from one voter of the majority,
-//! stores it in a second storage engine, and verifies it against the majority's digest.
+//! The download stage of a repair, which replaces a corrupt member's data. At this point, a
+//! majority of the voters has reported the same digest of its state. This stage receives a copy of
+//! the state from one of those voters, stores it in a second storage engine, and verifies it
+//! against that digest.
+//!
+//! Nothing here blocks. A function that has to wait returns `None`, and is called again after the
+//! next event, so `?` on an `Option` works like `.await`.
 
 use backend::Fault;
 use bytes::Bytes;
@@ -19,12 +24,13 @@ use crate::peer_rpc::{PeerResponse, RepairAction, copy_header};
 pub(super) struct CopyDownload {
     attempt: RepairAttempt,
     sender: NodeId,
-    confirmed: Digest,
-    receiving: TaskId,
+    majority_digest: Digest,
+    /// The task that receives the copy, and stores it in the second engine.
+    receive_task: TaskId,
     /// The request in flight to the sender, until it has sent everything.
     step: Option<SentStep>,
     /// The task that stores the current chunk, if the sender responds with chunks.
-    storing: Option<TaskId>,
+    store_task: Option<TaskId>,
     /// Whether the sender has shown that it implements `Send`.
     supports_send: bool,
     sender_error: Option<RepairError>,
@@ -36,43 +42,59 @@ impl CopyDownload {
     pub(super) fn start(
         io: &mut TaskIo,
         attempt: RepairAttempt,
-        confirmed: Digest,
+        majority_digest: Digest,
         majority: &[NodeId],
     ) -> Self {
         let sender = attempt.choose_member(majority);
-        info!("remote-peer-id" = %sender, "content" = %confirmed, "fetching a copy for a repair");
-        let receiving = io.run(Task::ReceiveCopy { from: sender, header: copy_header(attempt.id) });
+        info!("remote-peer-id" = %sender, "content" = %majority_digest, "fetching a copy for a repair");
+        let receive_task =
+            io.run(Task::ReceiveCopy { from: sender, header: copy_header(attempt.id) });
         let step = Some(attempt.send(io, sender, RepairAction::Send));
-        let (storing, supports_send, sender_error) = (None, false, None);
-        Self { attempt, sender, confirmed, receiving, step, storing, supports_send, sender_error }
+        let (store_task, supports_send, sender_error) = (None, false, None);
+        Self {
+            attempt,
+            sender,
+            majority_digest,
+            receive_task,
+            step,
+            store_task,
+            supports_send,
+            sender_error,
+        }
     }
 
-    /// Checks the digest that this member computed from the stored copy. The copy must also list
-    /// the voters that were counted, or else the majority may belong to a different membership.
+    /// Checks the digest that this member computed from the stored copy, and returns the copy's
+    /// Raft snapshot metadata. The copy's membership must also have exactly these `voters`.
+    /// Otherwise, the majority may have been counted in a different membership.
     pub(super) fn verify(
         &self,
         copy: ReceivedCopy,
         voters: &[NodeId],
     ) -> Result<Marker, RepairError> {
-        let Self { sender, confirmed, .. } = *self;
-        if copy.digest != confirmed && !injected_bug!(CopyUnverified) {
-            return Err(RepairError::CopyDiffers { sender, found: copy.digest, confirmed });
+        let Self { sender, majority_digest, .. } = *self;
+        if copy.digest != majority_digest && !injected_bug!(CopyUnverified) {
+            return Err(RepairError::CopyDiffers {
+                sender,
+                found: copy.digest,
+                confirmed: majority_digest,
+            });
         }
         if copy.voters != voters {
             return Err(RepairError::OtherVoters);
         }
-        info!("content" = %confirmed, "verified the copy for a repair");
-        Ok(copy.marker)
+        info!("content" = %majority_digest, "verified the copy for a repair");
+        Ok(copy.snapshot_metadata)
     }
 
     /// Drives the download. Returns `None` until the copy is stored or the download has failed.
     pub(super) fn wait(&mut self, io: &mut TaskIo) -> Option<Result<ReceivedCopy, RepairError>> {
         self.poll_sender(io);
-        Some(match (io.result(self.receiving)?, self.sender_error.take()) {
+        Some(match (io.result(self.receive_task)?, self.sender_error.take()) {
             (Ok(TaskOutput::Copy(copy)), _) => Ok(copy),
             (Ok(output), _) => unreachable!("expected a copy, got {output:?}"),
-            // The data is truncated because the sender failed, so report the sender's error. Any
-            // other engine error is itself the cause of the sender's failure.
+            // The copy looks corrupt only because the sender failed and left it incomplete, so
+            // report the sender's error. With any other engine error, the local failure came first
+            // and caused the sender's.
             (Err(TaskError::Engine(Fault::Corrupt { .. })), Some(sender_error)) => {
                 Err(sender_error)
             }
@@ -84,28 +106,28 @@ impl CopyDownload {
     /// does not respond to `Send`, so this falls back to fetching the copy with `Chunk` requests.
     fn poll_sender(&mut self, io: &mut TaskIo) -> Option<()> {
         let (attempt, sender) = (self.attempt, self.sender);
-        if self.storing.and_then(|task| io.result(task)).is_some_and(|stored| stored.is_ok()) {
+        if self.store_task.and_then(|task| io.result(task)).is_some_and(|stored| stored.is_ok()) {
             self.step = Some(attempt.send(io, sender, RepairAction::Chunk));
         }
         let step = self.step?;
-        let may_be_older = step.action == RepairAction::Send && !self.supports_send;
+        let may_lack_send = step.action == RepairAction::Send && !self.supports_send;
         let unsupported = TaskError::Call(CallError::NoAnswer).into();
         self.step = match step.response(io)? {
             Ok(PeerResponse::Pending(())) => {
                 self.supports_send = true;
                 Some(attempt.send(io, sender, step.action))
             }
-            Err(RepairError::Member(_, error)) if may_be_older && *error == unsupported => {
+            Err(RepairError::Member(_, error)) if may_lack_send && *error == unsupported => {
                 Some(attempt.send(io, sender, RepairAction::Chunk))
             }
             Ok(PeerResponse::Chunk(chunk)) if !chunk.is_empty() => {
-                self.storing = Some(io.run(Task::StoreChunk(chunk)));
+                self.store_task = Some(io.run(Task::StoreChunk(chunk)));
                 None
             }
-            last => {
-                if !matches!(last, Ok(PeerResponse::Done(()) | PeerResponse::Chunk(_))) {
+            final_response => {
+                if !matches!(final_response, Ok(PeerResponse::Done(()) | PeerResponse::Chunk(_))) {
                     self.sender_error =
-                        Some(last.err().unwrap_or_else(|| step.unexpected_response()));
+                        Some(final_response.err().unwrap_or_else(|| step.unexpected_response()));
                 }
                 // An empty chunk marks the end, so `receiving` finishes even if data is missing.
                 io.run(Task::StoreChunk(Bytes::new()));

@@ -1,6 +1,10 @@
-//! Obtains a verified copy of the state for a repair. The voters hash their states at one log
-//! entry, the *mark*. This member finds the digest that a majority agrees on, downloads a copy from
-//! one of those voters, and verifies it.
+//! Obtains a verified copy of the state for a repair, which replaces this member's corrupt data.
+//! Each voter retains and hashes its state at one log entry, the *mark*. This member finds the
+//! digest that a majority agrees on, downloads a copy from one of those voters into a second
+//! storage engine, and verifies it.
+//!
+//! Nothing here blocks. A function that has to wait returns `None`, and is called again after the
+//! next event, so `?` on an `Option` works like `.await`.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -29,12 +33,12 @@ enum FetchPhase {
     /// Telling the other voters to wait for the mark.
     Preparing(Broadcast),
     /// One voter proposes the mark.
-    Marking(SentStep),
+    ProposingMark(SentStep),
     /// Polling the voters round-robin for their digests. Voters that have already reported one are
     /// polled too, so that their retained states do not expire.
     Comparing(SentStep),
     /// One member of the majority sends its state.
-    Copying(CopyDownload),
+    Downloading(CopyDownload),
     /// Telling the voters to drop their states. An error in any phase leads here.
     Releasing(Result<Marker, RepairError>, Broadcast),
 }
@@ -51,7 +55,7 @@ impl CopyFetch {
     }
 
     /// Drives the attempt, and returns `None` until it has finished. On success, the second engine
-    /// holds a verified copy, and the result is the copy's last entry.
+    /// holds a verified copy, and the result is its Raft snapshot metadata (`Marker`).
     pub(super) fn wait(&mut self, io: &mut TaskIo) -> Option<Result<Marker, RepairError>> {
         loop {
             let (attempt, tally) = (self.attempt, &mut self.tally);
@@ -60,14 +64,14 @@ impl CopyFetch {
                     for (id, response) in broadcast.wait(io)? {
                         tally.record(id, check_response(id, RepairAction::Prepare, response));
                     }
-                    // No voter has a digest yet, but this already fails if too few voters
-                    // participate.
+                    // No voter has a digest yet. `majority` is called only to fail early if too few
+                    // voters participate.
                     tally.majority().map(|_| {
                         let proposer = attempt.choose_member(&tally.participants());
-                        FetchPhase::Marking(attempt.send(io, proposer, RepairAction::Mark))
+                        FetchPhase::ProposingMark(attempt.send(io, proposer, RepairAction::Mark))
                     })
                 }
-                FetchPhase::Marking(step) => step.response(io)?.map(|_| {
+                FetchPhase::ProposingMark(step) => step.response(io)?.map(|_| {
                     FetchPhase::Comparing(attempt.send(
                         io,
                         tally.next_after(None),
@@ -77,16 +81,16 @@ impl CopyFetch {
                 FetchPhase::Comparing(step) => {
                     tally.record(step.to, step.response(io)?);
                     tally.majority().map(|majority| match majority {
-                        Some((digest, members)) => {
-                            FetchPhase::Copying(CopyDownload::start(io, attempt, digest, &members))
-                        }
+                        Some((digest, members)) => FetchPhase::Downloading(CopyDownload::start(
+                            io, attempt, digest, &members,
+                        )),
                         None => {
                             let next = tally.next_after(Some(step.to));
                             FetchPhase::Comparing(attempt.send(io, next, RepairAction::Digest))
                         }
                     })
                 }
-                FetchPhase::Copying(download) => {
+                FetchPhase::Downloading(download) => {
                     let copy = download.wait(io)?;
                     let verified = copy.and_then(|copy| download.verify(copy, &tally.voters));
                     Ok(self.release(io, verified))
@@ -101,6 +105,7 @@ impl CopyFetch {
         }
     }
 
+    /// Tells the participants to drop their retained states. The attempt then ends with `result`.
     fn release(&self, io: &mut TaskIo, result: Result<Marker, RepairError>) -> FetchPhase {
         let request = self.attempt.request(RepairAction::Release);
         FetchPhase::Releasing(result, Broadcast::start(io, self.tally.participants(), request))
@@ -118,6 +123,7 @@ struct DigestTally {
 }
 
 impl DigestTally {
+    /// Records a voter's response to `Prepare` or `Digest`. A voter that fails stops participating.
     fn record(&mut self, id: NodeId, response: Result<PeerResponse, RepairError>) {
         match response {
             Ok(PeerResponse::Digest(digest)) => self.digests.insert(id, Some(digest)),
@@ -134,21 +140,30 @@ impl DigestTally {
     /// Returns the majority's digest and its members, or `None` if there is no majority yet. Fails
     /// once a majority is impossible.
     fn majority(&self) -> Result<Option<(Digest, Vec<NodeId>)>, RepairError> {
-        let needed = if injected_bug!(RepairFromMinority) { 1 } else { self.voters.len() / 2 + 1 };
-        let groups =
-            self.digests.values().flatten().map(|one| (*one, self.voters_with(Some(*one))));
+        let quorum = if injected_bug!(RepairFromMinority) { 1 } else { self.voters.len() / 2 + 1 };
+        let groups = self
+            .digests
+            .values()
+            .flatten()
+            .map(|digest| (*digest, self.voters_with(Some(*digest))));
         let largest = groups.max_by_key(|(_, members)| members.len());
         let agreeing = largest.as_ref().map_or(0, |(_, members)| members.len());
-        if agreeing + self.voters_with(None).len() >= needed {
-            return Ok(largest.filter(|_| agreeing >= needed));
+        if agreeing + self.voters_with(None).len() >= quorum {
+            return Ok(largest.filter(|_| agreeing >= quorum));
         }
-        let digests = self.digests.iter().filter_map(|(id, one)| Some((*id, (*one)?))).collect();
+        let digests =
+            self.digests.iter().filter_map(|(id, digest)| Some((*id, (*digest)?))).collect();
         let (voters, failures) = (self.voters.len(), self.failures.clone());
         Err(RepairError::NoMajority { voters, digests, failures })
     }
 
+    /// Returns the voters that reported `digest`. `None` selects those that are still hashing.
     fn voters_with(&self, digest: Option<Digest>) -> Vec<NodeId> {
-        self.digests.iter().filter(|(_, one)| **one == digest).map(|(id, _)| *id).collect()
+        self.digests
+            .iter()
+            .filter(|(_, reported)| **reported == digest)
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     fn participants(&self) -> Vec<NodeId> {
@@ -158,7 +173,10 @@ impl DigestTally {
     /// Returns the participant after `last`, in round-robin order.
     fn next_after(&self, last: Option<NodeId>) -> NodeId {
         let mut later = self.digests.keys().filter(|id| Some(**id) > last);
-        *later.next().or(self.digests.keys().next()).expect("a majority is still possible")
+        *later
+            .next()
+            .or(self.digests.keys().next())
+            .expect("at least one voter must participate while a majority is possible")
     }
 }
 

@@ -3,13 +3,15 @@
 //!
 //! Such a member does not know its peers, because the membership is stored in the engine. It waits
 //! until a peer connects, and requests the voter list from that peer. It does not participate in
-//! consensus meanwhile.
+//! consensus meanwhile. The copy is stored in a second storage engine, and the result of the repair
+//! is the copy's Raft snapshot metadata (`Marker`).
 //!
-//! The copy also compensates for lost acknowledgements and votes. Its last entry, the repair mark,
-//! was proposed after this member stopped, and a majority applied it without this member. So the
-//! copy contains every entry that was committed with this member's acknowledgement. A candidate
-//! that this member voted for earlier lacks the mark, so neither that majority nor this member
-//! votes for it again.
+//! The member may also have forgotten which entries it acknowledged, and how it voted. The copy
+//! makes that safe. The copy's last entry, the *mark*, was proposed after this member stopped, and
+//! a majority applied it without this member. Therefore:
+//! - The copy contains every entry that was committed with this member's acknowledgement.
+//! - If this member voted for a candidate before it stopped, that candidate's log lacks the mark.
+//!   So neither the majority nor this member votes for that candidate again.
 
 use alloc::collections::BTreeMap;
 use alloc::string::ToString;
@@ -27,8 +29,8 @@ use crate::error::{RepairError, TaskError};
 use crate::io::TaskIo;
 use crate::peer_rpc::{PeerRequest, PeerResponse, RepairAction, VoterList};
 
-/// No attempt starts after this much time. It is long enough for peers that start at the same time
-/// as this member.
+/// How long the repair keeps starting new attempts. This is long enough to wait for peers that are
+/// starting at the same time as this member.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The delay between attempts, about one election timeout.
@@ -38,9 +40,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// [`Effect::SetPeers`], and the tasks `Call`, `ReceiveCopy`, `StoreChunk` and `DiscardCopy`.
 pub struct OfflineRepair {
     io: TaskIo,
-    until: Time,
+    retry_deadline: Time,
     /// The peer that most recently sent a Raft message or a request.
-    contact: Option<NodeId>,
+    last_seen_peer: Option<NodeId>,
     /// The voters discovered by all attempts so far.
     peers: BTreeMap<u64, Peer>,
     phase: OfflinePhase,
@@ -60,9 +62,9 @@ impl OfflineRepair {
     /// Starts the repair of the member `node`. `seed` must be random.
     #[must_use]
     pub fn new(now: Time, node: NodeId, seed: u64) -> Self {
-        let (io, until) = (TaskIo::new(now, node, seed), now + RETRY_TIMEOUT);
+        let (io, retry_deadline) = (TaskIo::new(now, node, seed), now + RETRY_TIMEOUT);
         let (peers, phase) = (BTreeMap::new(), OfflinePhase::Waiting(now));
-        let mut repair = Self { io, until, contact: None, peers, phase };
+        let mut repair = Self { io, retry_deadline, last_seen_peer: None, peers, phase };
         repair.handle_timeout(now);
         repair
     }
@@ -71,26 +73,26 @@ impl OfflineRepair {
     /// it does not respond.
     #[must_use]
     pub fn respond(request: PeerRequest) -> Option<PeerResponse> {
-        let is_step = matches!(request, PeerRequest::Repair(_));
-        is_step.then(|| PeerResponse::RepairFailed(RepairError::NoEngine.to_string()))
+        let is_repair_request = matches!(request, PeerRequest::Repair(_));
+        is_repair_request.then(|| PeerResponse::RepairFailed(RepairError::NoEngine.to_string()))
     }
 
     /// Reports that a peer has sent a Raft message or a request.
-    pub fn peer_seen(&mut self, now: Time, by: NodeId) {
-        self.contact = Some(by);
+    pub fn peer_seen(&mut self, now: Time, peer: NodeId) {
+        self.last_seen_peer = Some(peer);
         self.handle_timeout(now);
     }
 
     /// Reports the result of a task.
     pub fn task_finished(&mut self, now: Time, id: TaskId, result: Result<TaskOutput, TaskError>) {
-        self.io.finished = Some((id, result));
+        self.io.finished_task = Some((id, result));
         self.handle_timeout(now);
     }
 
     /// Runs all work that is due.
     pub fn handle_timeout(&mut self, now: Time) {
         (self.io.now, self.io.deadline) = (now, None);
-        while let Some(next) = self.next() {
+        while let Some(next) = self.next_phase() {
             self.phase = next.unwrap_or_else(|error| {
                 OfflinePhase::Discarding(error, self.io.run(Task::DiscardCopy))
             });
@@ -108,24 +110,30 @@ impl OfflineRepair {
         self.io.deadline
     }
 
-    /// Returns the last entry of the verified copy in the second engine, or the last attempt's
-    /// error. Returns `None` until the repair has finished.
+    /// Returns the Raft snapshot metadata of the verified copy, or the last attempt's error.
+    /// Returns `None` until the repair has finished.
     #[must_use]
     pub fn outcome(&self) -> Option<&Result<Marker, RepairError>> {
         if let OfflinePhase::Ended(outcome) = &self.phase { Some(outcome) } else { None }
     }
 
-    fn next(&mut self) -> Option<Result<OfflinePhase, RepairError>> {
+    /// Completes the current phase, and returns the next one. Returns `None` if the phase has to
+    /// wait, so `?` works like `.await`: the method is called again after the next event.
+    fn next_phase(&mut self) -> Option<Result<OfflinePhase, RepairError>> {
         let io = &mut self.io;
         Some(match &mut self.phase {
-            OfflinePhase::Waiting(until) => Ok(match self.contact {
-                Some(contact) => {
-                    io.wait_until(*until)?;
+            OfflinePhase::Waiting(start_at) => Ok(match self.last_seen_peer {
+                Some(last_seen_peer) => {
+                    io.wait_until(*start_at)?;
                     let attempt = RepairAttempt::new(io, io.node);
-                    OfflinePhase::ListingVoters(attempt.send(io, contact, RepairAction::ListVoters))
+                    OfflinePhase::ListingVoters(attempt.send(
+                        io,
+                        last_seen_peer,
+                        RepairAction::ListVoters,
+                    ))
                 }
                 None => {
-                    io.wait_until(self.until)?;
+                    io.wait_until(self.retry_deadline)?;
                     OfflinePhase::Ended(Err(RepairError::NoContact))
                 }
             }),
@@ -137,9 +145,10 @@ impl OfflineRepair {
                 fetch.wait(io)?.map(|copy| OfflinePhase::Ended(Ok(copy)))
             }
             OfflinePhase::Discarding(error, task) => {
-                // On an error, the next attempt deletes the leftovers, or fails with that error.
+                // A failed deletion is ignored: the next attempt deletes the leftover files, or
+                // fails with the same error.
                 drop(io.result(*task)?);
-                if io.now >= self.until {
+                if io.now >= self.retry_deadline {
                     return Some(Ok(OfflinePhase::Ended(Err(error.clone()))));
                 }
                 warn!("local-member-id" = %io.node, "error" = %error, "failed to repair");

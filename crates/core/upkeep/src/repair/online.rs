@@ -1,9 +1,10 @@
 //! Online repair: replaces a running member's data with a copy that a majority has confirmed.
 //!
-//! The copy is a voter's state at one log entry, the *mark*. This member replays its own log on the
-//! copy until the copy reaches its applied index. The copy then replaces the engine's content
-//! atomically. The applied index does not change, so consensus and the log are not involved, and a
-//! crash leaves either the old or the new content.
+//! The copy is a voter's state at one log entry, the *mark*, and is stored in a second storage
+//! engine. This member replays its own log on the copy until the copy reaches this member's applied
+//! index. The copy then replaces the main engine's content atomically. The applied index does not
+//! change, so consensus and the log are not involved, and a crash leaves either the old or the new
+//! content.
 
 use alloc::boxed::Box;
 
@@ -20,7 +21,7 @@ use crate::peer_rpc::VoterList;
 use crate::request_error::{RequestError, TimeoutCause};
 
 /// How many times a repaired member proposes to clear its alarm. An election can drop a proposal.
-const PROPOSALS_MAX: usize = 3;
+const CLEAR_ALARM_ATTEMPTS_MAX: usize = 3;
 
 type RepairResult = Result<(), RepairError>;
 
@@ -29,7 +30,7 @@ pub(crate) enum OnlineRepair {
     /// Fetching a verified copy.
     Fetching(Box<CopyFetch>),
     /// Waiting until this member has applied the mark's index, or until the deadline.
-    ReachingMark(Index, Time),
+    AwaitingMark(Index, Time),
     /// Replaying most of the later entries on the copy, while the state machine keeps running.
     ReplayingOnCopy(TaskId),
     /// Transferring leadership, because a leader cannot renew leases while its data is being
@@ -48,8 +49,8 @@ pub(crate) enum OnlineRepair {
 }
 
 impl OnlineRepair {
-    /// The state at startup. Peers request the outcome only after they have started a repair, so a
-    /// request in this state means that the member restarted during the repair.
+    /// The state at startup. A peer requests the outcome only after it has started a repair. So if
+    /// such a request arrives in this state, the member must have restarted during the repair.
     pub(crate) const INITIAL: Self = Self::Idle(Err(RepairError::Restarted));
 
     /// Starts a repair, unless one is running.
@@ -73,20 +74,28 @@ impl OnlineRepair {
         if let Self::Idle(outcome) = self { Some(outcome) } else { None }
     }
 
+    /// Moves to the next state. Returns `None` if the current state has to wait, and is then called
+    /// again after the next event.
     pub(crate) fn advance(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
-        *self = self.next(io, facts)?.unwrap_or_else(|error| discard(io, Err(error)));
+        *self = self.next_state(io, facts)?.unwrap_or_else(|error| discard(io, Err(error)));
         Some(())
     }
 
-    fn next(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<Result<Self, RepairError>> {
+    /// Completes the current state, and returns the next one. A `?` on an `Option` works like
+    /// `.await`.
+    fn next_state(
+        &mut self,
+        io: &mut TaskIo,
+        facts: &UpkeepFacts,
+    ) -> Option<Result<Self, RepairError>> {
         Some(match *self {
-            Self::Fetching(ref mut fetch) => fetch.wait(io)?.map(|copy| {
-                Self::ReachingMark(copy.position.index, io.now + facts.config.request_timeout)
+            Self::Fetching(ref mut fetch) => fetch.wait(io)?.map(|metadata| {
+                Self::AwaitingMark(metadata.position.index, io.now + facts.config.request_timeout)
             }),
-            Self::ReachingMark(index, _) if io.has_reached(facts.state.applied.index, index) => {
+            Self::AwaitingMark(index, _) if io.has_reached(facts.state.applied.index, index) => {
                 Ok(Self::ReplayingOnCopy(io.run(Task::ReplayOnCopy)))
             }
-            Self::ReachingMark(_, deadline) => {
+            Self::AwaitingMark(_, deadline) => {
                 io.wait_until(deadline)?;
                 Err(RequestError::TimedOut(TimeoutCause::Applying).into())
             }
@@ -106,7 +115,9 @@ impl OnlineRepair {
             }
             Self::ClearingAlarm(attempt, task) => match io.result(task)? {
                 Ok(_) => Ok(discard(io, Ok(()))),
-                Err(error) if attempt == PROPOSALS_MAX => Err(RepairError::AlarmStays(error)),
+                Err(error) if attempt == CLEAR_ALARM_ATTEMPTS_MAX => {
+                    Err(RepairError::AlarmStays(error))
+                }
                 Err(_) => Ok(Self::BackingOff(attempt, io.now + facts.config.election_timeout)),
             },
             Self::BackingOff(attempt, deadline) => {

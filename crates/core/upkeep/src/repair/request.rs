@@ -25,10 +25,12 @@ pub(crate) struct RepairRequests {
     /// The step in flight to each member: first `Begin`, and then `Outcome` until the repair ends.
     requests: BTreeMap<NodeId, SentStep>,
     /// The linearizable read that confirms that this member's alarm is still active.
-    confirming: Option<TaskId>,
-    /// The members in `requests` that have had a CORRUPT alarm.
+    alarm_check: Option<TaskId>,
+    /// The members in `requests` that had a CORRUPT alarm at some point during their repair. This
+    /// determines which cause is recorded for the repair.
     alarmed: BTreeSet<NodeId>,
     backoff: Duration,
+    /// The earliest time for this member's next automatic repair.
     retry_at: Time,
 }
 
@@ -40,11 +42,14 @@ impl RepairRequests {
         });
     }
 
+    /// Takes one step. Returns `None` if there is nothing to do until the next event.
     pub(crate) fn advance(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
         self.alarmed.extend(self.requests.keys().filter(|id| facts.has_alarm(**id)));
         self.poll_requests(io).or_else(|| self.repair_if_alarmed(io, facts))
     }
 
+    /// Handles one response, if any has arrived: polls the member again, or reports the outcome of
+    /// its repair.
     fn poll_requests(&mut self, io: &mut TaskIo) -> Option<()> {
         let mut steps = self.requests.values_mut();
         let (response, step) = steps.find_map(|step| Some((step.response(io)?, step)))?;
@@ -78,16 +83,16 @@ impl RepairRequests {
     fn repair_if_alarmed(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
         let needs_repair =
             facts.config.auto_repair && facts.has_alarm(io.node) && facts.policy().allows_repairs;
-        if let Some(task) = self.confirming {
+        if let Some(task) = self.alarm_check {
             if io.result(task)?.is_ok() && needs_repair {
                 self.request(io, io.node);
             }
-            (self.confirming, self.retry_at) = (None, io.now + BACKOFF_MIN);
+            (self.alarm_check, self.retry_at) = (None, io.now + BACKOFF_MIN);
         } else if needs_repair && !self.requests.contains_key(&io.node) {
             io.wait_until(self.retry_at)?;
-            // While it replays old entries after a restart, a member can see an alarm that a later
-            // entry clears.
-            self.confirming = Some(io.run(Task::Linearize));
+            // Confirm the alarm with a linearizable read first. A restarted member that is
+            // replaying old entries can see an alarm that a later entry clears.
+            self.alarm_check = Some(io.run(Task::Linearize));
         } else {
             return None;
         }

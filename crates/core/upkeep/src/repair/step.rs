@@ -1,5 +1,6 @@
-//! The client side of the repair protocol: sends one step of a repair to a member, and converts the
-//! response into a result.
+//! The client side of the repair protocol, which replaces a corrupt member's data with a verified
+//! copy. Each *step* of the protocol is one peer RPC. This module sends a step to a member, and
+//! converts the response into a result.
 
 use alloc::boxed::Box;
 
@@ -14,7 +15,9 @@ use crate::peer_rpc::{PeerRequest, PeerResponse, RepairAction, RepairStep};
 /// One attempt to repair a member.
 #[derive(Clone, Copy)]
 pub(super) struct RepairAttempt {
+    /// The member under repair.
     member: NodeId,
+    /// A pseudo-random ID that distinguishes this attempt from others.
     pub(super) id: u64,
 }
 
@@ -48,7 +51,7 @@ impl RepairAttempt {
     /// Picks one of the members at random, so that a single broken member cannot fail every
     /// attempt.
     pub(super) fn choose_member(self, members: &[NodeId]) -> NodeId {
-        assert!(!members.is_empty(), "repair {} has no member to choose from", self.id);
+        assert!(!members.is_empty(), "repair {} needs at least one member to choose from", self.id);
         members[usize::from(self.id.to_be_bytes()[0]) % members.len()]
     }
 }
@@ -72,12 +75,13 @@ pub(super) fn check_response(
     action: RepairAction,
     response: Result<PeerResponse, TaskError>,
 ) -> Result<PeerResponse, RepairError> {
-    let is_first =
+    let is_first_step =
         matches!(action, RepairAction::ListVoters | RepairAction::Prepare | RepairAction::Begin);
     let error = match response {
         Ok(PeerResponse::RepairFailed(reason)) => RepairError::Refused(reason),
         Ok(response) => return Ok(response),
-        Err(TaskError::Call(CallError::NoAnswer)) if is_first => RepairError::Ignored,
+        // A release that does not support repairs sends no response to the first step.
+        Err(TaskError::Call(CallError::NoAnswer)) if is_first_step => RepairError::Ignored,
         Err(error) => error.into(),
     };
     Err(RepairError::Member(from, Box::new(error)))

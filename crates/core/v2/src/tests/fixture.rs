@@ -11,8 +11,8 @@ use bytes::Bytes;
 use mvcc::Overlay;
 
 use crate::{
-    Event, Listing, Method, NoRecords, Node, Path, Rejection, Request, Scope, Store, TABLE, Watch,
-    apply,
+    Event, Listing, Method, NoRecords, Node, Path, Rejection, Request, Scope, Store, TABLE,
+    WatchCursor, apply,
 };
 
 pub(super) struct TestStore {
@@ -31,9 +31,10 @@ impl TestStore {
 
     pub(super) fn apply(&mut self, request: &Request) -> Result<Option<Event>, Rejection> {
         let written = apply(&mut self.tables, request, self.bytes_max).expect("no faults");
-        let mut rest = written.rest;
+        let mut rest = written.continuation;
         while let Some(request) = rest {
-            rest = apply(&mut self.tables, &request, self.bytes_max).expect("no faults").rest;
+            rest =
+                apply(&mut self.tables, &request, self.bytes_max).expect("no faults").continuation;
         }
         written.result
     }
@@ -58,11 +59,16 @@ impl TestStore {
         }
     }
 
-    pub(super) fn watch(&self, path: &str, scope: Scope, wait_index: u64) -> Watch {
-        Watch::new(Path::key(path.as_bytes()), scope, wait_index, self.store().summary().index)
+    pub(super) fn watch(&self, path: &str, scope: Scope, wait_index: u64) -> WatchCursor {
+        WatchCursor::new(
+            Path::key(path.as_bytes()),
+            scope,
+            wait_index,
+            self.store().summary().index,
+        )
     }
 
-    pub(super) fn poll(&self, watch: &mut Watch) -> String {
+    pub(super) fn poll(&self, watch: &mut WatchCursor) -> String {
         show(watch.poll(&self.store()).expect("no faults"))
     }
 

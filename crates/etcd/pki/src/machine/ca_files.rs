@@ -1,11 +1,15 @@
-//! The files in a machine directory that hold the CA certificates and their keys.
+//! The files that hold the CA certificates and their keys in a machine directory, which is where a
+//! host stores the credentials of its member.
 //!
-//! `ca.json` holds the cluster's own CAs, and the bundles that TLS reads are derived from it. An
+//! `ca.json` holds the cluster's own CAs. The PEM bundles that TLS reads are derived from it. An
 //! operator can append other CAs to those bundles, so updates preserve unknown certificates.
+//!
+//! A cluster has a client CA and a peer CA. In arrays of two, the client CA has index 0 and the
+//! peer CA has index 1.
 
 use tls::ParsedCertificate;
 
-use super::{CA_FILES, CA_KEY_FILES, CA_STATE, CHAIN, MachineDir};
+use super::{CA_CHAIN_FILE, CA_FILES, CA_KEY_FILES, CA_STATE_FILE, MachineDir};
 use crate::bundle;
 use crate::ca::PrivateKey;
 use crate::ca_state::CaState;
@@ -33,32 +37,39 @@ impl MachineDir {
 
     /// Reads the cluster's CAs, without those that an operator has appended to the bundles.
     pub fn ca_state(&self) -> Result<CaState, Error> {
-        let stored = serde_json::from_str::<CaState>(&self.read_or_empty(CA_STATE)?).ok();
-        if let Some(state) = stored.clone().filter(|it| it.version > 0 || has_issuers(it)) {
+        let stored = serde_json::from_str::<CaState>(&self.read_or_empty(CA_STATE_FILE)?).ok();
+        // `ca.json` is authoritative once a rotation has started, or if it has a chain of issuers.
+        // Otherwise the CAs are looked up in the bundles.
+        if let Some(state) =
+            stored.clone().filter(|candidate| candidate.version > 0 || has_issuers(candidate))
+        {
             return Ok(state);
         }
         let initial = |index: usize| {
-            let stored = stored.as_ref().and_then(|it| bundle::parse(&it.current[index]).pop());
+            let stored = stored
+                .as_ref()
+                .and_then(|candidate| bundle::parse(&candidate.current[index]).pop());
             self.initial_ca(index, stored).map(|ca| bundle::encode([&ca]))
         };
         Ok(CaState { current: [initial(0)?, initial(1)?], ..CaState::default() })
     }
 
-    /// Stores `state` if it is [newer](CaState::is_successor_of) than the stored one. Returns
-    /// whether it was.
+    /// Stores `state` if it is [newer](CaState::is_successor_of) than the stored state. Returns
+    /// whether it was stored.
     pub fn advance_ca_state(&self, state: &CaState) -> Result<bool, Error> {
         let _lock = self.lock()?;
-        let is_later = state.is_successor_of(&self.ca_state()?);
-        if is_later {
+        let is_newer = state.is_successor_of(&self.ca_state()?);
+        if is_newer {
             self.write_state(state)?;
         }
-        Ok(is_later)
+        Ok(is_newer)
     }
 
     /// Rewrites the files that are derived from the CA state. Returns the names of those that
     /// changed.
     pub fn regenerate(&self) -> Result<Vec<&'static str>, Error> {
-        let (_lock, names) = (self.lock()?, [CA_FILES[0], CA_FILES[1], CA_STATE, CHAIN]);
+        let (_lock, names) =
+            (self.lock()?, [CA_FILES[0], CA_FILES[1], CA_STATE_FILE, CA_CHAIN_FILE]);
         let before = names.map(|name| (name, self.read_best_effort(name)));
         self.write_state(&self.ca_state()?)?;
         let changed = before.iter().filter(|(name, text)| *text != self.read_best_effort(name));
@@ -76,8 +87,8 @@ impl MachineDir {
     pub(super) fn write_state(&self, state: &CaState) -> Result<(), Error> {
         let previous = self.ca_state().ok();
         for (index, name) in CA_FILES.into_iter().enumerate() {
-            // Trust only the CA itself. If it is an intermediate, other CAs under the same root
-            // could otherwise issue a certificate for the `root` user.
+            // Trust only the CA itself, and not its issuers. If the root of an intermediate CA were
+            // trusted, any other CA under that root could issue a certificate for the `root` user.
             let trusted = |state: &CaState| {
                 String::from_iter(state.trusted().map(|pair| bundle::first(&pair[index])))
             };
@@ -90,22 +101,23 @@ impl MachineDir {
             }
             self.set(name, Some(&bundle::update(&current, &trusted(state), &to_remove)))?;
         }
+        // Delete the private keys of retired CAs.
         let retired = bundle::parse(&state.retired_bundle());
         for name in CA_KEY_FILES.into_iter().filter(|_| !retired.is_empty() && self.can_sign()) {
-            let all = bundle::keys(&self.read_or_empty(name)?);
+            let keys = bundle::keys(&self.read_or_empty(name)?);
             let is_retained = |key: &&String| {
                 retired.iter().all(|ca| PrivateKey::for_certificate(ca, key).is_none())
             };
-            if !all.iter().all(|key| is_retained(&key)) {
-                self.set(name, Some(&String::from_iter(all.iter().filter(is_retained).cloned())))?;
+            if !keys.iter().all(|key| is_retained(&key)) {
+                self.set(name, Some(&String::from_iter(keys.iter().filter(is_retained).cloned())))?;
             }
         }
-        self.set(CHAIN, has_issuers(state).then(|| state.client_bundle()).as_deref())?;
-        self.set_json(CA_STATE, Some(state))
+        self.set(CA_CHAIN_FILE, has_issuers(state).then(|| state.client_bundle()).as_deref())?;
+        self.set_json(CA_STATE_FILE, Some(state))
     }
 
-    /// Adds keys to the key files. Existing keys are kept, because a rotation may just be starting
-    /// with one of them.
+    /// Adds keys to the key files. Existing keys are kept, because one of them may belong to the
+    /// new CA of a rotation that is just starting.
     pub(super) fn merge_keys(&self, added: &[String; 2]) -> Result<(), Error> {
         for (name, added) in CA_KEY_FILES.into_iter().zip(added) {
             let (added, mut existing) =
@@ -124,22 +136,25 @@ impl MachineDir {
         index: usize,
         stored: Option<ParsedCertificate>,
     ) -> Result<ParsedCertificate, Error> {
-        let (all, keys) = (
+        let (certificates, keys) = (
             bundle::parse(&self.read_or_empty(CA_FILES[index])?),
             self.read_or_empty(CA_KEY_FILES[index]),
         );
         let leaf = self.certificate(Self::CERTIFICATES[index]);
-        let found = (all
+        // Prefer the CA whose key this machine has, and then the CA that signed this machine's
+        // certificate.
+        let found = (certificates
             .iter()
             .find(|ca| keys.iter().any(|keys| PrivateKey::for_certificate(ca, keys).is_some())))
-        .or_else(|| all.iter().find(|ca| leaf.iter().any(|it| it.is_signed_by(ca))))
+        .or_else(|| certificates.iter().find(|ca| leaf.iter().any(|it| it.is_signed_by(ca))))
         .or(stored.as_ref())
-        .or(all.first());
+        .or(certificates.first());
         let path = self.file(CA_FILES[index]);
         found.cloned().ok_or_else(|| Error(format!("{} has no certificate", path.display())))
     }
 }
 
+/// Returns whether a trusted client CA is an intermediate whose chain includes its issuers.
 fn has_issuers(state: &CaState) -> bool {
     state.trusted().any(|[chain, _]| bundle::parse(chain).len() > 1)
 }

@@ -67,15 +67,15 @@ fn a_rotation_drops_the_old_cas_and_keys_and_keeps_an_added_ca() {
         .unwrap();
     machine.renew(&machine.keyring().unwrap(), &profile()).unwrap();
 
-    let trusting = old.state.trusting(next.state.current.clone());
+    let trusting = old.state.start_rotation(next.state.current.clone());
     assert!(
         machine.advance_ca_state(&trusting).unwrap() && !machine.keyring().unwrap().is_complete()
     );
     machine.add_keys(&next).unwrap();
     assert_eq!(machine.renewal_reason(&profile(), SystemTime::now()), None);
-    machine.advance_ca_state(&trusting.reissuing()).unwrap();
+    machine.advance_ca_state(&trusting.start_reissuing()).unwrap();
     assert!(machine.renewal_reason(&profile(), SystemTime::now()).unwrap().contains("another CA"));
-    machine.advance_ca_state(&trusting.reissuing().concluded(BTreeSet::new())).unwrap();
+    machine.advance_ca_state(&trusting.start_reissuing().finish_rotation(BTreeSet::new())).unwrap();
 
     assert!(
         !machine.advance_ca_state(&trusting).unwrap() && machine.renew(&old, &profile()).is_err()

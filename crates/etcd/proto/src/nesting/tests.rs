@@ -31,7 +31,7 @@ fn embedded(tag: u32, message: &[u8]) -> Vec<u8> {
 
 /// Encodes a transaction with `levels` nested transactions.
 fn nested(levels: usize) -> Vec<u8> {
-    (0..levels).fold(Vec::new(), |txn, _| embedded(SUCCESS, &embedded(REQUEST_TXN, &txn)))
+    (0..levels).fold(Vec::new(), |txn, _| embedded(SUCCESS_TAG, &embedded(REQUEST_TXN_TAG, &txn)))
 }
 
 fn wrap_in_entry(txn: &[u8]) -> Vec<u8> {
@@ -61,17 +61,18 @@ fn the_encoding_matches_prost() {
 
 #[test]
 fn repeated_messages_are_merged_and_unknown_fields_are_skipped() {
-    let failing = embedded(FAILURE, &[]);
-    let twice = [embedded(REQUEST_TXN, &nested(1)), embedded(REQUEST_TXN, &failing)].concat();
-    let unknown = [embedded(SUCCESS, &twice), embedded(99, b"what")].concat();
+    let failing = embedded(FAILURE_TAG, &[]);
+    let twice =
+        [embedded(REQUEST_TXN_TAG, &nested(1)), embedded(REQUEST_TXN_TAG, &failing)].concat();
+    let unknown = [embedded(SUCCESS_TAG, &twice), embedded(99, b"what")].concat();
     let txn = TxnRequest::decode(&*unknown).expect("it can be read");
     let [RequestOp { request: Some(Request::RequestTxn(inner)) }] = &*txn.success else {
         unreachable!("{txn:?}")
     };
     assert_eq!((inner.success.len(), inner.failure.len()), (1, 1));
-    let mut put_last = embedded(REQUEST_TXN, &nested(1));
+    let mut put_last = embedded(REQUEST_TXN_TAG, &nested(1));
     put_last.extend(embedded(2, &[]));
-    let txn = TxnRequest::decode(&*embedded(SUCCESS, &put_last)).expect("it can be read");
+    let txn = TxnRequest::decode(&*embedded(SUCCESS_TAG, &put_last)).expect("it can be read");
     assert_eq!(txn.success, [op(Request::RequestPut(PutRequest::default()))]);
 }
 

@@ -1,4 +1,5 @@
-//! A range response whose records are already encoded, so that it can be sent without copying them.
+//! A range response whose records (`KeyValue` messages) are already encoded. They are spliced into
+//! the encoded response as they are, so sending it does not copy them.
 
 use alloc::vec::Vec;
 
@@ -9,10 +10,10 @@ use prost::{DecodeError, Message};
 use crate::etcdserverpb::ResponseHeader;
 use crate::spliced::Records;
 
-const HEADER: u32 = 1;
-const KVS: u32 = 2;
-const MORE: u32 = 3;
-const COUNT: u32 = 4;
+const HEADER_TAG: u32 = 1;
+const KVS_TAG: u32 = 2;
+const MORE_TAG: u32 = 3;
+const COUNT_TAG: u32 = 4;
 
 /// The spliced form of [`etcdserverpb::RangeResponse`](crate::etcdserverpb::RangeResponse).
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
@@ -47,17 +48,17 @@ impl RangeResponse {
     /// Encodes the fields before the records.
     fn encode_leading_fields(&self, buffer: &mut impl BufMut) {
         if let Some(header) = &self.header {
-            encoding::message::encode(HEADER, header, buffer);
+            encoding::message::encode(HEADER_TAG, header, buffer);
         }
     }
 
     /// Encodes the fields after the records.
     fn encode_trailing_fields(&self, buffer: &mut impl BufMut) {
         if self.more {
-            encoding::bool::encode(MORE, &self.more, buffer);
+            encoding::bool::encode(MORE_TAG, &self.more, buffer);
         }
         if self.count != 0 {
-            encoding::int64::encode(COUNT, &self.count, buffer);
+            encoding::int64::encode(COUNT_TAG, &self.count, buffer);
         }
     }
 }
@@ -71,10 +72,10 @@ impl Message for RangeResponse {
 
     fn encoded_len(&self) -> usize {
         let header = self.header.as_ref();
-        let header = header.map_or(0, |header| encoding::message::encoded_len(HEADER, header));
-        let more = if self.more { encoding::bool::encoded_len(MORE, &self.more) } else { 0 };
+        let header = header.map_or(0, |header| encoding::message::encoded_len(HEADER_TAG, header));
+        let more = if self.more { encoding::bool::encoded_len(MORE_TAG, &self.more) } else { 0 };
         let count =
-            if self.count == 0 { 0 } else { encoding::int64::encoded_len(COUNT, &self.count) };
+            if self.count == 0 { 0 } else { encoding::int64::encoded_len(COUNT_TAG, &self.count) };
         header + self.kvs.encoded_len() + more + count
     }
 
@@ -86,18 +87,18 @@ impl Message for RangeResponse {
         context: DecodeContext,
     ) -> Result<(), DecodeError> {
         match tag {
-            HEADER => {
+            HEADER_TAG => {
                 let header = self.header.get_or_insert_default();
                 encoding::message::merge(wire_type, header, buffer, context)
             }
-            KVS => {
+            KVS_TAG => {
                 let mut record = Bytes::new();
                 encoding::bytes::merge(wire_type, &mut record, buffer, context)?;
                 self.kvs.push_shared(record);
                 Ok(())
             }
-            MORE => encoding::bool::merge(wire_type, &mut self.more, buffer, context),
-            COUNT => encoding::int64::merge(wire_type, &mut self.count, buffer, context),
+            MORE_TAG => encoding::bool::merge(wire_type, &mut self.more, buffer, context),
+            COUNT_TAG => encoding::int64::merge(wire_type, &mut self.count, buffer, context),
             _ => encoding::skip_field(wire_type, tag, buffer, context),
         }
     }

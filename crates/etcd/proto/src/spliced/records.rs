@@ -1,4 +1,5 @@
-//! The records of a range response, buffered in protobuf wire format as a list of chunks.
+//! The records of a range response, buffered in protobuf wire format as a list of chunks. A record
+//! is one encoded `KeyValue`.
 
 use alloc::{boxed::Box, vec::Vec};
 use core::hash::{Hash, Hasher};
@@ -21,8 +22,8 @@ const CHUNK_BYTES_MIN: usize = 4 << 10;
 /// frames, yet is small enough for a large response to be freed chunk by chunk as it is sent.
 const CHUNK_BYTES_MAX: usize = 64 << 10;
 
-/// The record size from which [`Records::push_shared`] uses the record as a chunk instead of
-/// copying it.
+/// The minimum size at which [`Records::push_shared`] uses a record as a chunk instead of copying
+/// it.
 const SHARED_BYTES_MIN: usize = 4 << 10;
 
 /// A list of `KeyValue`s, encoded as the `kvs` field of a range response. The field is encoded as
@@ -110,11 +111,12 @@ impl Records {
                 rest = chunks.next()?;
             }
             rest = &rest[1..];
-            let length = decode_varint(&mut rest).expect("a prefix is whole");
-            let length = usize::try_from(length).expect("it was the length of a slice");
+            let length = decode_varint(&mut rest)
+                .expect("a record's prefix must not be split across chunks");
+            let length = usize::try_from(length).expect("a record's length must fit in usize");
             // A large record is its own chunk, which follows the chunk that ends with its prefix.
             if rest.is_empty() && length > 0 {
-                rest = chunks.next().expect("a record is whole");
+                rest = chunks.next().expect("a record must follow its prefix");
             }
             let (record, remaining) = rest.split_at(length);
             rest = remaining;
@@ -187,13 +189,13 @@ impl RecordChunks {
     }
 }
 
-/// Encodes the tag and length of `record` in `into`, and returns the used portion.
-fn encode_prefix<'a>(record: &[u8], into: &'a mut [u8; PREFIX_BYTES_MAX]) -> &'a [u8] {
-    into[0] = TAG;
-    let mut remaining = &mut into[1..];
+/// Encodes the tag and length of `record` in `buffer`, and returns the used portion.
+fn encode_prefix<'a>(record: &[u8], buffer: &'a mut [u8; PREFIX_BYTES_MAX]) -> &'a [u8] {
+    buffer[0] = TAG;
+    let mut remaining = &mut buffer[1..];
     encode_varint(record.len() as u64, &mut remaining);
     let free = remaining.len();
-    &into[..PREFIX_BYTES_MAX - free]
+    &buffer[..PREFIX_BYTES_MAX - free]
 }
 
 impl<R: AsRef<[u8]>> FromIterator<R> for Records {

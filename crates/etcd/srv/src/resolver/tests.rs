@@ -29,8 +29,8 @@ fn spawn_dns_server(fill: fn(&mut Packet<'_>, Option<u16>)) -> SocketAddr {
     address
 }
 
-fn add_records(reply: &mut Packet<'_>, count_records: u16) {
-    for port in 0..count_records {
+fn add_records(reply: &mut Packet<'_>, count: u16) {
+    for port in 0..count {
         let srv = SRV { priority: 0, weight: 0, port, target: Name::new_unchecked("member.test") };
         let name = reply.questions[0].qname.clone();
         reply.answers.push(ResourceRecord::new(name, CLASS::IN, 60, RData::SRV(srv)));

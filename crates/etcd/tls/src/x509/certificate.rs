@@ -13,7 +13,9 @@ use super::constraints::NameConstraints;
 use super::error::CertificateSyntaxError::{self, Invalid, Malformed};
 use super::names::{SubjectAltNames, URI, X509Name};
 use super::policies::PolicyExtensions;
-use super::reader::{BOOLEAN, DerReader, INTEGER, OCTET_STRING, SEQUENCE, constructed, context};
+use super::reader::{
+    BOOLEAN, DerReader, INTEGER, OCTET_STRING, SEQUENCE, constructed_tag, context_tag,
+};
 use super::signature::PublicKey;
 
 /// The OID prefix of the standard extensions (2.5.29). The following constants are the last byte of
@@ -86,7 +88,7 @@ impl Certificate {
         }
         let tbs = outer.read_element(SEQUENCE).ok_or(Malformed("tbs certificate"))?;
         let mut fields = DerReader::new(tbs.content);
-        let version = version(&mut fields)?;
+        let version = read_version(&mut fields)?;
         let serial = fields.read_integer().ok_or(Malformed("serial number"))?;
         if serial[0] >= 0x80 {
             return Err(CertificateSyntaxError::NegativeSerialNumber);
@@ -107,10 +109,11 @@ impl Certificate {
         let subject = X509Name::read(subject.encoded)?;
         let key = PublicKey::read(fields.read_element(SEQUENCE).ok_or(Malformed("spki"))?)?;
         if version > 1 {
-            fields.skip_optional(context(1)).ok_or(Malformed("issuerUniqueID"))?;
-            fields.skip_optional(context(2)).ok_or(Malformed("subjectUniqueID"))?;
+            fields.skip_optional(context_tag(1)).ok_or(Malformed("issuerUniqueID"))?;
+            fields.skip_optional(context_tag(2)).ok_or(Malformed("subjectUniqueID"))?;
         }
-        let extensions = if version == 3 { extensions(fields)? } else { Extensions::default() };
+        let extensions =
+            if version == 3 { read_extensions(fields)? } else { Extensions::default() };
         let signature = outer.read_aligned_bits().ok_or(Malformed("signature"))?;
         Ok(Self {
             der: der.to_vec(),
@@ -180,8 +183,8 @@ pub(crate) fn strip_leading_zeros(number: &[u8]) -> &[u8] {
     &number[zeros..]
 }
 
-fn version(fields: &mut DerReader<'_>) -> Result<u64, CertificateSyntaxError> {
-    const VERSION: u8 = constructed(0);
+fn read_version(fields: &mut DerReader<'_>) -> Result<u64, CertificateSyntaxError> {
+    const VERSION: u8 = constructed_tag(0);
     if !fields.peek_tag(VERSION) {
         return Ok(1);
     }
@@ -201,12 +204,13 @@ fn read_time(fields: &mut DerReader<'_>) -> Result<UnixTime, CertificateSyntaxEr
 }
 
 /// Parses the extensions from the remaining fields of the `TBSCertificate`.
-fn extensions(mut fields: DerReader<'_>) -> Result<Extensions, CertificateSyntaxError> {
+fn read_extensions(mut fields: DerReader<'_>) -> Result<Extensions, CertificateSyntaxError> {
     let mut parsed = Extensions::default();
-    if !fields.peek_tag(constructed(3)) {
+    if !fields.peek_tag(constructed_tag(3)) {
         return Ok(parsed);
     }
-    let list = fields.read_nested(constructed(3)).and_then(|mut list| list.read_nested(SEQUENCE));
+    let list =
+        fields.read_nested(constructed_tag(3)).and_then(|mut list| list.read_nested(SEQUENCE));
     let mut list = list.ok_or(Malformed("extensions"))?;
     let mut seen = BTreeSet::new();
     while !list.is_empty() {
@@ -236,11 +240,13 @@ impl Extensions {
         is_critical: bool,
         value: &[u8],
     ) -> Result<bool, CertificateSyntaxError> {
-        let reject_if_critical = |what| match is_critical {
-            true => Err(CertificateSyntaxError::MarkedCritical(what)),
+        let reject_if_critical = |extension_name| match is_critical {
+            true => Err(CertificateSyntaxError::MarkedCritical(extension_name)),
             false => Ok(()),
         };
-        let sequence = |what| DerReader::new(value).read_nested(SEQUENCE).ok_or(Invalid(what));
+        let read_sequence = |extension_name| {
+            DerReader::new(value).read_nested(SEQUENCE).ok_or(Invalid(extension_name))
+        };
         if id == AUTHORITY_INFO_ACCESS {
             reject_if_critical("authority info access")?;
             check_each(value, check_access_description).ok_or(Invalid("authority info access"))?;
@@ -252,10 +258,12 @@ impl Extensions {
                 let bits = DerReader::new(value).read_bit_string().ok_or(Invalid("key usage"))?.0;
                 // As in Go's `CheckSignatureFrom`, a key usage with no bits set is ignored.
                 let has_any_bit = bits.iter().any(|byte| *byte != 0);
-                let signs = bits.first().is_some_and(|byte| byte & KEY_CERT_SIGN != 0);
-                self.can_sign_certificates = has_any_bit.then_some(signs);
+                let can_sign = bits.first().is_some_and(|byte| byte & KEY_CERT_SIGN != 0);
+                self.can_sign_certificates = has_any_bit.then_some(can_sign);
             }
-            BASIC_CONSTRAINTS => self.read_basic_constraints(sequence("basic constraints")?)?,
+            BASIC_CONSTRAINTS => {
+                self.read_basic_constraints(read_sequence("basic constraints")?)?
+            }
             SUBJECT_ALTERNATIVE_NAMES => {
                 let names = SubjectAltNames::read(value)?;
                 // As in Go, the extension counts as unsupported if all its names are of unsupported
@@ -270,7 +278,7 @@ impl Extensions {
                 return Ok(is_supported);
             }
             EXTENDED_KEY_USAGE => {
-                let mut purposes = sequence("extended key usages")?;
+                let mut purposes = read_sequence("extended key usages")?;
                 while !purposes.is_empty() {
                     let purpose = purposes.read_oid();
                     let purpose = purpose.ok_or(Invalid("extended key usages"))?;
@@ -288,7 +296,7 @@ impl Extensions {
             }
             AUTHORITY_KEY_IDENTIFIER => {
                 reject_if_critical("authority key identifier")?;
-                let id = sequence("authority key identifier")?.skip_optional(context(0));
+                let id = read_sequence("authority key identifier")?.skip_optional(context_tag(0));
                 id.ok_or(Invalid("authority key identifier"))?;
             }
             CRL_DISTRIBUTION_POINTS => {
@@ -304,10 +312,10 @@ impl Extensions {
         &mut self,
         mut fields: DerReader<'_>,
     ) -> Result<(), CertificateSyntaxError> {
-        const BAD: CertificateSyntaxError = Invalid("basic constraints");
-        self.is_ca = Some(fields.peek_tag(BOOLEAN) && fields.read_boolean().ok_or(BAD)?);
+        const INVALID: CertificateSyntaxError = Invalid("basic constraints");
+        self.is_ca = Some(fields.peek_tag(BOOLEAN) && fields.read_boolean().ok_or(INVALID)?);
         if fields.peek_tag(INTEGER) {
-            self.path_length_max = Some(fields.read_small_integer().ok_or(BAD)?);
+            self.path_length_max = Some(fields.read_small_integer().ok_or(INVALID)?);
         }
         Ok(())
     }
@@ -331,8 +339,8 @@ fn check_access_description(mut fields: DerReader<'_>) -> Option<()> {
 
 /// Checks the syntax of one CRL distribution point.
 fn check_distribution_point(mut fields: DerReader<'_>) -> Option<()> {
-    if fields.peek_tag(constructed(0)) {
-        let mut names = fields.read_nested(constructed(0))?.read_nested(constructed(0))?;
+    if fields.peek_tag(constructed_tag(0)) {
+        let mut names = fields.read_nested(constructed_tag(0))?.read_nested(constructed_tag(0))?;
         while names.peek_tag(URI) {
             names.read_any()?;
         }

@@ -35,11 +35,11 @@ pub(crate) enum CertificateRole<'a> {
 
 /// Why a certificate is not valid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{why}")]
+#[error("{message}")]
 pub(crate) struct InvalidCertificate {
     pub(crate) kind: InvalidCertificateKind,
     /// The reason, worded as in Go.
-    pub(crate) why: String,
+    pub(crate) message: String,
 }
 
 /// The kinds of verification failure for which TLS has distinct alerts.
@@ -54,8 +54,8 @@ pub(crate) enum InvalidCertificateKind {
 }
 
 impl InvalidCertificate {
-    pub(super) fn other(why: impl Into<String>) -> Self {
-        Self { kind: InvalidCertificateKind::Other, why: why.into() }
+    pub(super) fn other(message: impl Into<String>) -> Self {
+        Self { kind: InvalidCertificateKind::Other, message: message.into() }
     }
 }
 
@@ -90,7 +90,7 @@ impl TrustStore {
         &self,
         certificate: &Certificate,
         intermediates: &[Certificate],
-        usage: CertificateRole<'_>,
+        role: CertificateRole<'_>,
         now: UnixTime,
         algorithms: WebPkiSupportedAlgorithms,
     ) -> Result<(), InvalidCertificate> {
@@ -100,12 +100,13 @@ impl TrustStore {
         // Go's handshake rejects an oversized RSA key in any certificate, even one that no chain
         // needs, because verifying signatures with large keys is slow.
         if intermediates.iter().any(is_too_large) {
-            let why = format!("tls: a certificate has an RSA key of over {} bits", RSA_BITS.end());
-            return Err(InvalidCertificate::other(why));
+            let problem =
+                format!("tls: a certificate has an RSA key of over {} bits", RSA_BITS.end());
+            return Err(InvalidCertificate::other(problem));
         }
         certificate.check_critical_extensions()?;
         certificate.check_validity_period(now)?;
-        let purpose = match usage {
+        let key_usage_oid = match role {
             CertificateRole::Client => CLIENT_AUTH,
             CertificateRole::AnyServer => SERVER_AUTH,
             CertificateRole::Server(host) => {
@@ -123,28 +124,32 @@ impl TrustStore {
                 ChainBuilder { trusted, intermediates, now, algorithms, signature_checks: 0 };
             builder.build_chains(&[certificate])?
         };
-        let mut reason = None;
+        let mut first_violation = None;
         for chain in &chains {
-            match check_chain(chain, purpose) {
+            match check_chain(chain, key_usage_oid) {
                 Ok(()) => return Ok(()),
-                Err(why) => reason = reason.or_else(|| Some(why.to_string())),
+                Err(problem) => {
+                    first_violation = first_violation.or_else(|| Some(problem.to_string()))
+                }
             }
         }
         Err(InvalidCertificate::other(
-            reason.unwrap_or_else(|| "x509: no valid chains built".to_owned()),
+            first_violation.unwrap_or_else(|| "x509: no valid chains built".to_owned()),
         ))
     }
 }
 
 /// Checks the rules that apply to a whole chain: policies, extended key usage and name constraints.
-fn check_chain(chain: &[&Certificate], purpose: &[u8]) -> Result<(), ChainViolation> {
+fn check_chain(chain: &[&Certificate], key_usage_oid: &[u8]) -> Result<(), ChainViolation> {
     if !policies::are_valid(chain) {
         return Err(ChainViolation::Policies);
     }
     let allows_usage = |certificate: &&Certificate| {
-        let purposes = &certificate.extensions.extended_key_usages;
-        purposes.is_empty()
-            || purposes.iter().any(|known| known == ANY_EXTENDED_KEY_USAGE || known == purpose)
+        let allowed_usages = &certificate.extensions.extended_key_usages;
+        allowed_usages.is_empty()
+            || allowed_usages
+                .iter()
+                .any(|oid| oid == ANY_EXTENDED_KEY_USAGE || oid == key_usage_oid)
     };
     if !chain.iter().all(allows_usage) {
         return Err(ChainViolation::KeyUsage);
@@ -170,8 +175,9 @@ impl<'a> ChainBuilder<'a> {
     ) -> Result<Vec<Chain<'a>>, InvalidCertificate> {
         let last = chain[chain.len() - 1];
         let mut chains = Vec::new();
-        // `error` is the failure of the last candidate with a valid signature. `hint` explains why
-        // the first rejected candidate was rejected.
+        // These are for the error message if no chain is found. `error` is the failure of the last
+        // candidate with a valid signature. `hint` is the first candidate that was rejected, with
+        // the reason.
         let (mut error, mut hint) = (None, None);
         let candidates = self.trusted.iter().map(|candidate| (ChainPosition::Trusted, candidate));
         let intermediates =
@@ -183,25 +189,27 @@ impl<'a> ChainBuilder<'a> {
             }
             self.signature_checks += 1;
             if self.signature_checks > SIGNATURE_CHECKS_MAX {
-                let why = "x509: signature check attempts limit reached while verifying \
+                let problem = "x509: signature check attempts limit reached while verifying \
                            certificate chain";
-                error = Some(InvalidCertificate::other(why));
+                error = Some(InvalidCertificate::other(problem));
                 break;
             }
-            if !candidate.key.can_sign() || chain.iter().any(|known| candidate.is_same_as(known)) {
+            if !candidate.key.can_sign()
+                || chain.iter().any(|earlier| candidate.is_same_as(earlier))
+            {
                 continue;
             }
-            if let Err(why) = last.check_signature(candidate, self.algorithms) {
-                hint = hint.or(Some((why.to_string(), candidate)));
+            if let Err(problem) = last.check_signature(candidate, self.algorithms) {
+                hint = hint.or(Some((problem.to_string(), candidate)));
                 continue;
             }
-            let mut next = chain.to_vec();
-            next.push(candidate);
+            let mut longer_chain = chain.to_vec();
+            longer_chain.push(candidate);
             let extended = match candidate.check_ca(position, chain.len() - 1, self.now) {
-                Ok(()) if position == ChainPosition::Trusted => Ok(vec![next]),
-                Ok(()) => self.build_chains(&next),
+                Ok(()) if position == ChainPosition::Trusted => Ok(vec![longer_chain]),
+                Ok(()) => self.build_chains(&longer_chain),
                 Err(error) => {
-                    hint = hint.or_else(|| Some((error.why.clone(), candidate)));
+                    hint = hint.or_else(|| Some((error.message.clone(), candidate)));
                     Err(error)
                 }
             };
@@ -215,15 +223,15 @@ impl<'a> ChainBuilder<'a> {
 }
 
 fn unknown_ca_error(hint: Option<(String, &Certificate)>) -> InvalidCertificate {
-    let mut why = "x509: certificate signed by unknown authority".to_owned();
+    let mut message = "x509: certificate signed by unknown authority".to_owned();
     if let Some((reason, candidate)) = hint {
-        why = format!(
-            "{why} (possibly because of {reason:?} while trying to verify candidate authority \
+        message = format!(
+            "{message} (possibly because of {reason:?} while trying to verify candidate authority \
              certificate {:?})",
             candidate.short_name()
         );
     }
-    InvalidCertificate { kind: InvalidCertificateKind::UnknownCa, why }
+    InvalidCertificate { kind: InvalidCertificateKind::UnknownCa, message }
 }
 
 impl Certificate {
@@ -243,7 +251,7 @@ impl Certificate {
         // count as CAs.
         let is_ca = extensions.is_ca.unwrap_or(issuer.version < 3);
         if !is_ca || extensions.can_sign_certificates == Some(false) {
-            return Err(SignatureError::IssuerIsNoCa);
+            return Err(SignatureError::IssuerIsNotCa);
         }
         signature::check(self, &issuer.key, algorithms)
     }
@@ -259,8 +267,8 @@ impl Certificate {
         self.check_critical_extensions()?;
         self.check_validity_period(now)?;
         if position == ChainPosition::Intermediate && self.extensions.is_ca != Some(true) {
-            let why = "x509: certificate is not authorized to sign other certificates";
-            return Err(InvalidCertificate::other(why));
+            let message = "x509: certificate is not authorized to sign other certificates";
+            return Err(InvalidCertificate::other(message));
         }
         match self.extensions.path_length_max {
             Some(max) if intermediates_below as u64 > max => Err(InvalidCertificate::other(
@@ -275,13 +283,13 @@ impl Certificate {
         match self.key.rsa_bits() {
             Some(bits) if !RSA_BITS.contains(&bits) => {
                 let (min, max) = (RSA_BITS.start(), RSA_BITS.end());
-                let why = format!("the RSA key has {bits} bits instead of {min} to {max}");
-                Err(InvalidCertificate::other(why))
+                let message = format!("the RSA key has {bits} bits instead of {min} to {max}");
+                Err(InvalidCertificate::other(message))
             }
             None if !self.key.can_sign() => {
-                let why = "the public key is of an unsupported kind: it must be RSA, Ed25519, or \
+                let message = "the public key is of an unsupported kind: it must be RSA, Ed25519, or \
                            on the curve P-256, P-384 or P-521";
-                Err(InvalidCertificate::other(why))
+                Err(InvalidCertificate::other(message))
             }
             _ => Ok(()),
         }
@@ -302,12 +310,12 @@ impl Certificate {
         } else {
             return Ok(());
         };
-        let why = format!(
+        let message = format!(
             "x509: certificate has expired or is not yet valid: current time {} is {relation} {}",
             format_time(now),
             format_time(limit)
         );
-        Err(InvalidCertificate { kind: InvalidCertificateKind::Expired, why })
+        Err(InvalidCertificate { kind: InvalidCertificateKind::Expired, message })
     }
 
     /// Returns whether both certificates have the same subject, SANs and key. A chain must not
@@ -330,7 +338,7 @@ impl Certificate {
 
 /// Formats a time as Go's error messages do.
 fn format_time(time: UnixTime) -> String {
-    let since = std::time::Duration::from_secs(time.as_secs());
-    DateTime::from_unix_duration(since)
+    let since_epoch = std::time::Duration::from_secs(time.as_secs());
+    DateTime::from_unix_duration(since_epoch)
         .map_or_else(|_| time.as_secs().to_string(), |time| time.to_string())
 }

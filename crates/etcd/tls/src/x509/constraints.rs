@@ -9,7 +9,7 @@ use super::error::NameViolation;
 use super::names::{
     DNS_NAME, DomainContext, IP_ADDRESS, RFC822_NAME, SubjectAltNames, URI, is_domain, uri_host,
 };
-use super::reader::{DerReader, SEQUENCE, constructed};
+use super::reader::{DerReader, SEQUENCE, constructed_tag};
 
 /// The name constraints extension of a CA: the names that it may and may not certify.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,23 +38,24 @@ struct IpNetwork {
 impl NameConstraints {
     /// Parses the extension's value. Also returns whether all name types in it are supported.
     pub(super) fn read(value: &[u8]) -> Result<(Self, bool), CertificateSyntaxError> {
-        const BAD: CertificateSyntaxError = Invalid("NameConstraints extension");
+        const INVALID: CertificateSyntaxError = Invalid("NameConstraints extension");
         let mut outer = DerReader::new(value);
-        let mut fields = outer.read_nested(SEQUENCE).filter(|_| outer.is_empty()).ok_or(BAD)?;
+        let mut fields = outer.read_nested(SEQUENCE).filter(|_| outer.is_empty()).ok_or(INVALID)?;
         let mut parsed = Self::default();
         let mut is_supported = true;
         let mut is_empty = true;
-        for (tag, subtrees) in
-            [(constructed(0), &mut parsed.permitted), (constructed(1), &mut parsed.excluded)]
-        {
+        for (tag, subtrees) in [
+            (constructed_tag(0), &mut parsed.permitted),
+            (constructed_tag(1), &mut parsed.excluded),
+        ] {
             if fields.peek_tag(tag) {
-                let list = fields.read_nested(tag).ok_or(BAD)?;
+                let list = fields.read_nested(tag).ok_or(INVALID)?;
                 is_empty &= list.is_empty();
                 is_supported &= subtrees.read(list)?;
             }
         }
         if !fields.is_empty() {
-            return Err(BAD);
+            return Err(INVALID);
         }
         if is_empty {
             return Err(CertificateSyntaxError::EmptyConstraints);
@@ -80,25 +81,29 @@ impl NameConstraints {
                 return Err(NameViolation::InvalidDnsName(host.clone()));
             }
             let domains = [&*permitted.hosts, &excluded.hosts];
-            check_name("DNS name", host, domains, |domain, is_in| is_in(host, domain))?;
+            check_name("DNS name", host, domains, |domain, matches_domain| {
+                matches_domain(host, domain)
+            })?;
         }
         for uri in &names.uris {
             let host = uri_dns_name(uri)?;
             let domains = [&*permitted.uri_hosts, &excluded.uri_hosts];
-            check_name("URI", uri, domains, |domain, is_in| is_in(&host, domain))?;
+            check_name("URI", uri, domains, |domain, matches_domain| {
+                matches_domain(&host, domain)
+            })?;
         }
         for mailbox in &names.emails {
             let split = split_mailbox(mailbox);
             let (local, host) =
                 split.ok_or_else(|| NameViolation::InvalidMailbox(mailbox.clone()))?;
             let emails = [&*permitted.emails, &excluded.emails];
-            check_name("email address", mailbox, emails, |constraint, is_in| match split_mailbox(
-                constraint,
-            ) {
-                Some((constraint_local, constraint_host)) => {
-                    constraint_local == local && constraint_host.eq_ignore_ascii_case(host)
+            check_name("email address", mailbox, emails, |constraint, matches_domain| {
+                match split_mailbox(constraint) {
+                    Some((constraint_local, constraint_host)) => {
+                        constraint_local == local && constraint_host.eq_ignore_ascii_case(host)
+                    }
+                    None => matches_domain(host, constraint),
                 }
-                None => is_in(host, constraint),
             })?;
         }
         Ok(())
@@ -135,7 +140,7 @@ impl NameSubtrees {
             // A subtree can also have a minimum and a maximum. RFC 5280 allows only their defaults.
             let base = list.read_nested(SEQUENCE).and_then(|mut subtree| subtree.read_any());
             let base = base.ok_or(Invalid("NameConstraints extension"))?;
-            let domain = |kind| {
+            let parse_name = |kind| {
                 let text = std::str::from_utf8(base.content).ok().filter(|text| text.is_ascii());
                 let is_valid = |text: &&str| match base.tag == RFC822_NAME && text.contains('@') {
                     true => split_mailbox(text).is_some(),
@@ -143,13 +148,13 @@ impl NameSubtrees {
                 };
                 text.filter(is_valid)
                     .map(str::to_owned)
-                    .ok_or(CertificateSyntaxError::Constraint(kind))
+                    .ok_or(CertificateSyntaxError::InvalidConstraint(kind))
             };
             match base.tag {
-                RFC822_NAME => self.emails.push(domain("rfc822Name")?),
-                DNS_NAME => self.hosts.push(domain("dnsName")?),
+                RFC822_NAME => self.emails.push(parse_name("rfc822Name")?),
+                DNS_NAME => self.hosts.push(parse_name("dnsName")?),
                 URI => {
-                    let host = domain("URI")?;
+                    let host = parse_name("URI")?;
                     if host.parse::<IpAddr>().is_ok() {
                         return Err(CertificateSyntaxError::UriConstraintIsAddress(host));
                     }
@@ -206,19 +211,20 @@ fn octets(address: IpAddr) -> Vec<u8> {
 /// Sorts the networks, and removes each one that is contained in its predecessor, as Go's
 /// `sortAndPrune` does.
 fn sort_and_prune(networks: &mut Vec<IpNetwork>) {
-    networks.sort_by(|one, other| (one.address.len(), one).cmp(&(other.address.len(), other)));
+    networks.sort_by(|left, right| (left.address.len(), left).cmp(&(right.address.len(), right)));
     networks.dedup_by(|next, previous| {
         let last = next.address.iter().zip(&next.mask).map(|(byte, mask)| byte | !mask);
         previous.permits(&next.address) && previous.permits(&last.collect::<Vec<_>>())
     });
 }
 
-/// Returns whether the sorted `networks` permit an address. Like Go, this tries only the nearest
-/// network. That changes the result if a network's address has bits set outside its mask.
+/// Returns whether the sorted `networks` permit an address. Like Go, this checks only the last
+/// network that sorts at or before the address, or else the first network. The result can differ
+/// from checking all networks if a network's address has bits set outside its mask.
 fn is_permitted(networks: &[IpNetwork], bytes: &[u8]) -> bool {
-    let mut family = networks.iter().filter(|network| network.address.len() == bytes.len());
-    let nearest = family.clone().rfind(|network| *network.address <= *bytes);
-    nearest.or_else(|| family.next()).is_some_and(|network| network.permits(bytes))
+    let mut same_family = networks.iter().filter(|network| network.address.len() == bytes.len());
+    let nearest = same_family.clone().rfind(|network| *network.address <= *bytes);
+    nearest.or_else(|| same_family.next()).is_some_and(|network| network.permits(bytes))
 }
 
 /// Returns whether every byte of `mask` that follows a byte other than `0xff` is zero.
@@ -256,7 +262,7 @@ fn is_in_domain(host: &str, domain: &str) -> bool {
 fn may_be_in_domain(host: &str, domain: &str) -> bool {
     let parents = (after_first_label(host), after_first_label(domain));
     let has_same_parent =
-        matches!(parents, (Some(one), Some(other)) if one.eq_ignore_ascii_case(other));
+        matches!(parents, (Some(left), Some(right)) if left.eq_ignore_ascii_case(right));
     is_in_domain(host, domain) || (host.starts_with('*') && has_same_parent)
 }
 

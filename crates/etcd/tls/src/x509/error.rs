@@ -1,6 +1,6 @@
 //! Why a certificate cannot be parsed or verified. The messages are Go's, because etcd logs them.
 
-/// Why DER is not a certificate that Go accepts.
+/// Why a DER-encoded certificate is rejected as malformed. The rules are those of Go's parser.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CertificateSyntaxError {
     #[error("x509: malformed {0}")]
@@ -14,7 +14,7 @@ pub(crate) enum CertificateSyntaxError {
     #[error("x509: inner and outer signature algorithm identifiers don't match")]
     AlgorithmMismatch,
     #[error("x509: RSA key missing NULL parameters")]
-    RsaParameters,
+    MissingRsaParameters,
     #[error("x509: unsupported elliptic curve")]
     UnsupportedCurve,
     #[error("x509: certificate contains duplicate extension with OID {0:?}")]
@@ -22,19 +22,19 @@ pub(crate) enum CertificateSyntaxError {
     #[error("x509: {0} incorrectly marked critical")]
     MarkedCritical(&'static str),
     #[error("x509: invalid RDNSequence: invalid attribute{0}")]
-    Attribute(&'static str),
+    InvalidAttribute(&'static str),
     #[error("x509: invalid RDNSequence: invalid attribute value: {0}")]
-    AttributeValue(&'static str),
+    InvalidAttributeValue(&'static str),
     #[error("x509: SAN {0} is malformed")]
-    San(&'static str),
+    MalformedSan(&'static str),
     #[error("x509: cannot parse URI {0:?}: invalid domain")]
-    SanUri(String),
+    InvalidSanUri(String),
     #[error("x509: cannot parse IP address of length {0}")]
-    SanAddressLength(usize),
+    InvalidSanAddressLength(usize),
     #[error("x509: empty name constraints extension")]
     EmptyConstraints,
     #[error("x509: failed to parse {0} constraint")]
-    Constraint(&'static str),
+    InvalidConstraint(&'static str),
     #[error("x509: failed to parse URI constraint {0:?}: cannot be IP address")]
     UriConstraintIsAddress(String),
     #[error("x509: IP constraint contained value of length {0}")]
@@ -47,7 +47,7 @@ pub(crate) enum CertificateSyntaxError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum SignatureError {
     #[error("x509: invalid signature: parent certificate cannot sign this kind of certificate")]
-    IssuerIsNoCa,
+    IssuerIsNotCa,
     #[error("x509: cannot verify signature: insecure algorithm {0}")]
     InsecureAlgorithm(&'static str),
     #[error("x509: cannot verify signature: algorithm unimplemented")]

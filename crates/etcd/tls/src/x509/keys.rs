@@ -31,7 +31,7 @@ pub(super) fn check(
     key: &[u8],
 ) -> Result<(), CertificateSyntaxError> {
     match oid {
-        RSA if parameters != NULL => Err(CertificateSyntaxError::RsaParameters),
+        RSA if parameters != NULL => Err(CertificateSyntaxError::MissingRsaParameters),
         RSA => rsa_exponent(key).map(drop).ok_or(Invalid("RSA public key")),
         DSA => check_dsa(parameters, key).ok_or(Invalid("DSA public key")),
         ECDSA => check_ec_point(parameters, key),
@@ -41,7 +41,7 @@ pub(super) fn check(
 }
 
 /// Returns whether this RSA key's exponent is small enough for Go to verify signatures with it.
-/// AWS-LC allows two more bits.
+/// AWS-LC would accept exponents that are up to two bits longer.
 pub(super) fn has_usable_exponent(key: &[u8]) -> bool {
     rsa_exponent(key).is_some_and(|exponent| exponent.len() <= size_of::<i32>())
 }

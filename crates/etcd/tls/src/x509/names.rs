@@ -4,13 +4,13 @@
 use std::net::IpAddr;
 
 use super::error::CertificateSyntaxError::{self, Invalid};
-use super::reader::{DerReader, SEQUENCE, SET, context};
+use super::reader::{DerReader, SEQUENCE, SET, context_tag};
 
 /// The `GeneralName` tags, which SANs and name constraints both use.
-pub(super) const RFC822_NAME: u8 = context(1);
-pub(super) const DNS_NAME: u8 = context(2);
-pub(super) const URI: u8 = context(6);
-pub(super) const IP_ADDRESS: u8 = context(7);
+pub(super) const RFC822_NAME: u8 = context_tag(1);
+pub(super) const DNS_NAME: u8 = context_tag(2);
+pub(super) const URI: u8 = context_tag(6);
+pub(super) const IP_ADDRESS: u8 = context_tag(7);
 
 /// The OID of the common name attribute: 2.5.4.3.
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
@@ -43,12 +43,13 @@ impl X509Name {
         while !rdns.is_empty() {
             let mut attributes = rdns.read_nested(SET).ok_or(Invalid("RDNSequence"))?;
             while !attributes.is_empty() {
-                let bad = CertificateSyntaxError::Attribute;
-                let mut attribute = attributes.read_nested(SEQUENCE).ok_or_else(|| bad(""))?;
-                let kind = attribute.read_oid().ok_or_else(|| bad(" type"))?;
-                let value = attribute.read_any().ok_or_else(|| bad(" value"))?;
+                let invalid_attribute = CertificateSyntaxError::InvalidAttribute;
+                let mut attribute =
+                    attributes.read_nested(SEQUENCE).ok_or_else(|| invalid_attribute(""))?;
+                let kind = attribute.read_oid().ok_or_else(|| invalid_attribute(" type"))?;
+                let value = attribute.read_any().ok_or_else(|| invalid_attribute(" value"))?;
                 let value = decode_string(value.tag, value.content);
-                let value = value.map_err(CertificateSyntaxError::AttributeValue)?;
+                let value = value.map_err(CertificateSyntaxError::InvalidAttributeValue)?;
                 if kind == COMMON_NAME {
                     name.common_name = value;
                 } else if kind == ORGANIZATION && name.organization.is_empty() {
@@ -122,7 +123,7 @@ impl SubjectAltNames {
                     .ok()
                     .filter(|ascii_text| ascii_text.is_ascii());
                 let ascii_text = ascii_text.map(str::to_owned);
-                ascii_text.ok_or(CertificateSyntaxError::San(kind))
+                ascii_text.ok_or(CertificateSyntaxError::MalformedSan(kind))
             };
             match name.tag {
                 RFC822_NAME => sans.emails.push(ascii_text("rfc822Name")?),
@@ -130,14 +131,15 @@ impl SubjectAltNames {
                 URI => {
                     let uri = ascii_text("uniformResourceIdentifier")?;
                     if !uri_host(&uri).is_some_and(|host| is_domain(&host, DomainContext::InName)) {
-                        return Err(CertificateSyntaxError::SanUri(uri));
+                        return Err(CertificateSyntaxError::InvalidSanUri(uri));
                     }
                     sans.uris.push(uri);
                 }
-                IP_ADDRESS => sans.addresses.push(
-                    parse_ip_address(name.content)
-                        .ok_or(CertificateSyntaxError::SanAddressLength(name.content.len()))?,
-                ),
+                IP_ADDRESS => {
+                    sans.addresses.push(parse_ip_address(name.content).ok_or(
+                        CertificateSyntaxError::InvalidSanAddressLength(name.content.len()),
+                    )?)
+                }
                 _ => {}
             }
         }
@@ -162,8 +164,9 @@ pub(super) fn parse_ip_address(bytes: &[u8]) -> Option<IpAddr> {
 /// a URI.
 pub(super) fn uri_host(uri: &str) -> Option<String> {
     // The `urls` crate requires percent-escapes to decode to UTF-8, and Go does not. So replace
-    // each non-ASCII escape with the escape of a control character. In a certificate, both are
-    // invalid in the host and valid elsewhere.
+    // each non-ASCII escape with the escape of a control character. This does not change whether
+    // the certificate is accepted, because both kinds of escape are invalid in the host and valid
+    // in the rest of the URI.
     let uri = "89abcdefABCDEF"
         .chars()
         .fold(uri.to_owned(), |uri, digit| uri.replace(&format!("%{digit}"), "%1"));

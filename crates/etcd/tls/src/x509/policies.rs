@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use super::Certificate;
 use super::error::CertificateSyntaxError::{self, Invalid};
-use super::reader::{DerReader, OBJECT_IDENTIFIER, SEQUENCE, context, parse_small_integer};
+use super::reader::{DerReader, OBJECT_IDENTIFIER, SEQUENCE, context_tag, parse_small_integer};
 
 /// The OID of `anyPolicy` (2.5.29.32.0), which matches every policy.
 const ANY_POLICY: &[u8] = &[0x55, 0x1d, 32, 0];
@@ -19,49 +19,49 @@ pub(super) struct PolicyExtensions {
     ids: BTreeSet<Vec<u8>>,
     /// Pairs of equivalent policies: the issuer's policy, and the subject's.
     mappings: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The number of further certificates after which a common policy is required.
+    /// The number of subsequent certificates in the chain after which a common policy is required.
     require_explicit_policy: Option<u64>,
-    /// The number of further certificates after which policy mappings are ignored.
+    /// The number of subsequent certificates after which policy mappings are ignored.
     inhibit_policy_mapping: Option<u64>,
-    /// The number of further certificates after which [`ANY_POLICY`] is ignored.
+    /// The number of subsequent certificates after which [`ANY_POLICY`] is ignored.
     inhibit_any_policy: Option<u64>,
 }
 
 impl PolicyExtensions {
     pub(super) fn read_policies(&mut self, value: &[u8]) -> Result<(), CertificateSyntaxError> {
-        const BAD: CertificateSyntaxError = Invalid("certificate policies");
-        let mut policies = DerReader::new(value).read_nested(SEQUENCE).ok_or(BAD)?;
+        const INVALID: CertificateSyntaxError = Invalid("certificate policies");
+        let mut policies = DerReader::new(value).read_nested(SEQUENCE).ok_or(INVALID)?;
         while !policies.is_empty() {
-            let mut policy = policies.read_nested(SEQUENCE).ok_or(BAD)?;
-            let id = policy.read_large_oid().ok_or(BAD)?;
+            let mut policy = policies.read_nested(SEQUENCE).ok_or(INVALID)?;
+            let id = policy.read_large_oid().ok_or(INVALID)?;
             if !self.ids.insert(id.to_vec()) {
-                return Err(BAD);
+                return Err(INVALID);
             }
         }
         Ok(())
     }
 
     pub(super) fn read_mappings(&mut self, value: &[u8]) -> Result<(), CertificateSyntaxError> {
-        const BAD: CertificateSyntaxError = Invalid("policy mappings extension");
-        let mut mappings = DerReader::new(value).read_nested(SEQUENCE).ok_or(BAD)?;
+        const INVALID: CertificateSyntaxError = Invalid("policy mappings extension");
+        let mut mappings = DerReader::new(value).read_nested(SEQUENCE).ok_or(INVALID)?;
         while !mappings.is_empty() {
-            let mut mapping = mappings.read_nested(SEQUENCE).ok_or(BAD)?;
+            let mut mapping = mappings.read_nested(SEQUENCE).ok_or(INVALID)?;
             let mut id = || mapping.read_content(OBJECT_IDENTIFIER).map(<[u8]>::to_vec);
-            self.mappings.push((id().ok_or(BAD)?, id().ok_or(BAD)?));
+            self.mappings.push((id().ok_or(INVALID)?, id().ok_or(INVALID)?));
         }
         Ok(())
     }
 
     pub(super) fn read_constraints(&mut self, value: &[u8]) -> Result<(), CertificateSyntaxError> {
-        const BAD: CertificateSyntaxError = Invalid("policy constraints extension");
-        let mut fields = DerReader::new(value).read_nested(SEQUENCE).ok_or(BAD)?;
+        const INVALID: CertificateSyntaxError = Invalid("policy constraints extension");
+        let mut fields = DerReader::new(value).read_nested(SEQUENCE).ok_or(INVALID)?;
         for (tag, skip_certs) in [
-            (context(0), &mut self.require_explicit_policy),
-            (context(1), &mut self.inhibit_policy_mapping),
+            (context_tag(0), &mut self.require_explicit_policy),
+            (context_tag(1), &mut self.inhibit_policy_mapping),
         ] {
             if fields.peek_tag(tag) {
                 *skip_certs =
-                    Some(fields.read_content(tag).and_then(parse_small_integer).ok_or(BAD)?);
+                    Some(fields.read_content(tag).and_then(parse_small_integer).ok_or(INVALID)?);
             }
         }
         Ok(())
@@ -87,13 +87,14 @@ struct ExpectedPolicies {
 /// Returns whether a chain's policies are valid. `chain` runs from the leaf to the trusted root,
 /// and is processed in reverse.
 pub(super) fn are_valid(chain: &[&Certificate]) -> bool {
-    let non_root = &chain[..chain.len() - 1];
-    let unlimited = non_root.len() as u64 + 1;
+    let below_root = &chain[..chain.len() - 1];
+    let unlimited = below_root.len() as u64 + 1;
+    // These count down the certificates that remain until each restriction takes effect.
     let [mut require_explicit_policy, mut inhibit_policy_mapping, mut inhibit_any_policy] =
         [unlimited; 3];
     // Becomes `None` at the first certificate without policies, and stays `None`.
     let mut expected = Some(ExpectedPolicies { ids: BTreeSet::new(), allows_any: true });
-    for (position, certificate) in non_root.iter().enumerate().rev() {
+    for (position, certificate) in below_root.iter().enumerate().rev() {
         let Certificate { issuer, subject, extensions, .. } = *certificate;
         let policies = &extensions.policies;
         let is_leaf = position == 0;
@@ -120,12 +121,12 @@ pub(super) fn are_valid(chain: &[&Certificate]) -> bool {
             *counter = declared.map_or(*counter, |declared| declared.min(*counter));
         }
     }
-    let leaf = non_root.first().and_then(|leaf| leaf.extensions.policies.require_explicit_policy);
+    let leaf = below_root.first().and_then(|leaf| leaf.extensions.policies.require_explicit_policy);
     // The leaf also counts towards the limit, and may itself require a policy (RFC 5280, 6.1.5).
     let is_required = require_explicit_policy <= 1 || leaf == Some(0);
     let has_common_policy =
         expected.is_some_and(|expected| expected.allows_any || !expected.ids.is_empty());
-    !is_required || has_common_policy || non_root.is_empty()
+    !is_required || has_common_policy || below_root.is_empty()
 }
 
 impl ExpectedPolicies {
@@ -154,10 +155,10 @@ impl ExpectedPolicies {
         }
         let is_applicable =
             |issuer: &[u8]| is_mapping_allowed && (self.allows_any || self.ids.contains(issuer));
-        let next = mappings.iter().filter(|(issuer, _)| is_applicable(issuer));
-        let next: Vec<_> = next.map(|(_, subject)| subject.clone()).collect();
+        let mapped = mappings.iter().filter(|(issuer, _)| is_applicable(issuer));
+        let mapped: Vec<_> = mapped.map(|(_, subject)| subject.clone()).collect();
         self.ids.retain(|id| !mappings.iter().any(|(issuer, _)| issuer == id));
-        self.ids.extend(next);
+        self.ids.extend(mapped);
         true
     }
 }

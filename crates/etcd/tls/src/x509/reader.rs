@@ -16,12 +16,12 @@ pub(super) const SET: u8 = 0x31;
 pub(super) const NULL: &[u8] = &[0x05, 0];
 
 /// Returns the context-specific tag `[number]` for a primitive element.
-pub(super) const fn context(number: u8) -> u8 {
+pub(super) const fn context_tag(number: u8) -> u8 {
     0x80 | number
 }
 
 /// Returns the context-specific tag `[number]` for a constructed element.
-pub(super) const fn constructed(number: u8) -> u8 {
+pub(super) const fn constructed_tag(number: u8) -> u8 {
     0xa0 | number
 }
 
@@ -170,6 +170,7 @@ fn oid_arcs(oid: &[u8]) -> impl Iterator<Item = &[u8]> {
     oid.split_inclusive(|byte| *byte < 0x80)
 }
 
+/// Returns whether the content of an INTEGER is non-empty, and has no redundant leading byte.
 fn is_minimal(bytes: &[u8]) -> bool {
     match bytes {
         [] => false,

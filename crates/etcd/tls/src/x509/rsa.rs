@@ -28,8 +28,9 @@ const DIGEST_BYTES_MAX: usize = 64;
 /// The special PSS salt length that tells AWS-LC to use the digest length.
 const PSS_SALT_LENGTH_DIGEST: i32 = -1;
 
-/// Returns whether signatures by keys of this size must be verified by this module.
-pub(super) fn is_unusual_size(bits: usize) -> bool {
+/// Returns whether this module must verify the signatures of keys of this size, because `aws-lc-rs`
+/// does not support them.
+pub(super) fn needs_custom_verifier(bits: usize) -> bool {
     bits >= BITS_MIN && !AWS_LC_RS_BITS.contains(&bits)
 }
 
@@ -288,8 +289,13 @@ impl std::fmt::Debug for SmallRsaKey {
 
 impl SigningKey for SmallRsaKey {
     fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
-        let (name, scheme) = SCHEMES.iter().find(|(name, _)| offered.contains(name))?;
-        Some(Box::new(SmallRsaSigner { key: self.clone(), name: *name, scheme: *scheme }))
+        let (tls_scheme, scheme) =
+            SCHEMES.iter().find(|(tls_scheme, _)| offered.contains(tls_scheme))?;
+        Some(Box::new(SmallRsaSigner {
+            key: self.clone(),
+            tls_scheme: *tls_scheme,
+            scheme: *scheme,
+        }))
     }
 
     fn public_key(&self) -> Option<SubjectPublicKeyInfoDer<'_>> {
@@ -304,7 +310,7 @@ impl SigningKey for SmallRsaKey {
 #[derive(Debug)]
 struct SmallRsaSigner {
     key: SmallRsaKey,
-    name: SignatureScheme,
+    tls_scheme: SignatureScheme,
     scheme: RsaScheme,
 }
 
@@ -315,6 +321,6 @@ impl Signer for SmallRsaSigner {
     }
 
     fn scheme(&self) -> SignatureScheme {
-        self.name
+        self.tls_scheme
     }
 }

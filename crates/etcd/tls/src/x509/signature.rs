@@ -8,7 +8,7 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, PeerMisbehaved, Sig
 use super::Certificate;
 use super::error::CertificateSyntaxError::{self, Malformed};
 use super::error::SignatureError;
-use super::reader::{DerElement, DerReader, NULL, OBJECT_IDENTIFIER, SEQUENCE, constructed};
+use super::reader::{DerElement, DerReader, NULL, OBJECT_IDENTIFIER, SEQUENCE, constructed_tag};
 use super::{keys, rsa};
 
 /// The OID prefixes of the ECDSA and RSA signature algorithms, including the DER tag and length.
@@ -96,15 +96,15 @@ fn pss_parameters(algorithm: &[u8]) -> Option<[&[u8]; 4]> {
     let mut fields = DerReader::new(algorithm);
     fields.read_element(OBJECT_IDENTIFIER)?;
     let mut fields = fields.read_nested(SEQUENCE)?;
-    let mut outer = fields.read_nested(constructed(0))?.read_nested(SEQUENCE)?;
-    let digest = outer.read_content(OBJECT_IDENTIFIER)?;
-    check_hash_parameters(outer)?;
-    let mut mgf = fields.read_nested(constructed(1))?.read_nested(SEQUENCE)?;
+    let mut hash_fields = fields.read_nested(constructed_tag(0))?.read_nested(SEQUENCE)?;
+    let digest = hash_fields.read_content(OBJECT_IDENTIFIER)?;
+    check_hash_parameters(hash_fields)?;
+    let mut mgf = fields.read_nested(constructed_tag(1))?.read_nested(SEQUENCE)?;
     let mgf_oid = mgf.read_content(OBJECT_IDENTIFIER)?;
-    let mut inner = mgf.read_nested(SEQUENCE)?;
-    let mgf_digest = inner.read_content(OBJECT_IDENTIFIER)?;
-    check_hash_parameters(inner)?;
-    let salt = fields.read_nested(constructed(2))?.read_integer()?;
+    let mut mgf_hash_fields = mgf.read_nested(SEQUENCE)?;
+    let mgf_digest = mgf_hash_fields.read_content(OBJECT_IDENTIFIER)?;
+    check_hash_parameters(mgf_hash_fields)?;
+    let salt = fields.read_nested(constructed_tag(2))?.read_integer()?;
     fields.is_empty().then_some([digest, mgf_oid, mgf_digest, salt])
 }
 
@@ -114,16 +114,16 @@ pub(super) fn check(
     issuer_key: &PublicKey,
     algorithms: WebPkiSupportedAlgorithms,
 ) -> Result<(), SignatureError> {
-    let Certificate { signature_algorithm, tbs: signed, signature, .. } = certificate;
+    let Certificate { signature_algorithm, tbs: signed_bytes, signature, .. } = certificate;
     let oid = algorithm_oid(signature_algorithm);
-    let insecure = match oid.strip_prefix(RSA_OID_PREFIX) {
+    let insecure_name = match oid.strip_prefix(RSA_OID_PREFIX) {
         Some([RSA_MD5]) => Some("MD5-RSA"),
         Some([RSA_SHA1]) => Some("SHA1-RSA"),
         _ if oid == ISO_RSA_SHA1 => Some("SHA1-RSA"),
         _ if oid == ECDSA_SHA1 => Some("ECDSA-SHA1"),
         _ => None,
     };
-    if let Some(name) = insecure {
+    if let Some(name) = insecure_name {
         return Err(SignatureError::InsecureAlgorithm(name));
     }
     // The parameters matter only for PSS, where they select the hash. Go ignores them for other
@@ -150,7 +150,7 @@ pub(super) fn check(
     let Some(algorithm) = matching else {
         return Err(SignatureError::KeyTypeMismatch);
     };
-    if verify(*algorithm, issuer_key, signed, signature) {
+    if verify(*algorithm, issuer_key, signed_bytes, signature) {
         return Ok(());
     }
     Err(match oid {
@@ -169,7 +169,7 @@ fn verify(
     if key.is_rsa() && !keys::has_usable_exponent(&key.bytes) {
         return false;
     }
-    if key.rsa_bits().is_some_and(rsa::is_unusual_size) {
+    if key.rsa_bits().is_some_and(rsa::needs_custom_verifier) {
         let scheme = rsa::RsaScheme::from_algorithm(&algorithm.signature_alg_id());
         return scheme.is_some_and(|scheme| rsa::verify(&key.bytes, scheme, message, signature));
     }
@@ -198,10 +198,12 @@ pub(crate) fn verify_handshake(
     let key = &certificate.key;
     let is_allowed = schemes(algorithms).contains(&signed.scheme)
         && (version == TlsVersion::Tls12 || !TLS12_ONLY_SCHEMES.contains(&signed.scheme));
-    let found = algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
-    let found = found.filter(|_| is_allowed);
-    let (_, candidates) = found.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
-    // In TLS 1.3, each ECDSA scheme is tied to one curve, which is that of the first candidate.
+    let mapping = algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
+    let mapping = mapping.filter(|_| is_allowed);
+    let (_, candidates) =
+        mapping.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
+    // In TLS 1.3, each ECDSA scheme is tied to one curve. `rustls` lists the algorithm for that
+    // curve first.
     let candidates = match version {
         TlsVersion::Tls12 => *candidates,
         TlsVersion::Tls13 => &candidates[..1],

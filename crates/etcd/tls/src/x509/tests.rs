@@ -93,7 +93,7 @@ fn verify_case(case: &Case<'_>, certificate: &[u8]) -> (&'static str, String) {
                 InvalidCertificateKind::UnknownCa => "unknown",
                 InvalidCertificateKind::Other => "other",
             };
-            (kind, invalid.why)
+            (kind, invalid.message)
         }
     }
 }

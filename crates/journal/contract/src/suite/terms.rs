@@ -1,4 +1,9 @@
-//! Journal tests of creating a cluster, acquiring a term (becoming its leader), and fencing.
+//! Conformance tests of creating a cluster, acquiring a term (becoming its leader) and fencing, for
+//! any journal (a cluster's log in an external database).
+//!
+//! The head is the cluster's metadata record, and a reign records the leader and the first index of
+//! a term. `FENCE` is the leader's fencing token, and `FENCED` is the result of a write whose
+//! condition fails.
 
 use alloc::vec::Vec;
 use std::sync::Barrier;
@@ -7,12 +12,12 @@ use std::thread;
 use units::{ClusterId, Index, NodeId, Term};
 
 use super::{
-    CLUSTER, FENCE, FENCED, LEADER, OTHER, World, append, batch, checkpoint, create_with_leader,
-    has_pieces, head, put_pieces, read,
+    CLUSTER, FENCE, FENCED, LEADER, OTHER_MEMBER, World, append, batch, checkpoint,
+    create_with_leader, has_pieces, head, put_pieces, read,
 };
 use crate::{Batch, Error, Fence, Head, Journal, Page, Reign};
 
-/// Enough members that calls overlap.
+/// The number of members that race each other, which is enough for their calls to overlap.
 const RACERS: u64 = 4;
 
 pub(super) fn a_cluster_is_created_once(world: &mut dyn World) {
@@ -42,33 +47,36 @@ pub(super) fn a_cluster_is_created_once(world: &mut dyn World) {
 pub(super) fn acquiring_a_term_requires_an_unchanged_head(world: &mut dyn World) {
     let journal = &mut *create_with_leader(world, "acquired");
     let seen = append(journal, 2, 3);
-    let others = [
+    let stale_heads = [
         Head { cluster: ClusterId(2), ..seen },
         Head { term: Term(2), ..seen },
         Head { leader: None, ..seen },
-        Head { leader: Some(OTHER), ..seen },
+        Head { leader: Some(OTHER_MEMBER), ..seen },
         Head { beat: seen.beat - 1, ..seen },
         Head { last: Index(2), ..seen },
     ];
-    for other in others {
-        assert_eq!(journal.acquire(&other, Term(5), OTHER), FENCED, "{other:?}");
+    for stale_head in stale_heads {
+        assert_eq!(journal.acquire(&stale_head, Term(5), OTHER_MEMBER), FENCED, "{stale_head:?}");
     }
-    assert_eq!(journal.acquire(&seen, seen.term, OTHER), FENCED);
+    assert_eq!(journal.acquire(&seen, seen.term, OTHER_MEMBER), FENCED);
     assert_eq!(head(journal), seen);
 
-    let new = journal.acquire(&seen, Term(5), OTHER).expect("the head is unchanged");
-    let (term, leader, last) = (Term(5), Some(OTHER), Index(4));
-    assert_eq!(new, Head { term, leader, last, beat: new.beat, bytes: new.bytes, ..seen });
-    assert!(new.beat > seen.beat);
-    assert_eq!(journal.acquire(&seen, term, OTHER), FENCED);
+    let acquired = journal.acquire(&seen, Term(5), OTHER_MEMBER).expect("the head is unchanged");
+    let (term, leader, last) = (Term(5), Some(OTHER_MEMBER), Index(4));
+    assert_eq!(
+        acquired,
+        Head { term, leader, last, beat: acquired.beat, bytes: acquired.bytes, ..seen }
+    );
+    assert!(acquired.beat > seen.beat);
+    assert_eq!(journal.acquire(&seen, term, OTHER_MEMBER), FENCED);
     let reigns = [
         Reign { term: Term(1), leader: LEADER, first: Index(1) },
-        Reign { term, leader: OTHER, first: last },
+        Reign { term, leader: OTHER_MEMBER, first: last },
     ];
     let entries = Batch::opening(term, seen.last).entries;
-    assert_eq!(read(journal, 4, 1), Page { head: new, reigns: reigns.into(), entries });
+    assert_eq!(read(journal, 4, 1), Page { head: acquired, reigns: reigns.into(), entries });
     for (since, skipped) in [(1, 0), (2, 1), (5, 1), (6, 2), (u64::MAX, 2)] {
-        let page = journal.read(last, Term(since), 0).expect("the engine has no fault");
+        let page = journal.read(last, Term(since), 0).expect("the database call must succeed");
         assert_eq!(page.expect("the cluster exists").reigns, reigns[skipped..], "{since}");
     }
 }
@@ -85,17 +93,21 @@ pub(super) fn exactly_one_of_several_racing_members_wins(world: &mut dyn World) 
                 })
             });
             let threads: Vec<_> = threads.collect();
-            threads.into_iter().map(|racer| racer.join().expect("no call panics")).collect()
+            threads
+                .into_iter()
+                .map(|racer| racer.join().expect("a journal call must not panic"))
+                .collect()
         });
         results.retain(|result| *result != FENCED);
         assert_eq!(results.len(), 1, "{results:?}");
-        results.remove(0).expect("the engine has no fault")
+        results.remove(0).expect("the database call must succeed")
     };
     let mut seen = race(&|journal, id| journal.create(ClusterId(id), None));
     for round in 1..=10 {
-        let won = race(&|journal, id| journal.acquire(&seen, Term(seen.term.0 + id), NodeId(id)));
-        assert_eq!(won.last, Index(round));
-        seen = won;
+        let winning_head =
+            race(&|journal, id| journal.acquire(&seen, Term(seen.term.0 + id), NodeId(id)));
+        assert_eq!(winning_head.last, Index(round));
+        seen = winning_head;
     }
     let page = read(&mut *racers[0], 1, usize::MAX);
     assert_eq!((page.head, page.reigns.len(), page.entries.len()), (seen, 10, 10));
@@ -118,7 +130,7 @@ pub(super) fn a_write_is_fenced_if_cluster_term_or_leader_differs(world: &mut dy
     };
     assert_fenced(journal, Fence { cluster: ClusterId(2), ..FENCE });
     assert_fenced(journal, Fence { term: Term(2), ..FENCE });
-    assert_fenced(journal, Fence { leader: OTHER, ..FENCE });
+    assert_fenced(journal, Fence { leader: OTHER_MEMBER, ..FENCE });
     let seen = head(journal);
     journal.acquire(&seen, Term(2), LEADER).expect("the head is unchanged");
     assert_fenced(journal, FENCE);

@@ -95,7 +95,7 @@ impl Diversion {
         }
         if let Some(problem) = health.problem() {
             // Every partition ends with the member catching up, so that transition is not logged.
-            if (previous, health) != (ServingHealth::Partitioned, ServingHealth::Behind)
+            if (previous, health) != (ServingHealth::Partitioned, ServingHealth::Stalled)
                 && previous.problem() != Some(problem)
             {
                 warn!("reason" = problem, "sending clients to other members");
@@ -189,7 +189,9 @@ impl Diversion {
             let (attempt, mut health) = (CallAttempt::of_stream(method, &caller), this.subscribe());
             let must_end = |health: &ServingHealth| match caller.moves_streams {
                 true => !health.can_keep_streams(),
-                false => *health == ServingHealth::BehindAndFull && method == Method::WatchWatch,
+                false => {
+                    *health == ServingHealth::StalledOutOfSpace && method == Method::WatchWatch
+                }
             };
             loop {
                 health.wait_for(must_end).await.map(drop).expect("this future holds the sender");

@@ -214,7 +214,7 @@ impl HttpState {
     async fn run_check(&self, check: HealthCheck) -> Result<(), HealthCheckFailure> {
         match check {
             HealthCheck::DataCorruption | HealthCheck::LinearizableRead
-                if self.shared.obstacle(Requirements::DATA).is_some() =>
+                if self.shared.unavailable_reason(Requirements::DATA).is_some() =>
             {
                 Err(HealthCheckFailure::Status(error::out_of_service()))
             }
@@ -238,8 +238,8 @@ impl HttpState {
                 }
             }
             HealthCheck::NonLearner => {
-                let is_learner =
-                    self.shared.obstacle(Requirements::VOTER) == Some(UnavailableReason::Learner);
+                let is_learner = self.shared.unavailable_reason(Requirements::VOTER)
+                    == Some(UnavailableReason::Learner);
                 if is_learner { Err(HealthCheckFailure::Learner) } else { Ok(()) }
             }
             HealthCheck::SerializableRead => self.read_one(ReadConsistency::Serializable).await,
@@ -252,7 +252,7 @@ impl HttpState {
         // Older kubelets use the serializable check as a liveness probe. An out-of-service member
         // passes it, because a restart would cost the cluster a vote.
         let is_serializable = query.values("serializable").next() == Some("true");
-        let obstacle = self.shared.obstacle(if is_serializable {
+        let obstacle = self.shared.unavailable_reason(if is_serializable {
             Requirements::DATA
         } else {
             Requirements::LINEARIZABLE

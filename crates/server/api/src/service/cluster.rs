@@ -34,17 +34,17 @@ impl ClusterService {
         let urls = Urls::parse(&peer_urls).map_err(|_| error::member_bad_urls())?;
         let peer_urls = urls.to_strings();
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let added = state::Member {
+        let new_member = state::Member {
             id: ids::added_member(&peer_urls, now.as_secs()).0,
             peer_urls,
             is_learner,
             name: String::new(),
             client_urls: Vec::new(),
         };
-        let members = self.change_membership(MemberChange::Add(added.clone())).await?;
+        let members = self.change_membership(MemberChange::Add(new_member.clone())).await?;
         Ok(MemberAddResponse {
             header: Some(self.shared.header_without_revision()),
-            member: Some(member_to_proto(&added)),
+            member: Some(member_to_proto(&new_member)),
             members: members_to_proto(&members),
         })
     }
@@ -100,13 +100,20 @@ impl ClusterService {
         Ok(MemberPromoteResponse { header, members: members_to_proto(&members) })
     }
 
-    /// Handles the removal of an ID that the autopilot's replicated registry knows, so that it
-    /// cannot rejoin automatically. The ID is either that of a member that the autopilot has
-    /// replaced, or the hash prefix of a joined machine that has no member. Returns the current
-    /// members in these cases, and otherwise `None`.
+    /// Prevents an automatic rejoin, if `id` appears in the registry. The registry is the
+    /// replicated state of the autopilot, which manages the membership automatically. It knows two
+    /// kinds of IDs:
+    ///
+    /// - The ID of a member that the autopilot has replaced. That member is otherwise allowed to
+    ///   rejoin.
+    /// - The start of the credential hash of a machine (a host that has joined the cluster) that
+    ///   currently runs no member. The machine's credential is revoked.
+    ///
+    /// Returns the current members if `id` was handled here, and otherwise `None`.
     async fn forbid_rejoin(&self, id: NodeId) -> Result<Option<Arc<Members>>, Status> {
         let handle = &self.shared.handle;
         let hex_id = format!("{:016x}", id.0);
+        // `peek` reads a field of the applied state.
         let registry = handle.peek(|state| Arc::clone(state.registry()));
         if !registry.replaced.contains(&id.0)
             && !registry.machines.iter().any(|machine| machine.hash.starts_with(&hex_id))
@@ -116,20 +123,23 @@ impl ClusterService {
         let changed = handle.change_registry(|registry, members| {
             if registry.replaced.contains(&id.0) && !members.current.contains_key(&id) {
                 let url = registry.replaced_urls.get(&id.0);
-                let is_at_url = members
+                let is_url_reused = members
                     .current
                     .values()
-                    .any(|it| url.is_some_and(|url| it.peer_urls.contains(url)));
+                    .any(|entry| url.is_some_and(|url| entry.peer_urls.contains(url)));
                 let machines = &registry.machines;
-                if is_at_url || !machines.is_empty() && machines.iter().all(|it| it.member != id.0)
+                if is_url_reused
+                    || !machines.is_empty() && machines.iter().all(|entry| entry.member != id.0)
                 {
-                    // The replaced member has rejoined under another ID, so this ID counts as not
-                    // found.
+                    // The replaced member has already rejoined under a new ID. Let the caller
+                    // report the old ID as not found.
                     return Ok(None);
                 }
             }
             registry.replaced.retain(|replaced| *replaced != id.0);
-            for machine in registry.machines.iter_mut().filter(|it| it.hash.starts_with(&hex_id)) {
+            for machine in
+                registry.machines.iter_mut().filter(|entry| entry.hash.starts_with(&hex_id))
+            {
                 if members.current.contains_key(&NodeId(machine.member)) {
                     return Ok(None);
                 }
@@ -163,8 +173,8 @@ impl ClusterService {
                 }
             }
         }
-        let to_status = |why| {
-            error::of_journal(&self.shared.handle, why).unwrap_or_else(|| error::of_host(why))
+        let to_status = |cause| {
+            error::of_journal(&self.shared.handle, cause).unwrap_or_else(|| error::of_host(cause))
         };
         self.shared.handle.change(change).await.map_err(to_status)
     }

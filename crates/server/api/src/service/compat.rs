@@ -1,6 +1,9 @@
-//! Backward compatibility for released clients, which send limit and migration calls as extra
-//! actions of `Maintenance.Downgrade`. Each such action is converted to a call of the `Limits` or
-//! `Migrate` service.
+//! Backward compatibility for older etcdd clients. They manage quotas, per-user limits and the
+//! migration from etcd through extra actions of `Maintenance.Downgrade`. This module converts each
+//! such action to a call of the `Limits` or `Migrate` service.
+//!
+//! The `version` field of the request carries the action's argument, and that of the response
+//! carries its result.
 
 use proto::etcdserverpb::{DowngradeRequest, DowngradeResponse};
 use proto::limits::{LimitAction, LimitChange};
@@ -23,9 +26,9 @@ pub(crate) struct DowngradeDispatcher {
     pub(crate) migrate: MigrateService,
 }
 
-/// Returns whether a learner serves this action. The gate cannot check that, because it runs before
-/// the request is read.
-pub(crate) fn is_for_learners(request: &DowngradeRequest) -> bool {
+/// Returns whether a learner serves this action. The general check for learners
+/// (`admission/gate.rs`) cannot decide this, because it runs before the request is decoded.
+pub(crate) fn is_allowed_on_learner(request: &DowngradeRequest) -> bool {
     MigrationAction::of(request.action).is_some_and(MigrationAction::only_reads)
 }
 
@@ -65,9 +68,10 @@ impl DowngradeDispatcher {
         let (header, version) = match action {
             MigrationAction::Status => {
                 let status = migrate.migrate_status(caller, StatusRequest::default()).await?;
-                let to_json =
-                    |one: &migratepb::MemberProgram| json!({ "id": one.id, "program": one.name() });
+                let to_json = |member: &migratepb::MemberProgram| json!({ "id": member.id, "program": member.name() });
                 let members: Vec<Value> = status.members.iter().map(to_json).collect();
+                // `open` is the etcd version that may join the cluster, and `program` is the server
+                // that a member runs.
                 (status.header, json!({ "open": status.open_for, "members": members }).to_string())
             }
             MigrationAction::Hash => {
@@ -85,8 +89,8 @@ impl DowngradeDispatcher {
             MigrationAction::Reopen => {
                 let mut request = ReopenRequest::default();
                 request.version = argument;
-                let opened = migrate.migrate_reopen(caller, request).await?;
-                (opened.header, opened.version)
+                let reopened = migrate.migrate_reopen(caller, request).await?;
+                (reopened.header, reopened.version)
             }
             _ => return Err(error::unknown_action()),
         };

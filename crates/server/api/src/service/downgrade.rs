@@ -10,7 +10,8 @@ use tracing::warn;
 use crate::error;
 use crate::shared::ApiContext;
 
-/// Handles etcd's own actions of the `Downgrade` RPC.
+/// Handles the actions of the `Downgrade` RPC that etcd defines. `compat.rs` handles the ones that
+/// etcdd adds.
 pub(crate) struct DowngradeService {
     pub(crate) shared: ApiContext,
 }
@@ -49,6 +50,8 @@ impl DowngradeService {
     /// Checks that the cluster can be downgraded to the version in `text`. Returns the current
     /// cluster version.
     async fn validate_downgrade(&self, text: &str) -> Result<Version, Status> {
+        // First check that the cluster accepts downgrade commands at all. This command is never
+        // proposed.
         let downgrade = downgrade_to(None);
         self.shared
             .check_admission(ProposedWrite::Command(&downgrade, AvailableSpace::UNLIMITED))?;

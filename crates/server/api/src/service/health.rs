@@ -52,21 +52,25 @@ impl HealthService {
         caller: &Caller,
         request: HealthCheckRequest,
     ) -> Result<Messages<HealthCheckResponse>, Status> {
-        let is_known = request.service == WHOLE_SERVER;
-        let status_of =
-            move |health| if is_known { status(health) } else { ServingStatus::ServiceUnknown };
+        let is_known_service = request.service == WHOLE_SERVER;
+        let status_of = move |health| {
+            if is_known_service { status(health) } else { ServingStatus::ServiceUnknown }
+        };
         let state =
             (self.shared.terminator.signal_for(caller), self.shared.diversion.subscribe(), None);
-        let changes = stream::try_unfold(state, move |(mut end, mut health, sent)| async move {
-            let status = tokio::select! {
-                biased;
-                Ok(changed) = health.wait_for(|now| Some(status_of(*now)) != sent) => {
-                    status_of(*changed)
-                }
-                status = end.wait() => return Err(status),
-            };
-            Ok(Some((health_response(status), (end, health, Some(status)))))
-        });
+        let changes = stream::try_unfold(
+            state,
+            move |(mut end_signal, mut health, last_sent)| async move {
+                let status = tokio::select! {
+                    biased;
+                    Ok(changed) = health.wait_for(|current| Some(status_of(*current)) != last_sent) => {
+                        status_of(*changed)
+                    }
+                    status = end_signal.wait() => return Err(status),
+                };
+                Ok(Some((health_response(status), (end_signal, health, Some(status)))))
+            },
+        );
         Ok(changes.boxed())
     }
 }

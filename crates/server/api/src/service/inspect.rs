@@ -41,8 +41,9 @@ impl InspectService {
         self.shared.linearize().await?;
         let identity = self.shared.identify(caller).await?;
         let flow = self.shared.queues.flow(caller, identity.user());
-        // If a prefix quota already tracks this range's usage, no scan is needed.
-        let counted =
+        // If a prefix quota already tracks this range's usage, no scan is needed, and the read runs
+        // on this thread.
+        let tracked_state =
             Some(self.shared.handle.published()).filter(|state| state.is_counted(&request));
         let measure = move |state: &Published| {
             let UsageRequest { key, range_end, .. } = &request;
@@ -52,7 +53,7 @@ impl InspectService {
                 Err(refusal) => Ok(Err(refusal)),
             }
         };
-        let mut response = match counted {
+        let mut response = match tracked_state {
             Some(state) => self.shared.read_inline(|_| measure(&state))?,
             None => self.shared.read_for(flow, measure).await?,
         };
@@ -84,7 +85,7 @@ impl InspectService {
                 depth,
                 by_host,
             })?),
-            end: self.shared.terminator.signal_for(caller),
+            end_signal: self.shared.terminator.signal_for(caller),
             ticks,
         };
         let reports = stream::try_unfold(reports, |mut reports| async move {
@@ -99,7 +100,7 @@ struct TopStream {
     shared: ApiContext,
     identity: UserIdentity,
     recording: Arc<TrafficRecording>,
-    end: StreamEndSignal,
+    end_signal: StreamEndSignal,
     ticks: Interval,
 }
 
@@ -107,7 +108,7 @@ impl TopStream {
     async fn next(&mut self) -> Result<TopResponse, Status> {
         tokio::select! {
             _ = self.ticks.tick() => {}
-            status = self.end.wait() => return Err(status),
+            status = self.end_signal.wait() => return Err(status),
         }
         let recording = Arc::clone(&self.recording);
         // The number of watchers is unbounded, so always treat a report as large, and build it off

@@ -1,4 +1,12 @@
 //! The `etcdserverpb.KV` service: ranges, puts, deletes, transactions and compaction.
+//!
+//! Reads run on [`Published`], an immutable view of the applied state. They wait in a fair queue,
+//! in which a [`ClientFlow`] identifies the client. Writes are proposed through Raft, and the state
+//! machine returns each result as a [`Verdict`].
+//!
+//! A large response first reserves memory from the member's budget, and holds the reservation as a
+//! [`Grant`]. For a write, this means measuring the response in advance, unless it is expected to
+//! be small (see `write_responses.rs`).
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -30,7 +38,7 @@ use units::{Revision, injected_bug};
 
 use crate::admission::diversion::client_retries;
 use crate::error;
-use crate::shared::fair_scheduling::{ReadMemoryProfile, SMALL_READ_BYTES};
+use crate::shared::fair_scheduling::{LOW_MEMORY_READ_BYTES, ReadMemoryProfile};
 use crate::shared::identify::UserIdentity;
 use crate::shared::{ApiContext, expect_outcome};
 use crate::telemetry::activity::{received, sent};
@@ -41,8 +49,8 @@ use crate::telemetry::slow::ReadTimer;
 struct RangeStreamState {
     range: ChunkedRange,
     flow: ClientFlow,
-    /// The caller and its request, kept until the read of the first chunk checks the permission
-    /// again.
+    /// The user and the request. They are kept until the first chunk is read, because that read
+    /// checks the user's permission again.
     pending_check: Option<(UserIdentity, RangeRequest)>,
     /// The memory grant for sorted records that have not been sent yet.
     sort_memory: Grant,
@@ -61,8 +69,8 @@ impl KvService {
         caller: &Caller,
         request: &RangeRequest,
     ) -> Result<RangeFragment, Status> {
-        // Learners serve only serializable ranges. The gate cannot check that, because it runs
-        // before the request is read.
+        // Learners serve only serializable ranges. The general check for learners
+        // (`admission/gate.rs`) cannot enforce this, because it runs before the request is decoded.
         if !request.serializable {
             self.shared.require(Requirements::VOTER)?;
         }
@@ -71,13 +79,13 @@ impl KvService {
         let timer = ReadTimer::start(self.shared.handle.metrics(), self.shared.options.slow_read);
         let result = self.read_range(caller, request).await;
         timer.finish_range(request, &result);
-        let (mut response, rest) = result?;
+        let (mut response, remainder) = result?;
         self.shared.fill_header(&mut response.header);
         self.shared.activity.count_operation(&request.key, request, &response);
-        if let Some(rest) = &rest {
-            self.shared.activity.count_key(&request.key, || sent(rest.bytes()));
+        if let Some(remainder) = &remainder {
+            self.shared.activity.count_key(&request.key, || sent(remainder.bytes()));
         }
-        Ok((response, rest))
+        Ok((response, remainder))
     }
 
     pub(crate) async fn range_stream(
@@ -103,8 +111,8 @@ impl KvService {
         let key = request.key.clone();
         self.shared.activity.count_key(&key, || received(request.encoded_len()));
         let (service, connection) = (self.clone(), Arc::clone(&caller.connection));
-        // The first chunk determines the revision of all chunks, and the client can delay it. So
-        // the read of that chunk checks the permission again.
+        // All chunks are read at the revision of the first one, and the client can delay that first
+        // read. The permission may be revoked meanwhile, so the first read checks it again.
         let flow = self.shared.queues.flow(caller, identity.user());
         let (pending_check, sort_memory) = (Some((identity, request)), Grant::default());
         let chunks = Some(RangeStreamState { range, flow, pending_check, sort_memory });
@@ -112,8 +120,8 @@ impl KvService {
             let (service, connection, key) =
                 (service.clone(), Arc::clone(&connection), key.clone());
             async move {
-                // The previous chunk counts against the connection's budget until the client is
-                // ready for the next one.
+                // The previous chunk counts against the connection's limit on unsent bytes until
+                // the client is ready for the next one.
                 drop(unsent);
                 // Read in a separate task, so that a client that stops polling cannot hold on to a
                 // read permit. Dropping the `JoinSet` aborts the task.
@@ -121,10 +129,13 @@ impl KvService {
                 task.spawn(async move {
                     let _permit = connection.budget.for_a_long_answer().await;
                     service.next_chunk(chunks).await.map(|chunk| {
-                        let (chunk, rest) = chunk?;
+                        let (chunk, remainder) = chunk?;
                         let bytes = chunk.encoded_len();
                         service.shared.activity.count_key(&key, || sent(bytes));
-                        Some((chunk, (rest, Unsent::new(&connection, PayloadKind::Range, bytes))))
+                        Some((
+                            chunk,
+                            (remainder, Unsent::new(&connection, PayloadKind::Range, bytes)),
+                        ))
                     })
                 });
                 task.join_next().await.and_then(Result::ok).unwrap_or_else(|| Err(error::stopped()))
@@ -140,11 +151,13 @@ impl KvService {
     ) -> Result<PutResponse, Status> {
         check::put(&request).map_err(error::of_invalid)?;
         let _step = caller.traces.step("put", || request.attributes());
-        let saved = self.shared.activity.clone_if_recording(&request);
+        let recorded_request = self.shared.activity.clone_if_recording(&request);
         let unmeasured = self.try_unmeasured_put(&request);
         let _grant = if unmeasured.is_none() {
             let put = Operation::RequestPut(request.clone());
-            Box::pin(self.reserve_prev_kv(caller, put)).await.map(|saved| Some(Box::new(saved)))?
+            Box::pin(self.reserve_prev_kv(caller, put))
+                .await
+                .map(|recorded_request| Some(Box::new(recorded_request)))?
         } else {
             None
         };
@@ -157,7 +170,7 @@ impl KvService {
             return Err(error::diverted());
         }
         self.shared.fill_header(&mut response.header);
-        if let Some(request) = saved {
+        if let Some(request) = recorded_request {
             self.shared.activity.count_operation(&request.key, &request, &response);
         }
         Ok(response)
@@ -170,7 +183,7 @@ impl KvService {
     ) -> Result<DeleteRangeResponse, Status> {
         check::delete_range(&request).map_err(error::of_invalid)?;
         let _step = caller.traces.step("delete_range", || request.attributes());
-        let saved = self.shared.activity.clone_if_recording(&request);
+        let recorded_request = self.shared.activity.clone_if_recording(&request);
         let _grant = if request.prev_kv {
             let delete = Operation::RequestDeleteRange(request.clone());
             Some(Box::pin(self.reserve_prev_kv(caller, delete)).await?)
@@ -182,7 +195,7 @@ impl KvService {
             self.shared.propose_for(caller, Command { header, delete_range, ..Command::default() });
         let mut response = expect_outcome!(proposed.await?, DeleteRange);
         self.shared.fill_header(&mut response.header);
-        if let Some(request) = saved {
+        if let Some(request) = recorded_request {
             self.shared.activity.count_operation(&request.key, &request, &response);
         }
         Ok(response)
@@ -200,7 +213,7 @@ impl KvService {
         }
         check::txn(&request, self.shared.options.txn_ops_max).map_err(error::of_invalid)?;
         let _step = caller.traces.step("txn", || request.attributes());
-        let saved = self.shared.activity.clone_if_recording(&request);
+        let recorded_request = self.shared.activity.clone_if_recording(&request);
         let mut response = if state::is_read_only(&request) {
             let timer =
                 ReadTimer::start(self.shared.handle.metrics(), self.shared.options.slow_read);
@@ -219,14 +232,15 @@ impl KvService {
                 .shared
                 .propose_for(caller, Command { header, txn: Some(request), ..Command::default() });
             match proposed.await? {
-                Verdict::Done if self.ignores_failed_ranges() => {
+                // `Done` means that the transaction was applied, but has no response.
+                Verdict::Done if self.applies_txn_despite_failed_range() => {
                     return Err(error::txn_response_missing());
                 }
                 outcome => expect_outcome!(outcome, Txn),
             }
         };
         self.shared.fill_header(&mut response.header);
-        if let Some(request) = saved {
+        if let Some(request) = recorded_request {
             self.shared.activity.count_txn(&request, &response);
         }
         Ok(response)
@@ -263,6 +277,7 @@ impl KvService {
         let budget = &caller.connection.budget;
         // The slow paths are boxed, because they would enlarge the future of every call.
         let (start, result) = if request.range_end.is_empty() {
+            // Wait until the connection is below its limit on unsent response bytes.
             budget.to_send(PayloadKind::Answer).await;
             let start = Instant::now();
             let bytes = match self.read_key(request, &identity) {
@@ -274,8 +289,9 @@ impl KvService {
             let result = Box::pin(self.read_key_after_reserving(request, &identity, bytes)).await;
             (start, result.map(|response| (response, None)))
         } else {
+            // A connection may run only a limited number of multi-key reads at once.
             let _permit = budget.for_a_long_answer().await;
-            (Instant::now(), Box::pin(self.read_keys(caller, request.clone(), identity)).await)
+            (Instant::now(), Box::pin(self.read_key_range(caller, request.clone(), identity)).await)
         };
         self.record_latency(start, result)
     }
@@ -296,11 +312,11 @@ impl KvService {
         })
     }
 
-    /// Returns whether the memory budget can fit this response now. The connection is charged for
-    /// it later.
+    /// Returns whether the member's memory budget has enough free memory for this response now.
+    /// This reserves nothing; the response is charged to the connection later.
     fn has_memory_for(&self, response: &RangeResponse) -> bool {
         let bytes = response.kvs.encoded_len();
-        bytes <= SMALL_READ_BYTES
+        bytes <= LOW_MEMORY_READ_BYTES
             || self.shared.handle.memory().try_take(Purpose::Answer, bytes).is_ok()
     }
 
@@ -315,7 +331,7 @@ impl KvService {
         self.read_key(request, identity)
     }
 
-    async fn read_keys(
+    async fn read_key_range(
         &self,
         caller: &Caller,
         request: RangeRequest,
@@ -324,13 +340,15 @@ impl KvService {
         let flow = self.shared.queues.flow(caller, identity.user());
         let profile =
             if is_sorted(&request) { ReadMemoryProfile::SORTED } else { ReadMemoryProfile::RANGE };
-        let read = move |state: &Published, allowance: ReadBudget| match check_range_permission(
+        let read = move |state: &Published, read_budget: ReadBudget| match check_range_permission(
             state, &identity, &request,
         ) {
-            Ok(()) => RangeRemainder::start_within(state, &request, allowance, host::join_parallel),
+            Ok(()) => {
+                RangeRemainder::start_within(state, &request, read_budget, host::join_parallel)
+            }
             Err(refusal) => Ok(Err(refusal)),
         };
-        Ok(self.shared.collect(flow, profile, read).await?.0)
+        Ok(self.shared.read_with_growing_budget(flow, profile, read).await?.0)
     }
 
     async fn read_txn(&self, caller: &Caller, request: &TxnRequest) -> Result<TxnResponse, Status> {
@@ -340,21 +358,26 @@ impl KvService {
         let (identity, request) = (self.shared.identify(caller).await?, request.clone());
         let _permit = caller.connection.budget.for_a_long_answer().await;
         let flow = self.shared.queues.flow(caller, identity.user());
-        let read = move |state: &Published, allowance: ReadBudget| {
+        let read = move |state: &Published, read_budget: ReadBudget| {
             let permitted = permit::txn(state, identity.caller(), &request)?;
             if let Err(refusal) = permitted.and(identity.check_read(state)) {
                 return Ok(Err(refusal));
             }
-            // A larger allowance does not help once it has reached the response size limit.
-            let is_final = allowance.bytes >= RESPONSE_BYTES_MAX;
-            let response = read::txn_within(state, &request, allowance)?;
+            // Once the read budget has reached the response size limit, a retry with a larger
+            // budget cannot help.
+            let is_final = read_budget.bytes >= RESPONSE_BYTES_MAX;
+            let response = read::txn_within(state, &request, read_budget)?;
             Ok(response.map(|response| (is_final || response.is_some()).then_some(response)))
         };
-        let (response, _) = self.shared.collect(flow, ReadMemoryProfile::TRANSACTION, read).await?;
+        let (response, _) = self
+            .shared
+            .read_with_growing_budget(flow, ReadMemoryProfile::TRANSACTION, read)
+            .await?;
         response.ok_or_else(error::response_too_large)
     }
 
-    fn ignores_failed_ranges(&self) -> bool {
+    /// Evaluates [`writes_despite_failed_ranges`] for the applied state, which `peek` reads.
+    fn applies_txn_despite_failed_range(&self) -> bool {
         self.shared
             .handle
             .peek(|state| writes_despite_failed_ranges(state.level, state.cluster_version))
@@ -375,23 +398,25 @@ impl KvService {
     /// Only the last chunk has a header.
     async fn next_chunk(
         &self,
-        chunks: Option<RangeStreamState>,
+        stream_state: Option<RangeStreamState>,
     ) -> Result<Option<(RangeStreamResponse, Option<RangeStreamState>)>, Status> {
-        let Some(RangeStreamState { mut range, flow, mut pending_check, mut sort_memory }) = chunks
+        let Some(RangeStreamState { mut range, flow, mut pending_check, mut sort_memory }) =
+            stream_state
         else {
             return Ok(None);
         };
         if let Some((identity, request)) = pending_check.take_if(|(_, request)| is_sorted(request))
         {
             let unsorted = range;
-            let sort = move |state: &Published, allowance: ReadBudget| match check_range_permission(
-                state, &identity, &request,
-            ) {
-                Ok(()) => unsorted.sorted_within(state, allowance),
-                Err(refusal) => Ok(Err(refusal)),
-            };
+            let sort =
+                move |state: &Published, read_budget: ReadBudget| match check_range_permission(
+                    state, &identity, &request,
+                ) {
+                    Ok(()) => unsorted.sorted_within(state, read_budget),
+                    Err(refusal) => Ok(Err(refusal)),
+                };
             (range, sort_memory) =
-                self.shared.collect(flow, ReadMemoryProfile::SORTED, sort).await?;
+                self.shared.read_with_growing_budget(flow, ReadMemoryProfile::SORTED, sort).await?;
             sort_memory.resize(range.sorted_bytes());
         }
         let read = self.shared.read_short(flow, move |state, bytes_max| {
@@ -409,8 +434,8 @@ impl KvService {
             self.shared.fill_header(&mut chunk.header);
         }
         let response = RangeStreamResponse { range_response: Some(chunk) };
-        let rest = RangeStreamState { range, flow, pending_check: None, sort_memory };
-        Ok(Some((response, (!is_last).then_some(rest))))
+        let remainder = RangeStreamState { range, flow, pending_check: None, sort_memory };
+        Ok(Some((response, (!is_last).then_some(remainder))))
     }
 }
 
@@ -436,8 +461,11 @@ fn check_range_permission(
 }
 
 /// Returns whether a transaction's writes are applied even if one of its ranges fails, as in etcd
-/// 3.4 to 3.6. This depends on the cluster version, not on the etcd version that a mixed cluster
-/// admits, which can be higher.
+/// 3.4 to 3.6.
+///
+/// This applies only at the first command level (the set of replicated features that a cluster has
+/// enabled), which every cluster with etcd members uses. The result depends on the current cluster
+/// version. It does not depend on the etcd version that is allowed to join, which can be higher.
 fn writes_despite_failed_ranges(level: Level, cluster_version: Option<Version>) -> bool {
     level == Level::FIRST && matches!(cluster_version, Some(Version { major: 3, minor: 4..=6, .. }))
 }

@@ -31,9 +31,10 @@ use crate::telemetry::attributes::SpanAttributes;
 const NO_TTL: i64 = -1;
 
 /// The maximum number of concurrent renewals on one keep-alive stream. A follower forwards each
-/// renewal to the leader, and responses are sent in request order. Flow control holds back further
-/// requests, which also stops the Go client from resending each one every 500 ms until it gets a
-/// response.
+/// renewal to the leader, and responses are sent in request order.
+///
+/// At the limit, the stream stops reading requests. This backpressure also holds back the Go
+/// client, which resends each unacknowledged keep-alive every 500 ms.
 const RENEWALS_IN_FLIGHT_MAX: usize = 128;
 
 /// Handles the RPCs of the `Lease` service.
@@ -69,6 +70,7 @@ impl LeaseService {
         let _step = caller.traces.step("lease_revoke", || LeaseId(request.id).attributes());
         let header = self.shared.identify(caller).await?.header();
         let command = Command { header, lease_revoke: Some(request), ..Command::default() };
+        // An urgent revocation bypasses the fair queue in which client writes wait under load.
         let outcome = if self.shared.handle.config().urgent_revocations {
             self.shared.propose(command).await?
         } else {
@@ -84,10 +86,10 @@ impl LeaseService {
         caller: &Caller,
         requests: Messages<LeaseKeepAliveRequest>,
     ) -> Result<Messages<LeaseKeepAliveResponse>, Status> {
-        let (end, metrics) =
+        let (end_signal, metrics) =
             (self.shared.terminator.signal_for(caller), Arc::clone(&self.shared.metrics));
         let diverted = self.shared.diversion.divert_stream(Method::LeaseLeaseKeepAlive, caller);
-        let incoming = KeepAliveRequests { end, requests, metrics };
+        let incoming = KeepAliveRequests { end_signal, requests, metrics };
         let incoming = stream::try_unfold(incoming, |mut incoming| async move {
             Ok(incoming.next().await?.map(|id| (id, incoming)))
         });
@@ -130,21 +132,21 @@ impl LeaseService {
         let LeaseTimeToLiveRequest { id, keys } = request;
         let identity = self.shared.identify(caller).await?;
         let keys = if keys { LeaseKeys::Named } else { LeaseKeys::Omitted };
-        let found =
+        let lease_info =
             self.shared.handle.time_to_live(LeaseId(id), keys).await.map_err(error::of_host)?;
         let mut response = LeaseTimeToLiveResponse { id, ttl: NO_TTL, ..Default::default() };
-        if let Some(found) = found {
+        if let Some(lease_info) = lease_info {
             let auth = &self.shared.handle.published().auth;
             // Check the keys that the leader returned, because this member may not know yet that
             // they are attached to the lease.
-            let readable = found
+            let readable = lease_info
                 .keys
                 .iter()
                 .try_for_each(|key| auth.check(identity.caller(), Access::Read, key, &[]));
             readable.map_err(|refusal| error::of_refusal(refusal.into()))?;
-            response.ttl = found.remaining_s;
-            response.granted_ttl = found.ttl_s;
-            response.keys = found.keys;
+            response.ttl = lease_info.remaining_s;
+            response.granted_ttl = lease_info.ttl_s;
+            response.keys = lease_info.keys;
         }
         response.header = Some(self.shared.header());
         Ok(response)
@@ -203,23 +205,23 @@ impl LeaseService {
 /// The incoming half of a keep-alive stream.
 struct KeepAliveRequests {
     requests: Messages<LeaseKeepAliveRequest>,
-    end: StreamEndSignal,
+    end_signal: StreamEndSignal,
     metrics: Arc<ApiMetrics>,
 }
 
 impl KeepAliveRequests {
     /// Returns the lease ID of the next request, or `None` once the client has finished sending.
     async fn next(&mut self) -> Result<Option<LeaseId>, Status> {
-        // Registering for the end signal costs more than a renewal, so a busy stream only polls it
-        // here.
-        self.end.check()?;
+        // Waiting on the end signal registers a waker, which costs more than a renewal. A busy
+        // stream never reaches that branch of the biased `select!`, so it checks the signal here.
+        self.end_signal.check()?;
         let request = tokio::select! {
             biased;
             request = self.requests.try_next() => request,
-            status = self.end.wait() => return Err(status),
+            status = self.end_signal.wait() => return Err(status),
         };
-        let broken = &self.metrics.keep_alive_failures;
-        let request = request.map_err(|status| count_stream_failure(status, broken))?;
+        let failure_count = &self.metrics.keep_alive_failures;
+        let request = request.map_err(|status| count_stream_failure(status, failure_count))?;
         Ok(request.map(|request| LeaseId(request.id)))
     }
 }
@@ -229,8 +231,9 @@ impl LeaseService {
         let _step = caller.traces.step("lease_renew", || id.attributes());
         let identity = self.shared.require_user(caller).await?;
         self.require_renewable(identity, id).await?;
-        // Build the header before renewing, so that its revision is not later than a deletion that
-        // the client may have missed.
+        // Build the header before renewing. Otherwise the lease could be revoked in between, and
+        // the response would report a live lease at a revision at which its keys are already
+        // deleted.
         let header = Some(self.shared.header());
         if injected_bug!(ApiRenewsLocally) {
             return Ok(LeaseKeepAliveResponse { header, id: id.0, ttl: 1 });
@@ -262,11 +265,12 @@ impl LeaseService {
 #[derive(Clone, Default)]
 pub(crate) struct RenewalPermitCache(Arc<RwLock<RenewalPermits>>);
 
-/// Maps a lease to a user that was found to have write access to all its keys.
+/// Maps a lease to a user name and a permit. The permit records that the user had write access to
+/// all keys of the lease.
 type RenewalPermits = HashMap<LeaseId, (Box<str>, LeasePermit)>;
 
-/// The maximum number of cached leases, with one user each, which take about 20 MB. A full cache is
-/// cleared.
+/// The maximum number of leases in the cache, with one user each. A full cache takes about 20 MB,
+/// and is cleared on the next insert.
 const CACHED_PERMITS_MAX: usize = 1 << 18;
 
 impl RenewalPermitCache {

@@ -37,6 +37,7 @@ impl LimitsService {
 
     fn current_limits(&self) -> LimitsResponse {
         let limits = self.shared.handle.published().limits().list();
+        // Drop this member's counters for limits that no longer exist.
         self.shared.tenants.retain(&limits);
         let mut response = LimitsResponse::default();
         (response.header, response.limits) = (Some(self.shared.header()), Some(limits));
@@ -51,11 +52,13 @@ impl LimitsService {
             )));
         }
         if let LimitChange::SetQuota(quota) = change {
+            // A new quota starts from the current usage of its prefix, so measure that before
+            // proposing.
             let flow = self.shared.queues.flow(caller, "");
-            let counted = self.shared.read_for(flow, move |state| {
+            let quota_with_usage = self.shared.read_for(flow, move |state| {
                 state.limits().counted(&state.snapshot.reader(), &quota).map(Ok)
             });
-            change = LimitChange::SetQuota(counted.await?);
+            change = LimitChange::SetQuota(quota_with_usage.await?);
         }
         let header = self.shared.identify(caller).await?.header();
         let command = Command { header, ..state::change_limits(&change) };
@@ -69,11 +72,13 @@ impl LimitsService {
             // The default status for this refusal would tell the client that this member is too
             // old.
             host::Error::Refused(Refusal::Unsupported) => error::cluster_changed(),
+            // For limit commands, `KeyNotFound` means that the limit does not exist, and
+            // `KeyLength` that there are too many limits.
             host::Error::Refused(Refusal::KeyNotFound) => limit_not_found(&change),
             host::Error::Refused(Refusal::KeyLength) => Status::failed_precondition(format!(
                 "etcdd: a cluster can have up to {LIMITS_MAX} quotas, and as many limits of users"
             )),
-            why => error::of_write(&self.shared.handle, why),
+            other => error::of_write(&self.shared.handle, other),
         })
     }
 }

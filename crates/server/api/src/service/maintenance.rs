@@ -1,5 +1,7 @@
 //! The `etcdserverpb.Maintenance` service: status, alarms, defragmentation, hashes and leadership
 //! transfer.
+//!
+//! The handlers read [`Published`], an immutable view of the member's applied state.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -55,6 +57,8 @@ impl MaintenanceService {
         let (size, in_use) = self.db_sizes(&published);
         let mut errors = errors(status.leader, &published);
         errors.extend(published.out_of_service_notice(self.shared.handle.identity().node));
+        // The journal is an external log, such as PostgreSQL, that a cluster can use instead of
+        // Raft.
         errors.extend(self.shared.handle.journal_fault().map(|fault| fault.to_string()));
         Ok(StatusResponse {
             header: Some(self.shared.header()),
@@ -70,6 +74,7 @@ impl MaintenanceService {
             storage_version: published
                 .cluster_version
                 .map_or_else(String::new, |version| version.to_string()),
+            // A quota in the cluster-wide settings overrides this member's flag.
             db_size_quota: self
                 .shared
                 .handle
@@ -80,7 +85,10 @@ impl MaintenanceService {
                 .map_or(0, saturating_i64),
             downgrade_info: Some(DowngradeInfo {
                 enabled: published.downgrade.is_some(),
-                target_version: published.downgrade.map(|to| to.to_string()).unwrap_or_default(),
+                target_version: published
+                    .downgrade
+                    .map(|target| target.to_string())
+                    .unwrap_or_default(),
             }),
         })
     }
@@ -132,17 +140,19 @@ impl MaintenanceService {
         (self.shared.handle.engine_stats().disk_bytes.max(in_use), in_use)
     }
 
+    /// Waits for a permit that limits the number of concurrent hash computations.
     async fn hash_permit(&self) -> Result<OwnedSemaphorePermit, Status> {
         Arc::clone(&self.shared.queues.hashes).acquire_owned().await.map_err(|_| error::stopped())
     }
 
     pub(crate) async fn hash(&self, _: &Caller, _: HashRequest) -> Result<HashResponse, Status> {
-        let (permit, pace) = (self.hash_permit().await?, Arc::clone(self.shared.handle.pace()));
+        let (permit, pacer) = (self.hash_permit().await?, Arc::clone(self.shared.handle.pace()));
         let start = Instant::now();
         let hashed = self.shared.read(move |published| {
             let _permit = permit;
             let revision = published.snapshot.revision().0;
-            Ok(read::hash_all(&pace.awaited_state(published))?.map(|hash| (hash, revision)))
+            // `awaited_state` returns a copy of the state whose scans are throttled.
+            Ok(read::hash_all(&pacer.awaited_state(published))?.map(|hash| (hash, revision)))
         });
         // Report the revision that was hashed, because newer ones may have been published
         // meanwhile.
@@ -161,6 +171,8 @@ impl MaintenanceService {
         self.hash_response(async move { handle.hash(handle.identity().node, revision).await }).await
     }
 
+    /// Like [`hash_kv`](Self::hash_kv), but reads only the data that has changed since the previous
+    /// call.
     pub(crate) async fn cached_hash(
         &self,
         _: &Caller,

@@ -31,13 +31,14 @@ impl MigrateService {
         _: &Caller,
         _: StatusRequest,
     ) -> Result<StatusResponse, Status> {
-        // Operators also request the status when the cluster has no quorum. They then get this
-        // member's possibly stale view.
+        // Operators also request the status when the cluster has no quorum. In that case, continue
+        // after a timeout, and report this member's possibly stale state.
         let linearized =
             timeout(self.shared.options.election_timeout, self.shared.linearize()).await;
         if !matches!(linearized, Ok(Ok(()))) {
             debug!("the status of the migration may be out of date");
         }
+        // Query each member for the server that it runs, such as `etcdd` or `etcd 3.5.33`.
         let binaries = self.shared.handle.programs().await.into_iter();
         let mut response = StatusResponse::default();
         response.members = binaries.map(|(id, name)| MemberProgram::named(id.0, &name)).collect();
@@ -52,6 +53,7 @@ impl MigrateService {
         request: HashRequest,
     ) -> Result<HashResponse, Status> {
         let (id, revision) = (NodeId(request.member_id), Revision(request.revision));
+        // `peek` reads a field of the applied state.
         if !self.shared.handle.peek(|state| state.members.current.contains_key(&id)) {
             return Err(error::member_not_found());
         }
@@ -89,13 +91,14 @@ impl MigrateService {
         Ok(response)
     }
 
-    /// Returns the default version for `Reopen`: the etcd version that the cluster admits or last
-    /// admitted, or else the newest one.
+    /// Returns the default etcd version for `Reopen`. In order of preference, this is the version
+    /// that may join now, the version that the cluster migrated from, or the newest supported
+    /// version.
     async fn version_to_reopen(&self) -> Result<Version, Status> {
         self.shared.linearize().await?;
-        let origin = self.shared.read_inline(|state| Ok(Ok(state.origin()?)))?;
-        let known = self.shared.policy().admitted_etcd.or(origin);
-        Ok(known.unwrap_or(self.shared.handle.config().version.without_patch()))
+        let migrated_from = self.shared.read_inline(|state| Ok(Ok(state.origin()?)))?;
+        let known_version = self.shared.policy().admitted_etcd.or(migrated_from);
+        Ok(known_version.unwrap_or(self.shared.handle.config().version.without_patch()))
     }
 
     async fn migrate(&self, transition: ClusterTransition) -> Result<(), Status> {
@@ -104,7 +107,7 @@ impl MigrateService {
             Ok(Err(reasons)) => Err(Status::failed_precondition(reasons.join("; "))),
             // The default status for this refusal would tell the client that this member runs etcd.
             Err(host::Error::Refused(Refusal::Unsupported)) => Err(error::cluster_changed()),
-            Err(why) => Err(error::of_host(why)),
+            Err(cause) => Err(error::of_host(cause)),
         }
     }
 }

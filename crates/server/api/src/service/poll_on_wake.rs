@@ -1,4 +1,4 @@
-//! A wrapper that polls a future or a stream only after that source has used its waker.
+//! A wrapper that polls an inner future or stream only after that source has signaled its waker.
 //!
 //! A watch stream waits for three sources: events, requests, and the signal to close. Without this
 //! wrapper, each event would poll the other two several times.
@@ -16,13 +16,13 @@ pub(crate) struct PollOnWake<S> {
 }
 
 struct WakeSignal {
-    is_set: AtomicBool,
+    needs_poll: AtomicBool,
     task: AtomicWaker,
 }
 
 impl<S> PollOnWake<S> {
     pub(crate) fn new(source: S) -> Self {
-        let signal = WakeSignal { is_set: AtomicBool::new(true), task: AtomicWaker::new() };
+        let signal = WakeSignal { needs_poll: AtomicBool::new(true), task: AtomicWaker::new() };
         Self { source, signal: Arc::new(signal) }
     }
 
@@ -34,21 +34,23 @@ impl<S> PollOnWake<S> {
         std::future::poll_fn(move |context| self.poll(context, &poll))
     }
 
-    /// Calls `poll`, unless it last returned `Pending` and has not woken the task since.
+    /// Polls the source through the `poll` closure. Skips the call if the source last returned
+    /// `Pending`, and has not woken the task since.
     pub(crate) fn poll<T>(
         &mut self,
         context: &Context<'_>,
         poll: impl FnOnce(&mut S, &mut Context<'_>) -> Poll<T>,
     ) -> Poll<T> {
         self.signal.task.register(context.waker());
-        if !self.signal.is_set.swap(false, Ordering::AcqRel) {
+        if !self.signal.needs_poll.swap(false, Ordering::AcqRel) {
             return Poll::Pending;
         }
         let waker = Waker::from(Arc::clone(&self.signal));
         let polled = poll(&mut self.source, &mut Context::from_waker(&waker));
-        // A source that was ready has registered no waker, so it must be polled next time.
+        // A source that returns `Ready` does not register the waker, so it must be polled again
+        // next time.
         if polled.is_ready() {
-            self.signal.is_set.store(true, Ordering::Release);
+            self.signal.needs_poll.store(true, Ordering::Release);
         }
         polled
     }
@@ -56,7 +58,7 @@ impl<S> PollOnWake<S> {
 
 impl Wake for WakeSignal {
     fn wake(self: Arc<Self>) {
-        self.is_set.store(true, Ordering::Release);
+        self.needs_poll.store(true, Ordering::Release);
         self.task.wake();
     }
 }
@@ -71,16 +73,16 @@ mod tests {
     #[test]
     fn an_idle_source_is_polled_once_and_loses_no_messages() {
         let (sender, receiver) = mpsc::unbounded_channel();
-        let mut woken = PollOnWake::new((receiver, 0));
+        let mut wrapper = PollOnWake::new((receiver, 0));
         let mut next = || {
-            let next = woken.next(|(receiver, polls), context| {
+            let next = wrapper.next(|(receiver, polls), context| {
                 *polls += 1;
                 receiver.poll_recv(context)
             });
-            (next.now_or_never().flatten(), woken.source.1)
+            (next.now_or_never().flatten(), wrapper.source.1)
         };
         assert_eq!([next(), next(), next()], [(None, 1); 3]);
-        "ab".chars().for_each(|letter| sender.send(letter).expect("it is open"));
+        "ab".chars().for_each(|letter| sender.send(letter).expect("the receiver is still open"));
         assert_eq!([next(), next(), next()], [(Some('a'), 2), (Some('b'), 3), (None, 4)]);
     }
 }

@@ -20,6 +20,8 @@ impl RepairService {
         _: &Caller,
         request: MemberRepairRequest,
     ) -> Result<MemberRepairResponse, Status> {
+        // A member that keeps its log in PostgreSQL is repaired by restarting it with an empty data
+        // directory instead.
         if !self.shared.policy().repairs_online {
             return Err(error::not_capable());
         }
@@ -27,7 +29,8 @@ impl RepairService {
         if !self.shared.handle.published().members.current.contains_key(&id) {
             return Err(error::of_host(Refusal::MemberNotFound.into()));
         }
-        let to_status = |why| Status::failed_precondition(format!("etcdd: cannot repair {why}"));
+        let to_status =
+            |cause| Status::failed_precondition(format!("etcdd: cannot repair {cause}"));
         self.shared.handle.repair_member(id).await.map_err(to_status)?;
         Ok(MemberRepairResponse { header: Some(self.shared.header_without_revision()) })
     }

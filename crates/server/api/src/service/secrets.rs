@@ -22,9 +22,11 @@ impl SecretFilter {
         caller: &Caller,
         request: pb::StatusRequest,
     ) -> Result<pb::StatusResponse, Status> {
-        let is_verified = self.shared.require_verified_root(caller).await.is_ok();
+        let is_verified_root = self.shared.require_verified_root(caller).await.is_ok();
         let mut status = self.autopilot.autopilot_status(caller, request).await?;
-        if let Some(registry) = status.registry.as_mut().filter(|_| !is_verified) {
+        // The registry is the autopilot's replicated state. Remove its join tokens, flags and
+        // settings.
+        if let Some(registry) = status.registry.as_mut().filter(|_| !is_verified_root) {
             (registry.tokens, registry.flags, registry.settings) = Default::default();
         }
         Ok(status)
@@ -35,11 +37,12 @@ impl SecretFilter {
         caller: &Caller,
         request: pb::EventsRequest,
     ) -> Result<pb::EventList, Status> {
-        let is_verified = self.shared.require_verified_root(caller).await.is_ok();
+        let is_verified_root = self.shared.require_verified_root(caller).await.is_ok();
         let mut list = self.autopilot.events(caller, request).await?;
         // The reason for a failed backup reveals the backup target.
-        let hidden = list.events.iter_mut().filter(|event| !is_verified && event.kind == "backup");
-        hidden.for_each(|event| event.reason.clear());
+        let to_redact =
+            list.events.iter_mut().filter(|event| !is_verified_root && event.kind == "backup");
+        to_redact.for_each(|event| event.reason.clear());
         Ok(list)
     }
 
@@ -48,6 +51,7 @@ impl SecretFilter {
         caller: &Caller,
         request: pb::BackupFactsRequest,
     ) -> Result<pb::BackupFactsResponse, Status> {
+        // `wants_authorities` requests the private keys of the CAs.
         if request.wants_authorities {
             self.shared.require_verified_root(caller).await?;
         }

@@ -16,8 +16,8 @@ use crate::error;
 use crate::service::long_range::{STALL_MAX, stream_from_task};
 use crate::shared::ApiContext;
 
-/// The maximum number of concurrent downloads; further ones wait. Each occupies one of the threads
-/// for long reads.
+/// The maximum number of concurrent downloads; further ones wait. Each download occupies one of the
+/// threads for long reads.
 pub(crate) const DOWNLOADS_MAX: usize = 4;
 
 /// The number of file bytes in one message, as in etcd.
@@ -45,18 +45,18 @@ impl SnapshotService {
         _: SnapshotRequest,
     ) -> Result<Messages<SnapshotResponse>, Status> {
         let (to_client, messages) = mpsc::channel(QUEUED_MESSAGES_MAX);
-        let (service, mut end) = (self.clone(), self.shared.terminator.signal_for(caller));
-        // A response stream is not polled while its client is not reading. The download must be
-        // able to end even then, because a stopping member waits for its reads. So it runs in a
-        // separate task.
+        let (service, mut end_signal) = (self.clone(), self.shared.terminator.signal_for(caller));
+        // While a client is not reading, its response stream is not polled. The download must still
+        // be able to end, because a stopping member waits for all reads to finish. It therefore
+        // runs in a separate task.
         let task = tokio::spawn(async move {
-            let sent = tokio::select! {
-                sent = service.download(&to_client) => sent,
-                status = end.wait() => Err(status),
+            let result = tokio::select! {
+                result = service.download(&to_client) => result,
+                status = end_signal.wait() => Err(status),
                 _ = service.shared.handle.stopped() => Err(error::stopped()),
                 () = to_client.closed() => Err(Status::cancelled("context canceled")),
             };
-            sent.inspect_err(|status| {
+            result.inspect_err(|status| {
                 warn!("error" = status.message(), "failed to send database snapshot to client");
             })
         });
@@ -67,11 +67,12 @@ impl SnapshotService {
     async fn download(&self, to_client: &mpsc::Sender<SnapshotResponse>) -> Result<(), Status> {
         let _permit = self.downloads.acquire().await.map_err(|_| error::stopped())?;
         let (sender, mut chunks) = mpsc::channel(QUEUED_CHUNKS_MAX);
-        let pace = Arc::clone(self.shared.handle.pace());
-        let send = move |state: &_| send_snapshot_file(state, &sender, &pace);
+        // The pacer throttles the read, so that the download does not slow down other requests.
+        let pacer = Arc::clone(self.shared.handle.pace());
+        let send = move |state: &_| send_snapshot_file(state, &sender, &pacer);
         let read = async {
-            let sent = self.shared.handle.read(send).await;
-            sent.map_err(error::of_read)?.map_err(|error| Status::unknown(error.to_string()))
+            let result = self.shared.handle.read(send).await;
+            result.map_err(error::of_read)?.map_err(|error| Status::unknown(error.to_string()))
         };
         let forward = async {
             while let Some(SnapshotChunk { bytes, remaining_bytes, version, .. }) =

@@ -36,15 +36,18 @@ impl UpgradeService {
     ) -> Result<FinishResponse, Status> {
         let status =
             self.shared.handle.upgrade(UpgradeAction::Finish).await.map_err(error::of_host)?;
+        // `reasons` lists the reasons why the upgrade cannot be finished.
         if !status.obstacles.is_empty() {
-            let obstacles = status.obstacles.join("; ");
-            return Err(Status::failed_precondition(format!("cannot finish: {obstacles}")));
+            let reasons = status.obstacles.join("; ");
+            return Err(Status::failed_precondition(format!("cannot finish: {reasons}")));
         }
         let mut response = FinishResponse::default();
         (response.header, response.level) = (Some(self.shared.header()), status.level);
         Ok(response)
     }
 
+    /// Hashes the keyspace with the legacy algorithm of releases up to 0.1.2, whose backups contain
+    /// that hash.
     pub(crate) async fn former_hash(
         &self,
         _: &Caller,

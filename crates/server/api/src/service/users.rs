@@ -1,4 +1,7 @@
 //! The `etcdserverpb.Auth` service: users, roles and logins.
+//!
+//! During a migration, a cluster can contain etcd members, and etcd releases differ in how they
+//! check permissions. Such a cluster rejects the auth changes that could make its members diverge.
 
 use std::mem;
 
@@ -28,7 +31,8 @@ use crate::error;
 use crate::shared::ApiContext;
 use crate::shared::identify;
 
-/// The name that [`host::Handle::programs`] reports for a member that does not respond.
+/// The server name that [`host::Handle::programs`] reports for a member that does not respond. For
+/// other members, it reports a name such as `etcdd` or `etcd 3.5.33`.
 const UNREACHABLE: &str = "unreachable";
 
 /// Handles the RPCs of the `Auth` service.
@@ -65,8 +69,8 @@ commands! {
 }
 
 impl AuthService {
-    /// Enables authentication, unless an etcd member might apply transactions that this member
-    /// would deny.
+    /// Enables authentication. Fails if the cluster may contain an old etcd member, which would
+    /// apply transactions that this member denies.
     pub(crate) async fn auth_enable(
         &self,
         caller: &Caller,
@@ -151,10 +155,13 @@ impl AuthService {
         let name = request.name.clone();
         let command = Command { auth_user_delete: Some(request), ..Command::default() };
         let deleted = self.propose_auth_change(caller, command).await;
-        // Also revoke the user's certificates that the autopilot has no record of. Do so even if
-        // the user is already gone, because an earlier attempt may have failed between the two
-        // steps.
-        if deleted.as_ref().err().is_none_or(|it| Reason::of(it.message()) == Reason::UserNotFound)
+        // If etcdd issues the cluster's certificates, also revoke those of this user that are
+        // missing from its list of issued certificates. Do so even if the user is already deleted,
+        // because an earlier attempt may have failed between the deletion and the revocation.
+        if deleted
+            .as_ref()
+            .err()
+            .is_none_or(|status| Reason::of(status.message()) == Reason::UserNotFound)
         {
             self.shared.handle.revoke_unlisted(&name).await.map_err(error::of_host)?;
         }
@@ -202,8 +209,8 @@ impl AuthService {
         Ok(AuthUserListResponse { header: Some(self.shared.header()), users })
     }
 
-    /// Grants a permission, unless an etcd member might give the role different access than this
-    /// member would.
+    /// Grants a permission to a role. Fails if an etcd member of the cluster might derive different
+    /// access from the role's permissions than this member would.
     pub(crate) async fn role_grant_permission(
         &self,
         caller: &Caller,
@@ -212,7 +219,8 @@ impl AuthService {
         if !self.shared.policy().has_uniform_auth
             && let Some(permission) = &request.perm
         {
-            // Only root may learn about the role here. The state machine denies all other callers.
+            // The error below reveals information about the role, so only root receives it. For any
+            // other caller, the command is proposed, and the state machine denies it.
             let query = |auth: &Auth, user: &str| {
                 Ok(auth.check_root(user).is_ok()
                     && auth.grant_depends_on_order(&request.name, permission))
@@ -258,11 +266,13 @@ impl AuthService {
     async fn check_member_versions(&self) -> Result<(), Status> {
         // A member may have just been added through another member.
         self.shared.linearize().await?;
+        // `peek` reads a field of the applied state.
         if self.shared.handle.peek(|state| state.auth.is_enabled()) {
             return Ok(());
         }
         let (binaries, rule) =
             (self.shared.handle.programs().await, ApplyRule::PermissionsInTransactions);
+        // Look for a member whose etcd release does not implement `rule`.
         if let Some((member, release)) = self.shared.handle.etcd_without(rule) {
             return Err(error::outdated_etcd(member, release, rule));
         }
@@ -273,16 +283,19 @@ impl AuthService {
     }
 
     /// Proposes a command that changes users or roles. The state machine checks the caller's
-    /// permission.
+    /// permission, and returns the command's result as a [`Verdict`].
     async fn propose_auth_change(&self, caller: &Caller, command: Command) -> Result<(), Status> {
-        // Otherwise any client could make itself root while authentication is disabled.
+        // In a cluster with its own CA, require a root certificate while authentication is
+        // disabled. Otherwise any client could make itself root.
         if self.shared.has_own_ca && !self.shared.handle.published().auth.is_enabled() {
             self.shared.require_verified_root(caller).await?;
         }
         let header = self.shared.identify(caller).await?.header();
         match self.shared.propose_for(caller, Command { header, ..command }).await? {
             Verdict::Done => Ok(()),
-            outcome => panic!("asked for a change of users or roles, got {outcome:?}"),
+            outcome => panic!(
+                "a change of users or roles must result in `Done`, but resulted in {outcome:?}"
+            ),
         }
     }
 

@@ -1,5 +1,8 @@
-//! Implements the store behind the v2 API for a member. All permission checks are in
-//! `permissions.rs`.
+//! Implements the store behind the v2 API for a member. Each v2 request logs in, which creates a
+//! [`V2Session`] that executes the request. All permission checks are in `permissions.rs`.
+//!
+//! Reads run on [`Published`], an immutable view of the applied state, and `Handle::peek` reads a
+//! single field of it. Writes are proposed through Raft, and return their result as a [`Verdict`].
 
 mod audited;
 mod permissions;
@@ -48,6 +51,7 @@ struct V2StoreState {
     probes: Mutex<BTreeMap<NodeId, Probes>>,
 }
 
+/// A logged-in caller's access to the v2 store.
 struct V2Session {
     store: Arc<V2StoreState>,
     caller: Caller,
@@ -127,6 +131,8 @@ impl Session for V2Session {
             shared.linearize().await?;
         }
         let (user, path, scope) = (self.permissions.v3_user(), &query.path, query.scope);
+        // Read a single key on this thread. A directory can be large, so it is listed on the
+        // blocking pool, within the memory budget.
         let single_node = shared.read_inline(|state| {
             read_if_permitted(state, user, |store| {
                 if store.node(path)?.is_some_and(|node| node.is_directory) {
@@ -135,23 +141,23 @@ impl Session for V2Session {
                 Ok(Some((store.get(path, scope)?, store.summary().index)))
             })
         })?;
-        let (found, index) = match single_node {
+        let (listing, index) = match single_node {
             Some(result) => result,
             None => {
                 let flow = shared.queues.flow(&self.caller, user);
                 let (user, path) = (user.to_owned(), path.clone());
-                let list = move |state: &Published, allowance: ReadBudget| {
+                let list = move |state: &Published, read_budget: ReadBudget| {
                     read_if_permitted(state, &user, |store| {
-                        let found = store.get_within(&path, scope, allowance.bytes)?;
-                        Ok(found.map(|found| (found, store.summary().index)))
+                        let listing = store.get_within(&path, scope, read_budget.bytes)?;
+                        Ok(listing.map(|listing| (listing, store.summary().index)))
                     })
                 };
-                shared.collect(flow, ReadMemoryProfile::LISTING, list).await?.0
+                shared.read_with_growing_budget(flow, ReadMemoryProfile::LISTING, list).await?.0
             }
         };
-        let counter = if found.is_ok() { gets_succeeded } else { gets_failed };
+        let counter = if listing.is_ok() { gets_succeeded } else { gets_failed };
         counter.add(1);
-        Ok((found?, index))
+        Ok((listing?, index))
     }
 
     async fn watch(&self, query: &Query, wait_index: u64) -> Result<(Events, u64), Failure> {
@@ -173,12 +179,14 @@ impl Session for V2Session {
         stats.writes = shared.read_inline(|state| {
             read_if_permitted(state, user, |store| Ok(store.counters().clone()))
         })?;
-        let (leading, members) = (handle.leading(), Arc::clone(&handle.published().members));
+        let (leader_status, members) = (handle.leading(), Arc::clone(&handle.published().members));
         stats.id = handle.identity().node.0;
         stats.name.clone_from(&handle.config().name);
         stats.started = Some(*started);
-        stats.leader = leading.leadership.leader.map(|leader| leader.0);
-        stats.elected = leading.elected.and_then(|at| SystemTime::now().checked_sub(at.elapsed()));
+        stats.leader = leader_status.leadership.leader.map(|leader| leader.0);
+        stats.elected = leader_status
+            .elected
+            .and_then(|elected_at| SystemTime::now().checked_sub(elected_at.elapsed()));
         stats.members = cluster::members_to_proto(&members);
         stats.removed = members.removed.iter().map(|id| id.0).collect();
         (stats.gets_succeeded, stats.gets_failed) = (gets_succeeded.get(), gets_failed.get());
@@ -214,6 +222,7 @@ impl Session for V2Session {
         Ok(passwords.hash(&password).await.map_err(identify::credential_error)?)
     }
 
+    /// Returns the v3 caller to use for membership changes, if this session may make them.
     async fn administrator(&self) -> Result<Caller, Failure> {
         self.permissions.admin_caller(&self.store.shared, &self.caller).await
     }
@@ -233,10 +242,12 @@ fn record_round_trip(probes: &mut Probes, round_trip_ms: Option<f64>) {
         probes.failures += 1;
         return;
     };
-    let before = probes.successes as f64;
-    let squares = (probes.deviation_ms.powi(2) + probes.average_ms.powi(2)) * before + ms * ms;
-    probes.average_ms = (probes.average_ms * before + ms) / (before + 1.0);
-    probes.deviation_ms = (squares / (before + 1.0) - probes.average_ms.powi(2)).max(0.0).sqrt();
+    let count = probes.successes as f64;
+    let sum_of_squares =
+        (probes.deviation_ms.powi(2) + probes.average_ms.powi(2)) * count + ms * ms;
+    probes.average_ms = (probes.average_ms * count + ms) / (count + 1.0);
+    probes.deviation_ms =
+        (sum_of_squares / (count + 1.0) - probes.average_ms.powi(2)).max(0.0).sqrt();
     probes.minimum_ms = if probes.successes == 0 { ms } else { probes.minimum_ms.min(ms) };
     probes.maximum_ms = probes.maximum_ms.max(ms);
     probes.current_ms = ms;

@@ -1,8 +1,14 @@
 //! The `etcdserverpb.Watch` service, which streams key changes to clients.
 //!
 //! Each stream checks its client's requests, and forwards them to the watch hub, which tracks all
-//! watchers of the member. It encodes the hub's responses in chunks, at the pace at which the
-//! client reads them.
+//! watchers of the member. The stream encodes the hub's responses in chunks ([`WatchPiece`]), as
+//! fast as the client reads them.
+//!
+//! Besides responses, the hub sends two other items:
+//!
+//! - A *receipt* confirms that the hub has processed a batch of the stream's requests.
+//! - A *resume point* is a progress notification for all watchers of the stream. The client can
+//!   resume its watchers from that revision on another stream.
 
 mod encode;
 pub(crate) mod reservations;
@@ -46,14 +52,16 @@ const READS_INLINE_MAX: usize = 32;
 /// holds one chunk. Nearly all responses for watchers that are catching up fit into a single chunk.
 const CHUNK_BYTES: usize = 2 << 20;
 
-/// A stream asks the hub to confirm its requests with a receipt after every this many requests.
+/// After this many requests, a stream requests a receipt from the hub.
 const REQUESTS_PER_RECEIPT: usize = 32;
 
-/// The maximum number of requests per stream that the hub has not confirmed. Flow control holds
-/// back further ones. The limit is low because committed entries are queued behind these requests.
-/// Their responses fill at most half of the stream's queue, so they never cause a progress request
-/// to be dropped.
-const UNCONFIRMED_MAX: usize = 2 * REQUESTS_PER_RECEIPT;
+/// The maximum number of requests per stream that the hub has not confirmed with a receipt. At the
+/// limit, the stream stops reading requests from the client.
+///
+/// The limit is low because committed Raft entries wait in the same queue as these requests. It
+/// also ensures that the responses to them fill at most half of the stream's response queue, so
+/// that the hub never has to drop a progress request for lack of space.
+const UNCONFIRMED_REQUESTS_MAX: usize = 2 * REQUESTS_PER_RECEIPT;
 
 /// A stream yields to the other tasks on its thread after this many bytes. Encoding and sending
 /// them takes a few tenths of a millisecond.
@@ -63,8 +71,8 @@ const YIELD_AFTER_BYTES: usize = 256 << 10;
 /// disk.
 const YIELD_AFTER_TIME: Duration = Duration::from_millis(2);
 
-/// How long a closing stream waits for its resume point, a final progress notification from which
-/// the client can resume its watchers. A stalled disk can block the hub.
+/// How long a closing stream waits for its final resume point. The wait is limited because a
+/// stalled disk can block the hub.
 const RESUME_POINT_WAIT: Duration = Duration::from_millis(500);
 
 /// Handles the RPC of the `Watch` service.
@@ -78,12 +86,12 @@ impl WatchService {
         caller: &Caller,
         requests: Messages<WatchRequest>,
     ) -> Result<Messages<WatchPiece>, Status> {
-        let mut end = self.shared.terminator.signal_for(caller);
+        let mut close_signal = self.shared.terminator.signal_for(caller);
         let diverted = self.shared.diversion.divert_stream(Method::WatchWatch, caller);
         let stop_delay = self.shared.terminator.stop_delay;
-        let end = async move {
+        let close_signal = async move {
             let status = tokio::select! {
-                status = end.wait() => status,
+                status = close_signal.wait() => status,
                 status = diverted => status,
             };
             if let Some(delay) =
@@ -97,22 +105,22 @@ impl WatchService {
             shared: self.shared.clone(),
             caller: caller.clone(),
             flow: self.shared.queues.flow(caller, ""),
-            end: PollOnWake::new(end.boxed()),
+            close_signal: PollOnWake::new(close_signal.boxed()),
             requests: Some(PollOnWake::new(requests)),
-            changes: self.shared.handle.watch().map_err(error::of_host)?,
+            hub_stream: self.shared.handle.watch().map_err(error::of_host)?,
             watchers: StreamWatchers::new(&self.shared.activity, &caller.connection),
             reservations: WatcherReservations::default(),
-            has_created: false,
-            unconfirmed: 0,
+            has_requested_watcher: false,
+            unconfirmed_requests: 0,
             bytes_since_yield: 0,
             time_since_yield: Duration::ZERO,
-            denied: None,
+            pending_denial: None,
             encoding: None,
             unsent: None,
-            pending_status: None,
+            closing_status: None,
         };
         if caller.wants_resume_points {
-            session.changes.subscribe_to_resume_points().map_err(error::of_host)?;
+            session.hub_stream.subscribe_to_resume_points().map_err(error::of_host)?;
         }
         let fragment_bytes_max = self.shared.options.message_bytes_max();
         let limits = EncodeLimits { fragment_bytes_max, chunk_bytes: CHUNK_BYTES };
@@ -151,34 +159,34 @@ async fn authorize_watcher(
 struct WatchSession {
     shared: ApiContext,
     caller: Caller,
-    /// The fair-queue flow for this stream's reads. It identifies the user once the first watcher
-    /// is requested.
+    /// Identifies this stream's client in the fair queue for reads. It includes the user name once
+    /// the first watcher is requested.
     flow: ClientFlow,
     /// `None` once the client has finished sending, which does not end the stream.
     requests: Option<PollOnWake<Messages<WatchRequest>>>,
-    changes: WatchStream,
+    hub_stream: WatchStream,
     /// Completes with a status when this member must close the stream.
-    end: PollOnWake<BoxFuture<'static, Status>>,
+    close_signal: PollOnWake<BoxFuture<'static, Status>>,
     /// The closing status, held while the stream waits for its final resume point.
-    pending_status: Option<Status>,
+    closing_status: Option<Status>,
     watchers: StreamWatchers,
     reservations: WatcherReservations,
-    /// Whether a watcher was requested. The first request is exempt from the rate limit, because
-    /// opening the stream was already counted.
-    has_created: bool,
+    /// Whether the client has requested a watcher yet. The first request is exempt from the user's
+    /// rate limit, because opening the stream was already counted against that limit.
+    has_requested_watcher: bool,
     /// The number of requests forwarded to the hub that no receipt has confirmed yet.
-    unconfirmed: usize,
+    unconfirmed_requests: usize,
     /// The bytes encoded since the task last yielded.
     bytes_since_yield: usize,
     /// The time spent on encoding since the task last yielded.
     time_since_yield: Duration,
-    /// A watcher's rejection, held back until all earlier create requests have their responses.
-    /// Clients match responses to requests by order.
-    denied: Option<WatchResponse>,
+    /// The rejection of a create request. It is held back until all earlier create requests have
+    /// their responses, because clients match responses to requests by order.
+    pending_denial: Option<WatchResponse>,
     /// The remainder of the response that is being sent, with its kind and the encoding time so
     /// far.
     encoding: Option<(WatchEncoder, WatchResponseKind, Duration)>,
-    /// Charges the chunk that is being sent to the connection's budget.
+    /// Counts the chunk that is being sent against the connection's limit on unsent bytes.
     unsent: Option<Unsent>,
 }
 
@@ -196,7 +204,8 @@ impl WatchSession {
         }
         loop {
             if self.encoding.is_none()
-                && let Some(denied) = self.denied.take_if(|_| self.watchers.pending_count() == 0)
+                && let Some(denied) =
+                    self.pending_denial.take_if(|_| self.watchers.pending_count() == 0)
             {
                 self.encoding = Some((
                     WatchEncoder::without_events(denied),
@@ -207,24 +216,24 @@ impl WatchSession {
             if let Some(encoding) = self.encoding.take() {
                 return self.encode(encoding, limits).await;
             }
-            let accepts_requests = self.unconfirmed < UNCONFIRMED_MAX
-                && self.denied.is_none()
-                && self.pending_status.is_none();
+            let accepts_requests = self.unconfirmed_requests < UNCONFIRMED_REQUESTS_MAX
+                && self.pending_denial.is_none()
+                && self.closing_status.is_none();
             // All branches are cancel safe: each consumes a message only when it completes.
             tokio::select! {
                 request = next_request(&mut self.requests), if accepts_requests => {
-                    let broken = &self.shared.metrics.watch_failures;
-                    match request.map_err(|status| count_stream_failure(status, broken))? {
+                    let failure_count = &self.shared.metrics.watch_failures;
+                    match request.map_err(|status| count_stream_failure(status, failure_count))? {
                         Some(request) => self.handle_request(request).await?,
                         None => self.requests = None,
                     }
                 }
-                item = self.changes.recv() => match item.ok_or_else(error::stopped)? {
+                item = self.hub_stream.recv() => match item.ok_or_else(error::stopped)? {
                     StreamItem::Response(pending) => self.begin_response(pending),
-                    StreamItem::Receipt => self.unconfirmed -= REQUESTS_PER_RECEIPT,
+                    StreamItem::Receipt => self.unconfirmed_requests -= REQUESTS_PER_RECEIPT,
                     StreamItem::ResumePoint(revision) => self.begin_resume_point(revision),
                 },
-                status = self.end.next(FutureExt::poll_unpin) => self.begin_close(status)?,
+                status = self.close_signal.next(FutureExt::poll_unpin) => self.begin_close(status)?,
             }
         }
     }
@@ -241,41 +250,45 @@ impl WatchSession {
     }
 
     fn begin_resume_point(&mut self, revision: Option<Revision>) {
-        // A stream that is closing was only waiting for this resume point.
-        if let Some(status) = self.pending_status.clone() {
-            self.end = PollOnWake::new(ready(status).boxed());
+        // If the stream is closing, this is the resume point that it was waiting for. Close the
+        // stream as soon as the resume point is sent.
+        if let Some(status) = self.closing_status.clone() {
+            self.close_signal = PollOnWake::new(ready(status).boxed());
         }
         if let Some(revision) = revision {
-            let encoding =
+            let encoder =
                 WatchEncoder::resume_point(revision, self.shared.header_without_revision());
-            self.encoding = Some((encoding, WatchResponseKind::Progress, Duration::ZERO));
+            self.encoding = Some((encoder, WatchResponseKind::Progress, Duration::ZERO));
         }
     }
 
     /// Starts closing the stream. Fails with `status` immediately, unless the client must first get
     /// a resume point.
     fn begin_close(&mut self, status: Status) -> Result<(), Status> {
-        let is_wanted = self.caller.moves_streams || self.caller.wants_resume_points;
-        if !is_wanted
-            || self.pending_status.is_some()
-            || self.changes.request_resume_point().is_err()
+        // `moves_streams` means that the client has opted in to resuming its streams on another
+        // member.
+        let wants_resume_point = self.caller.moves_streams || self.caller.wants_resume_points;
+        if !wants_resume_point
+            || self.closing_status.is_some()
+            || self.hub_stream.request_resume_point().is_err()
         {
             return Err(status);
         }
-        self.pending_status = Some(status.clone());
-        self.end = PollOnWake::new(sleep(RESUME_POINT_WAIT).map(|()| status).boxed());
+        self.closing_status = Some(status.clone());
+        self.close_signal = PollOnWake::new(sleep(RESUME_POINT_WAIT).map(|()| status).boxed());
         Ok(())
     }
 
     async fn handle_request(&mut self, request: WatchRequest) -> Result<(), Status> {
         if let Some(RequestUnion::CreateRequest(request)) = &request.request_union {
-            // A lagging member waits here until it has applied the login that issued the caller's
-            // token. If that wait timed out, the watcher would be denied and the Go client would
-            // not resume it. So the stream must be able to close meanwhile.
+            // On a lagging member, authorization waits until the member has applied the login that
+            // issued the caller's token. If that wait times out, the watcher is denied, and the Go
+            // client does not resume a denied watcher. The stream must therefore be able to close
+            // during the wait.
             let permitted = tokio::select! {
                 biased;
                 permitted = authorize_watcher(&self.shared, &self.caller, request) => permitted,
-                status = self.end.next(FutureExt::poll_unpin) => return self.begin_close(status),
+                status = self.close_signal.next(FutureExt::poll_unpin) => return self.begin_close(status),
             };
             let admitted = permitted.and_then(|identity| self.admit(&identity, request));
             if let Some(mut record) =
@@ -284,14 +297,14 @@ impl WatchSession {
                 record.finish(&admitted);
             }
             if let Err(status) = admitted {
-                self.denied = Some(encode::denied_response(&status, self.shared.header()));
+                self.pending_denial = Some(encode::denied_response(&status, self.shared.header()));
                 return Ok(());
             }
         }
         self.forward_to_hub(request).map_err(error::of_host)?;
-        self.unconfirmed += 1;
-        if self.unconfirmed.is_multiple_of(REQUESTS_PER_RECEIPT) {
-            self.changes.request_receipt().map_err(error::of_host)?;
+        self.unconfirmed_requests += 1;
+        if self.unconfirmed_requests.is_multiple_of(REQUESTS_PER_RECEIPT) {
+            self.hub_stream.request_receipt().map_err(error::of_host)?;
         }
         Ok(())
     }
@@ -303,7 +316,8 @@ impl WatchSession {
         request: &WatchCreateRequest,
     ) -> Result<(), Status> {
         self.flow = self.shared.queues.flow(&self.caller, identity.user());
-        if std::mem::replace(&mut self.has_created, true) && self.shared.has_user_limits() {
+        if std::mem::replace(&mut self.has_requested_watcher, true) && self.shared.has_user_limits()
+        {
             self.shared.check_rate(identity.user())?;
         }
         let slot = self.shared.acquire_watcher_slot(identity.user())?;
@@ -317,7 +331,7 @@ impl WatchSession {
                 let _step = self.caller.traces.step("watch", || request.attributes());
                 self.shared.activity.count_key(&request.key, || received(request.encoded_len()));
                 let filtered = |kind| request.filters.contains(&i32::from(kind));
-                self.changes.create(Create {
+                self.hub_stream.create(Create {
                     id: WatchId(request.watch_id),
                     filters: Filters {
                         puts: filtered(FilterType::Noput),
@@ -334,27 +348,28 @@ impl WatchSession {
                 Ok(())
             }
             Some(RequestUnion::CancelRequest(request)) => {
-                self.changes.cancel(WatchId(request.watch_id))
+                self.hub_stream.cancel(WatchId(request.watch_id))
             }
-            Some(RequestUnion::ProgressRequest(_)) => self.changes.progress(),
+            Some(RequestUnion::ProgressRequest(_)) => self.hub_stream.progress(),
             None => Ok(()),
         }
     }
 
-    /// Waits until the connection's budget has capacity, and then encodes the next chunk of a
-    /// response.
+    /// Waits until the connection is below its limit on unsent bytes, and then encodes the next
+    /// chunk of a response.
     async fn encode(
         &mut self,
-        (encoding, kind, took): (WatchEncoder, WatchResponseKind, Duration),
+        (encoder, kind, encode_time): (WatchEncoder, WatchResponseKind, Duration),
         limits: EncodeLimits,
     ) -> Result<WatchPiece, Status> {
         let (handle, connection) = (&self.shared.handle, &self.caller.connection);
         connection.budget.to_send(PayloadKind::Changes).await;
-        let (start, id) = (Instant::now(), WatchId(encoding.watch_id()));
-        let is_long = encoding.reads_more_than(READS_INLINE_MAX);
-        let read = move |state: &Published| encoding.next_chunk(limits, state);
-        let encoded = if is_long {
-            // Reserve the capacity, so that other streams cannot claim it during the read.
+        let (start, id) = (Instant::now(), WatchId(encoder.watch_id()));
+        let needs_blocking_pool = encoder.may_read_more_than(READS_INLINE_MAX);
+        let read = move |state: &Published| encoder.next_chunk(limits, state);
+        let encoded = if needs_blocking_pool {
+            // Count a full chunk against the connection's limit now, so that other streams cannot
+            // use up that capacity during the read.
             let _reserved = Unsent::reserved(connection, PayloadKind::Changes, CHUNK_BYTES);
             // Read in a separate task, so that a client that stops polling cannot hold on to a read
             // permit. Dropping the `JoinSet` aborts the task.
@@ -364,6 +379,7 @@ impl WatchSession {
             });
             task.join_next().await.and_then(Result::ok).ok_or_else(error::stopped)?
         } else {
+            // `glance` runs the read on the current thread.
             handle.glance(read).map_err(error::of_host)
         };
         let (chunk, rest) = encoded?.ok_or_else(|| {
@@ -372,14 +388,14 @@ impl WatchSession {
             )
         })?;
         let elapsed = start.elapsed();
-        let (bytes, took) = (chunk.fields.encoded_len(), took + elapsed);
+        let (bytes, encode_time) = (chunk.fields.encoded_len(), encode_time + elapsed);
         self.watchers.count_sent(id, bytes);
         self.bytes_since_yield += bytes;
         self.time_since_yield += elapsed;
         self.unsent = Unsent::new(connection, PayloadKind::Changes, bytes);
         match rest {
-            Some(rest) => self.encoding = Some((rest, kind, took)),
-            None => self.shared.metrics.watch_sends.record(kind, took),
+            Some(rest) => self.encoding = Some((rest, kind, encode_time)),
+            None => self.shared.metrics.watch_sends.record(kind, encode_time),
         }
         Ok(chunk)
     }

@@ -1,10 +1,12 @@
 //! Reserves memory for the records that a write returns: previous values, and the ranges of a
 //! transaction.
 //!
-//! The state machine reads these records while it applies the command, when it can neither wait for
-//! memory nor reject the command. So the response is measured, and its memory is reserved, before
-//! the command is proposed. A write whose response is probably small skips the measurement, and
-//! only its worst-case size is counted.
+//! The state machine reads these records while it applies the command. At that point, it can
+//! neither wait for memory nor reject the command. So the response is measured before the command
+//! is proposed, and its memory is reserved from the member's budget as a [`Grant`].
+//!
+//! A write whose response is probably small skips the measurement. Such an *unmeasured* write only
+//! adds its worst-case response size to a bounded total.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,14 +21,17 @@ use tonic::Status;
 
 use crate::error;
 use crate::service::kv::KvService;
-use crate::shared::fair_scheduling::{INITIAL_GRANT_DIVISOR, ReadMemoryProfile, SMALL_READ_BYTES};
+use crate::shared::fair_scheduling::{
+    INITIAL_GRANT_DIVISOR, LOW_MEMORY_READ_BYTES, ReadMemoryProfile,
+};
 
 /// A transaction that returns at most this many single records is measured only if memory is
 /// scarce. Kubernetes and lock transactions return up to three.
-const FEW_READS: usize = 4;
+const UNMEASURED_READS_MAX: usize = 4;
 
-/// Unmeasured responses may total at most the largest memory grant divided by this.
-const UNMEASURED_DIVISOR: usize = 2;
+/// The worst-case sizes of all unmeasured responses may total at most half of the largest possible
+/// grant.
+const UNMEASURED_SHARE_DIVISOR: usize = 2;
 
 /// Counts the worst-case response size of an unmeasured write until it is dropped.
 pub(crate) struct UnmeasuredWrite<'a> {
@@ -50,15 +55,21 @@ impl KvService {
         if reads == 0 {
             return self.try_unmeasured(0);
         }
+        // Compute upper bounds for the multi-key and the single-key operations. `peek` reads from
+        // the applied state, without accessing the disk.
         let range_bytes = self.shared.handle.peek(|state| read::response_bytes_max(state, request));
-        let key_bytes = self.record_bytes_max() * reads as u64;
-        let estimate = if reads > FEW_READS { range_bytes.max(key_bytes) } else { range_bytes };
+        let single_key_bytes = self.record_bytes_max() * reads as u64;
+        let estimate = if reads > UNMEASURED_READS_MAX {
+            range_bytes.max(single_key_bytes)
+        } else {
+            range_bytes
+        };
         let estimate_max = RESPONSE_BYTES_MAX
             .min(self.shared.handle.memory().largest_grant() / INITIAL_GRANT_DIVISOR);
         if estimate > estimate_max as u64 {
             None
         } else {
-            self.try_unmeasured(range_bytes.max(key_bytes))
+            self.try_unmeasured(range_bytes.max(single_key_bytes))
         }
     }
 
@@ -67,10 +78,14 @@ impl KvService {
         self.try_unmeasured(if request.prev_kv { self.record_bytes_max() } else { 0 })
     }
 
+    /// Returns an upper bound on the size of one record: no record is larger than the database or
+    /// than a request.
     fn record_bytes_max(&self) -> u64 {
         self.shared.handle.peek(Published::size).min(self.shared.options.request_bytes_max as u64)
     }
 
+    /// Adds `bytes` to the total of unmeasured responses. Returns `None` if the total would be too
+    /// large, or if memory is scarce.
     fn try_unmeasured(&self, bytes: u64) -> Option<UnmeasuredWrite<'_>> {
         let (total, memory) = (&self.shared.queues.unmeasured_bytes, self.shared.handle.memory());
         if bytes == 0 {
@@ -78,7 +93,7 @@ impl KvService {
         }
         let sum = total.fetch_add(bytes, Relaxed) + bytes;
         let guard = UnmeasuredWrite { total, bytes };
-        let sum_max = (memory.largest_grant() / UNMEASURED_DIVISOR) as u64;
+        let sum_max = (memory.largest_grant() / UNMEASURED_SHARE_DIVISOR) as u64;
         (sum <= sum_max && !memory.is_tight()).then_some(guard)
     }
 
@@ -96,7 +111,7 @@ impl KvService {
             bytes = self.measure_response(caller, request).await?;
         }
         match bytes {
-            ..=SMALL_READ_BYTES => Ok(Box::default()),
+            ..=LOW_MEMORY_READ_BYTES => Ok(Box::default()),
             // Reserve twice the size, because encoding copies the response.
             _ if bytes <= RESPONSE_BYTES_MAX => {
                 self.shared.reserve_memory(Purpose::Transaction, 2 * bytes).await.map(Box::new)
@@ -127,15 +142,15 @@ impl KvService {
     ) -> Result<usize, Status> {
         let (identity, request) = (self.shared.identify(caller).await?, request.clone());
         let flow = self.shared.queues.flow(caller, identity.user());
-        let measure = move |state: &Published, allowance: ReadBudget| {
+        let measure = move |state: &Published, read_budget: ReadBudget| {
             // A caller without permission must not learn any sizes. The state machine will deny its
             // command.
             if permit::txn(state, identity.caller(), &request)?.is_err() {
                 return Ok(Ok(Some(0)));
             }
-            read::estimate_response_bytes(state, &request, allowance).map(Ok)
+            read::estimate_response_bytes(state, &request, read_budget).map(Ok)
         };
-        Ok(self.shared.collect(flow, ReadMemoryProfile::RANGE, measure).await?.0)
+        Ok(self.shared.read_with_growing_budget(flow, ReadMemoryProfile::RANGE, measure).await?.0)
     }
 }
 

@@ -1,5 +1,7 @@
-//! Builds the audit record of one call: it starts from the request, adds the result, and writes one
-//! JSON line.
+//! Builds the audit record of one call. The record starts with a description of the request
+//! ([`AuditSubject`]), gains the result, and is written as one JSON line.
+//!
+//! Some fields depend on the member's applied state, which `Handle::peek` reads.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -30,8 +32,8 @@ const REJECTED_KEYS_BYTES_MAX: usize = 3 << 10;
 /// are shorter.
 const KEY_BYTES_MIN: usize = 256;
 
-/// The audit record of a call in progress. It is written on drop, so that a canceled write is
-/// logged too.
+/// The audit record of a call in progress. The record is written on drop, so that a canceled call
+/// is logged too.
 pub(crate) struct AuditRecord<'a> {
     log: &'a AuditLog,
     shared: &'a ApiContext,
@@ -143,13 +145,15 @@ impl<'a> AuditRecord<'a> {
         {
             subject.member(added.id);
         }
-        // Mark the calls that created their revision. All others report a revision that another
-        // call created.
-        let is_change = |it: &KeyAccess| it.operation == KeyOperation::Put || it.deleted > Some(0);
-        let (has_changed, lease) = (subject.keys.iter().any(is_change), subject.revoked_lease);
+        // Mark the record as `changed` if this call created the revision that it reports. Any other
+        // call reports a revision that an earlier call created.
+        let changes_keys = |key_access: &KeyAccess| {
+            key_access.operation == KeyOperation::Put || key_access.deleted > Some(0)
+        };
+        let (has_changed, lease) = (subject.keys.iter().any(changes_keys), subject.revoked_lease);
         if let Some(lease) = lease {
             self.revision =
-                self.revision.filter(|revision| self.has_revocation_created(lease, *revision));
+                self.revision.filter(|revision| self.revocation_created_revision(lease, *revision));
         }
         if has_changed || lease.is_some() && self.revision.is_some() {
             self.subject.details.bool("changed", true);
@@ -158,11 +162,14 @@ impl<'a> AuditRecord<'a> {
 
     /// Returns whether revoking the lease created this revision. Revoking a lease without keys
     /// creates none, and its response carries the revision of another call or of an expiry.
-    fn has_revocation_created(&self, lease: i64, revision: i64) -> bool {
+    fn revocation_created_revision(&self, lease: i64, revision: i64) -> bool {
         let state = self.shared.handle.published();
-        // If the engine fails, the member stops, and the record does not claim the revision.
+        // If the engine read fails, the member stops. In that case, do not attribute the revision
+        // to this call.
         revision > self.revision_before
-            && state.deletes_leased_key(Revision(revision), LeaseId(lease)).is_ok_and(|it| it)
+            && state
+                .deletes_leased_key(Revision(revision), LeaseId(lease))
+                .is_ok_and(|deleted| deleted)
     }
 
     fn record_failure(&mut self, status: &Status) {
@@ -204,7 +211,8 @@ impl<'a> AuditRecord<'a> {
         let name = str::from_utf8(text).unwrap_or_default();
         self.result == CallResult::Ok
             || field == "target_user" && self.shared.has_user(name)
-            || field == "role" && self.shared.handle.peek(|it| it.auth.roles().any(|it| it == name))
+            || field == "role"
+                && self.shared.handle.peek(|state| state.auth.roles().any(|state| state == name))
     }
 
     /// Returns whether the call had no effect. A canceled call counts as rejected if its caller
@@ -221,11 +229,12 @@ impl<'a> AuditRecord<'a> {
     fn is_permitted(&self, auth: &Auth) -> bool {
         let (user, keys) = (self.verified_user(), &self.subject.keys);
         let caller = auth::Caller { user, revision: auth.revision() };
-        let mut writes = keys.iter().filter(|it| it.operation.is_write()).peekable();
-        let is_change = keys.is_empty() || writes.peek().is_some();
-        let allows =
-            |it: &KeyAccess| auth.check(caller, Access::Write, &it.key, &it.range_end).is_ok();
-        !auth.is_enabled() || !user.is_empty() && is_change && writes.all(allows)
+        let mut writes = keys.iter().filter(|access| access.operation.is_write()).peekable();
+        let may_write = keys.is_empty() || writes.peek().is_some();
+        let can_write = |access: &KeyAccess| {
+            auth.check(caller, Access::Write, &access.key, &access.range_end).is_ok()
+        };
+        !auth.is_enabled() || !user.is_empty() && may_write && writes.all(can_write)
     }
 
     /// Returns the user name, or an empty string if it is only the name claimed in a login request.
@@ -250,8 +259,8 @@ impl<'a> AuditRecord<'a> {
             &self.subject.keys,
             if is_rejected { REJECTED_KEYS_BYTES_MAX } else { KEYS_BYTES_MAX },
         );
-        // Each key gets a third of its share, which leaves space for a range end and for the other
-        // fields.
+        // Divide the limit evenly among the keys. A key may use a third of its share, which leaves
+        // space for its range end and for the other fields.
         let key_bytes_max = (limit / (3 * keys.len().max(1))).clamp(KEY_BYTES_MIN, TEXT_BYTES_MAX);
         let omitted = line.objects("keys", (keys, limit), |line, access| {
             line.literal("op", access.operation.as_str());
@@ -266,7 +275,9 @@ impl<'a> AuditRecord<'a> {
         if omitted > 0 {
             line.number("keys_omitted", omitted);
         }
-        for (field, text) in self.subject.texts.iter().filter(|it| self.is_loggable(it.0, &it.1)) {
+        for (field, text) in
+            self.subject.texts.iter().filter(|entry| self.is_loggable(entry.0, &entry.1))
+        {
             line.text_with_limit(
                 field,
                 text,
@@ -300,7 +311,8 @@ impl Drop for AuditRecord<'_> {
             if self.subject.keys.len() > KEYS_BYTES_MAX / (3 * KEY_BYTES_MIN) {
                 self.subject.keys.sort_by_key(|access| !access.operation.is_write());
             }
-            // A lagging member may only have learned of the token during the call.
+            // A lagging member may not have known the token when the call started, so look up its
+            // user again.
             if self.user.is_none() && self.caller.token.is_some() {
                 self.user = self.shared.known_user(self.caller);
             }

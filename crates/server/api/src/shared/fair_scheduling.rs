@@ -1,13 +1,18 @@
 //! Runs client reads, proposals and logins through the fair queues, and within the member's memory
-//! budget.
+//! budget. A [`ClientFlow`] identifies a client in a queue, and a [`Grant`] is a memory reservation
+//! that is released on drop.
 //!
 //! A response's size is unknown until it has been read. So a read first runs as a *short read*,
-//! with an allowance of few keys and little memory. If that is not enough, it restarts as a *long
-//! read*, and then again with more memory each time.
+//! with a [`ReadBudget`] of few keys and little memory. If that is not enough, it restarts as a
+//! *long read*, with no key limit, and with more memory on each further attempt.
 //!
 //! A read acquires its queue permit before its memory, so that queued reads hold no memory. The
 //! exception is a long read that had to wait for memory: it keeps that memory, and queues again for
 //! a permit.
+//!
+//! Each read is a closure over [`Published`], an immutable view of the applied state. It can fail
+//! with a [`Refusal`] (the request is rejected) or a [`Fault`] (a disk or data error). A proposal
+//! returns the command's result as a [`Verdict`].
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -34,28 +39,29 @@ const SHORT_READ_KEYS_MAX: u64 = 4_096;
 /// The maximum size of a short read. A page of 500 Kubernetes objects is usually smaller.
 const SHORT_READ_BYTES_MAX: usize = 4 << 20;
 
-/// The size of a short read when memory is scarce. Even two copies of it are a small grant, for
-/// which the budget keeps a reserve.
-pub(crate) const SMALL_READ_BYTES: usize = budget::SMALL_BYTES_MAX / 2;
+/// The size of a short read when memory is scarce. The memory budget keeps a reserve for small
+/// grants, and two copies of such a read still count as a small grant.
+pub(crate) const LOW_MEMORY_READ_BYTES: usize = budget::SMALL_BYTES_MAX / 2;
 
-/// Until a request knows its size, it assumes that it needs at most the largest grant divided by
-/// this.
+/// While its response size is unknown, a request is assumed to need at most 1/64 of the largest
+/// possible grant.
 pub(crate) const INITIAL_GRANT_DIVISOR: usize = 64;
 
-/// The allowance for a long read's first attempt. Beyond it, a key-ordered range is read while it
-/// is sent, which looks up each remaining key's latest version twice. A connection may have the
-/// same number of unsent bytes.
+/// The byte budget for a long read's first attempt. It equals a connection's limit on unsent bytes.
+///
+/// If a key-ordered range is larger, its remaining records are read while the response is sent.
+/// That costs a second lookup of each remaining key's latest version.
 const LONG_READ_BYTES: usize = 32 << 20;
 
 /// Each retry of a long read gets this many times as much memory. So all failed attempts together
 /// take at most about as long as the last one.
 const GROWTH_FACTOR: usize = 4;
 
-/// A read leaves the largest grant divided by this unclaimed, because other work always uses some
+/// A read leaves 1/8 of the largest possible grant unused, because other work always needs some
 /// memory.
 const HEADROOM_DIVISOR: usize = 8;
 
-/// Slightly longer than the allocator retains freed memory.
+/// Slightly longer than the time for which the allocator retains freed memory.
 const ALLOCATOR_PURGE_DELAY: Duration = Duration::from_millis(1_100);
 
 /// Describes how a kind of read uses memory.
@@ -64,7 +70,7 @@ pub(crate) struct ReadMemoryProfile {
     purpose: Purpose,
     /// How many copies of the records are in memory at once.
     copies: usize,
-    /// The largest allowance that is useful to the read.
+    /// The largest byte budget that this kind of read can use.
     bytes_max: usize,
 }
 
@@ -83,12 +89,12 @@ impl ReadMemoryProfile {
 struct ReadAdmission {
     permit: QueuePermit,
     grant: Grant,
-    allowance: ReadBudget,
+    read_budget: ReadBudget,
 }
 
 impl ApiContext {
-    /// Like [`propose`](Self::propose), but waits in the caller's fair queue if the proposal window
-    /// is full.
+    /// Like [`propose`](Self::propose), but waits in the caller's fair queue if too many bytes of
+    /// proposals are in flight.
     pub(crate) fn propose_for(
         &self,
         caller: &Caller,
@@ -96,7 +102,7 @@ impl ApiContext {
     ) -> impl Future<Output = Result<Verdict, Status>> + Send {
         let bytes = match usize::try_from(state::cost(&command)) {
             Ok(0) | Err(_) => command.encoded_len(),
-            Ok(stored) => stored,
+            Ok(stored_bytes) => stored_bytes,
         };
         let weight = PROPOSAL_OVERHEAD_BYTES + bytes;
         if let Some(permit) = self.queues.proposals.try_acquire(weight) {
@@ -136,9 +142,9 @@ impl ApiContext {
         .await
     }
 
-    /// Runs a read with growing allowances until it returns a result. Keep the returned grant until
-    /// the response is charged to the connection.
-    pub(crate) async fn collect<T, F>(
+    /// Runs `read` repeatedly, with a larger budget each time, until it returns `Some`. Keep the
+    /// returned grant until the response is charged to the connection.
+    pub(crate) async fn read_with_growing_budget<T, F>(
         &self,
         flow: ClientFlow,
         profile: ReadMemoryProfile,
@@ -152,29 +158,30 @@ impl ApiContext {
         let read = Arc::new(read);
         let mut admission = self.admit_short(flow, profile).await?;
         loop {
-            let (read, tried) = (Arc::clone(&read), admission.allowance);
-            let attempt = self.read_admitted(admission, move |state| read(state, tried));
+            let (read, current_budget) = (Arc::clone(&read), admission.read_budget);
+            let attempt = self.read_admitted(admission, move |state| read(state, current_budget));
             if let (Some(result), grant) = attempt.await? {
                 return Ok((result, grant));
             }
-            admission = self.admit_long(flow, profile, tried).await?;
+            admission = self.admit_long(flow, profile, current_budget).await?;
         }
     }
 
-    /// Runs a read that stays short by limiting itself to the number of bytes that it is passed.
+    /// Runs a short read that needs no retry, because `read` stops at the byte limit that it
+    /// receives.
     pub(crate) async fn read_short<T: Send + 'static>(
         &self,
         flow: ClientFlow,
         read: impl FnOnce(&Published, usize) -> Result<Result<T, Refusal>, Fault> + Send + 'static,
     ) -> Result<(T, Grant), Status> {
         let admission = self.admit_short(flow, ReadMemoryProfile::RANGE).await?;
-        let bytes = admission.allowance.bytes;
+        let bytes = admission.read_budget.bytes;
         self.read_admitted(admission, move |state| read(state, bytes)).await
     }
 
     /// Reserves memory for a long read that holds a permit. If the read has to wait for memory, it
     /// releases the permit meanwhile.
-    pub(crate) async fn with_memory(
+    pub(crate) async fn reserve_for_long_read(
         &self,
         flow: ClientFlow,
         permit: QueuePermit,
@@ -253,67 +260,77 @@ impl ApiContext {
     ) -> Result<ReadAdmission, Status> {
         let permit = self.short_read_permit(flow).await?;
         let initial = self.handle.memory().largest_grant() / INITIAL_GRANT_DIVISOR;
-        let preferred = initial.clamp(SMALL_READ_BYTES, SHORT_READ_BYTES_MAX);
-        let (grant, bytes) = self.reserve_up_to(profile, preferred, SMALL_READ_BYTES).await?;
+        let preferred = initial.clamp(LOW_MEMORY_READ_BYTES, SHORT_READ_BYTES_MAX);
+        let (grant, bytes) = self.reserve_up_to(profile, preferred, LOW_MEMORY_READ_BYTES).await?;
         Ok(ReadAdmission {
             permit,
             grant,
-            allowance: ReadBudget::new(Some(SHORT_READ_KEYS_MAX), bytes),
+            read_budget: ReadBudget::new(Some(SHORT_READ_KEYS_MAX), bytes),
         })
     }
 
-    /// Admits the next attempt of a read whose allowance `tried` was too small.
+    /// Acquires the permit and the memory for the next attempt of a read, after `previous_budget`
+    /// turned out to be too small.
     async fn admit_long(
         &self,
         flow: ClientFlow,
         profile: ReadMemoryProfile,
-        tried: ReadBudget,
+        previous_budget: ReadBudget,
     ) -> Result<ReadAdmission, Status> {
         let (memory, ReadMemoryProfile { purpose, copies, bytes_max }) =
             (self.handle.memory(), profile);
         let unavailable = memory.lasting_bytes() + memory.largest_grant() / HEADROOM_DIVISOR;
-        let largest =
-            (memory.largest_grant().saturating_sub(unavailable) / copies).max(SMALL_READ_BYTES);
-        let (preferred, minimum) = if tried.keys.is_some() {
-            (LONG_READ_BYTES.min(largest), SHORT_READ_BYTES_MAX.min(largest))
+        let usable_bytes = (memory.largest_grant().saturating_sub(unavailable) / copies)
+            .max(LOW_MEMORY_READ_BYTES);
+        // Only a short read has a key limit, so the first branch starts the first long attempt.
+        let (preferred, minimum) = if previous_budget.keys.is_some() {
+            (LONG_READ_BYTES.min(usable_bytes), SHORT_READ_BYTES_MAX.min(usable_bytes))
         } else {
-            let more = tried.bytes.saturating_mul(GROWTH_FACTOR).min(bytes_max);
-            // `largest` varies with the number of connections. A slightly larger allowance is not
-            // worth another attempt.
-            if more > largest && tried.bytes + tried.bytes / HEADROOM_DIVISOR > largest {
-                return self.admit_oversized(flow, profile, tried, largest).await;
+            let grown_bytes = previous_budget.bytes.saturating_mul(GROWTH_FACTOR).min(bytes_max);
+            // `log_budget_bytes` varies with the number of connections, so it may have grown slightly
+            // since the last attempt. Such a small increase is not worth another attempt.
+            if grown_bytes > usable_bytes
+                && previous_budget.bytes + previous_budget.bytes / HEADROOM_DIVISOR > usable_bytes
+            {
+                return self.admit_oversized(flow, profile, previous_budget, usable_bytes).await;
             }
-            (more.min(largest), more.min(largest))
+            (grown_bytes.min(usable_bytes), grown_bytes.min(usable_bytes))
         };
         let permit = self.long_read_permit(flow).await?;
         let ((permit, grant), bytes) = match memory.try_take(purpose, preferred * copies) {
             Ok(grant) => ((permit, grant), preferred),
-            Err(_) => (self.with_memory(flow, permit, purpose, minimum * copies).await?, minimum),
+            Err(_) => (
+                self.reserve_for_long_read(flow, permit, purpose, minimum * copies).await?,
+                minimum,
+            ),
         };
-        Ok(ReadAdmission { permit, grant, allowance: ReadBudget::new(None, bytes) })
+        Ok(ReadAdmission { permit, grant, read_budget: ReadBudget::new(None, bytes) })
     }
 
-    /// Admits a read that needs more than `largest`, if the caches leave that much memory unused.
-    /// It takes the largest grant first, so that only one such read runs at a time.
+    /// Admits a read that needs more than `log_budget_bytes`, by lending it the memory that the caches
+    /// currently leave unused. The read first reserves all of `log_budget_bytes`, so that only one such
+    /// read runs at a time.
     async fn admit_oversized(
         &self,
         flow: ClientFlow,
         profile: ReadMemoryProfile,
-        tried: ReadBudget,
-        largest: usize,
+        previous_budget: ReadBudget,
+        usable_bytes: usize,
     ) -> Result<ReadAdmission, Status> {
         let (memory, ReadMemoryProfile { purpose, copies, bytes_max }) =
             (self.handle.memory(), profile);
         let attempt = || async move {
             let permit = self.long_read_permit(flow).await?;
             let (permit, mut grant) =
-                self.with_memory(flow, permit, purpose, largest * copies).await?;
+                self.reserve_for_long_read(flow, permit, purpose, usable_bytes * copies).await?;
             let unused = memory.unused_bytes();
             let bytes = ((unused - unused / HEADROOM_DIVISOR) / copies).min(bytes_max);
-            let helps = bytes > tried.bytes + tried.bytes / HEADROOM_DIVISOR || bytes == bytes_max;
-            Ok::<_, Status>(helps.then(|| {
+            let is_worth_retrying = bytes
+                > previous_budget.bytes + previous_budget.bytes / HEADROOM_DIVISOR
+                || bytes == bytes_max;
+            Ok::<_, Status>(is_worth_retrying.then(|| {
                 grant.resize(bytes * copies);
-                ReadAdmission { permit, grant, allowance: ReadBudget::new(None, bytes) }
+                ReadAdmission { permit, grant, read_budget: ReadBudget::new(None, bytes) }
             }))
         };
         if let Some(admission) = attempt().await? {
@@ -322,7 +339,7 @@ impl ApiContext {
         return_freed_memory().await;
         attempt().await?.ok_or_else(|| {
             let Exhausted { bytes, limit, .. } =
-                memory.count_refusal(purpose, tried.bytes * copies);
+                memory.count_refusal(purpose, previous_budget.bytes * copies);
             Status::resource_exhausted(format!(
                 "etcdserver: not enough memory: more than {bytes} bytes are needed (purpose: {}), \
                  and --memory-limit is {limit} bytes; request less at once, or raise the limit",
@@ -348,7 +365,7 @@ impl ApiContext {
         }
     }
 
-    /// Runs an admitted read. The reading thread owns the permit and the memory, because it
+    /// Runs an admitted read. The reading thread owns the permit and the grant, because that thread
     /// continues even if the call is canceled.
     async fn read_admitted<T: Send + 'static>(
         &self,

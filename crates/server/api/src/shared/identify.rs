@@ -1,4 +1,7 @@
 //! Authenticates the user behind a call, and checks that user's role and limits.
+//!
+//! Users, roles and limits come from the member's applied state ([`Published`]), of which
+//! `Handle::peek` reads a single field.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -30,8 +33,8 @@ impl UserIdentity {
     }
 
     /// Rejects a read if the user authenticated at an auth revision that `state` has not reached.
-    /// After a restore, the name in such a token may belong to a different user. As in etcd,
-    /// commands have no such check.
+    /// Such a token can predate a restore, after which its user name may belong to a different
+    /// user. As in etcd, writes have no such check.
     pub(crate) fn check_read(&self, state: &Published) -> Result<(), Refusal> {
         let is_ahead = self.revision > state.auth.revision();
         if is_ahead { Err(auth::AuthRefusal::OldRevision.into()) } else { Ok(()) }
@@ -79,8 +82,8 @@ impl ApiContext {
         result
     }
 
-    /// Counts a call against its user's rate limit. Invalid credentials are left for the call's
-    /// handler to report, so that errors keep etcd's order.
+    /// Counts a call against its user's rate limit. This ignores invalid credentials. The call's
+    /// handler reports them later, so that errors are returned in the same order as in etcd.
     pub(crate) async fn check_caller_rate(&self, caller: &Caller) -> Result<(), Status> {
         if !self.handle.peek(|state| state.auth.is_enabled()) {
             return Ok(());
@@ -135,6 +138,8 @@ impl ApiContext {
     /// Returns the user that a simple token belongs to.
     async fn simple_token_user(&self, token: &str) -> Result<Arc<str>, Status> {
         let mut user = self.handle.user_of(token);
+        // A token in etcd's format carries the index of the entry before its login, so the login
+        // itself may not be applied yet.
         if user.is_none() && !self.policy().has_exact_token_index {
             self.linearize().await?;
             user = self.handle.user_of(token);
@@ -169,9 +174,11 @@ impl ApiContext {
         Ok(identity)
     }
 
-    /// Like [`require_root`](Self::require_root), but a cluster with its own CA requires a root
-    /// user's client certificate while authentication is disabled. CA keys that leaked during that
-    /// time would stay valid afterward.
+    /// Like [`require_root`](Self::require_root), but stricter while authentication is disabled: a
+    /// cluster with its own CA then requires the client certificate of a root user.
+    ///
+    /// Without this check, any client could fetch the CA keys while authentication is disabled, and
+    /// could keep using them after it is enabled.
     pub(crate) async fn require_verified_root(&self, caller: &Caller) -> Result<(), Status> {
         if !self.has_own_ca || self.acts_as_root {
             return self.require_root(caller).await;
@@ -187,15 +194,15 @@ impl ApiContext {
             user == auth::ROOT
                 || auth
                     .roles_of(user, user)
-                    .is_ok_and(|roles| roles.iter().any(|it| it == auth::ROOT))
+                    .is_ok_and(|roles| roles.iter().any(|role| role == auth::ROOT))
         };
-        let why = "etcdd: permission denied: this needs the certificate of a user with the role \
+        let message = "etcdd: permission denied: this needs the certificate of a user with the role \
                    root, even while authentication is disabled";
         caller
             .certified_user()
             .is_some_and(is_root)
             .then_some(())
-            .ok_or_else(|| Status::permission_denied(why))
+            .ok_or_else(|| Status::permission_denied(message))
     }
 
     /// Rejects a caller without the `root` role, if authentication is enabled.
@@ -207,8 +214,8 @@ impl ApiContext {
 }
 
 impl ApiContext {
-    /// Returns whether per-user limits must be checked: some user has one, and the call does not
-    /// come from the member itself.
+    /// Returns whether per-user limits must be checked: at least one user has a limit, and the call
+    /// does not come from the member itself.
     pub(crate) fn has_user_limits(&self) -> bool {
         !self.acts_as_root && self.handle.peek(|state| state.limits().has_user_limits())
     }

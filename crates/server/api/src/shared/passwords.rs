@@ -52,6 +52,7 @@ impl ApiContext {
     ) -> Result<String, Status> {
         match &self.logins.tokens {
             AuthToken::Simple => {
+                // A simple token is replicated through Raft, so that every member accepts it.
                 let authenticate = Some(InternalAuthenticateRequest {
                     name: name.to_owned(),
                     simple_token: fresh_prefix(),

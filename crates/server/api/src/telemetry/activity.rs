@@ -34,6 +34,7 @@ const RECORDINGS_MAX: usize = 8;
 pub(crate) struct ActivityTracker {
     /// Whether `periods` is non-empty. It changes only while `periods` is locked.
     is_recording: AtomicBool,
+    /// The current reporting period of each recording, by recording ID.
     periods: Mutex<BTreeMap<u64, ReportPeriod>>,
     streams: Mutex<BTreeMap<u64, Arc<WatchedKeys>>>,
     next_id: AtomicU64,
@@ -120,8 +121,8 @@ impl ActivityTracker {
         });
     }
 
-    /// Counts the operations that a transaction executed. If there are none, counts the transaction
-    /// for the key of its first comparison.
+    /// Counts the operations that a transaction executed. If it executed none, counts the whole
+    /// transaction for the key of its first comparison.
     pub(crate) fn count_txn(&self, request: &TxnRequest, response: &TxnResponse) {
         let executed = if response.succeeded { &request.success } else { &request.failure };
         if let ([], [compare, ..]) = (&executed[..], &request.compare[..]) {
@@ -157,7 +158,8 @@ impl TrafficRecording {
     pub(crate) fn report(&self) -> TopResponse {
         let ReportPeriod { grouping, start, mut prefixes, mut clients } = {
             let mut periods = self.activity.periods.lock();
-            let period = periods.get_mut(&self.id).expect("a recording has a period");
+            let period =
+                periods.get_mut(&self.id).expect("every active recording has a reporting period");
             mem::replace(period, ReportPeriod::new(period.grouping))
         };
         let elapsed_ms = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -191,11 +193,12 @@ impl ReportPeriod {
 }
 
 impl TrafficGrouping {
-    /// Returns the key up to and including its last separator, but at most `depth` path segments. A
-    /// leading separator does not count. A key without another separator is its own prefix.
+    /// Returns the prefix of a key: the key up to and including its last separator, limited to
+    /// `depth` path segments. A separator at the start of the key is ignored. If the key has no
+    /// other separator, the whole key is returned.
     fn prefix(self, key: &[u8]) -> &[u8] {
-        let ends = (1..key.len()).filter(|at| key[*at] == self.separator);
-        match ends.take(self.depth as usize).last() {
+        let separator_positions = (1..key.len()).filter(|index| key[*index] == self.separator);
+        match separator_positions.take(self.depth as usize).last() {
             Some(end) => &key[..=end],
             // A watcher can have an empty key, which stands for the lowest possible key.
             None if key.is_empty() => b"\0",
@@ -234,8 +237,12 @@ mod tests {
         assert!(activity.clone_if_recording(&()).is_some());
         recordings.clear();
         assert!(activity.clone_if_recording(&()).is_none());
-        activity.count_key(b"a", || panic!("a message was measured"));
-        activity.count_client(&Connection::default(), || panic!("a message was measured"));
+        activity.count_key(b"a", || {
+            panic!("messages must not be measured while no recording is active")
+        });
+        activity.count_client(&Connection::default(), || {
+            panic!("messages must not be measured while no recording is active")
+        });
     }
 
     #[test]
@@ -250,7 +257,8 @@ mod tests {
         watchers.handle_response(WatchId(1), &Body::Created);
         watchers.handle_response(WatchId(0), &Body::Canceled);
         let recording = activity.start_recording(GROUPING).unwrap();
-        let names: Vec<_> = recording.report().prefixes.into_iter().map(|one| one.name).collect();
+        let names: Vec<_> =
+            recording.report().prefixes.into_iter().map(|source| source.name).collect();
         assert_eq!(names, ["/a/b/"]);
         drop(watchers);
         assert_eq!(recording.report().prefixes, []);

@@ -1,5 +1,5 @@
 //! The API's own metrics: health checks, stream failures, the time spent on watch responses, and
-//! scrapes.
+//! scrapes. A [`Page`] collects the output of `/metrics`.
 
 use std::time::Duration;
 
@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 use tonic::{Code, Status};
 use watch::{Body, PendingResponse};
 
-/// The metrics that the API records. The front ends count the calls themselves.
+/// The metrics that the API records. Call counts are recorded by the front ends (gRPC, JSON and so
+/// on) instead.
 #[derive(Debug)]
 pub(crate) struct ApiMetrics {
     pub(crate) healthy: Counter,
@@ -94,8 +95,8 @@ impl WatchSendMetrics {
 
 /// Counts a failure to receive from a client's stream, and returns `status` unchanged. As in etcd,
 /// a cancellation by the client does not count.
-pub(crate) fn count_stream_failure(status: Status, count: &Counter) -> Status {
-    count.add(u64::from(status.code() != Code::Cancelled));
+pub(crate) fn count_stream_failure(status: Status, counter: &Counter) -> Status {
+    counter.add(u64::from(status.code() != Code::Cancelled));
     status
 }
 
@@ -131,14 +132,14 @@ impl ApiMetrics {
         is_ok: bool,
     ) {
         let mut checks = self.checks.lock();
-        let known =
+        let existing =
             checks.iter().position(|check| (check.endpoint, check.name) == (endpoint, name));
-        let at = known.unwrap_or_else(|| {
+        let index = existing.unwrap_or_else(|| {
             checks.push(HealthCheckStats { endpoint, name, is_ok, counts: [0; 2] });
             checks.len() - 1
         });
-        checks[at].is_ok = is_ok;
-        checks[at].counts[usize::from(is_ok)] += 1;
+        checks[index].is_ok = is_ok;
+        checks[index].counts[usize::from(is_ok)] += 1;
     }
 
     /// Adds all of the API's metrics to `page`.

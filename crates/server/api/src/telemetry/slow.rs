@@ -33,9 +33,11 @@ impl<'a> ReadTimer<'a> {
         self.metrics.requests.took(CommandKind::Range, result.is_ok(), took);
         self.metrics.range_reads.add(1);
         self.log_if_slow(took, "read-only range ", || {
-            let result = result.as_ref().map(|(first, rest)| {
-                let records = first.kvs.len() + rest.as_ref().map_or(0, |rest| rest.records());
-                let bytes = size(first) + rest.as_ref().map_or(0, |rest| rest.bytes());
+            let result = result.as_ref().map(|(first_chunk, remainder)| {
+                let records = first_chunk.kvs.len()
+                    + remainder.as_ref().map_or(0, |remainder| remainder.records());
+                let bytes =
+                    size(first_chunk) + remainder.as_ref().map_or(0, |remainder| remainder.bytes());
                 format!("range_response_count:{records} size:{bytes}")
             });
             (describe::range(request), result)

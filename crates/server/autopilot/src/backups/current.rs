@@ -1,4 +1,7 @@
 //! Runs the backup schedule, and restarts it whenever the cluster's shared backup settings change.
+//!
+//! The *target* is the directory or bucket that receives the backups. [`Pilot`] is the handle
+//! through which this module uses the running member.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -40,8 +43,8 @@ impl CurrentSchedule {
         Self { schedule: Arc::new(Mutex::new(schedule)), cleanup: Arc::default() }
     }
 
-    /// Removes the temporary files of an interrupted backup. Only the first call has an effect. A
-    /// member may need the disk space to catch up with the leader.
+    /// Removes the temporary files of an interrupted backup, because the member may need that disk
+    /// space to catch up with the leader. Only the first call has an effect.
     #[doc(hidden)]
     pub async fn clean_up(self, pilot: Pilot) {
         self.cleanup.get_or_init(|| remove_scratch(&pilot)).await;
@@ -54,7 +57,8 @@ impl CurrentSchedule {
 
     /// Runs the schedule until the future is dropped. `services` must act as the `root` user.
     pub async fn run(self, pilot: Pilot, services: Services) {
-        // The directory may hang. Continue anyway, because the schedule then reports the problem.
+        // Access to the temporary directory may hang. Continue after a timeout, because the
+        // schedule then reports the problem.
         _ = timeout(pilot.config.request_timeout(), self.clone().clean_up(pilot.clone())).await;
         let mut changes = pilot.handle.watch_cluster();
         loop {
@@ -63,56 +67,62 @@ impl CurrentSchedule {
             problems::set(&pilot, &BackupProblemKind::ALL, None);
             pilot.handle.set_saves_backups(schedule.is_some());
             self.schedule.lock().clone_from(&schedule);
-            let running = async {
+            let run_schedule = async {
                 match schedule {
                     Some(schedule) => schedule.run(services.clone()).await,
                     None => pending().await,
                 }
             };
-            let changed = async {
+            let settings_changed = async {
                 while effective_backup_config(&pilot) == config {
-                    changes.changed().await.expect("the pilot keeps the sender");
+                    changes.changed().await.expect("the sender lives as long as the pilot");
                 }
             };
             tokio::select! {
-                () = running => return,
-                () = changed => info!("using changed backup settings"),
+                () = run_schedule => return,
+                () = settings_changed => info!("using changed backup settings"),
             }
         }
     }
 }
 
 /// Checks that this member could save its next backup with the settings in `config`.
+///
+/// Fails if the target has the backups of another cluster or timeline (another history of this
+/// cluster), if the new settings would add unencrypted backups to encrypted ones, or if the target
+/// is not writable.
 pub(crate) async fn check_new_target(
     pilot: &Pilot,
     config: BackupConfig,
 ) -> Result<(), BackupTaskError> {
     let (time_limit, pilot) = (pilot.config.request_timeout(), pilot.clone());
     let check = run_on_thread(async move || {
-        let (overview, own) = (overview(&config).await?, provenance(&pilot));
-        let placement = overview.placement(&open(&config)?, &own).await?;
-        let is_refused = |backup: &Manifest| {
-            let relation = own.timeline.compare(backup.timeline());
+        let (overview, provenance_of_cluster) = (overview(&config).await?, provenance(&pilot));
+        let placement = overview.placement(&open(&config)?, &provenance_of_cluster).await?;
+        let would_be_refused = |backup: &Manifest| {
+            let relation = provenance_of_cluster.timeline.compare(backup.timeline());
             let is_other_cluster =
                 relation == TimelineRelation::Unknown && !has_cluster_id(&pilot, backup);
-            let data = if is_other_cluster { Continuity::Differs } else { Continuity::Unknown };
-            let attempt = BackupAttempt { relation, is_foreign: false, placement, data };
+            let continuity =
+                if is_other_cluster { Continuity::Differs } else { Continuity::Unknown };
+            let attempt =
+                BackupAttempt { relation, is_foreign: false, placement, data: continuity };
             matches!(attempt.decide(), BackupDecision::Refuse(_))
         };
-        let problem: fn(String) -> BackupTaskError = match overview.newest() {
-            Some(backup) if is_refused(backup) => BackupTaskError::ForeignBackups,
+        let make_error: fn(String) -> BackupTaskError = match overview.newest() {
+            Some(backup) if would_be_refused(backup) => BackupTaskError::ForeignBackups,
             Some(backup) if !backup.recipients().is_empty() && config.recipients.is_empty() => {
                 BackupTaskError::EncryptedBackups
             }
             _ => return Ok(open(&config)?.check_writable(&pki::new_secret()).await?),
         };
-        Err(problem(config.target))
+        Err(make_error(config.target))
     });
     timeout(time_limit, check).await.map_err(|_| BackupTaskError::TargetTimeout)?
 }
 
 /// Returns the backups in `target` that a retention period of `period` would delete.
-pub(crate) async fn older_than(
+pub(crate) async fn backups_older_than(
     pilot: &Pilot,
     target: &str,
     period: Duration,

@@ -1,8 +1,12 @@
-//! Why a scheduled backup or a restore at startup fails.
+//! The error type for scheduled backups, and for a restore at startup.
+//!
+//! The *target* is the directory or bucket that receives the backups. In the restore errors, the
+//! *flag prefix* is `--` on the command line of an interactive restore, and otherwise
+//! `--autopilot-restore-`.
 
 use std::io;
 
-/// Why a scheduled backup, a check of its target or a restore at startup fails.
+/// An error from a scheduled backup, a check of the backup target, or a restore at startup.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupTaskError {
     /// The target cannot be read or written.
@@ -11,40 +15,43 @@ pub enum BackupTaskError {
     /// A local directory cannot be created.
     #[error(transparent)]
     Pki(#[from] pki::Error),
-    /// The shared settings are invalid.
+    /// The cluster-wide settings from `etcdctl config set` are invalid.
     #[error(transparent)]
     Settings(#[from] config::SharedSettingError),
-    /// The member's engine cannot be read.
+    /// The member's storage engine cannot be read.
     #[error(transparent)]
     Engine(#[from] state::Fault),
     /// The restored data cannot be written.
     #[error(transparent)]
     DataDir(#[from] datadir::Error),
-    /// A thread cannot be started, or a disk cannot be measured.
+    /// A thread cannot be started, or the free space of a disk cannot be determined.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// This target belongs to another cluster.
+    /// The given target has the backups of another cluster, or of another history (timeline) of
+    /// this cluster.
     #[error("{0} has the backups of another cluster or timeline")]
     ForeignBackups(String),
-    /// Saving to this target would end its encryption.
+    /// The given target has encrypted backups, but new backups would not be encrypted.
     #[error("{0} has encrypted backups; set backup-encrypt-to too, or choose another target")]
     EncryptedBackups(String),
     /// The target did not respond in time.
     #[error("the backup target does not respond")]
     TargetTimeout,
-    /// The target's name is empty.
-    #[error("the target is empty")]
+    /// The `backup-target` setting is an empty string.
+    #[error("the backup-target setting is empty")]
     EmptyTarget,
     /// No target is configured.
     #[error("no target")]
     NoTarget,
     /// Listing the backups took too long.
-    #[error("listing them has timed out")]
+    #[error("listing the backups has timed out")]
     ListTimeout,
-    /// The target's mount point is listed in this `fstab`, but is not mounted.
+    /// The target's disk is listed in `fstab`, but is not mounted. The fields are the mount point
+    /// and the path of the `fstab` file.
     #[error("{0} is in {1}, but is not mounted")]
     NotMounted(String, String),
-    /// The target, its former mount point, and the command that overrides this check.
+    /// The disk that held the target's backups is not mounted. The fields are the target, the mount
+    /// point, and the command that overrides this check.
     #[error(
         "{0} lacks the backups of this cluster, because {1} is not mounted; to use the directory \
          without that disk, run `{2}`"
@@ -53,7 +60,7 @@ pub enum BackupTaskError {
     /// The backup number or revision to restore is not positive. The field is the flag prefix.
     #[error("{0}number and {0}rev must be positive")]
     PointNotPositive(&'static str),
-    /// The time to restore is invalid: the flag prefix, the value and the reason.
+    /// The time to restore to is invalid. The fields are the flag prefix, the value and the reason.
     #[error("{0}time {1:?} {2}")]
     InvalidTime(&'static str, String, &'static str),
     /// Both a time and a revision are given. The field is the flag prefix.
@@ -62,7 +69,8 @@ pub enum BackupTaskError {
     /// No backup matches the restore flags.
     #[error("{0}; check --autopilot-restore-*")]
     NoSuchPoint(backup::Error),
-    /// The target has backups up to this number that a restore would discard.
+    /// The restore flags may be left over from an earlier restore, so repeating it could discard
+    /// newer writes. The field is the number of the target's newest backup.
     #[error(
         "--backup-target has backups up to number {0}, which may be of a cluster that was \
          restored before with these flags; to keep their writes, remove the --autopilot-restore-* \
@@ -70,13 +78,14 @@ pub enum BackupTaskError {
          --backup-target"
     )]
     MayRepeatRestore(u64),
-    /// The restored data cannot be moved out of this directory.
+    /// The restored data cannot be moved out of the given temporary directory.
     #[error("cannot move the data out of {0}: {1}")]
     Move(String, io::Error),
-    /// This scratch directory cannot be removed.
+    /// The given temporary directory cannot be removed.
     #[error("cannot remove {0}: {1}")]
     Remove(String, io::Error),
-    /// The scratch directory, its free bytes, and the bytes that a backup needs.
+    /// There is too little disk space to stage a backup. The fields are the temporary directory,
+    /// its free bytes, and the bytes that a backup needs.
     #[error(
         "{0} has {1} free bytes, and a backup needs {2}; see --backup-spill-dir; the Raft log \
          also grows while a member is down"

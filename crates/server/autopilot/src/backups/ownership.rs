@@ -1,5 +1,9 @@
-//! Decides which member saves the scheduled backups, and which backups in the target belong to this
-//! cluster.
+//! Decides which member saves the scheduled backups, and which backups in the backup target belong
+//! to this cluster.
+//!
+//! A backup is attributed to a cluster in two ways. It records the cluster's *timeline*, which
+//! identifies one history since a bootstrap, restore or forced start. It also carries an
+//! *identity*, a random ID that the cluster stores in its replicated backup *ledger*.
 
 use backup::{Manifest, StoreOverview};
 use recovery::TimelineRelation;
@@ -14,16 +18,17 @@ use crate::pilot::Pilot;
 
 /// Returns whether this member should save the next backup.
 ///
-/// Normally the leader does. If the leader has no backup target or cannot use it, the first member
-/// that can takes over. Voters are preferred, because they have the CA keys. A member whose last
-/// attempt failed keeps retrying.
+/// Normally the leader saves the backups. If the leader has no backup target or cannot use it, the
+/// first member that can save backups takes over. Voters are preferred, because they have the CA
+/// keys. A member whose last attempt failed keeps retrying.
 pub(super) async fn is_backup_writer(pilot: &Pilot) -> bool {
-    let (leading, own_id) = (pilot.handle.leading(), pilot.handle.identity().node);
-    let Some(leader) = leading.leadership.leader.filter(|leader| *leader != own_id) else {
-        return leading.ready;
+    let (leader_status, own_id) = (pilot.handle.leading(), pilot.handle.identity().node);
+    let Some(leader) = leader_status.leadership.leader.filter(|leader| *leader != own_id) else {
+        // There is no other known leader, so save only if this member is an established leader.
+        return leader_status.ready;
     };
     let saves_backups = |response: &PeerResponse| match response {
-        PeerResponse::ReconcilerSettings(candidacy) => Some(candidacy.saves_backups),
+        PeerResponse::ReconcilerSettings(settings) => Some(settings.saves_backups),
         _ => None,
     };
     let request = PeerRequest::ReconcilerSettings(());
@@ -32,25 +37,26 @@ pub(super) async fn is_backup_writer(pilot: &Pilot) -> bool {
     {
         return false;
     }
-    let (responses, (_, members)) = (pilot.query_all(request).await, pilot.cluster());
+    let (responses, (_, members)) = (pilot.query_all(request).await, pilot.registry_and_members());
     let can_save =
         |id: &NodeId| *id == own_id || responses.get(id).and_then(saves_backups) == Some(true);
     let candidates = members.current.iter().filter(|(id, _)| can_save(id));
     candidates.min_by_key(|(_, member)| member.is_learner).is_some_and(|(id, _)| *id == own_id)
 }
 
-/// Returns the newest backup that this cluster has saved, unless another cluster has extended its
-/// chain.
+/// Returns the newest backup that this cluster has saved. A backup does not count if another
+/// cluster has since extended its chain (a full backup and the incremental ones after it).
 pub(super) fn newest_own_backup<'a>(
     pilot: &Pilot,
     overview: &'a StoreOverview,
 ) -> Result<Option<&'a Manifest>, BackupTaskError> {
     let ledger = pilot.handle.published().backup_ledger()?;
-    let own = provenance(pilot);
-    let is_own = |backup: &&Manifest| match own.timeline.compare(backup.timeline()) {
+    let own_provenance = provenance(pilot);
+    let is_own = |backup: &&Manifest| match own_provenance.timeline.compare(backup.timeline()) {
         TimelineRelation::Same => {
-            let saved = backup.provenance();
-            !saved.is_foreign_to(&ledger) && !own.may_be_copy_of(saved)
+            let backup_provenance = backup.provenance();
+            !backup_provenance.is_foreign_to(&ledger)
+                && !own_provenance.may_be_copy_of(backup_provenance)
         }
         TimelineRelation::Unknown => has_cluster_id(pilot, backup),
         _ => false,
@@ -68,12 +74,14 @@ pub(super) fn has_cluster_id(pilot: &Pilot, backup: &Manifest) -> bool {
     backup.cluster_id() == format!("{:x}", pilot.handle.identity().cluster.0)
 }
 
-/// Commits a random ID for the next backup through Raft, by which the cluster later recognizes the
-/// backup as its own.
+/// Generates the identity of the next backup, and commits it to the ledger through Raft. The
+/// cluster later uses it to recognize the backup as its own.
 ///
 /// Returns `None` if that is not possible. The backup is then attributed only by its timeline,
 /// which is better than saving no backup.
 pub(super) async fn commit_identity(pilot: Pilot) -> Option<u64> {
+    // The ledger exists only once the cluster has enabled it. `peek` reads a field of the applied
+    // state.
     if pilot.handle.peek(|state| state.level < Level::BACKUPS) {
         return None;
     }

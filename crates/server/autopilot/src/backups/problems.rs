@@ -1,5 +1,5 @@
-//! Reports problems that block backups or their pruning, in the log, in metrics and in `etcdctl
-//! doctor`.
+//! Reports the problems that block backups or their pruning until an operator acts. They appear in
+//! the log, in the metrics and in `etcdctl doctor`.
 
 use std::path::Path;
 
@@ -11,32 +11,44 @@ use tracing::warn;
 
 use crate::pilot::Pilot;
 
-/// The problems that are detected by inspecting the backups in the target.
-pub(super) const TARGET_REASONS: [BackupProblemKind; 2] =
+/// The kinds of problems that are detected by inspecting the backups in the backup target.
+/// `SecondWriter` means that two clusters save to the target. `Hold` means that expired backups are
+/// kept, because they may belong to an earlier history of the cluster.
+pub(super) const TARGET_PROBLEM_KINDS: [BackupProblemKind; 2] =
     [BackupProblemKind::SecondWriter, BackupProblemKind::Hold];
 
-/// Clears the problems that have one of these `reasons`, and records `problem` instead. Logs it if
-/// it is new.
-pub(super) fn set(pilot: &Pilot, reasons: &[BackupProblemKind], problem: Option<BackupProblem>) {
+/// Clears all recorded problems of the given `kinds`, and then records `problem`, if there is one.
+/// Logs `problem` unless one of its kind was already recorded.
+pub(super) fn set(pilot: &Pilot, kinds: &[BackupProblemKind], problem: Option<BackupProblem>) {
     let mut problems = pilot.runtime.backup_problems.lock();
-    let is_known = |new: &BackupProblem| problems.iter().any(|it| it.reason == new.reason);
-    problem.iter().filter(|it| !is_known(it)).for_each(|problem| log(pilot, problem));
-    problems.retain(|it| reasons.iter().all(|reason| reason.name() != it.reason));
+    let is_known = |new: &BackupProblem| problems.iter().any(|entry| entry.reason == new.reason);
+    problem.iter().filter(|entry| !is_known(entry)).for_each(|problem| log(pilot, problem));
+    problems.retain(|entry| kinds.iter().all(|reason| reason.name() != entry.reason));
     problems.extend(problem);
 }
 
+/// Logs a problem together with the command that fixes it, and records it as a cluster event.
 pub(super) fn log(pilot: &Pilot, problem: &BackupProblem) {
-    let has_reason = |reason: BackupProblemKind| problem.reason == reason.name();
-    let (summary, condition) = if has_reason(BackupProblemKind::Refused) {
-        ("the backup target refuses this cluster", "if it replaces the saved one on purpose")
-    } else if has_reason(BackupProblemKind::SecondWriter) {
-        ("two clusters save to the backup target", "stop the other one; then, against this one")
-    } else if has_reason(BackupProblemKind::Hold) {
-        ("keeping expired backups, because they may be of another history", "to let them expire")
+    let is_kind = |reason: BackupProblemKind| problem.reason == reason.name();
+    let (summary, remedy_prefix) = if is_kind(BackupProblemKind::Refused) {
+        (
+            "the backup target refuses this cluster",
+            "if this cluster is meant to replace the backed-up cluster",
+        )
+    } else if is_kind(BackupProblemKind::SecondWriter) {
+        (
+            "two clusters save to the backup target",
+            "stop the other cluster; then, against this cluster",
+        )
+    } else if is_kind(BackupProblemKind::Hold) {
+        (
+            "keeping expired backups, because they may be of another history",
+            "to let these backups expire",
+        )
     } else {
         return;
     };
-    let remedy = format!("{condition}, run `{}`", etcdctl_command(&problem.arguments));
+    let remedy = format!("{remedy_prefix}, run `{}`", etcdctl_command(&problem.arguments));
     let evidence = problem.evidence.join("; ");
     warn!("reason" = evidence, "remedy" = remedy, "{summary}");
     pilot
@@ -54,6 +66,6 @@ pub(super) fn write_metrics(pilot: &Pilot, page: &mut Page) {
 
 /// Formats an `etcdctl` command line, with the arguments quoted for a shell.
 pub(super) fn etcdctl_command(arguments: &[String]) -> String {
-    let words = arguments.iter().map(|word| datadir::shell_word(Path::new(word)));
-    format!("etcdctl {}", Vec::from_iter(words).join(" "))
+    let quoted = arguments.iter().map(|word| datadir::shell_word(Path::new(word)));
+    format!("etcdctl {}", Vec::from_iter(quoted).join(" "))
 }

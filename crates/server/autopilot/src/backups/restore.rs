@@ -1,5 +1,8 @@
 //! Bootstraps a cluster from a backup.
 //!
+//! The *target* is the directory or bucket to which the cluster saves its backups. The restore
+//! reads from the target, unless the flags select a separate *source*.
+//!
 //! The restore bumps the revision above any that clients may have seen, so that their caches and
 //! watches notice the lost writes.
 
@@ -26,16 +29,16 @@ use super::target::{newest, open, open_to_restore, recreate_directory, run_on_th
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The start of 2026. A restored cluster's revision is the number of microseconds since then. No
-/// cluster writes once per microsecond, so a later restore starts at a higher revision, even if it
-/// knows nothing about the earlier one.
+/// cluster writes as often as once per microsecond, so a later restore always starts at a higher
+/// revision, even if it knows nothing about an earlier restore.
 const BUMP_EPOCH: Timestamp = Timestamp::constant(1_767_225_600, 0);
 
 /// One revision per microsecond.
 const BUMP_PER_SECOND: u64 = 1_000_000;
 
-/// The revision bump that Kubernetes recommends. It applies if a backup's revision is already above
-/// the clock-based one, as with a wrong clock. [`BUMP_PER_SECOND`] is added for each second of the
-/// backup's age.
+/// The revision bump that Kubernetes recommends. It is the fallback if a backup's revision is
+/// already above the clock-based revision, for example because the clock is wrong.
+/// [`BUMP_PER_SECOND`] is added for each second of the backup's age.
 const BUMP_MIN: u64 = 1_000_000_000;
 
 /// The TTL in seconds for a lease that is missing from the backups. `etcdctl backup restore` uses
@@ -48,13 +51,14 @@ const LEASE_TTL_S: i64 = 60;
 ///
 /// Returns an error if a flag is malformed.
 pub fn check_flags(config: &AutopilotConfig) -> Result<(), BackupTaskError> {
-    for backups in
-        config.backups.iter().flat_map(|it| [it.clone(), source_config(it, &config.restore)])
-    {
+    for backups in config.backups.iter().flat_map(|backups_config| {
+        [backups_config.clone(), source_config(backups_config, &config.restore)]
+    }) {
         open(&backups)?;
     }
-    // Check only the syntax of the time. If a time of day is left over from an earlier restore, it
-    // must not keep the member from starting earlier in the day.
+    // Check only the syntax of the restore time, and not that it is in the past. The flag may be
+    // left over from an earlier restore. If it holds a time of day, the member must still be able
+    // to start at an earlier hour.
     let now = Zoned::now();
     let parse = |text: &str| PastTime::parse(text, &now).map(|_| now.timestamp());
     parse_restore_point(&config.restore, parse).map(drop)
@@ -73,19 +77,19 @@ fn parse_restore_point(
     config: &RestoreConfig,
     parse: impl Fn(&str) -> Result<Timestamp, &'static str>,
 ) -> Result<RestorePoint, BackupTaskError> {
-    let flag = flag_prefix(config);
+    let prefix = flag_prefix(config);
     if config.number.into_iter().chain(config.revision).any(|value| value <= 0) {
-        return Err(BackupTaskError::PointNotPositive(flag));
+        return Err(BackupTaskError::PointNotPositive(prefix));
     }
     match (config.number.map(i64::unsigned_abs), config.revision, &config.time) {
         (number, None, None) => Ok(number.map_or(RestorePoint::Newest, RestorePoint::Number)),
         (number, Some(revision), None) => Ok(RestorePoint::Revision(revision, number)),
         (number, None, Some(text)) => {
             let time = parse(text)
-                .map_err(|why| BackupTaskError::InvalidTime(flag, text.to_string(), why))?;
+                .map_err(|cause| BackupTaskError::InvalidTime(prefix, text.to_string(), cause))?;
             Ok(RestorePoint::Time(time, number))
         }
-        _ => Err(BackupTaskError::TimeWithRevision(flag)),
+        _ => Err(BackupTaskError::TimeWithRevision(prefix)),
     }
 }
 
@@ -116,8 +120,8 @@ pub async fn must_restore(
 pub async fn has_backup(config: &BackupConfig) -> Result<bool, BackupTaskError> {
     let config = config.clone();
     run_on_thread(async move || {
-        // The second call fails if all manifests are damaged, so such a target never counts as
-        // empty.
+        // The first call skips damaged manifests. The second call fails if all manifests are
+        // damaged, so that such a target never counts as empty.
         Ok(newest(&config).await?.is_some() || backup::newest(&open(&config)?).await?.is_some())
     })
     .await
@@ -141,9 +145,9 @@ pub async fn restore(
     let (root, scratch) = (config.data_dir.clone(), config.data_dir.join("restoring"));
     // The real names need not be unique, so use placeholders. Each member publishes its own name
     // when it starts.
-    let placeholder_name = |it: &Member| pki::hash(it.peer_urls.concat());
-    let initial_cluster = bootstrap_members.iter().flat_map(|it| {
-        it.peer_urls.iter().map(move |url| format!("{:.8}={url}", placeholder_name(it)))
+    let placeholder_name = |member: &Member| pki::hash(member.peer_urls.concat());
+    let initial_cluster = bootstrap_members.iter().flat_map(|member| {
+        member.peer_urls.iter().map(move |url| format!("{:.8}={url}", placeholder_name(member)))
     });
     let own_urls = config.advertise_peer_urls.to_strings();
     let mut restore = Restore {
@@ -161,13 +165,14 @@ pub async fn restore(
     let (is_interactive, (stage, stage_receiver)) =
         (settings.is_interactive, watch::channel(String::new()));
     let work = run_on_thread(async move || {
-        let report = |text: String| drop(stage.send_replace(text));
-        report("listing the backups".into());
+        let report_stage = |text: String| drop(stage.send_replace(text));
+        report_stage("listing the backups".into());
         recreate_directory(&scratch)?;
-        let (restored, newest) = write_snapshot(&backups, &settings, &scratch, &report).await?;
+        let (restored, highest_revision) =
+            write_snapshot(&backups, &settings, &scratch, &report_stage).await?;
         let RestoreOutcome { backup, revision, .. } = restored;
-        restore.bump = bump(Timestamp::now(), backup.time, revision, newest);
-        let written = restore.run_in_place(&stores, &mut |step| report(step.to_string()));
+        restore.bump = revision_bump(Timestamp::now(), backup.time, revision, highest_revision);
+        let written = restore.run_in_place(&stores, &mut |step| report_stage(step.to_string()));
         written?;
         fs::remove_file(&restore.snapshot)
             .and_then(|()| fs::rename(restore.data_dir.join("member"), root.join("member")))
@@ -189,24 +194,32 @@ pub async fn restore(
     }
 }
 
-/// Returns the amount to add to `revision`, which was backed up at the time `saved`. The result
-/// also exceeds `newest`, the highest revision in any backup, because clients may have seen it.
-fn bump(now: Timestamp, saved: Timestamp, revision: i64, newest: i64) -> u64 {
-    let since = |time| now.duration_since(time).as_secs().max(0).unsigned_abs() * BUMP_PER_SECOND;
-    let (revision, highest) = (revision.unsigned_abs(), newest.max(revision).unsigned_abs());
-    match since(BUMP_EPOCH) {
-        by_clock if by_clock > highest => by_clock - revision,
-        _ => highest - revision + BUMP_MIN + since(saved),
+/// Returns the amount to add to `revision`, which was backed up at `saved_at`. The bumped revision
+/// also exceeds `highest_backed_up`, the highest revision in any backup, because clients may have
+/// seen that revision.
+fn revision_bump(
+    now: Timestamp,
+    saved_at: Timestamp,
+    revision: i64,
+    highest_backed_up: i64,
+) -> u64 {
+    let micros_since =
+        |time| now.duration_since(time).as_secs().max(0).unsigned_abs() * BUMP_PER_SECOND;
+    let (revision, highest) =
+        (revision.unsigned_abs(), highest_backed_up.max(revision).unsigned_abs());
+    match micros_since(BUMP_EPOCH) {
+        clock_revision if clock_revision > highest => clock_revision - revision,
+        _ => highest - revision + BUMP_MIN + micros_since(saved_at),
     }
 }
 
-/// Merges the selected backup chain into the `snapshot` file in `scratch`. Also returns the highest
-/// revision in the restore source and the backup target.
+/// Merges the selected full backup and its incremental backups into the `snapshot` file in
+/// `scratch`. Also returns the highest revision in the restore source and the backup target.
 async fn write_snapshot(
     target: &BackupConfig,
     config: &RestoreConfig,
     scratch: &Path,
-    report: &dyn Fn(String),
+    report_stage: &dyn Fn(String),
 ) -> Result<(RestoreOutcome, i64), BackupTaskError> {
     let (source_config, point) = (source_config(target, config), restore_point(config)?);
     let store = open_to_restore(&source_config)?.with_scratch(scratch.to_owned());
@@ -214,21 +227,22 @@ async fn write_snapshot(
     // An unreadable target must not prevent a restore from another source, if the cluster will not
     // save to it.
     let target_newest =
-        newest(target).await.or_else(|why| if target.saves { Err(why) } else { Ok(None) })?;
+        newest(target).await.or_else(|cause| if target.saves { Err(cause) } else { Ok(None) })?;
     if let Some(target_newest) = target_newest.as_ref().filter(|_| target.saves) {
         let selected = backup::select(&store, point).await;
         let selected = selected.map_err(BackupTaskError::NoSuchPoint)?;
-        // A relative time selects a different point on each run, so any earlier restore may have
-        // used this flag.
+        // A relative time selects a different point on each run, so comparing restore points cannot
+        // show whether the flag was used before. Assume that it was if the cluster has ever been
+        // restored. The timeline's ancestors list the cluster's restores and forced starts.
         let may_be_left_over = config.time.as_deref().is_some_and(PastTime::is_relative)
             && target_newest
                 .timeline()
                 .ancestors
                 .iter()
                 .any(|fork| fork.cause != ForkCause::Forced);
-        // Flags left over from one disaster recovery must not discard newer writes during the next
-        // one.
-        if source_newest.as_ref().map(|it| it.time) != Some(target_newest.time)
+        // The restore flags may be left over from an earlier disaster recovery. They must not
+        // discard the writes that were backed up since then.
+        if source_newest.as_ref().map(|manifest| manifest.time) != Some(target_newest.time)
             || was_restored_before(&selected, target_newest)
             || may_be_left_over
         {
@@ -236,23 +250,26 @@ async fn write_snapshot(
         }
     }
     let has_hash = |file: &Path, hash| {
-        report("verifying the hash".into());
+        report_stage("verifying the hash".into());
         let checked =
             StateCopy::has_hash(&Parts::compiled_in(), file, &scratch.join("check"), hash);
         Ok(checked?)
     };
-    let progress = |position, length| report(format!("reading backup {position} of {length}"));
-    let flag = format!("{}skip-hash-check", flag_prefix(config));
+    let progress =
+        |position, length| report_stage(format!("reading backup {position} of {length}"));
+    let skip_flag = format!("{}skip-hash-check", flag_prefix(config));
     let mut options =
         RestoreOptions { progress: &progress, ..RestoreOptions::new(point, LEASE_TTL_S) };
     if !config.skips_hash_check {
-        options.hash_check = Some((&has_hash, &flag));
+        options.hash_check = Some((&has_hash, &skip_flag));
     }
     let restored = backup::restore(&store, &scratch.join("snapshot"), options).await?;
     for warning in &restored.warnings {
         match config.is_interactive {
             true => eprintln!("Warning: {warning}"),
-            false => warn!("reason" = warning, "the restored state may not be the wanted one"),
+            false => {
+                warn!("reason" = warning, "the restored state may differ from the requested state")
+            }
         }
     }
     match restored.unknown_leases {
@@ -269,7 +286,8 @@ async fn write_snapshot(
 }
 
 /// Returns whether the cluster that saved the `newest` backup may itself have been restored from
-/// `selection`.
+/// `selection`. Each restore forks the cluster's history (its timeline), and a backup lists these
+/// forks.
 #[must_use]
 pub fn was_restored_before(selection: &BackupSelection, newest: &Manifest) -> bool {
     let (selected, revision) = (&selection.backup, selection.revision);
@@ -299,14 +317,23 @@ mod tests {
     #[test]
     fn a_later_restore_gets_a_higher_revision_even_from_a_newer_backup() {
         let day = |number| BUMP_EPOCH + Duration::from_hours(24) * number;
-        let first = 10 + bump(day(30), day(20), 10, 10);
-        let second = 20 + bump(day(30) + Duration::from_secs(1), day(29), 20, 20);
+        let first = 10 + revision_bump(day(30), day(20), 10, 10);
+        let second = 20 + revision_bump(day(30) + Duration::from_secs(1), day(29), 20, 20);
         assert!(first < second, "{first} {second}");
 
-        let seen = second.cast_signed() + 5;
-        let third = second + bump(day(30) + Duration::from_secs(2), day(30), seen - 5, seen);
-        let fourth = 10 + bump(day(30) + Duration::from_secs(3), day(20), 10, 10);
-        assert!(seen.unsigned_abs() < third && third < fourth, "{seen} {third} {fourth}");
-        assert_eq!(bump(Timestamp::UNIX_EPOCH, day(20), 10, 15), BUMP_MIN + 5);
+        let seen_revision = second.cast_signed() + 5;
+        let third = second
+            + revision_bump(
+                day(30) + Duration::from_secs(2),
+                day(30),
+                seen_revision - 5,
+                seen_revision,
+            );
+        let fourth = 10 + revision_bump(day(30) + Duration::from_secs(3), day(20), 10, 10);
+        assert!(
+            seen_revision.unsigned_abs() < third && third < fourth,
+            "{seen_revision} {third} {fourth}"
+        );
+        assert_eq!(revision_bump(Timestamp::UNIX_EPOCH, day(20), 10, 15), BUMP_MIN + 5);
     }
 }

@@ -1,14 +1,18 @@
 //! The backup schedule, which saves a backup whenever one is due and this member is the cluster's
 //! backup writer (normally the leader).
 //!
-//! Each round inspects the backup target, saves a backup if one is due, prunes expired backups, and
-//! reads some back to detect damage ("scrubbing"). A chain is a full backup with the incremental
-//! ones that follow it.
+//! Each round inspects the backup *target* (a directory or a bucket), saves a backup if one is due,
+//! prunes expired backups, and reads some backups back to detect damage (*scrubbing*). A *chain* is
+//! a full backup with the incremental ones that follow it.
 //!
 //! The due time is derived from the backups in the target, so a new leader continues the same
 //! schedule. If two members save concurrently, the target accepts only one of the two backups. A
 //! manual backup does not postpone the next scheduled one, because it may come from a copy of the
 //! cluster.
+//!
+//! Each backup also records a *backup clock*, a counter of elapsed time that the members advance
+//! with their monotonic clocks. Pruning uses it so that a wrong wall clock cannot expire backups
+//! early.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -46,10 +50,11 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 /// The backup schedule of a member, with its metrics. Clones share their state.
 #[derive(Clone)]
 pub(super) struct BackupScheduler {
+    /// The handle to the running member.
     pilot: Pilot,
     config: BackupConfig,
     stats: Arc<Mutex<ScheduleStats>>,
-    target: Arc<Mutex<TargetState>>,
+    target_state: Arc<Mutex<TargetState>>,
     started: Instant,
 }
 
@@ -70,7 +75,7 @@ impl BackupScheduler {
             pilot: pilot.clone(),
             config,
             stats: Arc::new(Mutex::new(stats)),
-            target: Arc::default(),
+            target_state: Arc::default(),
             started: Instant::now(),
         }
     }
@@ -80,7 +85,7 @@ impl BackupScheduler {
         let ScheduleStats { saved_at, has_backup, failures } = *self.stats.lock();
         page.add("etcdd_backup_age_seconds", &[], age(saved_at).as_secs_f64());
         problems::write_metrics(&self.pilot, page);
-        let is_broken = self.target.lock().is_broken(self.started.elapsed());
+        let is_broken = self.target_state.lock().is_broken(self.started.elapsed());
         page.add("etcdd_backup_chain_broken", &[], is_broken);
         page.add("etcdd_backup_exists", &[], has_backup);
         page.add("etcdd_backup_failures_total", &[], failures);
@@ -90,38 +95,41 @@ impl BackupScheduler {
     /// Runs rounds until the future is dropped. `services` must act as the `root` user.
     pub(super) async fn run(self, services: Services) {
         let handle = &self.pilot.handle;
-        let (mut leading, retry) =
+        let (mut leader_status, retry_delay) =
             (handle.watch_leading(), RETRY_DELAY_MAX.min(self.config.interval));
         loop {
-            let is_leader = leading.borrow_and_update().ready;
-            let (this, services) = (self.clone(), services.clone());
-            let outcome =
-                self.supervise(run_on_thread(async move || this.run_round(services).await)).await;
-            handle.set_saves_backups(outcome.is_ok() && !self.target.lock().has_failed);
+            let is_leader = leader_status.borrow_and_update().ready;
+            let (scheduler, services) = (self.clone(), services.clone());
+            let outcome = self
+                .supervise(run_on_thread(async move || scheduler.run_round(services).await))
+                .await;
+            handle.set_saves_backups(outcome.is_ok() && !self.target_state.lock().has_failed);
             let pause = match outcome {
-                Ok(None) => retry / 4,
+                Ok(None) => retry_delay / 4,
                 Ok(Some(due_in)) if self.pilot.runtime.backup_problems.lock().is_empty() => due_in,
-                Ok(Some(due_in)) => due_in.min(retry),
+                Ok(Some(due_in)) => due_in.min(retry_delay),
                 Err(error) => {
                     self.stats.lock().failures += 1;
-                    let summary = match is_leader || self.target.lock().has_failed {
+                    let summary = match is_leader || self.target_state.lock().has_failed {
                         true => "failed to save a backup",
                         false => "failed to use --backup-target",
                     };
                     warn!("error" = %error, "{summary}");
                     let text = format!("member {} {summary}", handle.identity().node);
                     handle.record_incident(&Incident::Backup(text), &error.to_string());
-                    retry
+                    retry_delay
                 }
             };
-            drop(timeout(pause, leading.wait_for(|seen| seen.ready && !is_leader)).await);
+            drop(timeout(pause, leader_status.wait_for(|status| status.ready && !is_leader)).await);
         }
     }
 
-    /// Waits for a round to finish. A hung thread cannot be killed, so no second round is started.
+    /// Waits for a round to finish, however long it takes. A hung thread cannot be killed, so no
+    /// second round is started meanwhile.
     ///
-    /// While the round is overdue, this probes the target to tell a slow backup from a hung target.
-    /// In the latter case, another member can take over.
+    /// While the round is overdue, this function probes the target, to distinguish a slow backup
+    /// from a hung target. If the target hangs, this member reports that it cannot save backups, so
+    /// that another member can take over.
     async fn supervise<T>(&self, round: impl Future<Output = T>) -> T {
         let (handle, probe_timeout) = (&self.pilot.handle, self.pilot.config.request_timeout());
         let (mut round, mut probe) = (pin!(round), None);
@@ -136,7 +144,7 @@ impl BackupScheduler {
             handle.record_incident(&Incident::Backup(text), reason);
 
             let config = self.config.clone();
-            let running = probe.get_or_insert_with(|| {
+            let running_probe = probe.get_or_insert_with(|| {
                 Box::pin(run_on_thread(async move || {
                     newest(&config).await?;
                     // Only a directory gets a write test. Bucket requests have timeouts, and the
@@ -147,39 +155,45 @@ impl BackupScheduler {
                     Ok(())
                 }))
             });
-            let probed = timeout(probe_timeout, running).await;
+            let probed = timeout(probe_timeout, running_probe).await;
             probe.take_if(|_| probed.is_ok());
-            handle
-                .set_saves_backups(matches!(probed, Ok(Ok(()))) && !self.target.lock().has_failed);
+            handle.set_saves_backups(
+                matches!(probed, Ok(Ok(()))) && !self.target_state.lock().has_failed,
+            );
         }
     }
 
     /// Saves a backup if one is due and this member is the backup writer. Returns the time until
     /// the next backup, or `None` if it is overdue.
     async fn run_round(&self, services: Services) -> Result<Option<Duration>, BackupTaskError> {
-        let (overview, own) = self.inspect_target().await?;
+        let (overview, own_newest) = self.inspect_target().await?;
         let newest = overview.newest();
         let waited = newest
-            .map(|it| (it.clock().elapsed_ms, self.time_since_backup(it)))
+            .map(|backup| (backup.clock().elapsed_ms, self.time_since_backup(backup)))
             .unwrap_or_default();
-        let was_damaged =
-            newest.is_some_and(|it| self.target.lock().damaged_chain == Some(it.chain_number()));
-        let due_in =
-            own.as_ref().and_then(|own| self.due_in(own).or_else(|| self.full_backup_delay(own)));
+        let was_damaged = newest.is_some_and(|backup| {
+            self.target_state.lock().damaged_chain == Some(backup.chain_number())
+        });
+        let due_in = own_newest.as_ref().and_then(|own_newest| {
+            self.due_in(own_newest).or_else(|| self.full_backup_delay(own_newest))
+        });
         if due_in.is_some() && !was_damaged || !is_backup_writer(&self.pilot).await {
             return Ok(due_in);
         }
-        let outcome = self.save_and_maintain(services, own, waited, was_damaged).await;
-        self.target.lock().has_failed = outcome.is_err();
+        let outcome = self.save_and_maintain(services, own_newest, waited, was_damaged).await;
+        self.target_state.lock().has_failed = outcome.is_err();
         outcome
     }
 
     /// Saves a backup, prunes and scrubs. Returns the time until the next backup, or `None` if it
     /// is overdue.
+    ///
+    /// `own_newest` is this cluster's newest backup. `waited` is the backup clock of the target's
+    /// newest backup, and the time since this member first saw that value.
     async fn save_and_maintain(
         &self,
         services: Services,
-        own: Option<Manifest>,
+        own_newest: Option<Manifest>,
         waited: (u64, Duration),
         was_damaged: bool,
     ) -> Result<Option<Duration>, BackupTaskError> {
@@ -192,7 +206,8 @@ impl BackupScheduler {
             Err(error) => return Err(error),
         };
         let (overview, latest) = self.inspect_target().await?;
-        let has_newer_backup = latest.as_ref().map(|it| it.number) > own.map(|it| it.number);
+        let has_newer_backup =
+            latest.as_ref().map(|backup| backup.number) > own_newest.map(|backup| backup.number);
         let saved = match (saved, latest) {
             (Ok(saved), _) => saved,
             // Another member or a manual backup won the race.
@@ -205,6 +220,7 @@ impl BackupScheduler {
                 return Err(error);
             }
         };
+        // Every kind other than `Changes` (an incremental backup) starts a new chain.
         if saved.kind != BackupKind::Changes {
             let problem = overview.problem(&as_argument(&self.config), &self.config.recipients);
             problem.inspect(|problem| problems::log(&self.pilot, problem));
@@ -224,46 +240,52 @@ impl BackupScheduler {
         if !overview.newest().is_some_and(Manifest::is_target_confirmed) {
             mounts::check_recorded_mount(pilot, config, as_argument(config))?;
         }
-        // Catch up first. A lagging member has not applied the ID of the newest backup, and would
-        // not recognize that backup as its cluster's.
+        // Catch up with the leader first, which `has_quorum` does as a side effect. A lagging
+        // member may not have applied the ID of the newest backup, and would then attribute that
+        // backup to another cluster.
         pilot.has_quorum().await;
-        let own = newest_own_backup(pilot, &overview)?.cloned();
+        let own_newest = newest_own_backup(pilot, &overview)?.cloned();
         let problem = overview.problem(&as_argument(config), &config.recipients);
-        problems::set(pilot, &problems::TARGET_REASONS, problem);
-        if own.as_ref().map(|it| it.number) == overview.newest().map(|it| it.number) {
+        problems::set(pilot, &problems::TARGET_PROBLEM_KINDS, problem);
+        if own_newest.as_ref().map(|backup| backup.number)
+            == overview.newest().map(|backup| backup.number)
+        {
             problems::set(pilot, &[BackupProblemKind::Refused], None);
         }
-        let Some(own) = own else { return Ok((overview, None)) };
-        if own.provenance().member != pilot.handle.identity().node.0 {
+        let Some(own_newest) = own_newest else { return Ok((overview, None)) };
+        if own_newest.provenance().member != pilot.handle.identity().node.0 {
             problems::set(pilot, &[BackupProblemKind::PruneFailed], None);
         }
         if is_directory(config)
             && let Err(error) = mounts::record_mount_point(pilot, &config.target)
         {
-            warn!("error" = %error, "failed to note the mount point of the backup target");
+            warn!("error" = %error, "failed to record the mount point of the backup target");
         }
-        if let Some(time) = own.scheduled_time() {
+        if let Some(time) = own_newest.scheduled_time() {
             let mut stats = self.stats.lock();
             (stats.saved_at, stats.has_backup) = (time, true);
         }
-        Ok((overview, Some(own)))
+        Ok((overview, Some(own_newest)))
     }
 
-    /// Returns the monotonic time since this member first saw the backup clock of `newest`.
+    /// Returns the monotonic time since this member first saw the backup clock value that `newest`
+    /// records.
     fn time_since_backup(&self, newest: &Manifest) -> Duration {
-        self.target.lock().timer.observe(newest.clock().elapsed_ms, self.started.elapsed())
+        self.target_state.lock().timer.observe(newest.clock().elapsed_ms, self.started.elapsed())
     }
 
-    /// Returns the time until the backup after `backup` is due, or `None` if it is overdue.
+    /// Returns the time from now until the successor of `backup` is due, or `None` if it is
+    /// overdue.
     fn due_in(&self, backup: &Manifest) -> Option<Duration> {
         self.config.interval.checked_sub(age(backup.scheduled_time()?))
     }
 
-    /// Returns how long to delay an overdue backup that has to be a full one, so that full backups
-    /// do not run back to back.
+    /// Returns how long to delay an overdue backup, if that backup has to be a full one. The delay
+    /// keeps full backups from running back to back.
     fn full_backup_delay(&self, newest: &Manifest) -> Option<Duration> {
-        let compacted = self.pilot.handle.peek(|it| it.snapshot.compacted()).0;
-        let pause = self.target.lock().full_backup_delay(
+        // `peek` reads a field of the applied state.
+        let compacted = self.pilot.handle.peek(|state| state.snapshot.compacted()).0;
+        let pause = self.target_state.lock().full_backup_delay(
             self.started.elapsed(),
             newest.revision,
             compacted,
@@ -280,7 +302,7 @@ impl BackupScheduler {
         is_damaged: bool,
     ) -> Result<Manifest, BackupTaskError> {
         let commit_identity = &|| commit_identity(self.pilot.clone()).boxed();
-        let was_overtaken = self.target.lock().was_overtaken;
+        let was_overtaken = self.target_state.lock().was_overtaken;
         let options = SaveOptions {
             full_every: FULL_BACKUP_INTERVAL.min(self.config.keep_for),
             allow_new_cluster: false,
@@ -288,11 +310,12 @@ impl BackupScheduler {
         };
         let started = self.started.elapsed();
         let saved = backup::save(client, store, options, |_| {}).await;
-        self.target.lock().was_overtaken = saved.as_ref().is_err_and(backup::Error::is_overtaken);
+        self.target_state.lock().was_overtaken =
+            saved.as_ref().is_err_and(backup::Error::is_overtaken);
         let refusal = saved.as_ref().err().filter(|error| error.is_refusal());
         self.set_problem(BackupProblemKind::Refused, refusal);
         let saved = saved?;
-        self.target.lock().record_save(started..self.started.elapsed(), self.config.interval);
+        self.target_state.lock().record_save(started..self.started.elapsed(), self.config.interval);
         let (Manifest { number, revision, .. }, kind) =
             (&saved.backup, saved.backup.describe_kind());
         info!("number" = number, "revision" = revision, "kind" = %kind, "saved a backup");
@@ -305,56 +328,58 @@ impl BackupScheduler {
             warn!("error" = %reason, "failed to remove the files of an interrupted backup");
         }
         if saved.backup.kind == BackupKind::ChainIncomplete && !is_damaged {
-            self.report_broken(&format!("a file before backup {number} is missing or damaged"));
+            self.report_broken_chain(&format!(
+                "a file before backup {number} is missing or damaged"
+            ));
         }
         Ok(saved.backup)
     }
 
     async fn prune(&self, store: &BackupStore, newest: &Manifest) {
         let clock = Some(newest.clock().advanced_by(self.time_since_backup(newest)));
-        if !self.target.lock().may_prune(self.started.elapsed()) {
+        if !self.target_state.lock().may_prune(self.started.elapsed()) {
             return;
         }
         let (period, own_newest) = (self.config.keep_for, Some(newest.number));
         let pruned =
             backup::prune(store, RetentionPolicy { chains: 1, period, own_newest, clock }).await;
         self.set_problem(BackupProblemKind::PruneFailed, pruned.as_ref().err());
-        let mut target = self.target.lock();
+        let mut target_state = self.target_state.lock();
         match pruned {
-            Ok(_) => target.prune_succeeded(),
+            Ok(_) => target_state.prune_succeeded(),
             Err(error) => {
-                let pause = target.prune_failed(self.started.elapsed(), self.config.interval);
+                let pause = target_state.prune_failed(self.started.elapsed(), self.config.interval);
                 warn!("error" = %error, "retry-in" = ?pause, "failed to delete expired backups");
             }
         }
     }
 
-    fn set_problem(&self, reason: BackupProblemKind, error: Option<&backup::Error>) {
+    fn set_problem(&self, kind: BackupProblemKind, error: Option<&backup::Error>) {
         let (target, recipients) = (&as_argument(&self.config), &self.config.recipients);
         let problem =
-            error.map(|it| backup::problem(reason, vec![it.to_string()], (target, recipients)));
-        problems::set(&self.pilot, &[reason], problem);
+            error.map(|cause| backup::problem(kind, vec![cause.to_string()], (target, recipients)));
+        problems::set(&self.pilot, &[kind], problem);
     }
 
     /// Reads back some backups in the chain of `saved`, and returns whether one is damaged.
     async fn scrub(&self, store: &BackupStore, saved: &Manifest) -> bool {
-        let mut budget = self.target.lock().scrub;
+        let mut budget = self.target_state.lock().scrub;
         budget.set_interval(self.config.interval);
         let damage = backup::scrub(store, saved, &mut budget).await.unwrap_or_else(|error| {
             self.stats.lock().failures += 1;
             warn!("error" = %error, "failed to read a backup back");
             None
         });
-        self.target.lock().scrub = budget;
+        self.target_state.lock().scrub = budget;
         let Some(damage) = damage else { return false };
-        self.target.lock().damaged_chain = Some(saved.chain_number());
-        self.report_broken(&damage.to_string());
+        self.target_state.lock().damaged_chain = Some(saved.chain_number());
+        self.report_broken_chain(&damage.to_string());
         true
     }
 
-    fn report_broken(&self, reason: &str) {
+    fn report_broken_chain(&self, reason: &str) {
         let summary = "the backup chain is broken, so a full backup replaces it";
-        self.target.lock().broken_at = Some(self.started.elapsed());
+        self.target_state.lock().broken_at = Some(self.started.elapsed());
         warn!("reason" = reason, "{summary}");
         self.pilot.handle.record_incident(&Incident::Backup(summary.to_owned()), reason);
     }

@@ -1,5 +1,8 @@
-//! Manages the local scratch directories in which a member stages a backup before it moves to the
-//! backup target.
+//! Manages the local scratch directories, in which a member stages a backup before moving it to the
+//! backup target (a directory or a bucket).
+//!
+//! The default scratch directory is in the data directory. `--backup-spill-dir` can add a second
+//! one, the *spill directory*.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -37,18 +40,21 @@ pub(super) fn check_space(
     let device = |path: &Path| Some(path.metadata().ok()?.dev());
     // The disk may also have to hold a second copy: the ciphertext for a bucket, or the backup
     // itself if the target is on the same disk.
-    let is_on_other_disk =
-        device(config.target.as_ref()).is_some_and(|it| Some(it) != device(scratch));
-    // Add a fifth, because a snapshot is not compressed, and up to a tenth of its pages is padding.
+    let is_on_other_disk = device(config.target.as_ref())
+        .is_some_and(|target_device| Some(target_device) != device(scratch));
+    // Add 20% to the database size, because a snapshot is not compressed, and up to a tenth of its
+    // pages is padding. `peek` reads a field of the applied state.
     let snapshot_bytes = pilot.handle.peek(|state| state.size()) / 5 * 6;
+    // With hole punching (`can_drain`), the first copy is freed while the second is written.
     let copies = if is_on_other_disk || backup::can_drain(scratch) { 1 } else { 2 };
-    let demand = SpaceDemand::idle(pilot.handle.engine_stats().disk_bytes);
-    let needed = SpaceLimits::new(total, demand).resume + snapshot_bytes * copies;
-    let describe = || {
-        let place = scratch.display();
-        BackupTaskError::NoSpace(place.to_string(), free, needed)
+    let space_inputs = SpaceDemand::idle(pilot.handle.engine_stats().disk_bytes);
+    // `resume` is the free space at which a member that was low on space accepts writes again.
+    let needed = SpaceLimits::new(total, space_inputs).resume + snapshot_bytes * copies;
+    let no_space_error = || {
+        let directory = scratch.display();
+        BackupTaskError::NoSpace(directory.to_string(), free, needed)
     };
-    (free >= needed).then_some(()).ok_or_else(describe)
+    (free >= needed).then_some(()).ok_or_else(no_space_error)
 }
 
 /// Removes the temporary files of an interrupted backup. They can be as large as the database, and
@@ -56,7 +62,10 @@ pub(super) fn check_space(
 pub(super) async fn remove_scratch(pilot: &Pilot) {
     let (default_dir, spill_dir) = scratch_directories(pilot);
     let removed = run_on_thread(async move || {
-        Ok([default_dir].iter().chain(&spill_dir).try_for_each(|it| remove_temporary_files(it))?)
+        Ok([default_dir]
+            .iter()
+            .chain(&spill_dir)
+            .try_for_each(|directory| remove_temporary_files(directory))?)
     });
     if let Err(error) = removed.await {
         warn!("error" = %error, "failed to remove the files of an interrupted backup");

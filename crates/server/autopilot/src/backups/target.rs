@@ -57,16 +57,16 @@ pub(super) async fn overview(config: &BackupConfig) -> Result<StoreOverview, Bac
     require_mounted(config, backup::overview(&open(config)?).await)
 }
 
-/// Returns the result of `access`, unless the target's disk is not mounted. The access must come
-/// first, because it can trigger an automount.
+/// Returns `access_result`, unless the target's disk is not mounted. The caller accesses the target
+/// before this check, because the access can trigger an automount.
 fn require_mounted<T>(
     config: &BackupConfig,
-    access: Result<T, backup::Error>,
+    access_result: Result<T, backup::Error>,
 ) -> Result<T, BackupTaskError> {
     if is_directory(config) {
         mounts::check_mounted(config.target.as_ref())?;
     }
-    Ok(access?)
+    Ok(access_result?)
 }
 
 pub(super) fn is_directory(config: &BackupConfig) -> bool {

@@ -1,5 +1,8 @@
-//! The state that the backup schedule keeps about its backup target between rounds: failures,
-//! damage and backoff timers.
+//! The state that the backup schedule keeps between rounds about its backup target (a directory or
+//! a bucket): failures, damage and backoff timers.
+//!
+//! A *chain* is a full backup with the incremental ones that follow it. *Pruning* deletes expired
+//! chains, and *scrubbing* reads backups back to detect damage.
 //!
 //! All times are monotonic, and measured from the start of the schedule.
 
@@ -20,16 +23,18 @@ const BROKEN_ALERT_DURATION: Duration = Duration::from_hours(24);
 pub(super) struct TargetState {
     /// Measures the time since the newest backup appeared.
     pub(super) timer: VersionTimer,
+    /// The scrub's position in the newest chain, and how many bytes it may still read.
     pub(super) scrub: ScrubBudget,
     /// The number of the first backup in the chain that a scrub found to be damaged.
     pub(super) damaged_chain: Option<u64>,
+    /// When a chain was last found to be broken.
     pub(super) broken_at: Option<Duration>,
     /// Whether this member's last attempt to save a backup failed.
     pub(super) has_failed: bool,
-    /// Whether that attempt lost a race, because another backup took its number.
+    /// Whether the last attempt failed because a concurrent backup took the same backup number.
     pub(super) was_overtaken: bool,
-    paused_until: Duration,
-    prune_at: Duration,
+    full_backup_paused_until: Duration,
+    next_prune_at: Duration,
     prune_backoff: Duration,
 }
 
@@ -38,10 +43,12 @@ impl TargetState {
         self.broken_at.is_some_and(|broken_at| now < broken_at + BROKEN_ALERT_DURATION)
     }
 
-    /// Records a backup that ran during `saving`. Starts a pause as long as the backup took, up to
-    /// `interval`, because full backups of a large database would otherwise run back to back.
-    pub(super) fn record_save(&mut self, saving: Range<Duration>, interval: Duration) {
-        self.paused_until = saving.end + saving.end.saturating_sub(saving.start).min(interval);
+    /// Records a backup that ran during `save_period`, and starts a pause before the next full
+    /// backup. The pause lasts as long as the backup took, up to `interval`. Without it, full
+    /// backups of a large database would run back to back.
+    pub(super) fn record_save(&mut self, save_period: Range<Duration>, interval: Duration) {
+        self.full_backup_paused_until =
+            save_period.end + save_period.end.saturating_sub(save_period.start).min(interval);
     }
 
     /// Returns the remaining pause. It applies only if the next backup must be a full one, because
@@ -52,18 +59,18 @@ impl TargetState {
         saved_revision: i64,
         compacted: i64,
     ) -> Option<Duration> {
-        self.paused_until.checked_sub(now).filter(|_| compacted > saved_revision)
+        self.full_backup_paused_until.checked_sub(now).filter(|_| compacted > saved_revision)
     }
 
     pub(super) fn may_prune(&self, now: Duration) -> bool {
-        now >= self.prune_at
+        now >= self.next_prune_at
     }
 
     /// Doubles the backoff before the next pruning attempt, and returns it.
     pub(super) fn prune_failed(&mut self, now: Duration, interval: Duration) -> Duration {
         self.prune_backoff =
             self.prune_backoff.max(interval).saturating_mul(2).min(PRUNE_BACKOFF_MAX);
-        self.prune_at = now + self.prune_backoff;
+        self.next_prune_at = now + self.prune_backoff;
         self.prune_backoff
     }
 

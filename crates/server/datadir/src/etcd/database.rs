@@ -272,8 +272,8 @@ fn v2_records(published: &Published) -> Result<Vec<(Bytes, Bytes)>, Fault> {
     // Stop the dump after the v2 bucket, because the large buckets follow it.
     let _stopped_early = database::dump(published, &mut |item| {
         match item {
-            DumpItem::BucketRecords(name) if name > V2 => return Err(()),
-            DumpItem::BucketRecords(name) => bucket = name,
+            DumpItem::BucketStart(name) if name > V2 => return Err(()),
+            DumpItem::BucketStart(name) => bucket = name,
             DumpItem::Record(key, value) if bucket == V2 => {
                 records.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
             }
@@ -293,7 +293,7 @@ fn write_items(
     let mut done = 0_u64;
     write(path, |writer| {
         let dumped = list(&mut |item: DumpItem<'_>| match item {
-            DumpItem::BucketRecords(name) => writer.bucket(name.as_bytes()),
+            DumpItem::BucketStart(name) => writer.bucket(name.as_bytes()),
             DumpItem::Record(key, value) => {
                 if done.is_multiple_of(RECORDS_PER_REPORT) {
                     on_progress(Progress { step: Step::Move, done, total: None });

@@ -194,7 +194,7 @@ mod on_disk {
             tracing::warn!("--backend=sled: a power failure can destroy all data of this member");
             let options = backend_sled::Options {
                 cache_bytes: backend_sled::Options::CACHE_BYTES.min(cache_bytes as u64),
-                power_failure: backend_sled::PowerFailure::MayCostTheData,
+                power_failure: backend_sled::PowerFailureRisk::MayLoseAllData,
             };
             Ok(Arc::new(backend_sled::SledBackend::open(directory, options)?))
         },

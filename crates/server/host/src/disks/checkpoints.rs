@@ -1,9 +1,13 @@
 //! Stores and fetches checkpoints, for clusters that keep their log in an external database (the
 //! journal).
 //!
-//! A checkpoint is a copy of the leader's state in that database. It allows the journal to be
-//! trimmed, and a member that is too far behind starts from it. Each checkpoint uses its own
-//! connection, so that appends do not wait behind its chunks.
+//! A checkpoint is a snapshot of the leader's state, stored in that database. It allows the journal
+//! to be trimmed, and a member that is too far behind starts from it. Each checkpoint transfer uses
+//! its own connection, so that appends do not wait behind its chunks.
+//!
+//! Every write to the journal carries a [`Fence`], the leader's fencing token. The database rejects
+//! the write with `Error::Fenced` if a newer term has started. A successful write returns the
+//! journal's metadata, the [`Head`].
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -45,7 +49,7 @@ pub(crate) struct CheckpointTransfers {
     pub(crate) shutdown: Arc<Shutdown>,
     pub(crate) spool: Arc<Spool>,
     pub(crate) runtime: Runtime,
-    /// Set when a checkpoint is due, to the fence that proves this leader's right to write.
+    /// Set when a new checkpoint is due. The value is the fencing token with which to write it.
     pub(crate) to_store: LatestRequest<Fence>,
     /// Set when consensus needs a checkpoint to catch up.
     pub(crate) to_fetch: LatestRequest<Checkpoint>,
@@ -88,8 +92,8 @@ enum CheckpointFetchError {
 }
 
 impl CheckpointTransfers {
-    /// Requests a checkpoint if one is due, given the journal `head` that this leader's append
-    /// returned.
+    /// Requests a new checkpoint if the journal has grown enough. `head` is the metadata that this
+    /// leader's latest append returned.
     pub(crate) fn note_append(&self, fence: Fence, head: &Head) {
         let is_due =
             || self.latest.peek(|state| StateSummary::of(state)).is_due(head, self.bytes_min);
@@ -98,8 +102,8 @@ impl CheckpointTransfers {
         }
     }
 
-    /// Fetches the requested checkpoints until the member stops. No file is in use after this
-    /// returns.
+    /// Fetches the requested checkpoints until the member stops. When this returns, no download has
+    /// a file open.
     pub(crate) async fn run_fetcher(self: Arc<Self>) {
         let mut last_error = None;
         while let Some(checkpoint) = self.shutdown.unless_stopped(self.to_fetch.next()).await {
@@ -121,13 +125,13 @@ impl CheckpointTransfers {
     pub(crate) async fn write(
         self: &Arc<Self>,
         fence: Fence,
-        call: impl FnOnce(&mut dyn Journal) -> Result<Head, Error> + Send + 'static,
+        operation: impl FnOnce(&mut dyn Journal) -> Result<Head, Error> + Send + 'static,
     ) -> Option<Result<Head, Error>> {
-        let written = self.run_blocking(move |this| this.as_leader(fence, call)).await?;
+        let written = self.run_blocking(move |this| this.as_leader(fence, operation)).await?;
         Some(written.inspect(|head| self.health.note_head(*head)))
     }
 
-    /// Stores the published state in the journal, in chunks. Returns `None` if the member has
+    /// Stores the latest applied state in the journal, in chunks. Returns `None` if the member has
     /// stopped meanwhile.
     pub(crate) async fn store(self: &Arc<Self>, fence: Fence) -> Option<Result<Checkpoint, Error>> {
         self.run_blocking(move |this| this.as_leader(fence, |journal| this.store_chunks(journal)))
@@ -146,29 +150,30 @@ impl CheckpointTransfers {
         work: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> Option<T> {
         let this = Arc::clone(self);
-        let done = self.runtime.spawn_blocking(move || work(&this)).await;
-        let done = done.map_err(|panic| self.shutdown.on_join_error(panic)).ok();
-        done.filter(|_| !self.shutdown.has_stopped())
+        let result = self.runtime.spawn_blocking(move || work(&this)).await;
+        let result = result.map_err(|panic| self.shutdown.on_join_error(panic)).ok();
+        result.filter(|_| !self.shutdown.has_stopped())
     }
 
-    /// Runs `calls` on a new connection. They fail early with `Error::Fenced` if this member is not
-    /// the leader of the fence's term.
+    /// Runs `operation` on a new connection. Its journal calls fail early with `Error::Fenced` once
+    /// this member is not the leader of the fence's term.
     fn as_leader<T>(
         &self,
         fence: Fence,
-        calls: impl FnOnce(&mut dyn Journal) -> Result<T, Error>,
+        operation: impl FnOnce(&mut dyn Journal) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let is_leader = || {
             let leadership = self.latest.leader_status().leadership;
             (leadership.term, leadership.leader) == (fence.term, Some(fence.leader))
         };
-        let result = calls(&mut self.connect(&is_leader));
+        let result = operation(&mut self.connect(&is_leader));
         result.map_err(|error| if is_leader() { error } else { Error::Fenced })
     }
 
     fn store_chunks(&self, journal: &mut dyn Journal) -> Result<Checkpoint, Error> {
         let state = self.latest.published();
-        let records = self.pace.awaited_records(Box::new(state::StateExport::new(&state)));
+        let records = self.pace.paced_records(Box::new(state::StateExport::new(&state)));
+        // The marker is the snapshot metadata: the last applied entry and the membership.
         let (id, marker) = (CheckpointId(entropy()), machine_etcd::marker(&state));
         checkpoint::store(journal, id, &marker, records).map_err(|error| match error {
             CheckpointStoreError::Journal(fault) => fault.into(),
@@ -179,11 +184,11 @@ impl CheckpointTransfers {
         })
     }
 
-    /// Downloads a checkpoint into the snapshot directory, and passes it to the node as a received
-    /// snapshot.
+    /// Downloads a checkpoint into the spool (the directory for received snapshots), and passes it
+    /// to the node as if a peer had sent it as a snapshot.
     fn fetch(&self, checkpoint: Checkpoint) -> Result<(), CheckpointFetchError> {
-        let (began, always) = (Instant::now(), || true);
-        let mut journal = self.connect(&always);
+        let (started, is_needed) = (Instant::now(), || true);
+        let mut journal = self.connect(&is_needed);
         let (marker, mut chunks) = match checkpoint::read(&mut journal, checkpoint) {
             Ok(read) => read,
             Err(fault) => return self.report_read_fault(&mut journal, checkpoint, &fault),
@@ -196,25 +201,26 @@ impl CheckpointTransfers {
             }
         };
         self.health.note_success(JournalAccess::Data);
-        self.metrics.snapshot_saves.took(began.elapsed());
-        log_checkpoint(&checkpoint, began.elapsed(), "fetched a checkpoint");
+        self.metrics.snapshot_saves.took(started.elapsed());
+        log_checkpoint(&checkpoint, started.elapsed(), "fetched a checkpoint");
         let from = self.latest.identity.node;
         let header = checkpoint_header(from, &marker);
         self.queues.post(Event::SnapshotReceived { from, header, spool });
         Ok(())
     }
 
-    /// Reports a fault in reading a checkpoint, unless its chunks are missing only because the
-    /// leader has stored a newer one.
+    /// Reports a failure to read a checkpoint. Missing chunks are not a failure if the leader has
+    /// replaced the checkpoint with a newer one.
     fn report_read_fault(
         &self,
         journal: &mut dyn Journal,
         checkpoint: Checkpoint,
         fault: &Fault,
     ) -> Result<(), CheckpointFetchError> {
-        let is_other =
+        let has_other_checkpoint =
             |head: Option<Head>| head.is_none_or(|head| head.checkpoint != Some(checkpoint));
-        let is_replaced = fault.kind == FaultKind::Damaged && journal.head().is_ok_and(is_other);
+        let is_replaced =
+            fault.kind == FaultKind::Damaged && journal.head().is_ok_and(has_other_checkpoint);
         if is_replaced || self.shutdown.has_stopped() {
             return Ok(());
         }

@@ -32,20 +32,20 @@ pub(crate) struct Defragmenter {
 }
 
 impl Defragmenter {
-    /// Waits for the running compaction to finish, then has the engine release the freed space.
+    /// Waits for the running compaction to finish, then makes the engine release the freed space.
     /// Concurrent calls are serialized, so that they never occupy more than one thread.
     pub(crate) async fn defragment(&self) -> Result<Defragmented, Error> {
         let mut published = self.latest.watch_published();
         let guard = Arc::clone(&self.lock).lock_owned().await;
         self.hashes.raise_priority();
-        let awaited = self.stores.pace.await_compaction();
+        let priority_guard = self.stores.pace.await_compaction();
         let compacted = async { published.wait_for(|state| !state.is_compacting()).await.is_ok() };
         if self.shutdown.unless_stopped(compacted).await != Some(true) {
             return Err(Error::Stopped);
         }
-        drop(awaited);
-        // The scan that computes the compaction's hash keeps the old files open, so the engine
-        // could not remove them yet.
+        drop(priority_guard);
+        // Each compaction starts a scan that hashes the keyspace. Wait for that scan too, because
+        // it keeps the old files open, and the engine cannot remove them until it ends.
         self.hashes.wait_until_idle().await;
         let stores = Arc::clone(&self.stores);
         let defragmenting = self.runtime.spawn_blocking(move || {

@@ -22,8 +22,9 @@ type JournalOperation = Box<dyn FnOnce(&mut dyn Journal) + Send>;
 
 /// Forwards each call to a detached thread that owns only the connection.
 ///
-/// Shutdown has to wait for the caller, which holds an engine view or a snapshot file. The detached
-/// thread lets the caller return without waiting for an unresponsive database.
+/// The caller holds an engine view or a snapshot file, so shutdown has to wait for it. Because the
+/// blocking call runs on the detached thread, the caller can return at shutdown even if the
+/// database is unresponsive.
 pub(super) struct DetachedJournal<'a> {
     /// The thread closes the connection when this sender is dropped.
     calls: mpsc::Sender<JournalOperation>,

@@ -1,15 +1,17 @@
 //! Syncs the storage engine in the background.
 //!
-//! A crash loses what the engine had not synced, and the member reapplies it from the log. The time
-//! between two syncs therefore decides only how much of the log is retained, and how much is
-//! replayed at startup.
+//! A crash loses the writes that the engine has not synced, and the member reapplies them from the
+//! log. The time between two syncs therefore affects only how much of the log is retained, and how
+//! much is replayed at startup.
 //!
 //! A sync writes several files, however little has changed. A member with a durable log therefore
-//! defers it while it has applied only a few *routine writes*, which change only keys and leases.
-//! Meanwhile it raises the *high-water mark*, a log index stored next to the engine, so that
-//! startup can still detect a log that was rolled back. In a cluster with one voter, the engine is
-//! the only other copy of the log's writes, so that voter does an incremental sync in every
-//! interval.
+//! defers the sync as long as it has applied only a few *routine writes*, which are entries that
+//! change only keys and leases. Two precautions make that safe:
+//!
+//! - The member keeps raising the *high-water mark*, a log index in a file next to the engine.
+//!   Startup compares the log with the mark, to detect a log that was rolled back.
+//! - In a cluster with one voter, no peer has a copy of the log, so the engine is the only second
+//!   copy of the writes. That voter does a cheaper, incremental sync in every interval.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -36,8 +38,8 @@ pub const SYNC_GAP_MAX: Duration = Duration::from_secs(240);
 /// create many small files on a busy member, which the engine would have to merge repeatedly.
 const EARLY_SYNC_GAP_MIN: Duration = Duration::from_secs(1);
 
-/// Entries other than routine writes are synced within this time, however long the sync interval
-/// is. The high-water mark covers routine writes within the same time.
+/// How often the thread wakes if the sync interval is longer than this. Each time, it syncs if a
+/// non-routine entry was applied, and otherwise raises the high-water mark.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A sync is deferred for at most this many intervals. With the default interval, that equals
@@ -48,8 +50,10 @@ const DEFERRED_INTERVALS_MAX: u32 = 48;
 /// much in milliseconds.
 const DEFERRED_BYTES_MAX: u64 = 256 << 10;
 
-/// Syncs the engine periodically, and early when enough was applied to trim the log by one step.
+/// Syncs the engine periodically. Also syncs early, once enough entries or bytes have been applied
+/// for the log to be trimmed (see [`TrimPolicy`]).
 pub(crate) struct EngineSync {
+    /// The maximum bytes of log that a leader retains for lagging peers.
     pub(crate) catch_up_bytes_max: u64,
     pub(crate) high_water_mark: Option<HighWaterMark>,
     pub(crate) latest: Arc<LatestState>,
@@ -71,54 +75,67 @@ pub(crate) struct EngineSync {
 impl EngineSync {
     /// Syncs the engine until the member stops, and a last time after a clean stop. Runs on its own
     /// thread.
-    pub(crate) fn run(&self, every: Duration) -> Result<(), StopReason> {
+    pub(crate) fn run(&self, sync_interval: Duration) -> Result<(), StopReason> {
         // A previous process may have written data without syncing it, so nothing is known to be
         // durable yet.
-        let mut durable = None;
-        let mut has_space = self.sync(&mut durable)?;
-        let (pause, gap) = (&self.shutdown.sync_pause, EARLY_SYNC_GAP_MIN.min(every));
-        let is_due = || self.is_due(self.latest.peek(|state| state.applied.index));
-        let (step, mut waited) = (every.min(CHECK_INTERVAL), Duration::ZERO);
-        let deferred = every.saturating_mul(DEFERRED_INTERVALS_MAX).min(SYNC_GAP_MAX).max(every);
-        // The applied index at the last incremental sync, and the value of `waited` at that time.
+        let mut synced_index = None;
+        let mut has_space = self.sync(&mut synced_index)?;
+        let (sleeper, early_gap) =
+            (&self.shutdown.sync_sleeper, EARLY_SYNC_GAP_MIN.min(sync_interval));
+        let is_early_sync_due =
+            || self.is_early_sync_due(self.latest.peek(|state| state.applied.index));
+        let (tick, mut since_sync) = (sync_interval.min(CHECK_INTERVAL), Duration::ZERO);
+        let deferred_interval = sync_interval
+            .saturating_mul(DEFERRED_INTERVALS_MAX)
+            .min(SYNC_GAP_MAX)
+            .max(sync_interval);
+        // The applied index at the last incremental sync, and the value of `since_sync` at that
+        // time.
         let (mut incremental_index, mut incremental_at) = (Index(0), Duration::ZERO);
-        // After a sync has found the disk full, retry once per step, and ignore early triggers.
-        while pause.wait(if has_space { gap } else { step })
-            && (!has_space || pause.wait_until(step - gap, is_due))
+        // Each iteration takes one tick, or less if an early sync becomes due. While the disk is
+        // full, retry once per tick, and do not sync early.
+        while sleeper.wait(if has_space { early_gap } else { tick })
+            && (!has_space || sleeper.wait_until(tick - early_gap, is_early_sync_due))
         {
-            waited += step;
-            let interval = if self.can_defer() { deferred } else { every };
-            if !has_space || waited >= interval || is_due() || self.has_unsynced_non_routine() {
-                (has_space, waited) = (self.sync(&mut durable)?, Duration::ZERO);
-                incremental_at = waited;
-            } else if waited - incremental_at >= every {
+            since_sync += tick;
+            let interval = if self.can_defer() { deferred_interval } else { sync_interval };
+            if !has_space
+                || since_sync >= interval
+                || is_early_sync_due()
+                || self.has_unsynced_non_routine()
+            {
+                (has_space, since_sync) = (self.sync(&mut synced_index)?, Duration::ZERO);
+                incremental_at = since_sync;
+            } else if since_sync - incremental_at >= sync_interval {
                 (has_space, incremental_at) =
-                    (self.sync_if_only_voter(&mut incremental_index)?, waited);
+                    (self.sync_if_only_voter(&mut incremental_index)?, since_sync);
             }
             // The mark may be raised to the applied index, because applied entries are committed,
             // and synced in this member's log.
             let applied = self.latest.peek(|state| state.applied.index);
-            let is_covered = has_space && waited.is_zero() || Some(applied) <= durable;
-            if let Some(mark) = self.high_water_mark.as_ref().filter(|_| !is_covered) {
+            let is_durable = has_space && since_sync.is_zero() || Some(applied) <= synced_index;
+            if let Some(mark) = self.high_water_mark.as_ref().filter(|_| !is_durable) {
                 raise_high_water_mark(mark, applied)?;
             }
         }
         if self.should_sync_on_stop() {
-            self.sync(&mut durable)?;
+            self.sync(&mut synced_index)?;
         }
         Ok(())
     }
 
-    /// Whether to sync a last time as the member stops. After a failure, the engine is not touched
-    /// again. The exceptions, if the next start reuses the engine, are a removal and a journal that
-    /// has lost entries: neither is an engine fault, and after such a loss the engine may hold the
-    /// only copy of acknowledged writes.
+    /// Whether to sync a last time as the member stops. A clean stop syncs. After a failure, the
+    /// engine is normally not touched again.
+    ///
+    /// There are two exceptions, which apply only if the next start reuses the engine: the member
+    /// was removed, or its journal (a log in an external database) has lost entries. The engine is
+    /// intact in both cases, and in the second it may contain the only copy of acknowledged writes.
     fn should_sync_on_stop(&self) -> bool {
         let reason = self.shutdown.watch_reason().borrow().clone();
         reason.is_none_or(|reason| {
-            let is_intact =
+            let is_engine_intact =
                 reason == StopReason::Removed || matches!(reason, StopReason::JournalLoss(_));
-            is_intact && self.latest.policy.reuses_engine
+            is_engine_intact && self.latest.policy.reuses_engine
         })
     }
 
@@ -132,10 +149,10 @@ impl EngineSync {
         }
     }
 
-    /// Wakes the thread if the state that was just published makes a sync due.
+    /// Wakes the sync thread if applying the entries up to `applied` has made an early sync due.
     pub(crate) fn note_published(&self, applied: Index) {
-        if self.is_due(applied) {
-            self.shutdown.sync_pause.wake();
+        if self.is_early_sync_due(applied) {
+            self.shutdown.sync_sleeper.wake();
         }
     }
 
@@ -146,12 +163,12 @@ impl EngineSync {
 
     /// Whether an applied entry other than a routine write is durable only in the log.
     fn has_unsynced_non_routine(&self) -> bool {
-        let read = |number: &AtomicU64| number.load(Ordering::Relaxed);
+        let load = |number: &AtomicU64| number.load(Ordering::Relaxed);
         self.latest.policy.restarts_from_log
-            && read(&self.non_routine_index) > read(&self.durable_index)
+            && load(&self.non_routine_index) > load(&self.durable_index)
     }
 
-    fn is_due(&self, applied: Index) -> bool {
+    fn is_early_sync_due(&self, applied: Index) -> bool {
         self.is_snapshot_due(applied)
             || self.unsynced_bytes.load(Ordering::Relaxed) >= self.trim.step_bytes
     }
@@ -178,24 +195,25 @@ impl EngineSync {
         Ok(true)
     }
 
-    /// Returns the approximate size of a snapshot. A peer that is more bytes of log behind catches
-    /// up faster with a snapshot.
+    /// Returns the approximate size of a snapshot. If a peer lags by more bytes of log than this,
+    /// sending it a snapshot is faster than sending the log.
     fn snapshot_bytes(&self) -> u64 {
-        let records = self.latest.peek(|state| state.size());
+        let records_bytes = self.latest.peek(|state| state.size());
         let sends_files = self.stores.with(|open| open.backend.image_format()).flatten().is_some();
-        if sends_files { records.min(self.stores.stats().live_bytes) } else { records }
+        if sends_files { records_bytes.min(self.stores.stats().live_bytes) } else { records_bytes }
     }
 
     /// Syncs the engine, unless all applied entries are known to be durable. Returns `false` if the
     /// disk is full, in which case the log retains the entries.
-    fn sync(&self, durable: &mut Option<Index>) -> Result<bool, StopReason> {
+    fn sync(&self, synced_index: &mut Option<Index>) -> Result<bool, StopReason> {
         self.unsynced_bytes.store(0, Ordering::Relaxed);
-        // Everything that is published has been written to the engine, so the sync covers it.
+        // The published state is the one that readers see. All of it has been written to the
+        // engine, so the sync covers it.
         let index = self.latest.published().applied.index;
-        if Some(index) > *durable {
+        if Some(index) > *synced_index {
             match self.stores.sync() {
                 Ok(()) => {
-                    *durable = Some(index);
+                    *synced_index = Some(index);
                     self.durable_index.store(index.0, Ordering::Relaxed);
                     let bytes = self.snapshot_bytes().min(self.catch_up_bytes_max);
                     self.queues.post(Event::CatchUpLimit { bytes });

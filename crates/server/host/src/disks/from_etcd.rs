@@ -1,14 +1,14 @@
-//! Converts a snapshot sent by an etcd member of a mixed cluster into one that the node can
-//! install.
+//! Converts a snapshot sent by an etcd member into one that the local node can install. This
+//! happens in a mixed cluster, which has both etcd and etcdd members.
 //!
 //! ```text
 //!   header ──► position, Raft configuration, v2 store ──┐
 //!   content ──► temporary bbolt file ───────────────────┴──► sorted records, ready to install
 //! ```
 //!
-//! The files are in the spool, the directory for received snapshots. A temporary engine sorts the
-//! records. The member's own engine changes only when the node installs them, so a rejected
-//! snapshot changes nothing.
+//! The intermediate files are in the spool, the directory for received snapshots. A temporary
+//! storage engine (see [`Scratch`]) sorts the records. The member's own engine changes only when
+//! the node installs them, so a rejected snapshot changes nothing.
 
 use std::fs;
 use std::io;
@@ -48,29 +48,33 @@ const MEMBERS_IN_DATABASE: Version = Version { major: 3, minor: 6, patch: 0 };
 /// How error messages refer to the database file.
 const FILE_NAME: &str = "the snapshot of etcd";
 
-/// Why a snapshot from etcd was rejected.
+/// Why a snapshot from etcd was rejected. In the messages, "it" is the snapshot.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum EtcdSnapshotError {
+    /// The database file is newer than the snapshot index in the Raft message.
     #[error("its database has applied entry {file}, but its message names the earlier {message}")]
     AheadOfMessage { file: Index, message: Index },
+    /// This is an etcdd-only cluster, which does not admit etcd members.
     #[error("the cluster is closed; `etcdctl migrate reopen` opens it for etcd")]
-    Closed,
+    NotMixedCluster,
     #[error("its database cannot be read: {0}")]
     Database(#[from] bolt::Error),
     #[error("{0}")]
     Fault(#[from] Fault),
     #[error("its header is invalid: {0}")]
-    EtcdSnapshotHeader(#[from] FrameError),
+    InvalidHeader(#[from] FrameError),
     #[error("it cannot be stored: {0}")]
     Io(#[from] io::Error),
+    /// The snapshot's member list differs from the Raft configuration in the message.
     #[error("its members give the raft configuration {members:?}, but its message has {message:?}")]
-    Members { members: Box<ConfState>, message: Box<ConfState> },
+    MembersMismatch { members: Box<ConfState>, message: Box<ConfState> },
     #[error("its database has no bucket \"{0}\"")]
     MissingBucket(&'static str),
+    /// No temporary engine is configured for the conversion.
     #[error("this member has no second engine in which to convert it")]
-    NoScratch,
+    NoTemporaryEngine,
     #[error("its v2 store cannot be parsed")]
-    Store,
+    InvalidV2Store,
     #[error("its cluster version {0} needs a newer version of etcdd")]
     TooNew(Version),
 }
@@ -88,10 +92,11 @@ pub(crate) struct EtcdSnapshotReceiver {
 
 /// The parsed Raft message that accompanies a snapshot from etcd.
 struct EtcdSnapshotHeader {
-    /// The message re-encoded for the node, without the v2 store.
+    /// The message, re-encoded as a peer frame for the node, without the v2 store.
     frame: Bytes,
+    /// Raft's snapshot metadata: the last included entry, and the configuration at that entry.
     marker: Marker,
-    store: V2StoreSnapshot,
+    v2_store: V2StoreSnapshot,
     /// Whether the v2 keys could not be parsed, so that `store` has only the members and the
     /// version.
     is_v2_data_missing: bool,
@@ -99,26 +104,26 @@ struct EtcdSnapshotHeader {
 
 impl EtcdSnapshotReceiver {
     /// Converts a snapshot and stores its records in the spool. Returns the header for the node,
-    /// and the ticket of the stored snapshot. This function blocks.
+    /// and the ticket that identifies the snapshot in the spool. This function blocks.
     pub(crate) fn receive(
         &self,
         from: NodeId,
         header: &[u8],
         source: &mut dyn Source,
     ) -> Result<(Bytes, SpoolTicket), EtcdSnapshotError> {
-        let open_version = self.latest.cluster_policy().admitted_etcd;
-        let open_version = open_version.ok_or(EtcdSnapshotError::Closed)?;
-        let scratch = self.scratch.as_ref().ok_or(EtcdSnapshotError::NoScratch)?;
-        let EtcdSnapshotHeader { frame, marker, store, is_v2_data_missing } =
+        let admitted_version = self.latest.cluster_policy().admitted_etcd;
+        let admitted_version = admitted_version.ok_or(EtcdSnapshotError::NotMixedCluster)?;
+        let scratch = self.scratch.as_ref().ok_or(EtcdSnapshotError::NoTemporaryEngine)?;
+        let EtcdSnapshotHeader { frame, marker, v2_store, is_v2_data_missing } =
             read_header(from, self.latest.identity.node, header)?;
-        let spare = || self.free_space.spare_bytes();
+        let spare_bytes = || self.free_space.spare_bytes();
         let mut conversion = self.spool.begin_conversion()?;
-        let path = conversion.store_original(source, &spare)?;
+        let path = conversion.store_original(source, &spare_bytes)?;
         // The block closes the file and the engine before their directory is removed.
         {
             let reader = open_database(&path)?;
             let file = self.buckets(&reader);
-            let state = read_open_state(&file, &marker, store, open_version)?;
+            let state = read_mixed_cluster_state(&file, &marker, v2_store, admitted_version)?;
             if let Some(version) = state.version.filter(|version| *version > self.version) {
                 return Err(EtcdSnapshotError::TooNew(version));
             }
@@ -127,17 +132,21 @@ impl EtcdSnapshotReceiver {
                 fs::create_dir(&directory)?;
                 Ok((scratch.open)(&directory)?)
             };
-            // The spool reduces a fault in the database file to a string, so the original fault is
-            // saved here.
+            // If reading the database file fails, the spool returns only the error's text. Save the
+            // original error here, to decide below whether a retry could succeed.
             let mut failure = None;
             let loaded = (!is_v2_data_missing).then(|| create_engine("engine")).transpose()?.map(
                 |create_engine| {
                     stream_from_etcd(&file, &*create_engine, &state, &mut |records| {
                         let mut records = FaultRecordingSource { records, failure: &mut failure };
-                        conversion.store_records(&mut records, &spare).map_err(conversion_fault)
+                        conversion
+                            .store_records(&mut records, &spare_bytes)
+                            .map_err(conversion_fault)
                     })
                 },
             );
+            // `reason` says why the snapshot's data can never be used, and is `None` if it was
+            // converted. A transient error is returned instead.
             let reason = match loaded.map(|loaded| loaded.map_err(|fault| failure.unwrap_or(fault)))
             {
                 None => Some("the keys of its v2 API are too deep".to_owned()),
@@ -145,8 +154,8 @@ impl EtcdSnapshotReceiver {
                 Some(loaded) => loaded.map(|()| None)?,
             };
             // If the data is unusable, install only the membership, and mark the member as out of
-            // service. Rejecting the snapshot would leave it unable to ever acknowledge an entry
-            // again.
+            // service, so that it serves no data to clients. If the member rejected the snapshot
+            // instead, it could never acknowledge an entry again.
             if let Some(reason) = reason {
                 let reason = format!("whose snapshot it cannot use: {reason}");
                 stream_out_of_service(
@@ -154,7 +163,7 @@ impl EtcdSnapshotReceiver {
                     &state,
                     reason,
                     &mut |records| {
-                        conversion.store_records(records, &spare).map_err(conversion_fault)
+                        conversion.store_records(records, &spare_bytes).map_err(conversion_fault)
                     },
                 )?;
             }
@@ -162,7 +171,8 @@ impl EtcdSnapshotReceiver {
         Ok((frame, conversion.finish()?))
     }
 
-    /// Returns the buckets of a database file. Reading them fails once the member has stopped.
+    /// Returns a reader for the buckets of a database file. Reading fails once the member has
+    /// stopped.
     fn buckets<'a>(&'a self, reader: &'a BoltReader) -> DatabaseFile<'a> {
         let bucket = move |name: &str| -> Result<BucketRecords<'a>, Fault> {
             let records = reader.records(name.as_bytes()).map_err(conversion_fault)?;
@@ -177,7 +187,7 @@ impl EtcdSnapshotReceiver {
     }
 }
 
-/// Wraps a record source, and saves the fault that it returns.
+/// Wraps a record source, and saves the error that the source returns.
 struct FaultRecordingSource<'a> {
     records: &'a mut dyn Records,
     failure: &'a mut Option<Fault>,
@@ -189,7 +199,7 @@ impl Records for FaultRecordingSource<'_> {
     }
 }
 
-/// Parses a header that begins with [`ETCD_SNAPSHOT`].
+/// Parses a snapshot header: the [`ETCD_SNAPSHOT`] prefix, followed by a `raftpb.Message`.
 fn read_header(
     from: NodeId,
     to: NodeId,
@@ -204,6 +214,7 @@ fn read_header(
     };
     let wire = raftpb::Message::decode(whole.slice(1..)).map_err(|_| FrameError::Malformed)?;
     let json = wire.snapshot.and_then(|snapshot| snapshot.data).unwrap_or_default();
+    // Parse the whole v2 store. If that fails, fall back to only its members and version.
     let whole = if json.is_empty() {
         Some(V2StoreSnapshot {
             members: Members::default(),
@@ -214,9 +225,11 @@ fn read_header(
         read_store(&json)
     };
     let is_v2_data_missing = whole.is_none();
-    let store = whole.or_else(|| read_store_without_data(&json)).ok_or(EtcdSnapshotError::Store)?;
+    let v2_store = whole
+        .or_else(|| read_store_without_data(&json))
+        .ok_or(EtcdSnapshotError::InvalidV2Store)?;
     let frame = frame::encode(&message, Intake::Open);
-    Ok(EtcdSnapshotHeader { frame, marker: marker.clone(), store, is_v2_data_missing })
+    Ok(EtcdSnapshotHeader { frame, marker: marker.clone(), v2_store, is_v2_data_missing })
 }
 
 /// Opens a bbolt file, and checks that it has etcd's buckets. Otherwise any bbolt file would pass
@@ -230,39 +243,47 @@ fn open_database(path: &Path) -> Result<BoltReader, EtcdSnapshotError> {
     }
 }
 
-/// Reads the members and versions of the mixed cluster's state, and checks that they match the Raft
-/// message.
-fn read_open_state(
+/// Reads the members and the cluster version from the database file or the v2 store, and checks
+/// that the file matches the Raft message's snapshot metadata (`marker`). `admitted_version` is the
+/// etcd version that may join this cluster.
+fn read_mixed_cluster_state(
     file: &DatabaseFile<'_>,
     marker: &Marker,
-    store: V2StoreSnapshot,
-    open_version: Version,
+    v2_store: V2StoreSnapshot,
+    admitted_version: Version,
 ) -> Result<MixedClusterState, EtcdSnapshotError> {
     // A leader that has just restarted replays entries that its database already contains, so its
     // database can be ahead of its message. etcd would skip those entries, but this member would
     // apply them twice. Reject the snapshot: the leader's next one is consistent.
-    let parse = |bytes: &[u8]| Some(Index(u64::from_be_bytes(bytes.try_into().ok()?)));
+    let parse_index = |bytes: &[u8]| Some(Index(u64::from_be_bytes(bytes.try_into().ok()?)));
     let message = marker.position.index;
     if let Some(file) =
-        file.read_value(META, CONSISTENT_INDEX, parse)?.filter(|file| *file > message)
+        file.read_value(META, CONSISTENT_INDEX, parse_index)?.filter(|file| *file > message)
     {
         return Err(EtcdSnapshotError::AheadOfMessage { file, message });
     }
-    let version = match store.version {
+    let version = match v2_store.version {
         Some(version) if version < MEMBERS_IN_DATABASE => Some(version),
-        in_store => file.cluster_version()?.or(in_store),
+        v2_version => file.cluster_version()?.or(v2_version),
     };
-    let is_in_file = version >= Some(MEMBERS_IN_DATABASE) || store.members.current.is_empty();
-    let members = if is_in_file { file.members()? } else { store.members };
+    let is_in_file = version >= Some(MEMBERS_IN_DATABASE) || v2_store.members.current.is_empty();
+    let members = if is_in_file { file.members()? } else { v2_store.members };
     let learners: Vec<u64> = marker.conf_state.learners.iter().map(|id| id.0).collect();
     let members = members.with_learners(&learners);
     let conf_state = conf_state(&members);
     if conf_state != marker.conf_state {
         let (members, message) = (Box::new(conf_state), Box::new(marker.conf_state.clone()));
-        return Err(EtcdSnapshotError::Members { members, message });
+        return Err(EtcdSnapshotError::MembersMismatch { members, message });
     }
-    let open_version = version.map_or(open_version, |version| version.max(open_version));
-    Ok(MixedClusterState { members, applied: marker.position, version, open_version, v2: store.v2 })
+    let admitted_version =
+        version.map_or(admitted_version, |version| version.max(admitted_version));
+    Ok(MixedClusterState {
+        members,
+        applied: marker.position,
+        version,
+        open_version: admitted_version,
+        v2: v2_store.v2,
+    })
 }
 
 /// Returns the Raft configuration of these members, sorted like that of a decoded frame.

@@ -1,9 +1,9 @@
 //! Computes and caches the keyspace hash at each compaction, for HashKV and corruption checks.
 //!
-//! A compaction drops versions that the hash at its revision covers. The same HashKV request would
-//! get a different result afterwards, and members that compact at different times would seem to
-//! diverge. As in etcd, each compaction therefore saves the hash of the keyspace as it was before.
-//! The member serves that hash until the process exits.
+//! A compaction drops key versions that the hash at the compaction revision includes. The same
+//! HashKV request would therefore get a different result afterwards, and members that compact at
+//! different times would seem to diverge. As in etcd, each compaction saves the hash of the
+//! keyspace from before the compaction. The member serves that hash until the process exits.
 //!
 //! Computing the hash reads the whole store, so a large store is hashed only if some voter may
 //! compare the result. Otherwise the member responds like an etcd that has restarted since the
@@ -19,7 +19,7 @@ use state::{Published, read};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::{Notify, Semaphore, watch};
 use units::{NodeId, Revision};
-use upkeep::peer_rpc::Hashed;
+use upkeep::peer_rpc::HashReport;
 use upkeep::{COMPACTION_HASHES_MAX, Checks};
 
 use super::pace::Pace;
@@ -39,14 +39,17 @@ pub struct KeyspaceHash {
     pub hash: u32,
     /// The newest revision that the hash covers.
     pub revision: Revision,
-    /// The revision of the last compaction. The hash does not cover the versions that it dropped.
+    /// The revision of the last compaction. The hash excludes the versions that this compaction
+    /// dropped.
     pub compacted: Revision,
     /// The newest revision of the member.
     pub newest: Revision,
 }
 
 impl KeyspaceHash {
-    pub(crate) fn from_response(Hashed { hash, revision, compacted, newest }: Hashed) -> Self {
+    pub(crate) fn from_response(
+        HashReport { hash, revision, compacted, newest }: HashReport,
+    ) -> Self {
         let (revision, compacted) = (Revision(revision), Revision(compacted));
         Self { hash, revision, compacted, newest: Revision(newest) }
     }
@@ -57,19 +60,21 @@ impl KeyspaceHash {
 pub(crate) struct CompactionHashes {
     by_revision: Mutex<BTreeMap<Revision, PendingHash>>,
     /// Held while a hash is being computed. Shutdown waits for it.
-    hashing: Arc<Semaphore>,
+    hashing_permit: Arc<Semaphore>,
     /// Whether a caller is waiting for the running computation, which raises its priority.
     is_awaited: Arc<AtomicBool>,
+    /// Throttles the scan that computes a hash.
     pub(crate) pace: Arc<Pace>,
-    /// Notified when a compaction is not hashed. This starts a scrub.
-    pub(super) skipped: Arc<Notify>,
+    /// Notified when a compaction is not hashed. This starts a scrub, a slow read of the whole
+    /// store that verifies its checksums.
+    pub(super) hash_skipped: Arc<Notify>,
     checks: Checks,
     peers: Arc<PeerNetwork>,
     shutdown: Arc<Shutdown>,
     runtime: Runtime,
 }
 
-type PendingHash = watch::Receiver<Option<Hashed>>;
+type PendingHash = watch::Receiver<Option<HashReport>>;
 
 impl CompactionHashes {
     pub(crate) fn new(
@@ -79,9 +84,19 @@ impl CompactionHashes {
         shutdown: Arc<Shutdown>,
         runtime: Runtime,
     ) -> Self {
-        let (hashing, is_awaited) = (Arc::new(Semaphore::new(1)), Arc::default());
-        let (by_revision, skipped) = Default::default();
-        Self { by_revision, hashing, is_awaited, pace, skipped, checks, peers, shutdown, runtime }
+        let (hashing_permit, is_awaited) = (Arc::new(Semaphore::new(1)), Arc::default());
+        let (by_revision, hash_skipped) = Default::default();
+        Self {
+            by_revision,
+            hashing_permit,
+            is_awaited,
+            pace,
+            hash_skipped,
+            checks,
+            peers,
+            shutdown,
+            runtime,
+        }
     }
 
     /// Gives the running computation priority over other background work.
@@ -89,9 +104,9 @@ impl CompactionHashes {
         self.is_awaited.store(true, Ordering::Relaxed);
     }
 
-    fn insert(&self, at: Revision, hash: PendingHash) {
+    fn insert(&self, revision: Revision, hash: PendingHash) {
         let mut by_revision = self.by_revision.lock();
-        by_revision.insert(at, hash);
+        by_revision.insert(revision, hash);
         if by_revision.len() > COMPACTION_HASHES_MAX {
             by_revision.pop_first();
         }
@@ -104,7 +119,7 @@ impl CompactionHashes {
 
     /// Returns the hash saved by the compaction to revision `at`. If it is still being computed,
     /// raises its priority and waits.
-    pub(crate) async fn find(&self, at: Revision) -> Option<Hashed> {
+    pub(crate) async fn find(&self, at: Revision) -> Option<HashReport> {
         if self.pending(at)?.borrow().is_none() {
             self.raise_priority();
         }
@@ -116,7 +131,7 @@ impl CompactionHashes {
     pub(crate) fn wait_for_hash(
         &self,
         at: Revision,
-    ) -> impl Future<Output = Option<Hashed>> + use<> {
+    ) -> impl Future<Output = Option<HashReport>> + use<> {
         let pending = self.pending(at);
         async move {
             let mut pending = pending?;
@@ -130,25 +145,25 @@ impl CompactionHashes {
         self.by_revision.lock().get(&at).cloned()
     }
 
-    /// Waits for the running computation, if there is one. Its view keeps open the files that a
-    /// defragmentation replaces.
+    /// Waits for the running computation, if there is one. A defragmentation calls this, because
+    /// the computation keeps the engine's old files open.
     pub(crate) async fn wait_until_idle(&self) {
         self.raise_priority();
-        drop(self.hashing.acquire().await);
+        drop(self.hashing_permit.acquire().await);
     }
 
     /// Waits for the running computation. The member must have stopped, so that no new one starts.
     pub(crate) async fn close(&self) {
-        debug_assert!(self.shutdown.has_stopped(), "hashing is closed while the member runs");
+        debug_assert!(self.shutdown.has_stopped(), "the member must stop before hashing is closed");
         self.wait_until_idle().await;
-        self.hashing.close();
+        self.hashing_permit.close();
     }
 
-    /// Starts hashing the keyspace as it was before the compaction that `published` has scheduled.
-    /// `previous` is the revision of the preceding compaction, which has finished. Returns whether
-    /// hashing has started.
+    /// Starts hashing the keyspace for a compaction that was just scheduled. `published` is the
+    /// applied state at that moment, before any version is dropped. `previous` is the revision of
+    /// the preceding compaction, which has finished. Returns whether hashing has started.
     pub(crate) fn hash_compaction(&self, published: &Published, previous: Revision) -> bool {
-        let Ok(permit) = Arc::clone(&self.hashing).try_acquire_owned() else {
+        let Ok(permit) = Arc::clone(&self.hashing_permit).try_acquire_owned() else {
             // The previous compaction's hash is still being computed, so skip this one. Members
             // then compare other revisions.
             return false;
@@ -166,18 +181,18 @@ impl CompactionHashes {
             let priority = if is_awaited { Priority::Awaited } else { Priority::Background };
             (!stopping.has_stopped()).then_some(priority)
         });
-        let (is_needed, runtime) = (self.is_needed(&published), self.runtime.clone());
-        let skipped = Arc::clone(&self.skipped);
+        let (is_needed, runtime) = (self.is_hash_needed(&published), self.runtime.clone());
+        let hash_skipped = Arc::clone(&self.hash_skipped);
         self.runtime.spawn_blocking(move || {
             if !runtime.block_on(is_needed) {
-                skipped.notify_one();
+                hash_skipped.notify_one();
                 return drop(published);
             }
             let hashed = catch_panic(|| {
                 read::hash_compaction(&published, previous).map_err(StopReason::Engine)
             });
-            // Drop the view before the permit: `wait_until_idle` takes a free permit to mean that
-            // no old files are open.
+            // Drop the state before releasing the permit, because `wait_until_idle` assumes that no
+            // old files are open once the permit is free.
             drop(published);
             // If the member has stopped, the scan may have been cut short, and the hash is wrong.
             if !shutdown.has_stopped() {
@@ -186,7 +201,7 @@ impl CompactionHashes {
                         // Release the permit first. A client that receives this hash may compact
                         // again immediately, and that compaction needs the permit.
                         drop(permit);
-                        hash.send_replace(Some(Hashed::from(hashed)));
+                        hash.send_replace(Some(HashReport::from(hashed)));
                     }
                     // Not expected: the compaction has only just been scheduled, so its revision is
                     // readable.
@@ -200,10 +215,12 @@ impl CompactionHashes {
         true
     }
 
-    /// Whether a compaction of this state must be hashed. The leader's flags enable the hash check,
-    /// and any voter can become the leader. A voter whose flags are unknown is assumed to enable
-    /// it.
-    fn is_needed(&self, state: &Published) -> impl Future<Output = bool> + use<> {
+    /// Whether a compaction of this state must be hashed. Hashes are compared if the leader has the
+    /// compaction hash check enabled. Any voter can become the leader, so this queries all of them.
+    /// A voter whose setting is unknown is assumed to have the check enabled.
+    ///
+    /// A small store is always hashed, and so is the store of a cluster that etcd members can join.
+    fn is_hash_needed(&self, state: &Published) -> impl Future<Output = bool> + use<> {
         let is_always_needed = self.checks.compactions.is_some()
             || state.size() <= ALWAYS_HASHED_BYTES
             || ClusterPolicy::of(state).admitted_etcd.is_some();
@@ -214,7 +231,7 @@ impl CompactionHashes {
             for voter in voters {
                 let features = peers.features_of(voter).await;
                 let features = features.unwrap_or_else(|_| peers.last_features_of(voter));
-                if features.is_none_or(|it| it.checks_compactions) {
+                if features.is_none_or(|reported| reported.checks_compactions) {
                     return true;
                 }
             }

@@ -23,7 +23,7 @@ use transport::{Source, UnreadableSnapshot};
 use super::SharedStores;
 use super::space::FreeSpace;
 
-/// Marks the header of an image. No Raft frame begins with these bytes.
+/// The prefix of an image's header. No Raft message begins with these bytes.
 const MAGIC: &[u8] = b"\0image";
 
 /// The pseudo-table of the records that carry the image's chunks.
@@ -69,7 +69,8 @@ impl ImageSnapshots {
     }
 
     /// Verifies an incoming image, and stores it next to the engine's current files. Returns the
-    /// header for the node, and the ticket of the stored snapshot.
+    /// header for the node, and the ticket that identifies the snapshot in the spool (the single
+    /// slot for a received snapshot that awaits installation).
     pub(crate) fn receive(
         &self,
         header: &Bytes,
@@ -77,8 +78,8 @@ impl ImageSnapshots {
     ) -> Result<(Bytes, SpoolTicket), UnreadableSnapshot> {
         let rest = self.format().and_then(|format| header.strip_prefix(&header_prefix(format)[..]));
         let mut rest = rest.ok_or_else(|| rejected("this engine does not accept its format"))?;
-        let bytes = rest.try_get_u64_le().map_err(rejected)?;
-        self.check_space(bytes)?;
+        let image_bytes = rest.try_get_u64_le().map_err(rejected)?;
+        self.check_space(image_bytes)?;
         let ticket = self.spool.reserve().map_err(rejected)?;
         self.store(source).inspect_err(|_| {
             self.stores.discard_image();
@@ -88,37 +89,39 @@ impl ImageSnapshots {
     }
 
     fn store(&self, source: &mut dyn Source) -> Result<(), UnreadableSnapshot> {
-        let checked = |result: Option<Result<(), Fault>>| {
+        let check_result = |result: Option<Result<(), Fault>>| {
             let result = result.ok_or_else(|| rejected("the member has stopped"))?;
             result.inspect_err(|fault| self.fall_back_to_records(fault)).map_err(rejected)
         };
-        checked(self.stores.begin_image())?;
+        check_result(self.stores.begin_image())?;
         let mut chunks =
             SnapshotDecoder::new("the snapshot".into(), ChunkReader::new(source), &[CHUNKS]);
         let unreadable = |fault: Fault| match fault {
-            // A lost connection also arrives as `Corrupt`. Report only its text, since no data is
-            // damaged.
+            // The decoder also reports a lost connection as `Corrupt`. Return only the text, so
+            // that the error does not claim that data is damaged.
             Fault::Corrupt { what, .. } => UnreadableSnapshot(what),
             fault => rejected(fault),
         };
         while let Some((_, _, chunk)) = chunks.next().map_err(unreadable)? {
             self.check_space(chunk.len() as u64)?;
-            checked(self.stores.with_image(|image| image.write(chunk)))?;
+            check_result(self.stores.with_image(|image| image.write(chunk)))?;
         }
         // The transport verifies the header only when the source is read to its end.
         if source.next()?.is_some() {
             return Err(rejected("there is data after the snapshot's end"));
         }
-        checked(self.stores.with_image(|image| image.finish()))
+        check_result(self.stores.with_image(|image| image.finish()))
     }
 
     fn check_space(&self, needed: u64) -> Result<(), UnreadableSnapshot> {
-        let missing = needed.saturating_sub(self.free_space.spare_bytes());
-        if missing == 0 {
+        let missing_bytes = needed.saturating_sub(self.free_space.spare_bytes());
+        if missing_bytes == 0 {
             return Ok(());
         }
-        let missing = go::format_size(missing);
-        Err(rejected(format!("no storage space; free at least {missing} on the receiver's disk")))
+        let missing_bytes = go::format_size(missing_bytes);
+        Err(rejected(format!(
+            "no storage space; free at least {missing_bytes} on the receiver's disk"
+        )))
     }
 
     fn fall_back_to_records(&self, fault: &Fault) {
@@ -137,6 +140,7 @@ fn rejected(reason: impl ToString) -> UnreadableSnapshot {
     UnreadableSnapshot(reason.to_string())
 }
 
+/// Yields the chunks of an image as records, so that they are sent like any other snapshot.
 struct ImageChunks {
     reader: Box<dyn ImageReader>,
     images: Arc<ImageSnapshots>,

@@ -1,7 +1,7 @@
-//! Wrappers that record metrics for the engine and the Raft log.
+//! Wrappers that record metrics for the storage engine and the Raft log.
 //!
-//! The engine's sizes are cached, because an engine may have to check all its files to compute
-//! them, and any client may request a member's status.
+//! The engine's size statistics are cached. Any client may request them as part of a member's
+//! status, and an engine may have to inspect all its files to compute them.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -53,9 +53,9 @@ impl MeteredEngine {
     }
 
     fn timed_sync(&self, sync: impl FnOnce() -> Result<(), Fault>) -> Result<(), Fault> {
-        let began = Instant::now();
+        let started = Instant::now();
         let synced = sync();
-        self.metrics.engine.syncs.took(began.elapsed());
+        self.metrics.engine.syncs.took(started.elapsed());
         self.expire_stats();
         synced
     }
@@ -67,9 +67,9 @@ impl Backend for MeteredEngine {
     }
 
     fn write(&self, batch: Batch) -> Result<(), Fault> {
-        let began = Instant::now();
+        let started = Instant::now();
         let written = self.engine.write(batch);
-        self.metrics.engine.writes.took(began.elapsed());
+        self.metrics.engine.writes.took(started.elapsed());
         written
     }
 
@@ -96,11 +96,11 @@ impl Backend for MeteredEngine {
     }
 
     fn defragment(&self) -> Result<(), Fault> {
-        let (began, metrics) = (Instant::now(), &self.metrics.engine);
+        let (started, metrics) = (Instant::now(), &self.metrics.engine);
         metrics.defragmenting.set(1);
         let defragmented = self.engine.defragment();
         metrics.defragmenting.set(0);
-        metrics.defragmentations.took(began.elapsed());
+        metrics.defragmentations.took(started.elapsed());
         // Refresh the cache now, because no call after a defragmentation may return the old sizes.
         *self.cached.lock() = Some(CachedStats::new(self.engine.stats()));
         defragmented
@@ -130,13 +130,14 @@ impl Backend for MeteredEngine {
             return previous.stats;
         }
         // This call refreshes the sizes. Concurrent calls return the old ones meanwhile.
-        let reading_until = now + STATS_TTL;
-        previous.valid_until = reading_until;
+        let refresh_deadline = now + STATS_TTL;
+        previous.valid_until = refresh_deadline;
         drop(cached);
         let stats = self.engine.stats();
-        // If the engine has changed meanwhile, these sizes may be older than the cached ones.
+        // Cache the result only if `valid_until` is unchanged. Otherwise the cache was expired or
+        // refreshed meanwhile, and these sizes may be outdated.
         if let Some(cached) =
-            self.cached.lock().as_mut().filter(|cached| cached.valid_until == reading_until)
+            self.cached.lock().as_mut().filter(|cached| cached.valid_until == refresh_deadline)
         {
             *cached = CachedStats::new(stats);
         }
@@ -184,9 +185,9 @@ impl RaftLog for MeteredLog {
     }
 
     fn sync(&mut self) -> Result<(), raftlog::Fault> {
-        let began = Instant::now();
+        let started = Instant::now();
         let result = self.log.sync();
-        self.pace.report_latency(LatencySignal::Sync, began, began.elapsed());
+        self.pace.report_latency(LatencySignal::Sync, started, started.elapsed());
         self.record_write(result)
     }
 

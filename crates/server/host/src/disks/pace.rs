@@ -1,7 +1,9 @@
 //! A thread-safe wrapper around the scheduler that throttles background work.
 //!
 //! Requests report their latency here. Background work, such as a snapshot or a hash, runs in time
-//! slices, and pauses between them for as long as the scheduler decides.
+//! slices. After each slice, the scheduler grants the job a [`Turn`]: a pause, followed by the
+//! length of its next slice. A job has the priority `Awaited` if a client or a peer is waiting for
+//! its result, and the lower priority `Background` otherwise.
 
 use std::cell::Cell;
 use std::ops::DerefMut;
@@ -22,8 +24,8 @@ use units::Time;
 /// most requests then take no lock.
 const SAMPLE_GAP_US: u64 = 500;
 
-/// A thread times one in this many short reads, because reading the clock is a significant share of
-/// their cost.
+/// Each thread measures the latency of only one in this many short reads, because reading the clock
+/// is a significant share of their cost.
 const SHORT_READS_PER_SAMPLE: u32 = 32;
 
 thread_local! {
@@ -36,9 +38,9 @@ thread_local! {
 pub struct Pace {
     scheduler: Mutex<Scheduler>,
     origin: Instant,
-    /// For each signal, the earliest time of the next latency sample, in microseconds since
+    /// For each kind of latency, the earliest time of the next sample, in microseconds since
     /// `origin`.
-    sample_at_us: [AtomicU64; LatencySignal::COUNT],
+    next_sample_us: [AtomicU64; LatencySignal::COUNT],
     /// Whether a request with unmeasured latency was served since the last time slice was granted.
     has_requests: AtomicBool,
     /// The number of callers that are waiting for a compaction to finish.
@@ -61,7 +63,7 @@ impl Pace {
         Self {
             scheduler: Mutex::new(Scheduler::new(slowdown)),
             origin: Instant::now(),
-            sample_at_us: Default::default(),
+            next_sample_us: Default::default(),
             has_requests: AtomicBool::new(false),
             compaction_waiters: AtomicUsize::new(0),
         }
@@ -75,16 +77,21 @@ impl Pace {
     }
 
     /// Records the latency of a request.
-    pub(crate) fn report_latency(&self, signal: LatencySignal, began: Instant, delay: Duration) {
-        let now = Time(began.saturating_duration_since(self.origin)) + delay;
+    pub(crate) fn report_latency(
+        &self,
+        signal: LatencySignal,
+        started: Instant,
+        latency: Duration,
+    ) {
+        let now = Time(started.saturating_duration_since(self.origin)) + latency;
         let now_us = now.0.as_secs() * 1_000_000 + u64::from(now.0.subsec_micros());
-        let sample_at_us = &self.sample_at_us[signal as usize];
+        let next_sample_us = &self.next_sample_us[signal as usize];
         // Skip the sample rather than wait for the lock, whose holder may be a low-priority thread.
-        if now_us >= sample_at_us.load(Ordering::Relaxed)
+        if now_us >= next_sample_us.load(Ordering::Relaxed)
             && let Some(mut scheduler) = self.scheduler.try_lock()
         {
-            sample_at_us.store(now_us + SAMPLE_GAP_US, Ordering::Relaxed);
-            scheduler.record_latency(now, signal, delay);
+            next_sample_us.store(now_us + SAMPLE_GAP_US, Ordering::Relaxed);
+            scheduler.record_latency(now, signal, latency);
         }
     }
 
@@ -102,16 +109,16 @@ impl Pace {
         self.note_request();
         let count = (SHORT_READS_SINCE_SAMPLE.get() + 1) % SHORT_READS_PER_SAMPLE;
         SHORT_READS_SINCE_SAMPLE.set(count);
-        let began = (count == 0).then(Instant::now);
+        let started = (count == 0).then(Instant::now);
         let result = read();
-        if let Some(began) = began {
-            self.report_latency(LatencySignal::Range, began, began.elapsed());
+        if let Some(started) = started {
+            self.report_latency(LatencySignal::Range, started, started.elapsed());
         }
         result
     }
 
-    /// Returns a throttled copy of the state, for a thread that scans all of it. Its scans pause
-    /// between time slices. `priority` is called after each slice; if it returns `None`, the scan
+    /// Returns a copy of the applied state whose scans pause between time slices, for a thread that
+    /// scans the whole state. `priority` is called after each slice; if it returns `None`, the scan
     /// ends early.
     pub(crate) fn paced_state(
         self: &Arc<Self>,
@@ -135,7 +142,7 @@ impl Pace {
     }
 
     /// Returns a throttled source of `records`, for a thread that sends them to a peer.
-    pub(crate) fn awaited_records(self: &Arc<Self>, records: Snapshot) -> Snapshot {
+    pub(crate) fn paced_records(self: &Arc<Self>, records: Snapshot) -> Snapshot {
         Box::new(PacedRecords::new(records, Arc::clone(self)))
     }
 }
@@ -154,8 +161,8 @@ impl Pacer for Pace {
         scheduler.next_slice(now, priority, worked)
     }
 
-    fn rest(&self, span: Duration) {
-        thread::sleep(span);
+    fn rest(&self, duration: Duration) {
+        thread::sleep(duration);
     }
 
     fn compaction_priority(&self) -> Priority {
@@ -247,7 +254,7 @@ mod tests {
     fn only_a_sample_of_short_reads_is_timed() {
         let pace = Pace::new(3);
         let is_timed =
-            || pace.sample_at_us[LatencySignal::Range as usize].load(Ordering::Relaxed) > 0;
+            || pace.next_sample_us[LatencySignal::Range as usize].load(Ordering::Relaxed) > 0;
         SHORT_READS_SINCE_SAMPLE.set(0);
         for _ in 0..SHORT_READS_PER_SAMPLE {
             assert!(!is_timed());

@@ -15,9 +15,9 @@ use crate::error::Error;
 use crate::latest::LatestState;
 use crate::shutdown::Shutdown;
 
-/// The maximum number of client reads that are running or queued. This many take a few seconds to
-/// serve.
-const WAITING_MAX: usize = 4_096;
+/// The maximum number of client reads that are running or queued. A full queue takes a few seconds
+/// to drain.
+const CLIENT_READS_MAX: usize = 4_096;
 
 /// Runs long reads on blocking threads, and limits their number.
 pub(crate) struct BlockingReads {
@@ -25,14 +25,14 @@ pub(crate) struct BlockingReads {
     shutdown: Arc<Shutdown>,
     runtime: Runtime,
     /// Permits for running reads.
-    running_permits: Arc<Semaphore>,
+    running_reads: Arc<Semaphore>,
     /// The permit for reading history for lagging watchers. It is separate, so that watchers and
     /// ranges do not wait for each other.
     watch_permit: Arc<Semaphore>,
     /// Permits for client reads that are running or queued.
     client_permits: Semaphore,
-    /// Read-locked by each task that holds an engine view between reads, so that `close` can wait
-    /// for them.
+    /// Read-locked by each long-running task that keeps an engine view (a consistent read snapshot)
+    /// open between its reads, so that `close` can wait for those tasks.
     views: RwLock<()>,
     running_max: usize,
 }
@@ -50,28 +50,29 @@ impl BlockingReads {
             shutdown,
             runtime,
             running_max: running_max.max(1),
-            running_permits: Arc::new(Semaphore::new(running_max.max(1))),
+            running_reads: Arc::new(Semaphore::new(running_max.max(1))),
             watch_permit: Arc::new(Semaphore::new(1)),
-            client_permits: Semaphore::new(WAITING_MAX),
+            client_permits: Semaphore::new(CLIENT_READS_MAX),
             views: RwLock::default(),
         }
     }
 
     /// Returns the number of running reads.
-    pub(crate) fn running_permits(&self) -> usize {
-        self.running_max.saturating_sub(self.running_permits.available_permits())
+    pub(crate) fn running_reads(&self) -> usize {
+        self.running_max.saturating_sub(self.running_reads.available_permits())
     }
 
     /// Like [`read`](Self::read), but fails with `TooManyRequests` if too many client reads are
-    /// queued. Reports to `pace` how long the read waited for a thread, which unlike its duration
-    /// does not depend on its size.
+    /// queued. Reports to `pace`, the scheduler of background work, how long the read waited for a
+    /// thread. That wait measures load better than the read's duration, which depends on the size
+    /// of the range.
     pub(crate) async fn read_for_client<T: Send + 'static>(
         &self,
         pace: &Arc<Pace>,
         read: impl FnOnce(&Published) -> Result<T, Fault> + Send + 'static,
     ) -> Result<T, Error> {
         let _permit = self.client_permits.try_acquire().map_err(|_| Error::TooManyRequests)?;
-        self.read_with(&self.running_permits, Some(Arc::clone(pace)), read).await
+        self.read_with(&self.running_reads, Some(Arc::clone(pace)), read).await
     }
 
     /// Runs `work`, which holds an engine view between reads. Returns `None` if the member stops
@@ -87,7 +88,7 @@ impl BlockingReads {
         T: Send + 'static,
         F: FnOnce(&Published) -> Result<T, Fault> + Send + 'static,
     {
-        self.read_with(&self.running_permits, None, read).await
+        self.read_with(&self.running_reads, None, read).await
     }
 
     /// Like [`read`](Self::read), but uses the permit that is reserved for watchers.
@@ -112,10 +113,10 @@ impl BlockingReads {
         }
         // Take the state only after the wait, because its view may keep obsolete engine files open.
         let published = self.latest.published();
-        let timed = pace.map(|pace| (pace, Instant::now()));
+        let latency_timer = pace.map(|pace| (pace, Instant::now()));
         let read = self.runtime.spawn_blocking(move || {
-            if let Some((pace, began)) = timed {
-                pace.report_latency(LatencySignal::Range, began, began.elapsed());
+            if let Some((pace, started)) = latency_timer {
+                pace.report_latency(LatencySignal::Range, started, started.elapsed());
             }
             let read = read(&published);
             // Shutdown waits for all permits and then closes the engine. The state keeps the engine
@@ -133,26 +134,26 @@ impl BlockingReads {
 
     /// Waits for the running reads. The member must have stopped, so that no new read starts.
     pub(crate) async fn close(&self) {
-        debug_assert!(self.shutdown.has_stopped(), "reads are closed while the member runs");
-        let all = u32::try_from(self.running_max).unwrap_or(u32::MAX);
+        debug_assert!(self.shutdown.has_stopped(), "the member must stop before reads are closed");
+        let permits = u32::try_from(self.running_max).unwrap_or(u32::MAX);
         // An error means that an earlier call has already closed the semaphore.
-        drop(self.running_permits.acquire_many(all).await);
-        self.running_permits.close();
+        drop(self.running_reads.acquire_many(permits).await);
+        self.running_reads.close();
         drop(self.watch_permit.acquire().await);
         self.watch_permit.close();
         drop(self.views.write().await);
     }
 }
 
-/// Runs `one` on a new thread in parallel with `other`, and waits for both. If no thread can be
-/// spawned, `one` runs after `other`.
-pub fn join_parallel(one: &mut (dyn FnMut() + Send), other: &mut dyn FnMut()) {
-    let has_run = thread::scope(|scope| {
-        let started = thread::Builder::new().name("range".into()).spawn_scoped(scope, &mut *one);
-        other();
-        started.is_ok()
+/// Runs `first` on a new thread in parallel with `second`, and waits for both. If no thread can be
+/// spawned, `first` runs after `second`.
+pub fn join_parallel(first: &mut (dyn FnMut() + Send), second: &mut dyn FnMut()) {
+    let was_spawned = thread::scope(|scope| {
+        let spawned = thread::Builder::new().name("range".into()).spawn_scoped(scope, &mut *first);
+        second();
+        spawned.is_ok()
     });
-    if !has_run {
-        one();
+    if !was_spawned {
+        first();
     }
 }

@@ -1,5 +1,6 @@
-//! Reads the whole store slowly, so that the engine verifies the checksums of data that no client
-//! reads. Otherwise damage could accumulate on several members, until no majority can repair it.
+//! Scrubs the store: reads all of it slowly, so that the engine verifies the checksums of data that
+//! no client reads. Otherwise undetected damage could accumulate on several members, and a repair
+//! needs a majority with intact data.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -20,33 +21,35 @@ const BYTES_PER_SECOND: f64 = (2 << 20) as f64;
 /// files open.
 const STEP_BYTES: usize = 256 << 10;
 
-/// Scrubs the store after each compaction that did not hash it, since a hash reads all data anyway.
-/// Damage stops the member, as in any read.
+/// Scrubs the store after each compaction for which no keyspace hash was computed. Computing the
+/// hash reads all data, so the other compactions need no scrub. Damaged data stops the member, as
+/// in any read.
 pub(crate) async fn run(hashes: Arc<CompactionHashes>, reads: Arc<BlockingReads>) {
     loop {
-        hashes.skipped.notified().await;
-        let began = Instant::now();
+        hashes.hash_skipped.notified().await;
+        let started = Instant::now();
         for table in TABLES {
             // A read fails only if the member has stopped.
             let Ok(()) = scrub_table(&reads, table).await else { return };
         }
-        info!("took" = ?began.elapsed(), "finished scrubbing the store");
+        info!("took" = ?started.elapsed(), "finished scrubbing the store");
     }
 }
 
 async fn scrub_table(reads: &BlockingReads, table: Table) -> Result<(), Error> {
-    let mut end = Some(Bound::Unbounded);
-    while let Some(bound) = end {
-        let step = reads.read(move |state| read_step(&**state.snapshot.view(), table, &bound));
+    let mut next_end = Some(Bound::Unbounded);
+    while let Some(end) = next_end {
+        let step = reads.read(move |state| read_step(&**state.snapshot.view(), table, &end));
         let (bytes, last_key) = step.await?;
-        end = last_key.map(Bound::Excluded);
+        next_end = last_key.map(Bound::Excluded);
         sleep(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND)).await;
     }
     Ok(())
 }
 
-/// Reads one step. Returns the number of bytes read, and the last key if more may follow. The scan
-/// goes backward, because new revisions can arrive faster than it reads.
+/// Reads about [`STEP_BYTES`] of `table`, backward from `end`. Returns the number of bytes read,
+/// and the last key if more may follow. A forward scan might never finish, because new revisions
+/// can arrive faster than the scrub reads.
 fn read_step(
     view: &dyn View,
     table: Table,

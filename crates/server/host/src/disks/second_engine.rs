@@ -2,7 +2,7 @@
 //!
 //! A repair replaces a member's damaged data with a copy from a peer. The copy is first stored and
 //! verified in this engine, so that the member's own engine changes only after the copy is known to
-//! be good.
+//! be good. The `upkeep` crate decides the steps of a repair, and this module executes them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -69,11 +69,12 @@ impl fmt::Debug for Scratch {
     }
 }
 
-/// Holds at most one copy of a peer's data, from its first chunk until it is discarded.
+/// The temporary engine. It stores at most one copy of a peer's data, from the copy's first chunk
+/// until the copy is discarded.
 #[derive(Default)]
 pub(crate) struct SecondEngine {
     expected: Mutex<Option<ExpectedCopy>>,
-    /// The state machine over the received copy. Locked while a thread writes to it.
+    /// A state machine that is opened on the received copy. Locked while a thread writes to it.
     copy: Arc<tokio::sync::Mutex<Option<Machine>>>,
 }
 
@@ -87,25 +88,27 @@ struct ExpectedCopy {
 }
 
 impl SecondEngine {
-    /// Starts [`upkeep::Task::ReceiveCopy`]. `spare` returns how many bytes can be written before
-    /// disk space is low.
+    /// Starts [`upkeep::Task::ReceiveCopy`]: stores the incoming chunks in a new engine.
+    /// `spare_bytes` returns how many bytes can be written before disk space is low.
     pub(crate) fn receive<S: Fn() -> u64 + Send + 'static>(
         &self,
         origin: (NodeId, Bytes),
         scratch: Scratch,
         config: state::Config,
         pace: Arc<Pace>,
-        spare: S,
+        spare_bytes: S,
     ) -> impl Future<Output = Result<TaskOutput, TaskError>> + use<S> {
         let name = format!("the copy from member {}", origin.0);
-        let mut copy =
-            Arc::clone(&self.copy).try_lock_owned().expect("the last copy was discarded");
+        let mut copy = Arc::clone(&self.copy)
+            .try_lock_owned()
+            .expect("the previous copy must be discarded first");
         let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
         *self.expected.lock() =
             Some(ExpectedCopy { origin, scratch: scratch.clone(), chunks: sender.downgrade() });
         let stored = run_blocking(move || {
             let engine = scratch.create()?;
-            let mut content = CopySource { chunks, bytes: 0, spare, is_too_large: false };
+            let mut content =
+                CopySource { chunks, received_bytes: 0, spare_bytes, is_too_large: false };
             let stored = engine.replace(&mut PacedRecords::new(
                 &mut SnapshotDecoder::new(name, ChunkReader::new(&mut content), &TABLES),
                 pace,
@@ -121,7 +124,7 @@ impl SecondEngine {
         async move {
             // If this future is dropped, the channel closes, and the thread stops waiting for
             // chunks.
-            let _open = sender;
+            let _sender = sender;
             stored.await
         }
     }
@@ -132,37 +135,40 @@ impl SecondEngine {
         origin: &(NodeId, Bytes),
         source: &mut dyn Source,
     ) -> Result<(), UnreadableSnapshot> {
-        let refused = |why: &str| UnreadableSnapshot(why.into());
+        let rejected = |reason: &str| UnreadableSnapshot(reason.into());
         let chunks = self.chunk_sender(|expected| expected.origin == *origin);
-        let chunks = chunks.ok_or_else(|| refused("this member has not asked for this copy"))?;
+        let chunks = chunks.ok_or_else(|| rejected("this member has not asked for this copy"))?;
         while let Some(chunk) = source.next()? {
             if !chunk.is_empty() && chunks.blocking_send(chunk).is_err() {
-                return Err(refused("the repair has ended"));
+                return Err(rejected("the repair has ended"));
             }
         }
         Ok(())
     }
 
-    /// Executes [`upkeep::Task::StoreChunk`].
+    /// Executes [`upkeep::Task::StoreChunk`]: passes a chunk to the thread that stores the copy.
     pub(crate) async fn store_chunk(&self, chunk: Bytes) -> Result<(), TaskError> {
         let chunks = self.chunk_sender(|_| true).ok_or(TaskError::NotArrived)?;
         chunks.send(chunk).await.map_err(|_| TaskError::NotArrived)
     }
 
-    /// Applies the member's log to the copy, up to a position that the member has applied.
+    /// Applies the member's log to the copy, up to `target`. A [`Marker`] is a log position with
+    /// the membership at that position. The member itself must have applied `target`.
     pub(crate) async fn replay(
         &self,
         clock: Clock,
         stores: Arc<SharedStores>,
-        to: Marker,
+        target: Marker,
     ) -> Result<(), TaskError> {
         let mut copy = Arc::clone(&self.copy).lock_owned().await;
-        run_blocking(move || replay(clock.now(), &mut copy, &stores, &to).map(drop)).await
+        run_blocking(move || replay(clock.now(), &mut copy, &stores, &target).map(drop)).await
     }
 
-    /// Replaces the contents of the member's engine with the copy. Only the thread that owns the
-    /// state machine calls this, so `current` remains the applied position throughout. After an
-    /// inner error nothing has changed; an outer error is fatal.
+    /// Replays the log on the copy up to `current`, the member's applied position, and then
+    /// replaces the contents of the member's engine with the copy. Only the thread that applies
+    /// entries calls this, so the applied position cannot advance meanwhile.
+    ///
+    /// An inner error means that nothing has changed. An outer error stops the member.
     pub(crate) fn replace(
         &self,
         now: Time,
@@ -199,7 +205,7 @@ impl SecondEngine {
         .await
     }
 
-    /// Executes [`upkeep::Task::DiscardCopy`].
+    /// Executes [`upkeep::Task::DiscardCopy`]: closes the temporary engine and deletes its files.
     pub(crate) async fn discard(&self) -> Result<(), TaskError> {
         let Some(scratch) = self.close().await? else { return Ok(()) };
         run_blocking(move || Ok(scratch.remove()?)).await
@@ -217,11 +223,11 @@ fn replay<'a>(
     now: Time,
     copy: &'a mut Option<Machine>,
     stores: &SharedStores,
-    to: &Marker,
+    target: &Marker,
 ) -> Result<&'a Machine, TaskError> {
     let copy = copy.as_mut().ok_or(Error::Stopped)?;
     stores
-        .with(|open| machine_etcd::replay(now, copy, &*open.reader, to))
+        .with(|open| machine_etcd::replay(now, copy, &*open.reader, target))
         .ok_or(Error::Stopped)??;
     Ok(copy)
 }
@@ -242,17 +248,18 @@ pub(crate) fn thread_failure(error: JoinError) -> TaskError {
 /// Yields the received chunks of a copy, and ends early if disk space runs short.
 struct CopySource<S> {
     chunks: mpsc::Receiver<Bytes>,
-    bytes: u64,
-    spare: S,
+    received_bytes: u64,
+    spare_bytes: S,
     is_too_large: bool,
 }
 
 impl<S: Fn() -> u64 + Send> Source for CopySource<S> {
     fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
         let chunk = self.chunks.blocking_recv().unwrap_or_default();
-        self.bytes += chunk.len() as u64;
-        // The remaining space must hold the data once more, in the member's own engine.
-        self.is_too_large = self.bytes > (self.spare)();
+        self.received_bytes += chunk.len() as u64;
+        // The repair later copies the data into the member's own engine, so the free space must fit
+        // it a second time.
+        self.is_too_large = self.received_bytes > (self.spare_bytes)();
         Ok(Some(chunk).filter(|chunk| !chunk.is_empty() && !self.is_too_large))
     }
 }
@@ -266,7 +273,7 @@ mod tests {
 
     /// Sends the contents of an empty engine from member `from` to a member that expects a copy
     /// from member 2.
-    async fn receive(from: u64, spare: u64) -> Result<TaskOutput, TaskError> {
+    async fn receive(from: u64, spare_bytes: u64) -> Result<TaskOutput, TaskError> {
         let open: OpenEngine = Arc::new(|_| Ok(Arc::new(MemBackend::open(&MemDisk::new())?)));
         let directory = tempfile::tempdir().expect("a temporary directory");
         let scratch = Scratch { directory: directory.path().join("copy"), open };
@@ -276,9 +283,11 @@ mod tests {
             hosting::SnapshotEncoder::new(Box::new(StateExport::new(empty.published())));
         let pace = Arc::new(Pace::new(0));
         let copy =
-            engine.receive((NodeId(2), "a".into()), scratch, config.state, pace, move || spare);
-        let offered = Arc::clone(&engine);
-        _ = spawn_blocking(move || offered.accept(&(NodeId(from), "a".into()), &mut content)).await;
+            engine
+                .receive((NodeId(2), "a".into()), scratch, config.state, pace, move || spare_bytes);
+        let receiver = Arc::clone(&engine);
+        _ = spawn_blocking(move || receiver.accept(&(NodeId(from), "a".into()), &mut content))
+            .await;
         engine.discard().await?;
         assert!(!directory.path().join("copy").exists());
         copy.await

@@ -1,8 +1,10 @@
-//! Streams a state as an etcd database (bbolt) file followed by its SHA-256, for the Snapshot RPC.
+//! Streams a member's state as an etcd database (bbolt) file followed by its SHA-256, for the
+//! Snapshot RPC.
 //!
-//! The file begins with its root page's position and its size, which are known only once all of it
-//! is written. The state is therefore read twice. Nothing is written to disk, so a download needs
-//! no space and leaves nothing behind.
+//! The file begins with meta pages, which contain the root page's position and the file's size.
+//! Both are known only after the rest has been written, so the state is read twice: the first pass
+//! computes the meta pages, and the second sends the file. Nothing is written to disk, so a
+//! download needs no space and leaves nothing behind.
 
 use std::io::{self, Write};
 use std::mem;
@@ -33,8 +35,9 @@ pub struct SnapshotChunk {
     pub version: String,
 }
 
-/// Sends `published` as a database file, in chunks. This function blocks. The inner error says why
-/// the file is incomplete, for example because the receiver was dropped.
+/// Sends the applied state `published` as a database file, in chunks. `pace` throttles the reads.
+/// This function blocks. The inner error says why the file is incomplete, for example because the
+/// receiver was dropped.
 ///
 /// # Errors
 ///
@@ -44,45 +47,46 @@ pub fn send_snapshot_file(
     sender: &mpsc::Sender<SnapshotChunk>,
     pace: &Pace,
 ) -> Result<io::Result<()>, Fault> {
-    let (began, mut time_slice) = (Instant::now(), TimeSlicer::default());
+    let (started, mut time_slice) = (Instant::now(), TimeSlicer::default());
     let mut write_pass = |out: &mut dyn Write| -> Result<io::Result<FileHead>, Fault> {
         let mut writer = BoltWriter::new(out);
         let dumped = dump(published, &mut |item| match item {
             _ if sender.is_closed() => Err(io::ErrorKind::BrokenPipe.into()),
-            DumpItem::BucketRecords(name) => writer.bucket(name.as_bytes()),
+            DumpItem::BucketStart(name) => writer.bucket(name.as_bytes()),
             DumpItem::Record(key, value) => {
                 time_slice.account(pace, key.len() + value.len(), || Priority::Awaited);
                 writer.put(key, value)
             }
         })?;
-        Ok(dumped.and_then(|()| writer.finish()).map(|(_, head)| head))
+        Ok(dumped.and_then(|()| writer.finish()).map(|(_, meta_pages)| meta_pages))
     };
-    let head = match write_pass(&mut io::sink())? {
-        Ok(head) => head,
+    let meta_pages = match write_pass(&mut io::sink())? {
+        Ok(meta_pages) => meta_pages,
         Err(error) => return Ok(Err(error)),
     };
     let version = published.cluster_version.map(|version| version.to_string()).unwrap_or_default();
     let log_progress = |message: &str, took: Option<Duration>| {
         info!(
-            "total-bytes" = head.size(),
-            "size" = go::format_size(head.size()),
+            "total-bytes" = meta_pages.size(),
+            "size" = go::format_size(meta_pages.size()),
             "took" = took.map(go::format_duration),
             "storage-version" = version,
             "{message}"
         );
     };
     log_progress("sending database snapshot to client", None);
-    let (buffer, remaining) = (head.pages(), head.size());
-    let mut out = Chunker { sender, version: &version, buffer, remaining, hasher: Hasher::new() };
-    Ok(write_pass(&mut out)?.and_then(|second_head| {
-        assert_eq!(head, second_head, "a view does not change");
+    let (buffer, remaining_bytes) = (meta_pages.pages(), meta_pages.size());
+    let mut out =
+        Chunker { sender, version: &version, buffer, remaining_bytes, hasher: Hasher::new() };
+    Ok(write_pass(&mut out)?.and_then(|second_meta_pages| {
+        assert_eq!(meta_pages, second_meta_pages, "both passes must produce the same file");
         info!(
-            "total-bytes" = head.size(),
+            "total-bytes" = meta_pages.size(),
             "checksum-size" = 32,
             "sending database sha256 checksum to client"
         );
         out.finish()?;
-        log_progress("successfully sent database snapshot to client", Some(began.elapsed()));
+        log_progress("successfully sent database snapshot to client", Some(started.elapsed()));
         Ok(())
     }))
 }
@@ -94,7 +98,7 @@ struct Chunker<'a> {
     /// The bytes of the next chunk.
     buffer: Vec<u8>,
     /// The number of file bytes that have not been sent yet.
-    remaining: u64,
+    remaining_bytes: u64,
     hasher: Hasher,
 }
 
@@ -107,7 +111,7 @@ impl Chunker<'_> {
 
     fn send(&self, buffer: Vec<u8>) -> io::Result<()> {
         let chunk = SnapshotChunk {
-            remaining_bytes: self.remaining,
+            remaining_bytes: self.remaining_bytes,
             bytes: buffer,
             version: self.version.to_owned(),
         };
@@ -131,7 +135,7 @@ impl Write for Chunker<'_> {
         }
         let buffer = mem::replace(&mut self.buffer, Vec::with_capacity(CHUNK_BYTES));
         self.hasher.update(&buffer);
-        self.remaining -= buffer.len() as u64;
+        self.remaining_bytes -= buffer.len() as u64;
         self.send(buffer)
     }
 }

@@ -6,15 +6,16 @@
 //! | low   | rejected | accepted | present; removed when the disk is nearly full |
 //! | full  | rejected | rejected | removed |
 //!
-//! A thread checks the disks periodically. Each disk holds a *reserve*, a file that only takes up
-//! space. The member removes it when the disk is nearly full, so that committed entries can still
-//! be written, and recreates it when there is enough space. Votes, reads and membership changes are
-//! always accepted, and a leader with a full disk transfers leadership to another member.
+//! A thread checks the disks periodically. Each disk has a *reserve*, a file whose only purpose is
+//! to take up space. The member removes the file when the disk is nearly full, so that committed
+//! entries can still be written, and recreates it when there is enough space. Votes, reads and
+//! membership changes are accepted at every level, and a leader with a full disk transfers
+//! leadership to another member.
 //!
 //! The thresholds scale with the engine's size and the recent write volume ([`home::SpaceLimits`]).
 //!
-//! Between two checks, the node counts the bytes that it appends to the log. It treats the disk as
-//! full once they may have used up the space that the last check found.
+//! Each check also gives the Raft node a budget of bytes for new log entries. If the node uses up
+//! the budget before the next check, it treats the disk as full.
 
 mod disk;
 mod gauge;
@@ -42,27 +43,29 @@ pub use disk::{DataDisk, DiskSpace, MeasureSpace};
 /// How often the disks are checked. A check takes a few microseconds.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Each check reduces the count of recently written bytes by one over this number, so that the
-/// count covers about a second.
+/// Each check divides the count of recently written bytes by this number, and subtracts the result
+/// from the count. The count therefore covers about the last second.
 const DECAY_DIVISOR: u64 = 4;
 
-/// The slower decay that applies while requests are rejected. Otherwise the threshold would drop at
-/// once, and the member would flap between accepting and rejecting them.
+/// Replaces [`DECAY_DIVISOR`] while requests are rejected, so that the count decays more slowly.
+/// Otherwise the low-space threshold would drop at once, and the member would flap between
+/// accepting and rejecting requests.
 const LOW_SPACE_DECAY_DIVISOR: u64 = 32;
 
 /// How long to wait before retrying to create the reserve. The free space may not be usable, for
 /// example because of a quota.
 const RESERVE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// Stands in for a disk that cannot report its free space. It counts as empty, because the member
-/// would otherwise reject all writes.
+/// The value used for a disk that cannot report its free space. Such a disk counts as having
+/// unlimited space, because the member would otherwise reject all writes.
 const UNKNOWN_SPACE: DiskSpace = DiskSpace { free: u64::MAX, total: u64::MAX };
 
 /// Checks the free space on the disks that a member writes to.
 pub struct SpaceMonitor {
     /// The result of the last check.
     level: SpaceLevel,
-    demand: SpaceDemand,
+    /// The data size and the recent write volume, from which the thresholds are computed.
+    usage: SpaceDemand,
     free_space: Arc<FreeSpace>,
 }
 
@@ -81,9 +84,10 @@ struct WatchedDisk {
     disk: DataDisk,
     level: SpaceLevel,
     limits: SpaceLimits,
-    /// The size of the reserve. If creating it failed for a reason other than lack of space, it
-    /// counts as present.
-    reserved: u64,
+    /// The size of the reserve file, or 0 if there is none. If creating the file failed for a
+    /// reason other than lack of space, this is the intended size, so that the member runs without
+    /// it.
+    reserve_size: u64,
     /// When creating the reserve last failed.
     reserve_failed_at: Option<Instant>,
     /// The result of the last successful measurement.
@@ -103,10 +107,10 @@ impl SpaceMonitor {
     #[must_use]
     pub fn for_disks(disks: Vec<DataDisk>) -> Self {
         let mut disks = Vec::from_iter(disks.into_iter().map(WatchedDisk::new));
-        disks.iter_mut().for_each(WatchedDisk::free_reserve);
+        disks.iter_mut().for_each(WatchedDisk::remove_reserve_if_full);
         Self {
             level: SpaceLevel::Ample,
-            demand: SpaceDemand::default(),
+            usage: SpaceDemand::default(),
             free_space: Arc::new(FreeSpace {
                 level: AtomicU8::new(SpaceLevel::Ample as u8),
                 disks: Mutex::new(disks),
@@ -123,16 +127,17 @@ impl SpaceMonitor {
 
     /// Checks all disks, given the engine's current sizes, and removes or creates their reserves.
     /// Returns whether the level has changed.
-    pub(crate) fn check(&mut self, engine: Stats) -> bool {
+    pub(crate) fn check(&mut self, engine_stats: Stats) -> bool {
         let is_ample = self.level == SpaceLevel::Ample;
         let divisor = if is_ample { DECAY_DIVISOR } else { LOW_SPACE_DECAY_DIVISOR };
-        let decayed = self.demand.recent_bytes - self.demand.recent_bytes.div_ceil(divisor);
+        let decayed = self.usage.recent_bytes - self.usage.recent_bytes.div_ceil(divisor);
         let recent_bytes = decayed + self.free_space.logged_bytes.swap(0, Ordering::Relaxed);
-        self.demand = SpaceDemand { data_bytes: engine.disk_bytes, recent_bytes };
-        // The engine may lack space for its own work even if no disk counts as low.
-        let level_min = if engine.cramped { SpaceLevel::Low } else { SpaceLevel::Ample };
+        self.usage = SpaceDemand { data_bytes: engine_stats.disk_bytes, recent_bytes };
+        // `cramped` means that the engine itself has run out of space. That can happen even if no
+        // disk is below the low-space threshold.
+        let level_min = if engine_stats.cramped { SpaceLevel::Low } else { SpaceLevel::Ample };
         let mut disks = self.free_space.disks.lock();
-        let level = disks.iter_mut().map(|disk| disk.check(self.demand)).fold(level_min, Ord::max);
+        let level = disks.iter_mut().map(|disk| disk.check(self.usage)).fold(level_min, Ord::max);
         self.free_space.level.store(level as u8, Ordering::Relaxed);
         let spaces = disks.iter().map(|disk| disk.space).filter(|space| *space != UNKNOWN_SPACE);
         *self.free_space.fullest.lock() = spaces.min_by_key(|space| space.free);
@@ -145,9 +150,10 @@ impl SpaceMonitor {
         changed
     }
 
-    /// Returns how many bytes new log entries may use, as of the last check. This goes below the
-    /// threshold for a full disk, so that a disk that they fill is classified as full.
-    fn usable_bytes(&self) -> u64 {
+    /// Returns how many bytes new log entries may use, as of the last check. The budget reaches
+    /// down to half of the full-disk threshold. If the node uses all of it, the next check
+    /// therefore classifies the disk as full.
+    fn log_budget_bytes(&self) -> u64 {
         let usable = |disk: &WatchedDisk| disk.space.free.saturating_sub(disk.limits.full / 2);
         self.free_space.disks.lock().iter().map(usable).min().unwrap_or(u64::MAX)
     }
@@ -157,7 +163,7 @@ impl SpaceMonitor {
         match self.level {
             SpaceLevel::Ample => info!("free-bytes" = ?free, "there is enough disk space again"),
             SpaceLevel::Low => {
-                let needed: Vec<u64> = disks.iter().map(WatchedDisk::needed_bytes).collect();
+                let needed: Vec<u64> = disks.iter().map(WatchedDisk::resume_bytes).collect();
                 warn!(
                     "free-bytes" = ?free,
                     "needed-bytes" = ?needed,
@@ -177,8 +183,9 @@ impl FreeSpace {
         self.level.load(Ordering::Relaxed) == SpaceLevel::Ample as u8
     }
 
-    /// Returns how many bytes can be written before space is low. This blocks to measure the disks
-    /// again, because a snapshot can write more than the safety margin between two checks.
+    /// Returns how many bytes can be written before space is low. This call blocks while it
+    /// measures the disks again. The last check may be too old, because a snapshot can write more
+    /// than the safety margin between two checks.
     pub(crate) fn spare_bytes(&self) -> u64 {
         let spare = |disk: &mut WatchedDisk| {
             disk.measure();
@@ -202,7 +209,8 @@ impl FreeSpace {
         self.is_full.subscribe()
     }
 
-    /// Returns whether commands may be appended to the log.
+    /// Returns whether the log accepts new commands: `Intake::Closed` while a disk is full, and
+    /// `Intake::Open` otherwise.
     pub(crate) fn intake(&self) -> Intake {
         let full = self.level.load(Ordering::Relaxed) == SpaceLevel::Full as u8;
         if full { Intake::Closed } else { Intake::Open }
@@ -213,36 +221,44 @@ impl WatchedDisk {
     fn new(mut disk: DataDisk) -> Self {
         let space = (disk.measure)().unwrap_or(UNKNOWN_SPACE);
         let limits = SpaceLimits::new(space.total, SpaceDemand::default());
-        let reserved = disk.reserve_bytes(limits.reserve);
-        // Start at `Ample`: the other levels have higher thresholds, which a restart must not
-        // impose.
-        Self { disk, level: SpaceLevel::Ample, limits, reserved, reserve_failed_at: None, space }
+        let reserve_size = disk.reserve_bytes(limits.reserve);
+        // Start at `Ample`. Returning to that level takes more free space than staying there, so
+        // starting at another level could make a restarted member reject requests needlessly.
+        Self {
+            disk,
+            level: SpaceLevel::Ample,
+            limits,
+            reserve_size,
+            reserve_failed_at: None,
+            space,
+        }
     }
 
-    fn check(&mut self, demand: SpaceDemand) -> SpaceLevel {
+    fn check(&mut self, usage: SpaceDemand) -> SpaceLevel {
         self.measure();
-        self.limits = SpaceLimits::new(self.space.total, demand);
-        self.free_reserve();
+        self.limits = SpaceLimits::new(self.space.total, usage);
+        self.remove_reserve_if_full();
         self.restore_reserve();
-        self.level = self.level.next(self.limits, self.space.free, self.reserved);
+        self.level = self.level.next(self.limits, self.space.free, self.reserve_size);
         self.level
     }
 
-    /// Returns the free bytes at which a member that rejects requests accepts them again.
-    fn needed_bytes(&self) -> u64 {
-        self.limits.resume + if self.reserved == 0 { self.limits.reserve } else { 0 }
+    /// Returns how many bytes must be free before a member that is low on space accepts requests
+    /// again.
+    fn resume_bytes(&self) -> u64 {
+        self.limits.resume + if self.reserve_size == 0 { self.limits.reserve } else { 0 }
     }
 
     fn reserve_action(&self) -> ReserveAction {
-        ReserveAction::choose(self.limits, self.space.free, self.reserved)
+        ReserveAction::choose(self.limits, self.space.free, self.reserve_size)
     }
 
     /// Removes the reserve if the disk is nearly full.
-    fn free_reserve(&mut self) {
+    fn remove_reserve_if_full(&mut self) {
         if self.reserve_action() == ReserveAction::Remove {
             let free_before = self.space.free;
             self.disk.remove_reserve();
-            self.reserved = 0;
+            self.reserve_size = 0;
             self.measure();
             warn!(
                 "path" = %self.disk.reserve.display(),
@@ -264,10 +280,10 @@ impl WatchedDisk {
             let path = self.disk.reserve.display();
             warn!("path" = %path, "error" = %error, "failed to reserve disk space");
             // If the cause is not lack of space, the member runs without a reserve.
-            self.reserved = if full { 0 } else { self.limits.reserve };
+            self.reserve_size = if full { 0 } else { self.limits.reserve };
             self.reserve_failed_at = Some(Instant::now());
         } else {
-            (self.reserved, self.reserve_failed_at) = (self.limits.reserve, None);
+            (self.reserve_size, self.reserve_failed_at) = (self.limits.reserve, None);
         }
         self.measure();
     }
@@ -279,23 +295,23 @@ impl WatchedDisk {
     }
 }
 
-/// Checks the disks until `pause` is closed. Runs on its own thread, and polls because the
+/// Checks the disks until `sleeper` is closed. Runs on its own thread, and polls because the
 /// operating system has no notification for changes in free space.
 pub(crate) fn run(
-    mut space: SpaceMonitor,
+    mut monitor: SpaceMonitor,
     stores: &SharedStores,
     queues: &WorkQueues,
-    pause: &Sleeper,
+    sleeper: &Sleeper,
 ) {
     loop {
-        if space.check(stores.stats()) {
-            queues.post(Event::Intake(space.free_space.intake()));
+        if monitor.check(stores.stats()) {
+            queues.post(Event::Intake(monitor.free_space.intake()));
         }
         queues.post(Event::FreeSpace {
-            bytes: space.usable_bytes(),
-            spare_bytes: space.free_space.spare_bytes(),
+            bytes: monitor.log_budget_bytes(),
+            spare_bytes: monitor.free_space.spare_bytes(),
         });
-        if !pause.wait(CHECK_INTERVAL) {
+        if !sleeper.wait(CHECK_INTERVAL) {
             return;
         }
     }
@@ -316,39 +332,39 @@ mod tests {
 
     #[test]
     fn the_fullest_disk_determines_the_level() {
-        let directory = TempDir::new().expect("there is room for a folder");
+        let directory = TempDir::new().expect("a temporary directory can be created");
         let reserve = |name: &str| directory.path().join(name);
         let disks = [(1 << 20, "a"), (1 << 10, "b"), (1 << 19, "c")];
         let disks = disks.map(|(free, name)| disk(free, reserve(name)));
-        let mut space = SpaceMonitor::for_disks(disks.into());
-        assert!(space.check(Stats::default()), "the level was not known before");
-        assert_eq!(space.free_space().intake(), Intake::Closed);
-        assert_eq!(space.free_space().spare_bytes(), 0);
-        assert_eq!(space.free_space().fullest().map(|fullest| fullest.free), Some(1 << 10));
-        assert!(!space.check(Stats::default()), "nothing has changed");
+        let mut monitor = SpaceMonitor::for_disks(disks.into());
+        assert!(monitor.check(Stats::default()), "the first check must change the level");
+        assert_eq!(monitor.free_space().intake(), Intake::Closed);
+        assert_eq!(monitor.free_space().spare_bytes(), 0);
+        assert_eq!(monitor.free_space().fullest().map(|fullest| fullest.free), Some(1 << 10));
+        assert!(!monitor.check(Stats::default()), "the second check must not change the level");
     }
 
     #[test]
     fn the_low_space_threshold_grows_with_data_size_and_recent_writes() {
-        let directory = TempDir::new().expect("there is room for a folder");
+        let directory = TempDir::new().expect("a temporary directory can be created");
         let reserve = directory.path().join("missing").join("reserve");
         let measure = Box::new(|| Ok(DiskSpace { free: 150 << 20, total: 20 << 30 }));
-        let mut space = SpaceMonitor::for_disks(vec![DataDisk { reserve, measure }]);
-        let free_space = space.free_space();
+        let mut monitor = SpaceMonitor::for_disks(vec![DataDisk { reserve, measure }]);
+        let free_space = monitor.free_space();
         let mut accepts = |disk_bytes: u64| {
-            space.check(Stats { disk_bytes, ..Stats::default() });
+            monitor.check(Stats { disk_bytes, ..Stats::default() });
             free_space.is_ample()
         };
         assert!(accepts(1 << 20));
         assert!(!accepts(100 << 20) && accepts(1 << 20));
         free_space.count_logged(70 << 20);
         assert!(!accepts(1 << 20) && !accepts(1 << 20));
-        assert!((0..100).any(|_| accepts(1 << 20)), "the writes are forgotten");
+        assert!((0..100).any(|_| accepts(1 << 20)), "the count of recent writes must decay");
     }
 
     #[test]
     fn spare_space_is_current_between_checks() {
-        let directory = TempDir::new().expect("there is room for a folder");
+        let directory = TempDir::new().expect("a temporary directory can be created");
         let free = Arc::new(AtomicU64::new(1 << 30));
         let measured = Arc::clone(&free);
         let measure =
@@ -363,22 +379,22 @@ mod tests {
 
     #[test]
     fn a_member_without_disks_has_ample_space() {
-        let mut space = SpaceMonitor::for_disks(Vec::new());
-        assert!(!space.check(Stats::default()));
-        assert!(space.free_space().is_ample() && space.free_space().spare_bytes() == u64::MAX);
+        let mut monitor = SpaceMonitor::for_disks(Vec::new());
+        assert!(!monitor.check(Stats::default()));
+        assert!(monitor.free_space().is_ample() && monitor.free_space().spare_bytes() == u64::MAX);
         assert!(
-            space.check(Stats { cramped: true, ..Stats::default() }),
-            "the level can be low for other reasons"
+            monitor.check(Stats { cramped: true, ..Stats::default() }),
+            "an engine that is out of space must change the level"
         );
-        assert!(!space.free_space().is_ample() && space.free_space().intake() == Intake::Open);
+        assert!(!monitor.free_space().is_ample() && monitor.free_space().intake() == Intake::Open);
     }
 
     #[test]
     fn a_disk_that_does_not_support_a_reserve_is_judged_by_its_free_space() {
-        let directory = TempDir::new().expect("there is room for a folder");
+        let directory = TempDir::new().expect("a temporary directory can be created");
         let missing = directory.path().join("missing").join("reserve");
-        let mut space = SpaceMonitor::for_disks(vec![disk(1 << 20, missing)]);
-        space.check(Stats::default());
-        assert!(space.free_space().is_ample());
+        let mut monitor = SpaceMonitor::for_disks(vec![disk(1 << 20, missing)]);
+        monitor.check(Stats::default());
+        assert!(monitor.free_space().is_ample());
     }
 }

@@ -16,8 +16,8 @@ pub(crate) struct OpenStores {
     pub(crate) reader: Arc<dyn LogReader>,
 }
 
-/// Holds the engine and the log reader until the member stops. After that they can be reopened,
-/// even if handles to the member still exist.
+/// Owns the engine and the log reader until the member stops. Closing them here releases their
+/// files, so that they can be opened again even if handles to the stopped member still exist.
 pub(crate) struct SharedStores {
     /// Throttles background work on the engine and the log.
     pub(crate) pace: Arc<Pace>,
@@ -74,10 +74,13 @@ impl SharedStores {
         self.with_engine(|backend| backend.replace(records))
     }
 
-    /// Starts storing an image. Returns `None` if the member has stopped. The caller must have
-    /// reserved the spool, which admits one received snapshot at a time.
+    /// Starts storing an image. Returns `None` if the member has stopped. Only one received
+    /// snapshot can await installation, so the caller must first reserve that slot in the snapshot
+    /// spool.
     pub(crate) fn begin_image(&self) -> Option<Result<(), Fault>> {
-        self.with(|open| open.backend.write_image(&TABLES).map(|it| *self.image.lock() = Some(it)))
+        self.with(|open| {
+            open.backend.write_image(&TABLES).map(|writer| *self.image.lock() = Some(writer))
+        })
     }
 
     /// Runs `operation` on the image that is being stored. Returns `None` if the member has
@@ -112,7 +115,7 @@ impl SharedStores {
         self.with_engine(|backend| backend.sync())
     }
 
-    /// See [`Backend::sync_incrementally`].
+    /// Syncs the engine incrementally; see [`Backend::sync_incrementally`].
     pub(crate) fn sync_incrementally(&self) -> Result<(), Fault> {
         let _exclusive = self.sync_lock.lock();
         self.with_engine(|backend| backend.sync_incrementally())
@@ -122,6 +125,6 @@ impl SharedStores {
     /// threads, which exit before the engine is closed.
     fn with_engine<T>(&self, operation: impl FnOnce(&Arc<dyn Backend>) -> T) -> T {
         self.with(|open| operation(&open.backend))
-            .expect("a member's threads end before its engine")
+            .expect("a member's threads must exit before its engine is closed")
     }
 }

@@ -1,8 +1,8 @@
-//! Encodes a snapshot for an etcd member of a mixed cluster: a bbolt database file without a
-//! checksum.
+//! Encodes a snapshot for an etcd member of a mixed cluster (one with both etcd and etcdd members).
+//! The snapshot is a bbolt database file without a checksum.
 //!
-//! The file begins with its size, so the state is read twice, as for a snapshot that a client
-//! saves. The first chunk is sent only after the first pass. Nothing is written to disk.
+//! The file's meta pages come first, but contain its size. The state is therefore read twice: the
+//! first pass computes the meta pages, and the second sends the file. Nothing is written to disk.
 
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
@@ -35,7 +35,8 @@ const CHUNK_BYTES: usize = 256 << 10;
 const CHUNKS_MAX: usize = 2;
 
 /// Converts the node's snapshot header into etcd's format, and returns it with a source for the
-/// database file. Only the v2 store is read now; the rest is read when the source is polled.
+/// database file. This function reads only the v2 store; the rest of the state is read when the
+/// source is polled.
 pub(crate) fn snapshot_for_etcd(
     (from, to): (NodeId, NodeId),
     header: &Bytes,
@@ -43,17 +44,19 @@ pub(crate) fn snapshot_for_etcd(
     shutdown: &Shutdown,
 ) -> Result<(Bytes, Box<dyn Source>), UnreadableSnapshot> {
     let (message, _) = frame::decode(from, to, header).map_err(unreadable)?;
-    if !matches!(&message.body, Body::Snapshot { marker: named } if *named == marker(&state)) {
+    // The marker is Raft's snapshot metadata: the last applied entry and the membership.
+    if !matches!(&message.body, Body::Snapshot { marker: header_marker } if *header_marker == marker(&state))
+    {
         return Err(unreadable("its header belongs to another state"));
     }
     // A frame is a version byte followed by etcd's `raftpb.Message`.
     let mut message = raftpb::Message::decode(header.slice(1..)).map_err(unreadable)?;
     let v2 = state.v2_content().map_err(unreadable)?;
-    let store = write_store(&state.members, state.cluster_version, &v2);
-    message.snapshot.get_or_insert_default().data = Some(store.into());
+    let v2_store = write_store(&state.members, state.cluster_version, &v2);
+    message.snapshot.get_or_insert_default().data = Some(v2_store.into());
     let header = [ETCD_SNAPSHOT, &message.encode_to_vec()].concat();
     let dump =
-        DatabaseDump { state, stopped: shutdown.watch_reason(), is_abandoned: Arc::default() };
+        DatabaseDump { state, stop_reason: shutdown.watch_reason(), is_abandoned: Arc::default() };
     Ok((header.into(), Box::new(DatabaseFileSource { unstarted: Some(dump), running: None })))
 }
 
@@ -75,7 +78,7 @@ struct DumpThread {
 /// Writes a state as a database file.
 struct DatabaseDump {
     state: Arc<Published>,
-    stopped: watch::Receiver<Option<StopReason>>,
+    stop_reason: watch::Receiver<Option<StopReason>>,
     is_abandoned: Arc<AtomicBool>,
 }
 
@@ -94,8 +97,8 @@ impl Source for DatabaseFileSource {
 
 impl Drop for DatabaseFileSource {
     fn drop(&mut self) {
-        // Wait for the thread, because its view keeps the engine open. The transfer is over, so the
-        // result is not needed.
+        // Wait for the thread, because the state that it reads keeps the engine open. The transfer
+        // is over, so the result is not needed.
         drop(self.running.take().map(DumpThread::join));
     }
 }
@@ -119,22 +122,22 @@ impl DatabaseDump {
     }
 
     fn send(&self, sender: SyncSender<Bytes>) -> io::Result<()> {
-        let head = self.write_pages(&mut io::sink())?;
+        let meta_pages = self.write_pages(&mut io::sink())?;
         let mut out = BufWriter::with_capacity(CHUNK_BYTES, ChunkSender(sender));
-        out.write_all(&head.pages())?;
-        let second_head = self.write_pages(&mut out)?;
-        assert_eq!(head, second_head, "a view does not change");
+        out.write_all(&meta_pages.pages())?;
+        let second_meta_pages = self.write_pages(&mut out)?;
+        assert_eq!(meta_pages, second_meta_pages, "both passes must produce the same file");
         Ok(())
     }
 
-    /// Writes and flushes all pages that follow the file header, and returns that header.
+    /// Writes and flushes all pages that follow the meta pages, and returns the meta pages.
     fn write_pages(&self, out: &mut dyn Write) -> io::Result<FileHead> {
         let mut writer = BoltWriter::new(out);
         let is_cancelled =
-            || self.is_abandoned.load(Ordering::Relaxed) || self.stopped.borrow().is_some();
+            || self.is_abandoned.load(Ordering::Relaxed) || self.stop_reason.borrow().is_some();
         let dumped = dump_for_etcd(&self.state, &mut |item| match item {
             _ if is_cancelled() => Err(io::Error::other("the transfer has ended")),
-            DumpItem::BucketRecords(name) => writer.bucket(name.as_bytes()),
+            DumpItem::BucketStart(name) => writer.bucket(name.as_bytes()),
             DumpItem::Record(key, value) => writer.put(key, value),
         });
         dumped.map_err(io::Error::other)??;

@@ -1,7 +1,8 @@
 //! The methods of [`Handle`] that the autopilot needs. They are not in the stable API.
 //!
 //! The autopilot joins machines to the cluster, issues certificates and schedules backups. Its
-//! replicated state is called the *registry*.
+//! replicated state is called the *registry*. Several methods check the cluster's command
+//! [`Level`], which says which replicated features are enabled.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,8 +24,8 @@ use super::Handle;
 use crate::data_extent::data_extent;
 use crate::error::Error;
 
-/// The maximum number of attempts to change the registry. Each failure means that another change
-/// has succeeded, so this many machines can join at the same moment.
+/// The maximum number of attempts to change the registry. An attempt is retried only if another
+/// change has won, so this many machines can join at the same moment.
 const ATTEMPTS_MAX: usize = 32;
 
 #[doc(hidden)]
@@ -41,65 +42,71 @@ impl Handle {
             let (current, members, level) = self.peek(|state| {
                 (Arc::clone(state.registry()), Arc::clone(&state.members), state.level)
             });
-            let mut changed = Registry::clone(&current);
-            let outcome = change(&mut changed, &members);
-            if outcome.is_err() || changed == *current {
-                return Ok(outcome);
+            let mut updated = Registry::clone(&current);
+            let change_result = change(&mut updated, &members);
+            if change_result.is_err() || updated == *current {
+                return Ok(change_result);
             }
             if level < Level::REGISTRY {
                 return Err(Error::NotCapable);
             }
-            match self.execute(state::set_registry(changed)).await {
+            match self.execute(state::set_registry(updated)).await {
+                // For this command, `Compacted` means that another update was applied first. Retry.
                 Err(Error::Refused(Refusal::Compacted)) => {}
-                done => return done.map(|_| outcome),
+                result => return result.map(|_| change_result),
             }
         }
         Err(Error::TooManyRequests)
     }
 
-    /// Whether the cluster can revoke certificates that the registry does not list. These exist
-    /// because a restore loses records, and because a restore drill issues certificates with the
-    /// same CA.
+    /// Whether the cluster can revoke certificates that the registry does not list. Such
+    /// certificates exist because a restore from a backup loses recent registry records, and
+    /// because a cluster that is restored as a drill issues certificates with the same CA.
     #[must_use]
     pub fn can_revoke_unlisted(&self) -> bool {
-        self.peek(|it| !it.registry().machines.is_empty() && it.level >= Level::SHARED_SETTINGS)
+        self.peek(|state| {
+            !state.registry().machines.is_empty() && state.level >= Level::SHARED_SETTINGS
+        })
     }
 
     /// Revokes the certificates of `user` that the registry does not list.
     pub async fn revoke_unlisted(&self, user: &str) -> Result<(), Error> {
-        // A certificate's common name has 1 to 64 bytes, so other users cannot have one.
+        // A certificate's common name has 1 to 64 bytes, so a user with a longer or empty name
+        // cannot have a certificate.
         if !self.can_revoke_unlisted() || !(1..=64).contains(&user.len()) {
             return Ok(());
         }
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
         let auth = self.peek(|state| Arc::clone(&state.auth));
-        let changed = self.change_registry(|registry, _| {
-            let exists = |name: &str| auth.users().any(|it| it == name);
+        let update = self.change_registry(|registry, _| {
+            let exists = |name: &str| auth.users().any(|existing| existing == name);
+            // The list of revocations is bounded. If it is full, the oldest one is evicted.
             if let Some(name) = registry.revoke_user(user, now, exists) {
                 warn!("user-name" = name, "forgetting that unlisted certificates are revoked");
             }
             Ok(())
         });
-        changed.await?
+        update.await?
     }
 
-    /// Sets whether this member can save backups. Peers are told, so that another member takes over
-    /// if it cannot.
+    /// Sets whether this member can save backups. The member reports this to its peers, so that
+    /// another member takes over if it cannot.
     pub fn set_saves_backups(&self, can_save: bool) {
         *self.0.latest.saves_backups.lock() = Some(can_save);
     }
 
-    /// Records that this member was repaired at startup, as a running member does at the end of a
-    /// repair: by clearing its CORRUPT alarm. The next backup then starts a new backup chain.
+    /// Records that this member was repaired at startup, by clearing its CORRUPT alarm. A running
+    /// member does the same at the end of a repair. The next backup then starts a new backup chain,
+    /// instead of building on backups from before the repair.
     pub async fn record_repair(&self) {
         if self.peek(|state| state.level < Level::BACKUPS) {
             return;
         }
         let (action, alarm) = (AlarmAction::Deactivate.into(), AlarmType::Corrupt.into());
         let alarm_request = AlarmRequest { action, member_id: self.identity().node.0, alarm };
-        let recorded =
+        let result =
             self.execute(Command { alarm: Some(alarm_request), ..Command::default() }).await;
-        if let Err(error) = recorded {
+        if let Err(error) = result {
             warn!("error" = %error, "failed to mark the backups from before this member's repair");
         }
     }
@@ -107,10 +114,11 @@ impl Handle {
     /// Returns how many times a snapshot or a repair has replaced this member's data since startup.
     #[must_use]
     pub fn data_replacements(&self) -> u64 {
-        self.0.latest.replacements.load(Ordering::Acquire)
+        self.0.latest.data_replacements.load(Ordering::Acquire)
     }
 
-    /// Stops the member after a grace period, because a peer has proven that it was removed.
+    /// Stops the member after a grace period, because a peer has proven that this member was
+    /// removed from the cluster.
     pub fn accept_removal(&self) {
         self.0.shutdown.stop_removed();
     }
@@ -126,8 +134,8 @@ impl Handle {
         self.0.members.add_spare_learner(learner).await
     }
 
-    /// Subscribes to changes of the membership, the registry and the timeline, and to
-    /// authentication being enabled or disabled.
+    /// Subscribes to changes of the membership, the registry and the timeline (the ID of the
+    /// cluster's history), and to authentication being enabled or disabled.
     #[must_use]
     pub fn watch_cluster(&self) -> watch::Receiver<()> {
         self.0.latest.cluster_changed.subscribe()
@@ -142,7 +150,8 @@ impl Handle {
         self.0.peers.request(member, request).await.ok()
     }
 
-    /// Adds an incident that this member has caused to its log of cluster events.
+    /// Adds an event that this member has caused, such as a membership change, to its log of
+    /// cluster events.
     pub fn record_incident(&self, incident: &Incident, reason: &str) {
         self.0.latest.events.record_caused(incident, reason);
     }

@@ -1,5 +1,6 @@
 //! A log of recent cluster events that a member has seen: elections, membership changes, repairs,
-//! alarms and backups.
+//! alarms and backups. Callers describe an event as an [`Incident`], and the log stores it as a
+//! [`ClusterEvent`] message with a timestamp and a reason.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -36,13 +37,15 @@ impl ClusterEventLog {
         self.0.lock().is_caught_up = true;
     }
 
-    /// Records an incident that this member has caused.
+    /// Records an event that this member has caused. It is marked as firsthand, unlike the events
+    /// that the member only observes.
     pub(crate) fn record_caused(&self, incident: &Incident, reason: &str) {
         self.0.lock().add(incident, reason).is_firsthand = true;
     }
 
-    /// Records a leader change. The first leader after startup is recorded only if it is this
-    /// member, because any other leader may have been in office for a long time.
+    /// Records a leader change. `drained` lists the members that an operator has drained, which
+    /// give up leadership on purpose. The first leader after startup is recorded only if it is this
+    /// member, because any other leader may have been elected long ago.
     pub(crate) fn record_leader(&self, local_id: NodeId, leader: NodeId, drained: &[u64]) {
         let mut recorded = self.0.lock();
         let reason = match recorded.leader.replace(leader) {
@@ -82,16 +85,16 @@ impl ClusterEventLog {
             (AlarmType::Nospace, "its data exceeds the quota", "an operator disarmed it"),
             (AlarmType::Corrupt, "its data differs", "it was repaired, or an operator disarmed it"),
         ] {
-            let (name, before, after) = (kind.as_str_name(), before.of(kind), after.of(kind));
+            let (alarm_name, before, after) = (kind.as_str_name(), before.of(kind), after.of(kind));
             for alarm in after.iter().filter(|alarm| !before.contains(alarm)) {
                 self.record_observed(
-                    &Incident::AlarmRaised(name, NodeId(alarm.member_id)),
+                    &Incident::AlarmRaised(alarm_name, NodeId(alarm.member_id)),
                     raise_reason,
                 );
             }
             for alarm in before.iter().filter(|alarm| !after.contains(alarm)) {
                 self.record_observed(
-                    &Incident::AlarmCleared(name, NodeId(alarm.member_id)),
+                    &Incident::AlarmCleared(alarm_name, NodeId(alarm.member_id)),
                     clear_reason,
                 );
             }

@@ -1,5 +1,6 @@
 //! Tracks the health of the journal (the log in an external database) from the results of recent
-//! calls.
+//! calls. A [`Fault`] is the error of a failed call. The [`Head`] is the journal's metadata, which
+//! includes its current term and indexes.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -7,12 +8,12 @@ use journal::{Fault, FaultKind, Head};
 use parking_lot::Mutex;
 use tracing::{info, warn};
 
-/// The kind of access that a journal call needs, in increasing order: if one kind works, so do the
-/// lesser ones. A full or read-only database still serves reads, so a successful read does not
-/// clear a write fault.
+/// The kind of access that a journal call needs. The variants are ordered: if one kind works, the
+/// earlier ones work too. The reverse is not true. A full or read-only database still serves reads,
+/// so a successful read does not clear a write fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum JournalAccess {
-    /// Reading the journal's head, which holds its current term and indexes.
+    /// Reading the journal's head.
     Head,
     /// Reading entries or a checkpoint.
     Data,
@@ -69,8 +70,8 @@ impl JournalHealth {
         self.rejects_requests.store(rejects_requests(fault.kind), Ordering::Relaxed);
     }
 
-    /// Records that `access` works, for this member or for its leader, and clears a fault that
-    /// needs no more than that.
+    /// Records that `access` has succeeded, on this member or on its leader. Clears the current
+    /// fault, unless that fault occurred on a higher kind of access.
     pub(crate) fn note_success(&self, access: JournalAccess) {
         let mut current = self.fault.lock();
         if let Some((fault, _)) = current.take_if(|(_, needed)| access >= *needed) {

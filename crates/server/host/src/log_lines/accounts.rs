@@ -8,8 +8,8 @@ use state::auth::AuthRefusal;
 use state::{AuthCommandReport, CommandOp, UserChange};
 use tracing::{error, info, warn};
 
-/// Logs the result of a user or role command. As in etcd, most refusals are only reported to the
-/// client.
+/// Logs the result of a user or role command. As in etcd, most failed commands are reported only to
+/// the client, and not logged.
 pub(crate) fn log(report: &AuthCommandReport) {
     let CommandOp::ChangeUsers(change) = CommandOp::of(&report.command) else { return };
     match (report.changed, change) {
@@ -57,8 +57,8 @@ fn log_change(change: UserChange<'_>, previous_roles: &[String], roles: &[String
         UserChange::DeleteRole(request) => info!("role-name" = request.role, "deleted a role"),
         UserChange::GrantPermission(request) => {
             let permission = request.perm.clone().unwrap_or_default();
-            let access =
-                Type::try_from(permission.perm_type).map_or("", |target| target.as_str_name());
+            let access = Type::try_from(permission.perm_type)
+                .map_or("", |permission_type| permission_type.as_str_name());
             // etcd's log line says "user" here, although the name is that of a role.
             info!(
                 "user-name" = request.name,

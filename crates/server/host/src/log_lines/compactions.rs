@@ -9,27 +9,27 @@ use units::Revision;
 
 use crate::error::Error;
 
-/// Logs the end of a compaction. `hashed` is the hash of the compacted history, with the revision
-/// of the previous compaction. `size` is the size of the engine's files, and `in_use` that of the
-/// data in them.
+/// Logs the end of a compaction. `hash_and_previous` is the hash of the compacted history and the
+/// revision of the previous compaction. `file_bytes` is the size of the engine's files, and
+/// `in_use_bytes` is the size of the live data in them.
 pub(crate) fn log_finished(
     revision: Revision,
-    (took, dropped): (Duration, u64),
-    hashed: Option<(u32, Revision)>,
-    (size, in_use): (u64, u64),
+    (took, dropped_versions): (Duration, u64),
+    hash_and_previous: Option<(u32, Revision)>,
+    (file_bytes, in_use_bytes): (u64, u64),
 ) {
     info!(
         "compact-revision" = revision.0,
         "took" = format_duration(took),
-        "number-of-keys-compacted" = dropped,
-        "hash" = hashed.map(|(hash, _)| hash),
-        "current-db-size-bytes" = size,
-        "current-db-size" = format_size(size),
-        "current-db-size-in-use-bytes" = in_use,
-        "current-db-size-in-use" = format_size(in_use),
+        "number-of-keys-compacted" = dropped_versions,
+        "hash" = hash_and_previous.map(|(hash, _)| hash),
+        "current-db-size-bytes" = file_bytes,
+        "current-db-size" = format_size(file_bytes),
+        "current-db-size-in-use-bytes" = in_use_bytes,
+        "current-db-size-in-use" = format_size(in_use_bytes),
         "finished scheduled compaction"
     );
-    if let Some((hash, Revision(previous))) = hashed {
+    if let Some((hash, Revision(previous))) = hash_and_previous {
         info!(
             "hash" = hash,
             "revision" = revision.0,
@@ -45,7 +45,7 @@ pub(crate) struct AutoCompactionLog {
     retention: Retention,
     /// The minimum time after which a lost compaction proposal is retried.
     retry_interval: Duration,
-    began: Instant,
+    started: Instant,
 }
 
 impl AutoCompactionLog {
@@ -53,28 +53,28 @@ impl AutoCompactionLog {
     pub(crate) fn begin(command: &Command, config: &state::Config) -> Option<Self> {
         let CommandOp::Compact(request) = CommandOp::of(command) else { return None };
         let (revision, retention) = (request.revision, config.retention?);
-        let retry = retention.interval().max(config.lease.retry);
-        let compacting = Self { revision, retention, retry_interval: retry, began: Instant::now() };
-        let (mode, period, retained_revisions) = compacting.log_fields();
+        let retry_interval = retention.interval().max(config.lease.retry);
+        let compaction_log = Self { revision, retention, retry_interval, started: Instant::now() };
+        let (mode, period, retained_revisions) = compaction_log.log_fields();
         info!(
             "revision" = revision,
             "compact-period" = period,
             "revision-compaction-retention" = retained_revisions,
             "starting auto {mode} compaction"
         );
-        Some(compacting)
+        Some(compaction_log)
     }
 
-    /// Logs the outcome.
-    pub(crate) fn end(self, outcome: &Result<Verdict, Error>) {
+    /// Logs the result of the compaction command.
+    pub(crate) fn end(self, result: &Result<Verdict, Error>) {
         let (mode, period, retained_revisions) = self.log_fields();
-        match outcome {
+        match result {
             // A client may have compacted to the same revision or a later one.
             Ok(_) | Err(Error::Refused(Refusal::Compacted)) => info!(
                 "revision" = self.revision,
                 "compact-period" = period,
                 "revision-compaction-retention" = retained_revisions,
-                "took" = format_duration(self.began.elapsed()),
+                "took" = format_duration(self.started.elapsed()),
                 "completed auto {mode} compaction"
             ),
             Err(error) => warn!(

@@ -57,8 +57,8 @@ pub(super) fn log_recovered(identity: Identity, members: &Members) {
     log_configuration(identity.node, members);
 }
 
-/// Logs, on the member that proposed a change, that the change was committed and applied or
-/// refused.
+/// Logs that a change was committed, whether the state machine then accepted or refused it. Only
+/// the member that proposed the change logs this.
 pub(crate) fn log_committed_change(node: NodeId, change: &MemberChange) {
     let kind = match change {
         MemberChange::Add(member) if member.is_learner => "ConfChangeAddLearnerNode",
@@ -77,14 +77,15 @@ pub(crate) fn log_committed_change(node: NodeId, change: &MemberChange) {
 /// Logs that a change was rejected without being proposed, because the cluster could lose its
 /// quorum.
 pub(crate) fn log_unsafe_change(node: NodeId, change: &MemberChange, error: Error) {
-    let (request, added, needed) = match change {
+    let (operation, added, required_peers) = match change {
         MemberChange::Add(member) => ("add", Some(member), "majority"),
         MemberChange::Promote { .. } => ("promote", None, "majority"),
         MemberChange::Remove { .. } => ("remove", None, "all"),
         MemberChange::Update { .. } => return,
     };
-    // etcd names the member ID field differently for the two errors.
-    let id = |of: Error| (added.is_none() && error == of).then(|| change.id().to_string());
+    // etcd uses a different field name for the member ID with each of the two errors.
+    let id_field =
+        |expected: Error| (added.is_none() && error == expected).then(|| change.id().to_string());
     let (reason, error_text) = match error {
         Error::NotEnoughStarted => (
             "not enough healthy members".to_owned(),
@@ -92,7 +93,7 @@ pub(crate) fn log_unsafe_change(node: NodeId, change: &MemberChange, error: Erro
         ),
         Error::Unhealthy => (
             format!(
-                "local member has not been connected to {needed} peers, reconfigure breaks active \
+                "local member has not been connected to {required_peers} peers, reconfigure breaks active \
                  quorum"
             ),
             "etcdserver: unhealthy cluster",
@@ -102,10 +103,10 @@ pub(crate) fn log_unsafe_change(node: NodeId, change: &MemberChange, error: Erro
     warn!(
         "local-member-id" = %node,
         "requested-member-add" = added.map(|member| member.peer_urls.join(",")),
-        "requested-member-remove-id" = id(Error::NotEnoughStarted),
-        "requested-member-remove" = id(Error::Unhealthy),
+        "requested-member-remove-id" = id_field(Error::NotEnoughStarted),
+        "requested-member-remove" = id_field(Error::Unhealthy),
         "error" = error_text,
-        "rejecting member {request} request; {reason}"
+        "rejecting member {operation} request; {reason}"
     );
 }
 

@@ -1,24 +1,25 @@
-//! Logs the commands that the state machine has refused, with etcd's wording.
+//! Logs the commands that the state machine has refused, with etcd's wording. A [`Refusal`] is the
+//! error of a committed command that every member rejects in the same way.
 
 use std::time::Duration;
 
-use state::{AppliedGroup, CommandOp, Refusal, auth, describe};
+use state::{AppliedBatch, CommandOp, Refusal, auth, describe};
 use tracing::warn;
 use units::{Entry, EntryKind};
 
 /// Logs each refused command in a batch of entries. `took` is the time for the whole batch. As in
 /// etcd, "revision already compacted" is not logged.
-pub(crate) fn log(entries: &[Entry], applied: &AppliedGroup, took: Duration) {
+pub(crate) fn log(entries: &[Entry], applied: &AppliedBatch, took: Duration) {
     for completion in &applied.completions {
         let Err(refusal) = completion.result else { continue };
         let entry = entries.binary_search_by_key(&completion.index, |entry| entry.index);
-        let entry = entry.ok().map(|at| &entries[at]);
+        let entry = entry.ok().map(|position| &entries[position]);
         if let Some(entry) = entry.filter(|entry| entry.kind == EntryKind::Normal)
             && refusal != Refusal::Compacted
         {
             let command = state::decode(entry.data.clone()).ok();
-            // etcd sends reads of users and roles through the log, and only the member that
-            // proposed one serves it.
+            // etcd also sends reads of users and roles through the log, but only the member that
+            // proposed such a read executes it. Their failures are therefore not logged here.
             if let Some(CommandOp::ReadUsers(_)) = command.as_ref().map(CommandOp::of) {
                 continue;
             }

@@ -8,32 +8,32 @@ use units::NodeId;
 use crate::latest::LatestState;
 
 /// Logs the start of a leadership transfer. Returns the start time.
-pub(crate) fn log_starting(node: NodeId, to: NodeId) -> Instant {
+pub(crate) fn log_starting(node: NodeId, transferee: NodeId) -> Instant {
     info!(
         "local-member-id" = %node,
         "current-leader-member-id" = %node,
-        "transferee-member-id" = %to,
+        "transferee-member-id" = %transferee,
         "leadership transfer starting"
     );
     Instant::now()
 }
 
 /// Logs that the transferee has become the leader.
-pub(crate) fn log_finished(node: NodeId, to: NodeId, began: Instant) {
+pub(crate) fn log_finished(node: NodeId, transferee: NodeId, started: Instant) {
     info!(
         "local-member-id" = %node,
         "old-leader-member-id" = %node,
-        "new-leader-member-id" = %to,
-        "took" = go::format_duration(began.elapsed()),
+        "new-leader-member-id" = %transferee,
+        "took" = go::format_duration(started.elapsed()),
         "leadership transfer finished"
     );
 }
 
 /// Logs that this member transfers leadership because a log sync has stalled for `lag`.
-pub(crate) fn log_stalled(node: NodeId, to: NodeId, lag: Duration) {
+pub(crate) fn log_stalled(node: NodeId, transferee: NodeId, lag: Duration) {
     warn!(
         "local-member-id" = %node,
-        "transferee-member-id" = %to,
+        "transferee-member-id" = %transferee,
         "lag" = go::format_duration(lag),
         "the log's disk stalls; transferring leadership"
     );

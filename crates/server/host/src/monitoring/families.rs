@@ -28,8 +28,8 @@ const ALWAYS_ZERO_BY_ACTION: [(&str, &str); 4] = [
     ("etcd_debugging_store_writes_total", "set"),
 ];
 
-/// Histograms of steps that only etcd's storage has: B-tree maintenance and `.snap` files. They are
-/// always empty here.
+/// Histograms of work that only etcd's storage does: B-tree maintenance and writing `.snap` files.
+/// They are always empty here.
 const EMPTY_HISTOGRAMS: [&str; 5] = [
     "etcd_debugging_disk_backend_commit_rebalance_duration_seconds",
     "etcd_debugging_disk_backend_commit_spill_duration_seconds",

@@ -14,7 +14,7 @@ pub(crate) struct JournalMetrics {
     calls: Mutex<BTreeMap<(&'static str, &'static str), u64>>,
     /// The latency of successful appends.
     pub(crate) appends: Histogram,
-    /// The number of checkpoints that this member has stored.
+    /// The number of checkpoints (snapshots in the database) that this member has stored.
     pub(crate) checkpoints: Counter,
     /// The last result of [`Journal::held_transactions`](journal::Journal::held_transactions).
     pub(crate) held_transactions: AtomicU64,
@@ -35,6 +35,8 @@ impl JournalMetrics {
         E: Clone + Into<Error>,
     {
         let error: Option<Error> = result.as_ref().err().cloned().map(Into::into);
+        // A write is "fenced" if a newer leader has taken over, and "unknown" if the call failed
+        // and may or may not have taken effect.
         let outcome = match error {
             None => "done",
             Some(Error::Fenced) => "fenced",
@@ -43,8 +45,8 @@ impl JournalMetrics {
         *self.calls.lock().entry((call, outcome)).or_default() += 1;
     }
 
-    /// Adds the metrics to `page`, given the journal's current fault and the last head that this
-    /// member has seen.
+    /// Adds the metrics to `page`, the body of a Prometheus scrape. `fault` is the journal's
+    /// current error, and `head` is the latest journal metadata that this member has seen.
     pub(crate) fn add_metrics(&self, page: &mut Page, fault: Option<&Fault>, head: Option<&Head>) {
         page.add("etcdd_journal_healthy", &[], fault.is_none());
         if let Some(fault) = fault {

@@ -1,9 +1,10 @@
 //! Shortens the first election timeout after startup.
 //!
-//! A starting member has not lost a leader, so it need not wait for a whole timeout. Once it is
-//! connected to a majority, it waits just long enough for the heartbeat of an existing leader.
-//! (etcd waits for connections to two other members, which in a cluster of three means all of
-//! them.)
+//! A member normally waits for a whole election timeout before it concludes that its leader has
+//! failed. A starting member has no leader yet, so it need not wait that long. Once it is connected
+//! to a majority, it waits just long enough for the heartbeat of an existing leader to arrive.
+//! (etcd instead waits for connections to two other members, which in a cluster of three means all
+//! of them.)
 
 use std::time::Duration;
 
@@ -36,18 +37,18 @@ pub(crate) async fn fast_forward(
     };
     let connected = timeout(WAIT_MAX, peers.wait_for_connections(has_majority)).await;
     if connected.is_ok() && peers.latest.leader_status().leadership.leader.is_none() {
-        let others = peers.count_connected(&voters(), Duration::ZERO).saturating_sub(1);
-        let by = config.election_timeout.saturating_sub(config.heartbeat * HEARTBEATS_LEFT);
+        let connected_peers = peers.count_connected(&voters(), Duration::ZERO).saturating_sub(1);
+        let skipped = config.election_timeout.saturating_sub(config.heartbeat * HEARTBEATS_LEFT);
         let ticks = |duration: Duration| duration.div_duration_f64(config.heartbeat).round() as u64;
         info!(
             "local-member-id" = %peers.node,
-            "forward-ticks" = ticks(by),
-            "forward-duration" = ?by,
+            "forward-ticks" = ticks(skipped),
+            "forward-duration" = ?skipped,
             "election-ticks" = ticks(config.election_timeout),
             "election-timeout" = ?config.election_timeout,
-            "active-remote-members" = others,
+            "active-remote-members" = connected_peers,
             "initialized peer connections; fast-forwarding election ticks"
         );
-        queues.post(Event::HastenElection { by });
+        queues.post(Event::HastenElection { by: skipped });
     }
 }

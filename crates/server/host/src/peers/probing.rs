@@ -19,6 +19,8 @@ pub(crate) async fn run(peers: &Arc<PeerNetwork>, metrics: &Arc<Metrics>) {
         // Clone only the member list. The whole published state would keep an old engine view open
         // during the sleep.
         let members = Arc::clone(&peers.latest.published().members);
+        // If members get a new ID at each start, drop the metrics of old IDs, so that they do not
+        // accumulate.
         if peers.latest.policy.members_self_register {
             metrics.round_trips.lock().retain(|id, _| members.current.contains_key(id));
         }
@@ -28,9 +30,9 @@ pub(crate) async fn run(peers: &Arc<PeerNetwork>, metrics: &Arc<Metrics>) {
         {
             let (peers, metrics) = (Arc::clone(peers), Arc::clone(metrics));
             requests.spawn(async move {
-                let began = Instant::now();
+                let started = Instant::now();
                 if peers.version_of(id).await.is_some() {
-                    metrics.note_round_trip(id, began.elapsed());
+                    metrics.note_round_trip(id, started.elapsed());
                 }
             });
         }

@@ -1,4 +1,5 @@
-//! Sends peer RPCs, either to a given member or, with retries, to the current leader.
+//! Sends peer RPCs, either to a given member or, with retries, to the current leader. Each RPC has
+//! a *ticket*, the request ID by which its response is matched.
 
 use std::time::Duration;
 
@@ -18,8 +19,8 @@ use crate::latest::LeaderStatus;
 /// in etcd.
 const BACKOFF: Duration = Duration::from_millis(50);
 
-/// How long a promotion still waits for the previous leader's response once a new leader is known.
-/// If the previous leader is alive, it needs a few round trips to finish the promotion.
+/// How long a learner promotion keeps waiting for the previous leader's response after a new leader
+/// is known. If the previous leader is alive, it needs a few round trips to finish the promotion.
 const DEPOSED_LEADER_WAIT: Duration = Duration::from_millis(300);
 
 /// A guard for a peer RPC in flight. Dropping it unregisters the ticket, so that a late response is
@@ -31,7 +32,7 @@ struct PeerRpcGuard<'a> {
 
 impl Drop for PeerRpcGuard<'_> {
     fn drop(&mut self) {
-        drop(self.peers.calls.take(self.ticket));
+        drop(self.peers.pending_calls.take(self.ticket));
     }
 }
 
@@ -62,27 +63,32 @@ impl PeerNetwork {
         token: Option<&str>,
     ) -> Result<Result<Bytes, CallError>, Error> {
         let ticket = Ticket(self.ids.next_id());
-        let receiver = self.calls.register(ticket)?;
-        let pending = PeerRpcGuard { peers: self, ticket };
+        let receiver = self.pending_calls.register(ticket)?;
+        let guard = PeerRpcGuard { peers: self, ticket };
         let transport = self.transport().ok_or(Error::Stopped)?;
-        let call = CallTicket(ticket.0);
+        let call_ticket = CallTicket(ticket.0);
+        // The tag identifies this member's timeline (the history of its cluster), so that a peer on
+        // another timeline ignores the request.
         let request =
             [&peer_request.into_wire()[..], self.latest.timeline_gate().tag()].concat().into();
         match token {
-            Some(token) => transport.call_with_token(to, call, request, token),
-            None => transport.call(to, call, request),
+            Some(token) => transport.call_with_token(to, call_ticket, request, token),
+            None => transport.call(to, call_ticket, request),
         }
         drop(transport);
         let response = receiver.await.map_err(|_| Error::Stopped);
-        drop(pending);
+        drop(guard);
         response
     }
 
     /// Sends a request to the leader, and retries until there is a response, following leader
-    /// changes. A promotion is not idempotent, so it is retried only if it is known to have had no
-    /// effect. The caller must apply a timeout. Fails with [`Error::LeaderChanged`] if this member
-    /// is the leader. `token` is the auth token of the client on whose behalf the request is sent,
-    /// if etcd would check it.
+    /// changes. The caller must apply a timeout. A learner promotion is not idempotent, so it is
+    /// retried only if it is known to have had no effect.
+    ///
+    /// `token` is the client's auth token, for requests whose permission an etcd leader would
+    /// check.
+    ///
+    /// Fails with [`Error::LeaderChanged`] if this member is the leader.
     pub(crate) async fn request_from_leader(
         &self,
         peer_request: PeerRequest,
@@ -97,9 +103,9 @@ impl PeerNetwork {
             let leadership = leadership.leadership;
             let leader =
                 leadership.leader.filter(|id| *id != self.node).ok_or(Error::LeaderChanged)?;
-            // A frozen or partitioned leader neither responds nor closes the connection, so give up
-            // on it once it has a successor.
-            let abandoned = async {
+            // A frozen or partitioned leader neither responds nor closes the connection, so stop
+            // waiting for it once a new leader is known.
+            let leader_replaced = async {
                 self.wait_for_new_leader(leadership).await;
                 if !is_idempotent {
                     sleep(DEPOSED_LEADER_WAIT).await;
@@ -107,7 +113,7 @@ impl PeerNetwork {
             };
             let result = tokio::select! {
                 biased;
-                () = abandoned => None,
+                () = leader_replaced => None,
                 result = self.call_with_token(leader, peer_request, token) => Some(result?),
             };
             let is_unsent = matches!(result, Some(Err(CallError::Unreachable)));
@@ -123,9 +129,9 @@ impl PeerNetwork {
                 Err(Error::NoLeader | Error::TimedOut(_)) if is_idempotent || is_unsent => {}
                 response => return response,
             }
-            // No event signals when a leader that has rejected the request can serve it again, so
-            // back off and retry.
-            let may_retry = async {
+            // The leader has not served the request, and no event signals when it can. Back off,
+            // and retry once the leader is connected or replaced.
+            let backoff = async {
                 sleep(BACKOFF).await;
                 self.wait_for_connections(|| {
                     self.is_connected(leader) || self.transport().is_none()
@@ -134,7 +140,7 @@ impl PeerNetwork {
             };
             tokio::select! {
                 () = self.wait_for_new_leader(leadership) => {}
-                () = may_retry => {}
+                () = backoff => {}
             }
         }
     }

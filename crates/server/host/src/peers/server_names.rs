@@ -24,8 +24,8 @@ impl PeerNetwork {
         }
     }
 
-    /// Returns a member that was last seen running an etcd release which does not implement `rule`,
-    /// and that release.
+    /// Finds a member whose etcd release does not implement `rule`, a rule for applying entries.
+    /// Returns the member and the release that it was last seen running.
     pub(crate) fn find_etcd_without(&self, rule: ApplyRule) -> Option<(NodeId, [u16; 3])> {
         let members = self.latest.peek(|state| Arc::clone(&state.members));
         let others = members.current.keys().filter(|id| **id != self.node);
@@ -67,12 +67,12 @@ impl PeerNetwork {
                 return Some(ETCDD.to_owned());
             }
             Err(CallError::TimedOut) => return None,
-            // Neither etcd nor older releases of etcdd support that request, so fall back to a
-            // version request.
+            // Neither etcd nor older releases of etcdd support the status request, so fall back to
+            // a version request.
             _ => {}
         }
-        // The transport remembers what a peer ran even when the peer is down, so require a response
-        // first.
+        // The transport keeps a peer's last known release even while the peer is down, so first
+        // check that the peer responds.
         self.request(id, PeerRequest::Version(())).await.ok()?;
         let etcd = self.etcd_release(id).map(PeerProgram::Etcd);
         Some(etcd.map_or_else(|| ETCDD.to_owned(), |etcd| etcd.to_string()))

@@ -1,7 +1,8 @@
-//! Tracks outgoing snapshot transfers: Raft snapshots, and the copies that peers need for a repair.
+//! Tracks outgoing snapshot transfers. There are two kinds: Raft snapshots, and copies of the data
+//! for a peer that is repairing its damaged store.
 //!
-//! The transport sends one snapshot at a time to each peer, and its completion report names only
-//! the peer. This module therefore remembers the purpose of each transfer.
+//! The transport sends one snapshot at a time to each peer, and its completion report identifies
+//! only the peer. This module therefore records the purpose of each transfer.
 
 use std::collections::btree_map::Entry;
 use std::mem;
@@ -63,13 +64,13 @@ impl PeerNetwork {
         header: Bytes,
         state: &Published,
     ) -> Result<(), TaskError> {
-        let (report, arrived) = oneshot::channel();
+        let (arrival_sender, arrival) = oneshot::channel();
         let content: Box<dyn Source> =
             Box::new(SnapshotEncoder::new(Box::new(state::StateExport::new(state))));
-        if !self.send_snapshot(to, (header, content), SnapshotPurpose::Repair(report)) {
+        if !self.send_snapshot(to, (header, content), SnapshotPurpose::Repair(arrival_sender)) {
             return Err(TaskError::Busy);
         }
-        if arrived.await == Ok(true) { Ok(()) } else { Err(TaskError::NotArrived) }
+        if arrival.await == Ok(true) { Ok(()) } else { Err(TaskError::NotArrived) }
     }
 
     pub(crate) fn is_sending_snapshot(&self, to: NodeId) -> bool {
@@ -78,19 +79,20 @@ impl PeerNetwork {
 
     /// Removes a finished transfer, and returns its purpose.
     pub(crate) fn finish_snapshot(&self, to: NodeId) -> Option<SnapshotPurpose> {
-        // The snapshot's data is dropped outside the lock, because dropping it may wait for its
-        // thread.
-        let (purpose, _content) = self.snapshots.lock().remove(&to)?;
+        // Drop the transfer outside the lock, because dropping its data may wait for the thread
+        // that produces the data.
+        let (purpose, _transfer) = self.snapshots.lock().remove(&to)?;
         Some(purpose)
     }
 
-    /// Aborts all running transfers, because their views keep the engine open.
+    /// Aborts all running transfers, because the states that they read keep the engine open.
     pub(crate) fn abort_snapshots(&self) {
         let snapshots = mem::take(&mut *self.snapshots.lock());
         snapshots.into_values().for_each(|(_, transfer)| transfer.abort("the member has stopped"));
     }
 }
 
+/// Yields the chunks of a transfer, or an error once the transfer has been aborted.
 struct AbortableSnapshotSource(Arc<SnapshotTransfer>);
 
 impl Source for AbortableSnapshotSource {

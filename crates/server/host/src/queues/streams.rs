@@ -14,8 +14,8 @@ use watch::{Body, StreamId, StreamItem};
 
 use crate::monitoring::Metrics;
 
-/// All streams together may buffer the working memory divided by this number. Watchers can reread
-/// their events later, so most of the memory is left to requests.
+/// All streams together may buffer the budget's working memory divided by this number. A watcher
+/// can reread its events from the store later, so most of the memory is left to requests.
 const BUDGET_DIVISOR: usize = 4;
 
 /// The response channel of each watch stream. The channels are unbounded, because the hub limits
@@ -26,7 +26,7 @@ pub(crate) struct WatchChannels {
     /// The member's memory budget. Set when the first stream is opened.
     memory: OnceLock<Memory>,
     /// The buffer limit that was last sent to the hub; 0 before the first one.
-    limit: AtomicUsize,
+    buffer_limit: AtomicUsize,
     /// Held while the limit changes, so that the hub receives the changes in order.
     limit_lock: Mutex<()>,
 }
@@ -41,8 +41,9 @@ pub(crate) struct QueuedResponse {
 #[derive(Default)]
 struct WatchSenders {
     senders: HashMap<StreamId, mpsc::UnboundedSender<QueuedResponse>>,
-    /// The revision that was charged last, and its grant. Synced watchers receive a revision one
-    /// after another and share its events, so they share the grant too.
+    /// The events of the last revision that was charged, and their memory grant. All synced
+    /// watchers receive a revision in a row, and share one copy of its events, so they also share
+    /// one grant.
     last_charged: (Weak<Changes>, Weak<Grant>),
 }
 
@@ -86,8 +87,8 @@ impl WatchChannels {
         self.channels.lock().senders.is_empty()
     }
 
-    /// Charges memory that watchers use. This never waits for the budget, because a compaction
-    /// could overtake a waiting watcher.
+    /// Charges memory that watchers use. This never waits for free memory, because a compaction
+    /// could meanwhile remove the events that the watcher needs.
     pub(crate) fn charge(&self, bytes: usize) -> Grant {
         self.memory.get().map_or_else(Grant::default, |memory| memory.charge(Purpose::Watch, bytes))
     }
@@ -96,21 +97,23 @@ impl WatchChannels {
     /// limit if it has changed.
     pub(crate) fn update_limit(&self, notify: impl FnOnce(usize)) {
         let Some(memory) = self.memory.get() else { return };
+        // While memory is tight, use the smallest limit. The value 0 is reserved for "not set yet".
         let limit = if memory.is_tight() { 1 } else { memory.shares().work / BUDGET_DIVISOR };
-        if self.limit.load(Ordering::Relaxed) != limit {
-            let _in_order = self.limit_lock.lock();
-            self.limit.store(limit, Ordering::Relaxed);
+        if self.buffer_limit.load(Ordering::Relaxed) != limit {
+            let _guard = self.limit_lock.lock();
+            self.buffer_limit.store(limit, Ordering::Relaxed);
             notify(limit);
         }
     }
 
+    /// Charges the events of a response. Responses with the same single revision share one grant.
     fn charge_events(
         &self,
         item: &StreamItem,
         last_charged: &mut (Weak<Changes>, Weak<Grant>),
     ) -> Option<Arc<Grant>> {
-        let StreamItem::Response(pending) = item else { return None };
-        let Body::Events(delivery) = &pending.response.body else { return None };
+        let StreamItem::Response(queued) = item else { return None };
+        let Body::Events(delivery) = &queued.response.body else { return None };
         let [revision] = &delivery.picked[..] else {
             return Some(Arc::new(self.charge(item.cost())));
         };

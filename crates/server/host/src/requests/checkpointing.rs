@@ -1,6 +1,9 @@
 //! Drives [`lifecycle::checkpoints`], the state machine that decides when a leader stores a
-//! checkpoint of its state in the journal (the log in an external database), and when it trims the
-//! journal.
+//! checkpoint, and when it trims the journal.
+//!
+//! The *journal* is the log of a cluster that uses an external database instead of Raft. A
+//! *checkpoint* is a snapshot of the leader's state in that database. Each write to the journal
+//! carries a `fence`, the leader's fencing token.
 
 use std::sync::Arc;
 
@@ -11,16 +14,17 @@ use upkeep::peer_rpc::PeerResponse;
 use super::{LocalRequests, PeerRpcService};
 use crate::disks::CheckpointTransfers;
 
-/// Runs the state machine until the member stops. No engine view is in use after this returns.
+/// Runs the state machine until the member stops. When this returns, no checkpoint is reading from
+/// the storage engine.
 pub(crate) async fn run(
-    store: Arc<CheckpointTransfers>,
+    transfers: Arc<CheckpointTransfers>,
     requests: Arc<LocalRequests>,
     peer_rpc: Arc<PeerRpcService>,
 ) {
-    let mut machine = CheckpointScheduler::new(store.bytes_min, store.election_timeout);
+    let mut scheduler = CheckpointScheduler::new(transfers.bytes_min, transfers.election_timeout);
     let mut event = Some(Event::Done);
-    while let Some(previous) = event {
-        event = execute(machine.next(previous), &store, &requests, &peer_rpc).await;
+    while let Some(last_event) = event {
+        event = execute(scheduler.next(last_event), &transfers, &requests, &peer_rpc).await;
     }
 }
 
@@ -28,45 +32,50 @@ pub(crate) async fn run(
 /// has stopped.
 async fn execute(
     effect: Effect,
-    store: &Arc<CheckpointTransfers>,
+    transfers: &Arc<CheckpointTransfers>,
     requests: &LocalRequests,
     peer_rpc: &PeerRpcService,
 ) -> Option<Event> {
     let (shutdown, clock) = (&requests.shutdown, requests.effects.clock);
     Some(match effect {
         Effect::AwaitAppend => {
-            Event::Appended(shutdown.unless_stopped(store.to_store.next()).await?)
+            Event::Appended(shutdown.unless_stopped(transfers.to_store.next()).await?)
         }
         Effect::Commit(fence, checkpoint) => Event::Written(
-            store.write(fence, move |journal| journal.put_checkpoint(fence, checkpoint)).await?,
+            transfers
+                .write(fence, move |journal| journal.put_checkpoint(fence, checkpoint))
+                .await?,
         ),
         Effect::Observe => {
             let status = loop {
                 match requests.status().await {
                     Ok(status) => break status.consensus,
-                    // The node's queue is full, or closed.
-                    Err(_) => shutdown.unless_stopped(sleep(store.election_timeout)).await?,
+                    // The node's queue is full or closed. Retry later, unless the member has
+                    // stopped.
+                    Err(_) => shutdown.unless_stopped(sleep(transfers.election_timeout)).await?,
                 }
             };
-            let bytes = store.health.head().map_or(0, |head| head.bytes);
-            let observation = requests
-                .latest
-                .peek(|state| CheckpointObservation::of(clock.now(), &status, state, bytes));
+            let journal_bytes = transfers.health.head().map_or(0, |head| head.bytes);
+            let observation = requests.latest.peek(|state| {
+                CheckpointObservation::of(clock.now(), &status, state, journal_bytes)
+            });
             Event::Observed(observation)
         }
         Effect::Pause(duration) => {
             shutdown.unless_stopped(sleep(duration)).await.map(|()| Event::Done)?
         }
-        Effect::Report(checkpoint, began) => {
-            store.record_stored(&checkpoint, clock.now().since(began));
+        Effect::Report(checkpoint, started) => {
+            transfers.record_stored(&checkpoint, clock.now().since(started));
             Event::Done
         }
-        Effect::Store(fence) => Event::Stored(store.store(fence).await?),
+        Effect::Store(fence) => Event::Stored(transfers.store(fence).await?),
         Effect::Trim(fence) => {
-            Event::Written(store.write(fence, move |journal| journal.trim(fence)).await?)
+            Event::Written(transfers.write(fence, move |journal| journal.trim(fence)).await?)
         }
+        // Run a corruption check, because the checkpoint is about to replace the journal's entries.
+        // The background maintenance state machine (`upkeep`) compares the members' data.
         Effect::Verify => {
-            match shutdown.unless_stopped(peer_rpc.query_upkeep(upkeep::Event::Verify)).await? {
+            match shutdown.unless_stopped(peer_rpc.query_upkeep(upkeep::Event::VerifyData)).await? {
                 Ok(Some(PeerResponse::Done(()))) => Event::Verified,
                 _ => Event::Done,
             }

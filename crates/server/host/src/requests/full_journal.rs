@@ -1,8 +1,8 @@
 //! Makes a follower reject requests while the journal (the log in an external database) is full.
 //!
-//! A full database usually still has space for the small row that starts a term. So only the
-//! leader's appends fail, and a follower's own calls never show the fault. The follower therefore
-//! polls the leader.
+//! A full database usually still has space for the small row that starts a term. Only the leader's
+//! appends fail, so a follower never sees the error in its own database calls. It therefore polls
+//! the leader.
 
 use std::sync::Arc;
 
@@ -14,14 +14,16 @@ use super::LocalRequests;
 use crate::latest::{JournalAccess, JournalHealth};
 use crate::threads::journal_calls::fail_pending_requests;
 
-/// How many times per election timeout the leader is polled. A leader whose append fails keeps its
-/// term for at least one election timeout, so one late response does not hide the fault.
+/// How many times per election timeout the leader is polled. After a failed append, the leader
+/// stays in its term for at least one election timeout. With several polls in that time, the
+/// follower detects the error even if one response is late.
 const POLLS_PER_TIMEOUT: u32 = 4;
 
-/// Mirrors the leader's "database full" fault on this member, and clears it when the leader no
-/// longer has it. Never returns.
+/// Copies the leader's "database full" error to this member's journal health, and clears it when
+/// the leader reports that there is space again. Never returns.
 pub(crate) async fn run(requests: Arc<LocalRequests>, health: Arc<JournalHealth>) {
-    // The leader's response must not clear a fault that this member has encountered itself.
+    // Clear the error only after the leader has reported it. Otherwise a poll would clear an error
+    // that this member has encountered itself.
     let mut was_full = false;
     loop {
         sleep(requests.config.consensus.election_timeout / POLLS_PER_TIMEOUT).await;

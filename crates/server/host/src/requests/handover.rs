@@ -24,11 +24,11 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The pause after a transfer that was caused by unreadable data. It limits leader changes if no
 /// voter can read its data.
-const DAMAGED_BACKOFF: Duration = Duration::from_secs(60);
+const READ_FAILURE_BACKOFF: Duration = Duration::from_secs(60);
 
-/// Each step of choosing a successor times out after the election timeout divided by this. A
-/// healthy member responds much sooner, and after a whole timeout the others elect a leader by
-/// themselves.
+/// Each step of choosing a successor times out after the election timeout divided by this number. A
+/// healthy member responds much sooner, and after a whole election timeout the other members would
+/// elect a leader by themselves.
 const SELECTION_TIMEOUT_DIVISOR: u32 = 4;
 
 /// Transfers leadership to other voters.
@@ -43,16 +43,17 @@ impl LeadershipHandover {
     /// Transfers leadership, and waits until this member sees `to` as the leader.
     pub(crate) async fn transfer(&self, to: NodeId) -> Result<(), Error> {
         let mut status = self.latest.watch_leader_status();
-        let began = transfers::log_starting(self.latest.identity.node, to);
+        let started = transfers::log_starting(self.latest.identity.node, to);
         let ticket = Ticket(self.requests.ids.next_id());
         let sent = self.requests.send(ticket, Event::Transfer { ticket, to });
         let rejection = wait_for_result(sent, self.config.request_timeout);
-        // The node responds to this request only to reject it. Success shows as a leader change.
-        let done = status.wait_for(|status| status.leadership.leader == Some(to));
+        // The node responds to this request only if it rejects the transfer. Success is detected as
+        // a leader change.
+        let new_leader = status.wait_for(|status| status.leadership.leader == Some(to));
         tokio::select! {
-            done = done => {
-                drop(done.map_err(|_| Error::Stopped)?);
-                transfers::log_finished(self.latest.identity.node, to, began);
+            new_leader = new_leader => {
+                drop(new_leader.map_err(|_| Error::Stopped)?);
+                transfers::log_finished(self.latest.identity.node, to, started);
                 Ok(())
             }
             rejection = rejection => match rejection {
@@ -79,16 +80,16 @@ impl LeadershipHandover {
     }
 
     /// If this member is the leader, transfers leadership to another voter. Gives up after an
-    /// election timeout, or when that voter disconnects, because it may be stopping as well. The
-    /// other members then elect a leader by themselves.
+    /// election timeout. Also gives up if that voter disconnects, because it may be stopping as
+    /// well. The other members then elect a leader by themselves.
     pub(crate) async fn transfer_before_stop(&self) {
         let Some(to) = self.best_successor().await else {
             return transfers::log_skipped(&self.latest);
         };
         let disconnected = self.peers.wait_for_connections(|| !self.peers.is_connected(to));
         let error = tokio::select! {
-            done = timeout(self.config.consensus.election_timeout, self.transfer(to)) => {
-                match done {
+            result = timeout(self.config.consensus.election_timeout, self.transfer(to)) => {
+                match result {
                     Ok(Ok(())) => return,
                     Ok(Err(error)) => error,
                     Err(_) => Error::TimedOut(TimeoutCause::Transfer),
@@ -99,8 +100,9 @@ impl LeadershipHandover {
         transfers::log_failed(self.latest.identity.node, &error.to_string());
     }
 
-    /// Returns the connected voter with the longest log. A tie goes to the first that responds to a
-    /// request, because in an idle cluster the log of a frozen member looks up to date.
+    /// Returns the connected voter with the longest log. If several are tied, this picks the first
+    /// one that responds to a request, because in an idle cluster even the log of a frozen member
+    /// looks up to date.
     async fn best_successor(&self) -> Option<NodeId> {
         let step_timeout = self.config.consensus.election_timeout / SELECTION_TIMEOUT_DIVISOR;
         let mut successors = self.successors();
@@ -108,9 +110,9 @@ impl LeadershipHandover {
             && let Ok(Ok(status)) = timeout(step_timeout, self.requests.status()).await
         {
             let peers = &status.consensus.peers;
-            let matched = |id: NodeId| Some(peers.iter().find(|peer| peer.id == id)?.matched);
-            let highest = successors.iter().filter_map(|id| matched(*id)).max();
-            successors.retain(|id| matched(*id) == highest);
+            let match_index = |id: NodeId| Some(peers.iter().find(|peer| peer.id == id)?.matched);
+            let highest = successors.iter().filter_map(|id| match_index(*id)).max();
+            successors.retain(|id| match_index(*id) == highest);
         }
         if successors.len() > 1
             && let Ok(Some(id)) = timeout(step_timeout, self.first_to_respond(&successors)).await
@@ -135,22 +137,23 @@ impl LeadershipHandover {
         None
     }
 
-    /// Transfers leadership whenever this member cannot read its data to send a snapshot.
-    /// `failed_receiver` names the peer that needs the snapshot. The member keeps running and
-    /// voting, because the others may have no quorum until that peer has caught up.
+    /// Transfers leadership whenever this member cannot read its data to send a snapshot. The
+    /// `failed_receiver` channel carries the ID of the peer that needs the snapshot. This member
+    /// keeps running and voting, because the others may have no quorum until that peer has caught
+    /// up.
     pub(crate) async fn transfer_when_damaged(
         &self,
         mut failed_receiver: watch::Receiver<Option<NodeId>>,
     ) {
         while failed_receiver.changed().await.is_ok() {
-            let receiver = *failed_receiver.borrow();
+            let lagging_peer = *failed_receiver.borrow();
             // If the transfer fails, the next failed snapshot triggers another attempt.
-            if let Some(to) = self.best_successor().await.filter(|to| Some(*to) != receiver)
+            if let Some(to) = self.best_successor().await.filter(|to| Some(*to) != lagging_peer)
                 && self.transfer(to).await.is_ok()
             {
                 let cause = "the former leader cannot read its data";
                 self.latest.events.record_caused(&Incident::Elected(to), cause);
-                sleep(DAMAGED_BACKOFF).await;
+                sleep(READ_FAILURE_BACKOFF).await;
                 failed_receiver.mark_unchanged();
             }
             sleep(RETRY_INTERVAL).await;
@@ -160,11 +163,11 @@ impl LeadershipHandover {
     /// Transfers leadership whenever this member is the leader and its disk is full. Each attempt
     /// tries a different voter.
     pub(crate) async fn transfer_when_disk_full(&self, mut is_full: watch::Receiver<bool>) {
-        let (mut status, node) =
+        let (mut status, local_id) =
             (self.latest.watch_leader_status(), Some(self.latest.identity.node));
         let mut attempts = 0;
         while is_full.wait_for(|is_full| *is_full).await.is_ok()
-            && status.wait_for(|status| status.leadership.leader == node).await.is_ok()
+            && status.wait_for(|status| status.leadership.leader == local_id).await.is_ok()
         {
             if !*is_full.borrow() {
                 continue;

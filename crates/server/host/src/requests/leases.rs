@@ -1,5 +1,9 @@
 //! Serves lease keep-alives and TTL queries. Only the leader knows the lease deadlines, so the
 //! other members forward these requests to it.
+//!
+//! On the leader, the deadlines are in the state machine, which runs on its own thread. A query to
+//! that thread has a `ticket` (a request ID), and its response is a `MachineResponse`, imported
+//! here as `Reading`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,10 +52,10 @@ impl LeaseRequests {
     /// Renews a lease, if necessary through the leader. Returns its TTL in seconds, or `None` if
     /// there is no such lease.
     pub(crate) async fn keep_alive(&self, id: LeaseId) -> Result<Option<i64>, Error> {
-        if let Some(ttl_s) = self.renew_inline(id) {
+        if let Some(ttl_s) = self.try_renew_inline(id) {
             return Ok(Some(ttl_s));
         }
-        // Boxed, so that the common case above has a small future.
+        // Boxed, so that this path does not enlarge the future of the common case above.
         Box::pin(self.retry_across_elections(|| async move {
             if self.latest.is_leader() {
                 return self.keep_alive_as_leader(id).await;
@@ -88,27 +92,28 @@ impl LeaseRequests {
         .await
     }
 
-    /// Retries `attempt` while it fails because this member has just lost or won leadership, since
-    /// the new leader can serve it. Gives up after the request timeout.
+    /// Retries `attempt` while it fails because this member has just lost or won leadership. The
+    /// new leader can serve the request. Gives up after the request timeout.
     async fn retry_across_elections<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let is_retried =
+        let should_retry =
             |response: &_| matches!(response, Err(Error::LeaderChanged | Error::NotLeader));
         let attempts = async {
             let response = attempt().await;
-            if !is_retried(&response) {
+            if !should_retry(&response) {
                 return response;
             }
             let mut status = self.latest.watch_leader_status();
             loop {
-                // The node publishes a leadership change before it passes the change to the state
-                // machine. A status request completes after both, so it serves as a barrier. If the
-                // node's queue is full, the attempt may come too early, and is retried.
+                // The node publishes a leadership change first, and notifies the state machine
+                // afterwards. A status request completes after both steps, so it serves as a
+                // barrier. If the node's queue is full, the barrier fails; the attempt may then
+                // fail again, and is retried.
                 _ = self.requests.status().await;
                 let response = attempt().await;
-                if !is_retried(&response) {
+                if !should_retry(&response) {
                     return response;
                 }
                 let changed = self.requests.shutdown.unless_stopped(status.changed()).await;
@@ -128,23 +133,23 @@ impl LeaseRequests {
         }
     }
 
-    /// Renews a lease on the leader. A lease that is past its deadline is never renewed: the state
-    /// machine responds after the lease is revoked. If the lease has a checkpoint, it responds
-    /// after the checkpoint is cleared.
+    /// Renews a lease on the leader. An expired lease is never renewed: the state machine delays
+    /// its response until the lease is revoked. If the lease's remaining TTL is checkpointed in the
+    /// log, the response is delayed until the checkpoint is cleared.
     pub(crate) async fn keep_alive_as_leader(&self, id: LeaseId) -> Result<Option<i64>, Error> {
-        match self.renew_inline(id) {
+        match self.try_renew_inline(id) {
             Some(ttl_s) => Ok(Some(ttl_s)),
             None => self.as_leader(self.renew(id)).await,
         }
     }
 
-    /// Renews a lease on this thread if the state machine is idle, which costs far less than waking
-    /// its thread. Returns `None` if [`as_leader`](Self::as_leader) or [`renew`](Self::renew) would
-    /// wait or fail.
-    fn renew_inline(&self, id: LeaseId) -> Option<i64> {
-        let initial = self.latest.leader_status();
-        let is_leader =
-            initial.ready && initial.leadership.leader == Some(self.latest.identity.node);
+    /// The fast path: renews a lease on the calling thread if the state machine is idle, which
+    /// costs far less than waking its thread. Returns `None` if the renewal would have to wait or
+    /// would fail. The caller then takes the slow path through [`renew`](Self::renew).
+    fn try_renew_inline(&self, id: LeaseId) -> Option<i64> {
+        let initial_status = self.latest.leader_status();
+        let is_leader = initial_status.ready
+            && initial_status.leadership.leader == Some(self.latest.identity.node);
         if !is_leader || self.config.renewals_wait {
             return None;
         }
@@ -154,9 +159,9 @@ impl LeaseRequests {
         let ttl_s = result.map_err(|reason| shutdown.stop(reason)).ok()?;
         queues.applier.put_back(applier);
         // Check leadership after the renewal, not before, because the process can be suspended at
-        // any moment.
+        // any moment. After such a stall, another leader may have been elected.
         let is_still_leader = effects.stalls.unconfirmed_stalls(effects.clock.now()).is_none()
-            && self.latest.leader_status().leadership == initial.leadership;
+            && self.latest.leader_status().leadership == initial_status.leadership;
         ttl_s.filter(|_| is_still_leader).inspect(|_| self.metrics.leases.renewed.add(1))
     }
 
@@ -170,21 +175,23 @@ impl LeaseRequests {
     }
 
     /// Runs `work`, which only the leader can do, once this member has applied the entries of
-    /// earlier terms. Fails with [`Error::LeaderChanged`] as soon as this member is not the leader
-    /// of its current term, because the work may be waiting for a quorum or a disk that the next
-    /// leader does not need.
+    /// earlier terms.
+    ///
+    /// Fails with [`Error::LeaderChanged`] as soon as this member loses leadership or the term
+    /// changes. It does not wait for `work` then, because `work` may be blocked on a quorum or a
+    /// disk that the next leader does not need.
     async fn as_leader<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        let (initial, node) = (self.latest.leader_status(), self.latest.identity.node);
+        let (initial_status, node) = (self.latest.leader_status(), self.latest.identity.node);
         let is_deposed = |current: &LeaderStatus| {
             (current.leadership.term, current.leadership.leader)
-                != (initial.leadership.term, Some(node))
+                != (initial_status.leadership.term, Some(node))
         };
-        let result = async {
-            if !initial.ready {
+        let serve = async {
+            if !initial_status.ready {
                 let ready = self.latest.wait_for_leader_status(|current| current.ready);
                 self.requests.shutdown.unless_stopped(ready).await.ok_or(Error::Stopped)?;
-                // A barrier: the node responds only after it has told the state machine that it is
-                // the leader.
+                // A barrier: the node responds to a status request only after it has notified the
+                // state machine that this member is the leader.
                 self.requests.status().await?;
             }
             work.await
@@ -192,10 +199,10 @@ impl LeaseRequests {
         let response = tokio::select! {
             biased;
             _ = self.latest.wait_for_leader_status(is_deposed) => return Err(Error::LeaderChanged),
-            response = timeout(self.config.request_timeout, result) => response,
+            response = timeout(self.config.request_timeout, serve) => response,
         };
-        // Any leader can confirm a read, so a successful read does not prove that this member is
-        // still the leader.
+        // `work` may have succeeded with a linearizable read that a new leader confirmed, so its
+        // success does not prove that this member is still the leader.
         if is_deposed(&self.latest.leader_status()) {
             return Err(Error::LeaderChanged);
         }
@@ -225,14 +232,17 @@ impl LeaseRequests {
                     return Ok(Some(ttl_s));
                 }
                 RenewalOutcome::Unknown if has_caught_up => return Ok(None),
-                // An entry that is committed but not applied here may have granted the lease.
+                // The lease may have been granted by an entry that is committed but not yet applied
+                // here.
                 RenewalOutcome::Unknown => {
                     self.catch_up().await?;
                     has_caught_up = true;
                 }
                 RenewalOutcome::NotPrimary => return Err(Error::LeaderChanged),
                 RenewalOutcome::Expired | RenewalOutcome::NeedsCheckpoint => {
-                    unreachable!("the state machine must hold a keep-alive that is {renewal:?}")
+                    unreachable!(
+                        "the state machine must defer its response to a keep-alive that is {renewal:?}"
+                    )
                 }
             }
         }
@@ -246,15 +256,16 @@ impl LeaseRequests {
         self.catch_up().await?;
         let response =
             self.requests.query_machine(|ticket| MachineRequest::TimeToLive { ticket, id }).await?;
-        let Reading::Remaining(known) = response else {
-            unreachable!("expected a remaining time, got {response:?}");
+        let Reading::Remaining(ttl_on_leader) = response else {
+            unreachable!("expected a remaining TTL, got {response:?}");
         };
-        let Some(ttl) = known.ok_or(Error::LeaderChanged)? else { return Ok(None) };
+        let Some(ttl) = ttl_on_leader.ok_or(Error::LeaderChanged)? else { return Ok(None) };
         let attached_keys = match keys {
             LeaseKeys::Named => self.reads.read(move |published| lease_keys(published, id)).await?,
             LeaseKeys::Omitted => Vec::new(),
         };
-        // A new leader extends all leases, but as in etcd none reports more than its TTL.
+        // A new leader extends all leases, so the remaining time can exceed the TTL. As in etcd,
+        // report at most the TTL.
         Ok(Some(TimeToLive {
             remaining_s: ttl.remaining_s.min(ttl.ttl_s),
             ttl_s: ttl.ttl_s,
@@ -262,9 +273,9 @@ impl LeaseRequests {
         }))
     }
 
-    /// Checks that this member is still the leader. If its node has stalled since a quorum last
-    /// confirmed that, another leader may have been elected, so this confirms it again with a
-    /// linearizable read.
+    /// Checks that this member is still the leader. If the node has stalled since a quorum last
+    /// confirmed its leadership, another leader may have been elected meanwhile. In that case, this
+    /// confirms leadership again with a linearizable read.
     async fn ensure_leadership(&self) -> Result<(), Error> {
         let effects = &self.requests.effects;
         let Some(stalls) = effects.stalls.unconfirmed_stalls(effects.clock.now()) else {
@@ -285,13 +296,13 @@ impl LeaseRequests {
     }
 
     /// Waits until this member has applied every write that completed before this call. Fails if
-    /// the state machine is slow. If the quorum is slow instead, keeps waiting, because an election
-    /// will follow. The caller must apply a timeout.
+    /// the delay is caused by slow applies. If it is caused by a slow quorum, this keeps waiting,
+    /// because an election will follow. The caller must apply a timeout.
     async fn catch_up(&self) -> Result<(), Error> {
         loop {
             match self.requests.linearize(APPLY_WAIT_MAX).await {
                 Err(Error::TimedOut(TimeoutCause::Unknown)) => {}
-                done => return done,
+                result => return result,
             }
             let status = self.requests.status().await?.consensus;
             if status.applied < status.commit {

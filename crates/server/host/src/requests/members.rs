@@ -12,7 +12,7 @@ use tracing::{error, warn};
 use units::NodeId;
 use upkeep::peer_rpc::{PeerRequest, PeerResponse};
 
-use super::{LocalRequests, Proposer};
+use super::{AllowedLeader, LocalRequests};
 use crate::config::Config;
 use crate::error::{Error, TimeoutCause};
 use crate::latest::LatestState;
@@ -51,20 +51,22 @@ impl MembershipChanges {
         };
         match change {
             MemberChange::Promote { id } => self.promote(id, None).await,
-            _ => self.change_if_safe(&change, Proposer::AnyLeader).await,
+            _ => self.change_if_safe(&change, AllowedLeader::AnyLeader).await,
         }
     }
 
-    /// Adds a learner even while a voter is down, which etcd refuses to do. A learner does not
-    /// increase the quorum, and may be the replacement for that voter.
+    /// Adds a learner even while a voter is down, which etcd does not allow. That is safe because a
+    /// learner does not increase the quorum, and useful because the learner may be that voter's
+    /// replacement.
     pub(crate) async fn add_spare_learner(&self, learner: Member) -> Result<Arc<Members>, Error> {
         let change = MemberChange::Add(Member { is_learner: true, ..learner });
         let _guard = self.check_learner_limit(&change).await?;
-        self.requests.propose_change(&change, Proposer::AnyLeader).await
+        self.requests.propose_change(&change, AllowedLeader::AnyLeader).await
     }
 
-    /// Enforces this member's learner limit, at the command levels at which the state machine does
-    /// not enforce one. The returned guard blocks the next addition until this one has finished.
+    /// Enforces the limit on the number of learners. Before command level `CORRECTED` (a version of
+    /// the replicated behavior), the state machine enforces the limit, and this does nothing. The
+    /// returned guard blocks the next addition until this one has finished.
     async fn check_learner_limit(
         &self,
         change: &MemberChange,
@@ -84,7 +86,7 @@ impl MembershipChanges {
     pub(crate) async fn change_if_safe(
         &self,
         change: &MemberChange,
-        proposer: Proposer,
+        allowed_leader: AllowedLeader,
     ) -> Result<Arc<Members>, Error> {
         let node = self.latest.identity.node;
         let members = self.latest.peek(|state| Arc::clone(&state.members));
@@ -93,7 +95,7 @@ impl MembershipChanges {
         self.rules
             .check(change, &members, connected_for)
             .inspect_err(|error| log_lines::members::log_unsafe_change(node, change, *error))?;
-        let outcome = self.requests.propose_change(change, proposer).await;
+        let outcome = self.requests.propose_change(change, allowed_leader).await;
         if matches!(outcome, Ok(_) | Err(Error::Refused(_))) {
             log_lines::members::log_committed_change(node, change);
         }
@@ -107,19 +109,20 @@ impl MembershipChanges {
         id: NodeId,
         token: Option<&str>,
     ) -> Result<Arc<Members>, Error> {
-        // With a journal, members register themselves and none is a learner, so the request fails
-        // without being forwarded.
+        // With a journal (a log in an external database), members register themselves and there are
+        // no learners. The request then fails locally, instead of being forwarded.
         if self.latest.is_leader() || self.rules.members_self_register {
             match self.promote_as_leader(id).await {
                 // This member has just lost leadership, so forward the request to the new leader.
                 Err(Error::NotLeader) => {}
-                promoted => return promoted,
+                result => return result,
             }
         }
         let response = self.peers.request_from_leader(PeerRequest::Promote(id.0), token);
         match timeout(self.config.request_timeout, response).await {
             Ok(Ok(PeerResponse::Done(_))) => {
-                // The returned member list must include the change.
+                // Wait until the promotion is applied locally, because the returned member list
+                // must include it.
                 self.requests.linearize(self.config.request_timeout).await?;
                 Ok(Arc::clone(&self.latest.published().members))
             }
@@ -132,28 +135,28 @@ impl MembershipChanges {
 
     /// Promotes a learner to a voter, on the leader.
     pub(crate) async fn promote_as_leader(&self, id: NodeId) -> Result<Arc<Members>, Error> {
-        self.promote_as(id, Proposer::AnyLeader).await
+        self.promote_and_count(id, AllowedLeader::AnyLeader).await
     }
 
-    pub(crate) async fn promote_as(
+    pub(crate) async fn promote_and_count(
         &self,
         id: NodeId,
-        proposer: Proposer,
+        allowed_leader: AllowedLeader,
     ) -> Result<Arc<Members>, Error> {
         if self.rules.members_self_register {
             return Err(Error::NotCapable);
         }
-        let promoted = self.promote_if_ready(id, proposer).await;
-        if !matches!(promoted, Err(Error::NotLeader)) {
-            self.metrics.note_promotion(promoted.as_ref().err().copied());
+        let result = self.promote_if_ready(id, allowed_leader).await;
+        if !matches!(result, Err(Error::NotLeader)) {
+            self.metrics.note_promotion(result.as_ref().err().copied());
         }
-        promoted
+        result
     }
 
     async fn promote_if_ready(
         &self,
         id: NodeId,
-        proposer: Proposer,
+        allowed_leader: AllowedLeader,
     ) -> Result<Arc<Members>, Error> {
         let status = self.requests.status().await?;
         // A peer may have forwarded the request while this member was still the leader.
@@ -166,16 +169,17 @@ impl MembershipChanges {
             return Err(Error::Refused(Refusal::MemberNotLearner));
         }
         let peers = &status.consensus.peers;
-        let matched = peers.iter().find(|peer| peer.id == id).map_or(0, |peer| peer.matched.0);
-        let last = status.consensus.persisted.0;
-        if matched.saturating_mul(100) < last.saturating_mul(READY_PERCENT) {
+        let learner_index =
+            peers.iter().find(|peer| peer.id == id).map_or(0, |peer| peer.matched.0);
+        let leader_index = status.consensus.persisted.0;
+        if learner_index.saturating_mul(100) < leader_index.saturating_mul(READY_PERCENT) {
             error!(
-                "learner-ready-percent" = matched as f64 / last as f64,
+                "learner-ready-percent" = learner_index as f64 / leader_index as f64,
                 "ready-percent-threshold" = READY_PERCENT as f64 / 100.0,
                 "rejecting promote learner: learner is not ready"
             );
             return Err(Error::LearnerNotReady);
         }
-        self.change_if_safe(&MemberChange::Promote { id }, proposer).await
+        self.change_if_safe(&MemberChange::Promote { id }, allowed_leader).await
     }
 }

@@ -1,7 +1,8 @@
 //! Checks commands before they are proposed in a mixed cluster, in which some members may run etcd.
 //!
-//! Older etcd releases apply some entries that etcdd refuses, so the members would diverge. Such an
-//! entry must not enter the log, so the proposing member refuses the command first.
+//! Older etcd releases accept some commands that etcdd refuses. If such a command entered the log,
+//! the members would diverge. The proposing member therefore checks the command against its own
+//! state first, and refuses it without proposing it.
 
 use proto::etcdserverpb::TxnRequest;
 use proto::etcdserverpb::request_op::Request;
@@ -23,8 +24,9 @@ pub(super) async fn precheck(
         return Ok(());
     }
     let precheck = || latest.published().precheck(command).map_err(|fault| shutdown.fail(fault));
-    // This member may be behind, so a refusal may be outdated, and a revision that it can still
-    // read may be compacted already. In both cases, check again on the latest state.
+    // This member's state may be stale. A refusal may then be outdated, or a revision that is
+    // readable here may already be compacted on the leader. So if the command is refused or reads
+    // an old revision, check it again on the latest state.
     let reads_history =
         matches!(CommandOp::of(command), CommandOp::Txn(txn) if reads_at_revision(txn));
     if !reads_history && precheck()?.is_ok() {

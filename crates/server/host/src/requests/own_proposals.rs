@@ -9,28 +9,29 @@ use node::ProposalPriority;
 use state::{CommandOp, Level};
 use tokio::sync::{Semaphore, mpsc};
 
-use super::{LocalRequests, Proposer};
+use super::{AllowedLeader, LocalRequests};
 use crate::log_lines::compactions::AutoCompactionLog;
 use crate::threads::OwnProposal;
 
-/// The maximum number of proposals in flight from each queue. They must not crowd out clients, for
-/// example when many leases expire. Same as in etcd.
+/// The maximum number of proposals in flight from each queue, so that they do not crowd out
+/// clients, for example when many leases expire. Same as in etcd.
 const IN_FLIGHT_MAX: usize = 16;
 
-/// Proposes the state machine's commands. Their outcomes are only logged, because the state machine
-/// sees when a command is applied, and proposes a lost one again.
+/// Proposes the state machine's commands. Their results are only logged: the state machine itself
+/// sees when a command is applied, and proposes a lost command again.
 pub(crate) async fn run(
     requests: Arc<LocalRequests>,
     mut commands: mpsc::UnboundedReceiver<OwnProposal>,
 ) {
-    // Lease checkpoints have their own queue. Keep-alives wait for checkpoints to be cleared, so
-    // those commands must not queue behind revocations. The state machine limits the rate of both.
+    // Lease checkpoint commands have their own queue. A keep-alive waits until its lease's
+    // checkpoint is cleared, so these commands must not queue behind revocations. The channels can
+    // be unbounded, because the state machine limits the rate of both kinds.
     let (checkpoints, queued_checkpoints) = mpsc::unbounded_channel();
     let (others, queued_others) = mpsc::unbounded_channel();
     let dispatch = async move {
         while let Some(proposal) = commands.recv().await {
             let queue = if proposal.0.lease_checkpoint.is_some() { &checkpoints } else { &others };
-            queue.send(proposal).expect("a queue is read until its sender is dropped");
+            queue.send(proposal).expect("the receiver must outlive its sender");
         }
     };
     tokio::join!(
@@ -40,39 +41,42 @@ pub(crate) async fn run(
     );
 }
 
-/// Proposes the commands of one queue. Lease checkpoints are submitted in order, because the
-/// command that clears a checkpoint must follow it in the log.
+/// Proposes the commands of one queue, concurrently. Lease checkpoint commands are submitted in
+/// order, because the command that clears a checkpoint must follow that checkpoint in the log.
 async fn propose_all(
     requests: &Arc<LocalRequests>,
     mut queue: mpsc::UnboundedReceiver<OwnProposal>,
 ) {
     let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
-    // A proposal is submitted to the node on its first poll, so polling once preserves the order.
-    // Below this command level it may wait first, and must be awaited instead.
-    let may_wait = || requests.latest.peek(|state| state.level) < Level::IMPORTED;
+    // Normally a proposal reaches the node when its future is first polled, so polling each future
+    // once before spawning it preserves the order. But while the cluster's command level (its set
+    // of enabled replicated features) is below `IMPORTED`, a proposal may wait before it reaches
+    // the node. An ordered proposal must then be awaited to completion.
+    let is_level_too_low = || requests.latest.peek(|state| state.level) < Level::IMPORTED;
     while let Some(proposal) = queue.recv().await {
         let is_ordered = proposal.0.lease_checkpoint.is_some();
         let permit = Arc::clone(&permits).acquire_owned().await;
         let task_requests = Arc::clone(requests);
-        let mut proposing = Box::pin(async move {
+        let mut proposal_task = Box::pin(async move {
             propose(&task_requests, proposal).await;
             drop(permit);
         });
         if is_ordered {
-            let could_wait = may_wait();
-            if poll_fn(|context| Poll::Ready(proposing.as_mut().poll(context))).await.is_ready() {
+            let was_level_too_low = is_level_too_low();
+            if poll_fn(|context| Poll::Ready(proposal_task.as_mut().poll(context))).await.is_ready()
+            {
                 continue;
             }
-            if could_wait || may_wait() {
-                proposing.await;
+            if was_level_too_low || is_level_too_low() {
+                proposal_task.await;
                 continue;
             }
         }
-        tokio::spawn(proposing);
+        tokio::spawn(proposal_task);
     }
 }
 
-async fn propose(requests: &LocalRequests, (command, by_leader_of): OwnProposal) {
+async fn propose(requests: &LocalRequests, (command, required_term): OwnProposal) {
     // The state machine revokes only expired leases.
     requests
         .metrics
@@ -81,9 +85,9 @@ async fn propose(requests: &LocalRequests, (command, by_leader_of): OwnProposal)
         .add(u64::from(matches!(CommandOp::of(&command), CommandOp::Revoke(_))));
     let config = requests.config.state.or_shared(requests.latest.published().registry());
     let compaction = AutoCompactionLog::begin(&command, &config);
-    let proposer = by_leader_of.map_or(Proposer::AnyLeader, Proposer::LeaderOf);
-    let outcome = requests.propose(*command, ProposalPriority::Urgent, proposer).await;
+    let allowed_leader = required_term.map_or(AllowedLeader::AnyLeader, AllowedLeader::LeaderOf);
+    let result = requests.propose(*command, ProposalPriority::Urgent, allowed_leader).await;
     if let Some(compaction) = compaction {
-        compaction.end(&outcome);
+        compaction.end(&result);
     }
 }

@@ -1,5 +1,9 @@
 //! Serves the peer RPCs of other members. Local requests for hashes, migrations and upgrades use
 //! the same code.
+//!
+//! Many requests are passed on to `upkeep`, the state machine for background maintenance. Some
+//! depend on the cluster's *command level*, the set of replicated features that it has enabled. A
+//! *mixed cluster* is one that etcd members can join.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -16,7 +20,7 @@ use state::read::{cached_hash_kv, hash_kv};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use units::{LeaseId, NodeId, Revision};
 use upkeep::peer_rpc::{
-    Hashed, LeaseTtlQuery, LeaseTtlReply, PeerFeatures, PeerRequest, PeerResponse,
+    HashReport, LeaseTtlQuery, LeaseTtlReply, PeerFeatures, PeerRequest, PeerResponse,
 };
 use upkeep::{Event, PeerRequestId, UpgradeAction};
 
@@ -29,12 +33,12 @@ use crate::monitoring::Metrics;
 use crate::peers::PeerNetwork;
 use crate::queues::WorkQueues;
 
-/// The highest command level of the releases that request a lease's keys from the leader. Above
-/// this level no member sends that request, so it is rejected.
+/// Older releases request a lease's keys from the leader. They support command levels only up to
+/// this one, so at higher levels no member sends that request, and it is rejected.
 const LEASE_KEYS_LEVEL_MAX: Level = Level(4);
 
-/// Serves the peer RPCs for forwarded client requests and for this member's status. All others go
-/// to `upkeep`, the state machine for background maintenance.
+/// Serves peer RPCs. It handles forwarded client requests and queries about this member's status
+/// itself, and passes all others to `upkeep`.
 pub(crate) struct PeerRpcService {
     pub(crate) config: Arc<Config>,
     pub(crate) ids: Arc<RequestIdGenerator>,
@@ -60,7 +64,7 @@ impl PeerRpcService {
                 self.members.promote_as_leader(NodeId(id)).await.map(|_| PeerResponse::Done(()))
             }
             PeerRequest::Hash(revision) => {
-                self.local_hash(Revision(revision)).await.map(PeerResponse::Hashed)
+                self.local_hash(Revision(revision)).await.map(PeerResponse::HashReport)
             }
             PeerRequest::JournalFull(()) => Ok(PeerResponse::JournalFull(
                 self.latest.journal_refusal() == Some(FaultKind::Full),
@@ -76,10 +80,12 @@ impl PeerRpcService {
                 checks_compactions: self.config.checks.compactions.is_some(),
             })),
             _ => match self.query_upkeep(|id| Event::PeerRequest { id, request }).await.ok()?? {
-                PeerResponse::ReconcilerSettings(mut candidacy) => {
+                // Whether backups can be saved may have changed since startup, so report the
+                // current value.
+                PeerResponse::ReconcilerSettings(mut settings) => {
                     let can_save = *self.latest.saves_backups.lock();
-                    candidacy.saves_backups = can_save.unwrap_or(candidacy.saves_backups);
-                    Ok(PeerResponse::ReconcilerSettings(candidacy))
+                    settings.saves_backups = can_save.unwrap_or(settings.saves_backups);
+                    Ok(PeerResponse::ReconcilerSettings(settings))
                 }
                 response => Ok(response),
             },
@@ -87,8 +93,8 @@ impl PeerRpcService {
         Some(response.unwrap_or_else(PeerResponse::from))
     }
 
-    /// Has `upkeep` turn a mixed cluster into an etcdd-only cluster, or back. The inner error lists
-    /// the obstacles that prevent the transition.
+    /// Converts a mixed cluster into an etcdd-only cluster, or back, through `upkeep`. The inner
+    /// error lists the reasons why the transition is not possible.
     pub(crate) async fn migrate(
         &self,
         transition: ClusterTransition,
@@ -100,13 +106,13 @@ impl PeerRpcService {
         let response = self.query_upkeep(|id| Event::Migrate { id, transition }).await?;
         match response.ok_or(Error::Stopped)?.into_result()? {
             PeerResponse::Done(()) => Ok(Ok(())),
-            PeerResponse::Blocked(obstacles) => Ok(Err(obstacles.reasons)),
+            PeerResponse::Blocked(blockers) => Ok(Err(blockers.reasons)),
             _ => Err(Error::TimedOut(TimeoutCause::Unknown)),
         }
     }
 
-    /// Has `upkeep` query the members for their releases, and raise the command level if `action`
-    /// says so.
+    /// Queries the members for their releases through `upkeep`, and raises the command level if
+    /// `action` requests that.
     pub(crate) async fn upgrade(&self, action: UpgradeAction) -> Result<StatusResponse, Error> {
         let response = self.query_upkeep(|id| Event::Upgrade { id, action }).await?;
         match response.ok_or(Error::Stopped)?.into_result()? {
@@ -118,11 +124,11 @@ impl PeerRpcService {
     /// Sends `upkeep` an event with a new request ID, and waits for its response.
     pub(crate) async fn query_upkeep(
         &self,
-        event: impl FnOnce(PeerRequestId) -> Event,
+        make_event: impl FnOnce(PeerRequestId) -> Event,
     ) -> Result<Option<PeerResponse>, Error> {
         let id = self.ids.next_id();
         let response = self.queues.upkeep_requests.register(Ticket(id))?;
-        self.queues.upkeep.post(event(PeerRequestId(id)));
+        self.queues.upkeep.post(make_event(PeerRequestId(id)));
         response.await.map_err(|_| Error::Stopped)
     }
 
@@ -149,15 +155,15 @@ impl PeerRpcService {
     }
 
     /// Returns the hash of this member's keyspace at a revision; 0 means the latest.
-    async fn local_hash(&self, revision: Revision) -> Result<Hashed, Error> {
+    async fn local_hash(&self, revision: Revision) -> Result<HashReport, Error> {
         self.compute_hash(revision, None).await
     }
 
     /// Like [`local_hash`](Self::local_hash), but incremental: it reads only the changes since the
     /// previous call.
     pub(crate) async fn cached_hash(&self, revision: Revision) -> Result<KeyspaceHash, Error> {
-        // The state is read after the lock is taken, so the cache never sees an older state than
-        // before.
+        // Take the lock before the state is read, so that the cache sees states in increasing
+        // order.
         let cache = Arc::clone(&self.hash_cache).lock_owned().await;
         self.compute_hash(revision, Some(cache)).await.map(KeyspaceHash::from_response)
     }
@@ -166,24 +172,28 @@ impl PeerRpcService {
         &self,
         revision: Revision,
         cache: Option<OwnedMutexGuard<HashCache>>,
-    ) -> Result<Hashed, Error> {
-        // Return no hash of data that is known to differ, because a leader that runs etcd would
-        // raise the CORRUPT alarm.
+    ) -> Result<HashReport, Error> {
+        // A member that is out of service has data that is known to differ. Return no hash, because
+        // a leader that runs etcd would raise the CORRUPT alarm.
         if self.latest.is_out_of_service() {
             return Err(Error::Unhealthy);
         }
         if let Some(saved) = self.hashes.find(revision).await {
-            // The saved hash has the latest revision as of the compaction, so update that field.
-            return Ok(Hashed { newest: self.latest.published().snapshot.revision().0, ..saved });
+            // This hash was saved by a compaction. Its `newest` field is the latest revision at
+            // that time, so update it.
+            return Ok(HashReport {
+                newest: self.latest.published().snapshot.revision().0,
+                ..saved
+            });
         }
-        let began = Instant::now();
+        let started = Instant::now();
         let pace = Arc::clone(&self.hashes.pace);
         let hash = self.reads.read(move |state| match cache {
             Some(mut cache) => cached_hash_kv(&pace.awaited_state(state), revision, &mut cache),
             None => hash_kv(&pace.awaited_state(state), revision),
         });
         let hash = hash.await??;
-        self.metrics.hash_kv.took(began.elapsed());
+        self.metrics.hash_kv.took(started.elapsed());
         Ok(hash.into())
     }
 
@@ -197,7 +207,7 @@ impl PeerRpcService {
             self.local_hash(revision).await?
         } else {
             match self.peers.request(member, PeerRequest::Hash(revision.0)).await? {
-                PeerResponse::Hashed(hash) => hash,
+                PeerResponse::HashReport(hash) => hash,
                 _ => return Err(Error::TimedOut(TimeoutCause::Unknown)),
             }
         };

@@ -1,9 +1,19 @@
-//! Probes this member's health, to tell whether its clients would be better served by another
+//! Probes this member's health, to detect when its clients would be better served by another
 //! member.
 //!
-//! A *probe* is a linearizable read that the member makes at short intervals. If a probe is late,
-//! or disk space is low, the member also queries its peers, to distinguish its own problem from one
-//! that all members share. The result is a [`ServingHealth`].
+//! A *probe* is a linearizable read that the member makes at short intervals. It is *late* if it
+//! takes more than a quarter of an election timeout. Two kinds of status result from it:
+//!
+//! - A [`ProbeReport`] describes this member's own probe, and is what peers get when they query it.
+//!   It is `Late` while an overdue probe is still running, and `Slow` after that probe has
+//!   completed.
+//! - A [`ServingHealth`] compares this member with its peers' reports, to distinguish its own
+//!   problem from one that all members share. It is `Behind` if the probe is stuck although another
+//!   member serves normally, `Slow` if probes are late but do complete, and `Partitioned` if no
+//!   quorum is reachable.
+//!
+//! A grace period that adapts to recent probe latency keeps an overloaded member from being judged
+//! `Behind` or `Partitioned` too early.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -27,60 +37,69 @@ pub(crate) struct HealthProber<'a, R> {
 }
 
 impl<R: Fn(ServingHealth)> HealthProber<'_, R> {
-    /// Probes until the future is dropped. A probe starts at most half an election timeout after a
-    /// failure, and counts as late after a quarter. So by the time one member has waited for a
-    /// whole timeout, all others that are affected by the same failure know that they are late too.
+    /// Probes until the future is dropped.
+    ///
+    /// Probes start every half election timeout, and are late after a quarter. So every member that
+    /// a failure affects reports `Late` within three quarters of an election timeout. A member
+    /// queries its peers only after a whole election timeout, when their reports already show the
+    /// failure.
     pub(crate) async fn run(&self) {
-        let (election_timeout, mut low_since) = (self.election_timeout(), None);
-        let (mut patience, mut health) = (ProbeGracePeriod::default(), ServingHealth::Healthy);
+        let (election_timeout, mut low_space_since) = (self.election_timeout(), None);
+        let (mut grace_period, mut disk_health) =
+            (ProbeGracePeriod::default(), ServingHealth::Healthy);
         loop {
-            let (began, mut probe, mut verdict) =
+            let (started, mut probe, mut health_while_late) =
                 (Instant::now(), pin!(self.requests.probe()), ServingHealth::Healthy);
             let is_late = timeout(election_timeout / 4, &mut probe).await.is_err();
             if is_late {
-                self.requests.latest.probe.lock().report = ProbeReport::Late;
-                // A member with a full disk has rejected writes since its space became low, so
-                // count from then.
-                let is_full = self.requests.free_space.intake() == Intake::Closed;
-                let since = low_since.filter(|_| is_full).unwrap_or(began);
+                self.requests.latest.probe.lock().report = ProbeReport::Overdue;
+                // A member with a full disk has been rejecting writes ever since its space became
+                // low, so measure the delay from that time.
+                let is_disk_full = self.requests.free_space.intake() == Intake::Closed;
+                let failing_since = low_space_since.filter(|_| is_disk_full).unwrap_or(started);
                 tokio::select! {
                     biased;
                     () = probe => {}
-                    () = self.assess_while_late(since, patience, &mut verdict) => {}
+                    () = self.assess_while_late(failing_since, grace_period, &mut health_while_late) => {}
                 }
             }
-            patience.record(began.elapsed(), self.requests.config.request_timeout);
-            // The member is serving again, but only a probe that is not late shows that it has
-            // caught up.
+            grace_period.record(started.elapsed(), self.requests.config.request_timeout);
+            // The probe has completed, but it was late. Report `Slow` and probe again at once,
+            // because only a timely probe shows that the member has caught up.
             if matches!(
-                verdict,
-                ServingHealth::Behind | ServingHealth::Slow | ServingHealth::BehindAndFull
+                health_while_late,
+                ServingHealth::Stalled | ServingHealth::Slow | ServingHealth::StalledOutOfSpace
             ) {
                 (self.report)(ServingHealth::Slow);
                 continue;
             }
-            let is_low = !self.requests.free_space.is_ample();
-            let report = match (is_late, is_low) {
-                (true, true) => ProbeReport::Late,
-                (true, false) => ProbeReport::Slow,
+            let is_low_on_space = !self.requests.free_space.is_ample();
+            let report = match (is_late, is_low_on_space) {
+                (true, true) => ProbeReport::Overdue,
+                (true, false) => ProbeReport::SucceededLate,
                 (false, true) => ProbeReport::LowOnSpace,
                 (false, false) => ProbeReport::Timely,
             };
             *self.requests.latest.probe.lock() = ProbeState { report, has_lost_leader: false };
-            low_since = low_since.or(Some(began)).filter(|_| is_low);
-            health = match low_since {
-                Some(since) if since.elapsed() >= election_timeout => {
-                    // Over slow links, a peer's response takes about as long as the probe.
-                    let wait = (2 * began.elapsed()).clamp(election_timeout / 4, election_timeout);
-                    self.collect_peer_reports(wait).await.assess_low_on_space().unwrap_or(health)
+            low_space_since = low_space_since.or(Some(started)).filter(|_| is_low_on_space);
+            disk_health = match low_space_since {
+                Some(failing_since) if failing_since.elapsed() >= election_timeout => {
+                    // Over slow links, a peer's response takes about as long as the probe, so scale
+                    // the timeout with the probe's duration.
+                    let response_timeout =
+                        (2 * started.elapsed()).clamp(election_timeout / 4, election_timeout);
+                    self.collect_peer_reports(response_timeout)
+                        .await
+                        .assess_low_on_space()
+                        .unwrap_or(disk_health)
                 }
                 _ => ServingHealth::Healthy,
             };
-            (self.report)(match (health, self.requests.free_space.intake()) {
+            (self.report)(match (disk_health, self.requests.free_space.intake()) {
                 (ServingHealth::LowOnSpace, Intake::Closed) => ServingHealth::OutOfSpace,
-                _ => health,
+                _ => disk_health,
             });
-            sleep_until(began + election_timeout / 2).await;
+            sleep_until(started + election_timeout / 2).await;
         }
     }
 
@@ -88,20 +107,21 @@ impl<R: Fn(ServingHealth)> HealthProber<'_, R> {
         self.requests.config.consensus.election_timeout
     }
 
-    /// Once the probe has waited for an election timeout, repeatedly assesses this member's health
-    /// from its peers' reports. Never returns.
+    /// Waits until one election timeout after `started`. Then repeatedly assesses this member's
+    /// health from its peers' reports, and stores the result in `health_while_late`. Never returns;
+    /// the caller cancels it when the probe completes.
     async fn assess_while_late(
         &self,
-        began: Instant,
-        patience: ProbeGracePeriod,
-        verdict: &mut ServingHealth,
+        started: Instant,
+        grace_period: ProbeGracePeriod,
+        health_while_late: &mut ServingHealth,
     ) {
         let LocalRequests { free_space, latest, .. } = self.requests;
         let (local_id, election_timeout) = (latest.identity.node, self.election_timeout());
-        sleep_until(began + election_timeout).await;
+        sleep_until(started + election_timeout).await;
         loop {
             let (reports, waited) =
-                (self.collect_peer_reports(election_timeout / 4).await, began.elapsed());
+                (self.collect_peer_reports(election_timeout / 4).await, started.elapsed());
             let members = latest.peek(|state| Arc::clone(&state.members));
             // A learner has no election timer, so consensus never notices that its leader is gone.
             let is_learner = members.current.get(&local_id).is_some_and(|member| member.is_learner);
@@ -111,23 +131,28 @@ impl<R: Fn(ServingHealth)> HealthProber<'_, R> {
                 .leader
                 .is_some_and(|id| reports.confirms_leader(id));
             latest.probe.lock().has_lost_leader =
-                is_learner && !has_working_leader && !patience.covers(waited);
-            *verdict = match reports.assess_late(local_id, &members, waited, election_timeout) {
-                ServingHealth::Behind if free_space.intake() == Intake::Closed => {
-                    ServingHealth::BehindAndFull
-                }
-                ServingHealth::Behind if patience.covers(waited) => ServingHealth::Slow,
-                ServingHealth::Partitioned if patience.covers(waited) => ServingHealth::Healthy,
-                health => health,
-            };
-            (self.report)(*verdict);
+                is_learner && !has_working_leader && !grace_period.covers(waited);
+            *health_while_late =
+                match reports.assess_late_probe(local_id, &members, waited, election_timeout) {
+                    ServingHealth::Stalled if free_space.intake() == Intake::Closed => {
+                        ServingHealth::StalledOutOfSpace
+                    }
+                    ServingHealth::Stalled if grace_period.covers(waited) => ServingHealth::Slow,
+                    ServingHealth::Partitioned if grace_period.covers(waited) => {
+                        ServingHealth::Healthy
+                    }
+                    health => health,
+                };
+            (self.report)(*health_while_late);
         }
     }
 
-    /// Queries all peers, and returns the reports that arrive within `wait`. This always waits for
-    /// the whole time, so that the local probe can complete after an election whose result a peer
-    /// has seen first.
-    async fn collect_peer_reports(&self, wait: Duration) -> PeerReports {
+    /// Queries all peers, and returns the reports that arrive within `response_timeout`.
+    ///
+    /// This waits for the whole timeout even if all peers respond sooner. After an election, a peer
+    /// may recover slightly before this member does, and the wait gives the local probe time to
+    /// complete too.
+    async fn collect_peer_reports(&self, response_timeout: Duration) -> PeerReports {
         let LocalRequests { latest, peers, .. } = self.requests;
         let members = latest.peek(|state| Arc::clone(&state.members));
         let mut requests = JoinSet::new();
@@ -142,7 +167,7 @@ impl<R: Fn(ServingHealth)> HealthProber<'_, R> {
                 }
             });
         }
-        sleep(wait).await;
+        sleep(response_timeout).await;
         PeerReports(std::iter::from_fn(|| requests.try_join_next()).flatten().flatten().collect())
     }
 }

@@ -1,10 +1,13 @@
-//! Batches linearizable reads that arrive together into one read index request.
+//! Batches linearizable reads that arrive together into one read index request. Such a batch is
+//! called a *group*.
 //!
-//! The first read opens a group and spawns a task for it. The connection thread's runtime runs that
-//! task after the connections that are already ready, so their reads join the group. The task
-//! closes the group before it sends the request, because a read index is valid only for reads that
-//! started before it was requested. A group counts as one request in flight, and once in the read
-//! index metrics.
+//! The first read opens a group and spawns a task for it. Tokio runs that task only after it has
+//! polled the connections that are already ready, so the reads on those connections join the group.
+//! The task closes the group before it sends the request, because a read index is valid only for
+//! reads that started before it was requested.
+//!
+//! A group counts as one request, both for the limit on requests in flight and in the read index
+//! metrics.
 
 use std::sync::Arc;
 
@@ -17,19 +20,20 @@ use crate::error::Error;
 /// The result of a group's request, once it is known.
 type GroupResult = watch::Receiver<Option<Result<(), Error>>>;
 
-/// The open groups. Each runtime has its own, so that a read does not wait for another runtime.
+/// The groups that reads can still join. Each Tokio runtime has its own group, so that a read does
+/// not wait for another runtime.
 #[derive(Clone, Default)]
 pub(crate) struct ReadGroups(Arc<Mutex<Vec<(runtime::Id, GroupResult)>>>);
 
 impl ReadGroups {
-    /// Waits for the result of a request that starts after this call. Only the first read of a
-    /// group calls `request`. The future that it returns must do nothing until it is polled, and is
-    /// dropped when all reads of the group are cancelled.
-    pub(crate) async fn share<F>(&self, request: impl FnOnce() -> F) -> Result<(), Error>
+    /// Joins the current group, and waits for the result of its request, which starts after this
+    /// call. Only the first read of a group calls `make_request`. The returned future must do
+    /// nothing until it is polled, and it is dropped if all reads of the group are cancelled.
+    pub(crate) async fn share<F>(&self, make_request: impl FnOnce() -> F) -> Result<(), Error>
     where
         F: Future<Output = Result<(), Error>> + Send + 'static,
     {
-        let mut group = self.join(request);
+        let mut group = self.join(make_request);
         let result = group.wait_for(Option::is_some).await.ok().and_then(|result| *result);
         result.unwrap_or(Err(Error::Stopped))
     }
@@ -38,29 +42,31 @@ impl ReadGroups {
     where
         F: Future<Output = Result<(), Error>> + Send + 'static,
     {
-        let runtime = Handle::current().id();
-        let mut open = self.0.lock();
-        if let Some((_, group)) = open.iter().find(|(id, _)| *id == runtime) {
+        let runtime_id = Handle::current().id();
+        let mut open_groups = self.0.lock();
+        if let Some((_, group)) = open_groups.iter().find(|(id, _)| *id == runtime_id) {
             return group.clone();
         }
-        let (readers, group) = watch::channel(None);
-        open.push((runtime, group.clone()));
+        let (result_sender, group) = watch::channel(None);
+        open_groups.push((runtime_id, group.clone()));
         // Unlock before spawning: a runtime that is shutting down drops a new task immediately, and
         // `CloseGroupOnDrop` takes the lock.
-        drop(open);
-        let (closing, request) = (CloseGroupOnDrop { groups: self.clone(), runtime }, request());
+        drop(open_groups);
+        let (close_guard, request) =
+            (CloseGroupOnDrop { groups: self.clone(), runtime: runtime_id }, request());
         tokio::spawn(async move {
-            drop(closing);
+            drop(close_guard);
             tokio::select! {
-                result = request => readers.send_modify(|known| *known = Some(result)),
-                () = readers.closed() => {}
+                result = request => result_sender.send_modify(|slot| *slot = Some(result)),
+                () = result_sender.closed() => {}
             }
         });
         group
     }
 }
 
-/// Closes a runtime's group when dropped, which also happens if the task that holds it never runs.
+/// Closes a runtime's group when dropped. Using `Drop` closes the group even if the spawned task
+/// never runs.
 struct CloseGroupOnDrop {
     groups: ReadGroups,
     runtime: runtime::Id,
@@ -90,12 +96,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_read_does_not_join_a_request_that_has_started() {
-        let (groups, (begin, begun)) = (ReadGroups::default(), oneshot::channel());
+        let (groups, (started_sender, started)) = (ReadGroups::default(), oneshot::channel());
         let first = groups.join(|| async {
-            begin.send(()).expect("the test waits");
+            started_sender.send(()).expect("the test must still be waiting");
             pending().await
         });
-        begun.await.expect("the request begins");
+        started.await.expect("the request must start");
         assert!(!groups.join(pending).same_channel(&first));
     }
 
@@ -110,18 +116,22 @@ mod tests {
             let _sender = sender;
             pending().await
         }));
-        dropped.await.expect_err("the request is dropped");
+        dropped.await.expect_err("the request must be dropped");
     }
 
     #[test]
     fn a_read_does_not_wait_for_another_runtime() {
-        let new = || runtime::Builder::new_current_thread().build().expect("it needs no thread");
-        let (groups, paused) = (ReadGroups::default(), new());
-        let open = |runtime: &runtime::Runtime| {
+        let new_runtime = || {
+            runtime::Builder::new_current_thread()
+                .build()
+                .expect("a current-thread runtime can be built")
+        };
+        let (groups, paused) = (ReadGroups::default(), new_runtime());
+        let open_group = |runtime: &runtime::Runtime| {
             let _entered = runtime.enter();
             groups.join(pending)
         };
-        assert!(!open(&paused).same_channel(&open(&new())));
+        assert!(!open_group(&paused).same_channel(&open_group(&new_runtime())));
         drop(paused);
         assert!(groups.0.lock().is_empty());
     }

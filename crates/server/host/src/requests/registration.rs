@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
 use super::handover::LeadershipHandover;
-use super::{LocalRequests, Proposer};
+use super::{AllowedLeader, LocalRequests};
 use crate::config::Config;
 use crate::error::{Error, StopReason, TimeoutCause};
 use crate::latest::{JournalHealth, LatestState};
@@ -36,7 +36,8 @@ impl RegistrationDriver {
     pub(crate) async fn run(self: Arc<Self>) {
         let consensus::Config { heartbeat, election_timeout, .. } = self.config.consensus;
         let (own, expiry_rounds) = (self.local_member(), EXPIRY_ROUNDS);
-        let config = registration::Config { own, heartbeat, election_timeout, expiry_rounds };
+        let config =
+            registration::Config { local_member: own, heartbeat, election_timeout, expiry_rounds };
         let (mut machine, mut event) = (registration::MemberRegistration::new(config), Event::Done);
         loop {
             event = match machine.next(event) {
@@ -48,40 +49,41 @@ impl RegistrationDriver {
                     Event::Done
                 }
                 effect => {
-                    let done = timeout(election_timeout, self.execute(effect)).await;
-                    done.ok().flatten().unwrap_or(Event::Done)
+                    let result = timeout(election_timeout, self.execute(effect)).await;
+                    result.ok().flatten().unwrap_or(Event::Done)
                 }
             };
         }
     }
 
     /// Removes this member from the list, unless it is the last one. This takes at most an election
-    /// timeout. If it fails, the leader removes the member when its registration expires.
+    /// timeout. If it fails, the leader removes the member later, when its registration expires.
     pub(crate) async fn leave(&self) {
         let id = self.latest.identity.node;
         let members = self.latest.peek(|state| Arc::clone(&state.members));
-        let is_needed = members.current.contains_key(&id) && members.current.len() > 1;
+        let should_leave = members.current.contains_key(&id) && members.current.len() > 1;
         let has_leader = self.latest.leader_status().leadership.leader.is_some();
-        if !is_needed || !has_leader || self.shutdown.has_stopped() {
+        if !should_leave || !has_leader || self.shutdown.has_stopped() {
             return;
         }
         let removal = MemberChange::Remove { id };
         let time_limit = self.config.consensus.election_timeout;
-        let proposal = self.requests.propose_change(&removal, Proposer::AnyLeader);
+        let proposal = self.requests.propose_change(&removal, AllowedLeader::AnyLeader);
         tokio::select! {
             result = timeout(time_limit, proposal) => {
                 if let Err(error) = result.unwrap_or(Err(Error::TimedOut(TimeoutCause::Unknown))) {
                     warn!("error" = %error, "failed to unregister local member; it will expire");
                 }
             }
-            // The leader may close its connections before this member has received the entry.
+            // The leader may close its connections before this member has received the entry that
+            // removes it. A peer's confirmation of the removal therefore also ends the wait.
             () = self.shutdown.removal_confirmed.notified() => {}
         }
     }
 
     /// Executes an effect, and returns the event that reports its success, if there is one.
     async fn execute(&self, effect: Effect) -> Option<Event> {
-        let done = match effect {
+        let result = match effect {
             Effect::Ping(id) => {
                 return self.peers.version_of(id).await.map(|_| Event::Responded(id));
             }
@@ -93,13 +95,14 @@ impl RegistrationDriver {
             }
             Effect::Propose(change) => self
                 .requests
-                .propose_change(&change, Proposer::AnyLeader)
+                .propose_change(&change, AllowedLeader::AnyLeader)
                 .await
                 .map(|_| Event::Changed(change)),
             Effect::Transfer(to) => self.handover.transfer(to).await.map(|()| Event::Done),
-            effect => unreachable!("`run` takes {effect:?}"),
+            effect => unreachable!("`run` must handle {effect:?} itself"),
         };
-        done.inspect_err(|error| debug!("error" = %error, "failed to change members; retrying"))
+        result
+            .inspect_err(|error| debug!("error" = %error, "failed to change members; retrying"))
             .ok()
     }
 
@@ -113,7 +116,8 @@ impl RegistrationDriver {
             members,
             applied,
             has_leader: leader_status.leadership.leader.is_some(),
-            leading: status.and_then(|status| RegistrationObservation::leading(&status.consensus)),
+            leadership: status
+                .and_then(|status| RegistrationObservation::leadership(&status.consensus)),
             head: self.health.head(),
         }
     }

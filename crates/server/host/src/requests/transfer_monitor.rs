@@ -1,8 +1,10 @@
-//! Keeps snapshot transfers, including those for repairs, from blocking the cluster's writes.
+//! Monitors outgoing snapshot transfers, so that they do not block the cluster's writes. This
+//! includes the copies that are sent to repair a peer.
 //!
-//! - While writes are stalled, for any reason, a transfer to a voter has no rate limit.
-//! - Any other transfer is aborted before the obsolete engine files that it keeps open fill the
-//!   disk.
+//! - While writes are stalled, for any reason, a transfer to a voter is *urgent*: it has no rate
+//!   limit.
+//! - A transfer *pins* the storage engine's obsolete files, which cannot be deleted while it reads
+//!   them. A transfer that is not urgent is aborted before those files fill the disk.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,8 +21,8 @@ use crate::peers::SnapshotTransfer;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A transfer that pins fewer obsolete bytes than this is not worth restarting. An ordinary merge
-/// of engine files briefly leaves that many.
+/// A transfer is aborted only if it pins at least this many obsolete bytes. An ordinary merge of
+/// engine files briefly leaves that many, so a smaller amount is not worth restarting the transfer.
 const PINNED_BYTES_MIN: u64 = 32 << 20;
 
 const LOW_SPACE_MESSAGE: &str = "the transfer keeps obsolete files, and disk space is low; enlarge \
@@ -38,13 +40,13 @@ pub(crate) async fn run(requests: &Arc<LocalRequests>) {
             if !transfer.is_urgent.swap(is_urgent, Relaxed) && is_urgent {
                 info!("remote-peer-id" = %to, "writes are stalled; a snapshot has no rate limit");
             }
-            let shared = Arc::clone(requests);
-            let checked = spawn_blocking(move || {
-                if is_filling_disk(&shared, &transfer) && !is_urgent {
+            let task_requests = Arc::clone(requests);
+            let disk_check = spawn_blocking(move || {
+                if is_filling_disk(&task_requests, &transfer) && !is_urgent {
                     transfer.abort(LOW_SPACE_MESSAGE);
                 }
             });
-            if let Err(error) = checked.await {
+            if let Err(error) = disk_check.await {
                 requests.shutdown.on_join_error(error);
             }
         }
@@ -62,23 +64,26 @@ impl CommitProgress {
     /// Whether the tracked entry has been uncommitted for an election timeout, or there has been no
     /// leader for that long.
     async fn is_stalled(&mut self, requests: &LocalRequests) -> bool {
-        let limit = requests.config.consensus.election_timeout;
+        let election_timeout = requests.config.consensus.election_timeout;
         // A node that does not respond counts as stalled, because it commits nothing either.
-        if let Ok(Ok(node::Status { consensus, .. })) = timeout(limit, requests.status()).await
+        if let Ok(Ok(node::Status { consensus, .. })) =
+            timeout(election_timeout, requests.status()).await
             && consensus.leader.is_some()
             && consensus.commit >= self.awaited_index.min(consensus.last.index)
         {
             *self = Self { awaited_index: consensus.last.index, since: Instant::now() };
         }
-        self.since.elapsed() >= limit
+        self.since.elapsed() >= election_timeout
     }
 }
 
-/// Whether the transfer pins many obsolete bytes while disk space is low. Only growth during the
-/// transfer counts, so that a member with a full disk can still send a snapshot.
+/// Whether the transfer pins many obsolete bytes while disk space is low. Only bytes that have
+/// become obsolete during the transfer count, so that a member with a full disk can still send a
+/// snapshot.
 fn is_filling_disk(requests: &LocalRequests, transfer: &SnapshotTransfer) -> bool {
     let Stats { disk_bytes, live_bytes, .. } = requests.effects.stores.stats();
-    let obsolete = disk_bytes.saturating_sub(live_bytes);
-    let pinned = obsolete.saturating_sub(transfer.obsolete_bytes_min.fetch_min(obsolete, Relaxed));
-    pinned >= PINNED_BYTES_MIN && requests.free_space.spare_bytes() < 2 * PINNED_BYTES_MIN
+    let obsolete_bytes = disk_bytes.saturating_sub(live_bytes);
+    let pinned_bytes = obsolete_bytes
+        .saturating_sub(transfer.obsolete_bytes_min.fetch_min(obsolete_bytes, Relaxed));
+    pinned_bytes >= PINNED_BYTES_MIN && requests.free_space.spare_bytes() < 2 * PINNED_BYTES_MIN
 }

@@ -19,14 +19,14 @@ use crate::queues::streams::{QueuedResponse, gauge_value};
 /// A watch request is rejected if the state machine's queue already holds this many items.
 const QUEUE_LEN_MAX: usize = 16_384;
 
-/// Responses that the client has taken are reported to the hub in batches, at this count or at
-/// `UNREPORTED_BYTES_MAX`, because each report wakes the hub's thread. Both limits are below a
-/// stream's smallest flow control window, so the hub never waits for a report that is being held
-/// back.
-const UNREPORTED_MAX: usize = 8;
+/// The stream tells the hub which responses the client has dequeued, for flow control. Each report
+/// wakes the hub's thread, so reports are batched until there are this many responses, or
+/// `UNREPORTED_BYTES_MAX` bytes. Both limits are below a stream's smallest flow control window, so
+/// the hub never stalls on an incomplete batch.
+const UNREPORTED_RESPONSES_MAX: usize = 8;
 const UNREPORTED_BYTES_MAX: usize = 24 << 10;
 
-/// A client's watch stream, which can carry many watchers. If the client does not take its
+/// A client's watch stream, which can carry many watchers. If the client does not read its
 /// responses, only its own watchers fall behind.
 pub struct WatchStream {
     queues: Arc<WorkQueues>,
@@ -35,12 +35,13 @@ pub struct WatchStream {
     id: StreamId,
     responses: mpsc::UnboundedReceiver<QueuedResponse>,
     /// The memory charged for the response that the caller is sending.
-    sending: Option<Arc<Grant>>,
-    /// The response whose events `next` is loading. It is stored here so that `next` is
-    /// cancel-safe.
+    sending_grant: Option<Arc<Grant>>,
+    /// The response whose events `next` is loading from the engine. It is stored here so that
+    /// `next` is cancel safe.
     loading: Option<LazyResponse>,
-    /// The sizes of the responses that were taken, but that the hub still counts as unread.
-    unreported: Vec<usize>,
+    /// The sizes of the responses that the client has dequeued, but that the hub still counts as
+    /// unread.
+    unreported_costs: Vec<usize>,
 }
 
 impl WatchStream {
@@ -65,9 +66,9 @@ impl WatchStream {
             reads,
             id,
             responses,
-            sending: None,
+            sending_grant: None,
             loading: None,
-            unreported: Vec::new(),
+            unreported_costs: Vec::new(),
         };
         stream.update_limit();
         Ok(stream)
@@ -103,8 +104,8 @@ impl WatchStream {
     }
 
     /// Requests a [receipt](LazyResponse::is_receipt), a response that confirms that all earlier
-    /// requests were handled. Waiting for receipts gives the caller backpressure, so that it cannot
-    /// fill the queue that all streams share with the committed entries.
+    /// requests were handled. A caller that waits for receipts gets backpressure. That keeps it
+    /// from filling the state machine's queue, which all streams share with the committed entries.
     ///
     /// # Errors
     ///
@@ -113,7 +114,8 @@ impl WatchStream {
         self.send_event(Event::Receipt { stream: self.id })
     }
 
-    /// Requests a [resume point](LazyResponse::is_resume_point).
+    /// Requests a [resume point](LazyResponse::is_resume_point): a revision after which all of the
+    /// stream's watchers can resume on another member without missing an event.
     ///
     /// # Errors
     ///
@@ -146,7 +148,8 @@ impl WatchStream {
         Some(response)
     }
 
-    /// Like [`next`](Self::next), but leaves the events of a large revision in the engine.
+    /// Like [`next`](Self::next), but does not load the events of a large revision. They stay in
+    /// the storage engine, and the caller reads them from there.
     pub async fn next_lazy(&mut self) -> Option<LazyResponse> {
         if self.loading.is_some() {
             return self.loading.take();
@@ -157,24 +160,25 @@ impl WatchStream {
     /// Returns the next item, or `None` if the member has stopped. This is cancel safe.
     #[doc(hidden)]
     pub async fn recv(&mut self) -> Option<StreamItem> {
-        drop(self.sending.take());
+        drop(self.sending_grant.take());
         let QueuedResponse { item, grant } = self.responses.recv().await?;
-        self.sending = grant;
+        self.sending_grant = grant;
         self.update_limit();
-        self.count_taken(&item);
-        self.report_taken(item.cost());
+        self.count_dequeued_events(&item);
+        self.report_dequeued(item.cost());
         Some(item)
     }
 
-    fn report_taken(&mut self, cost: usize) {
-        self.unreported.push(cost);
-        if self.unreported.len() < UNREPORTED_MAX
-            && self.unreported.iter().sum::<usize>() < UNREPORTED_BYTES_MAX
+    fn report_dequeued(&mut self, cost: usize) {
+        self.unreported_costs.push(cost);
+        if self.unreported_costs.len() < UNREPORTED_RESPONSES_MAX
+            && self.unreported_costs.iter().sum::<usize>() < UNREPORTED_BYTES_MAX
         {
             return;
         }
-        let taken = |cost| MachineRequest::Watch(Event::Dequeued { stream: self.id, cost });
-        let mut work = self.unreported.drain(..).map(taken).map(StateWork::Request).collect();
+        let dequeued = |cost| MachineRequest::Watch(Event::Dequeued { stream: self.id, cost });
+        let mut work =
+            self.unreported_costs.drain(..).map(dequeued).map(StateWork::Request).collect();
         // Bypass the queue limit. If these reports were rejected, the hub would count the responses
         // as unread forever.
         self.queues.applier.push_all(&mut work);
@@ -182,12 +186,13 @@ impl WatchStream {
 
     /// Sends the hub a new buffer limit when memory becomes tight, and when it recovers.
     fn update_limit(&self) {
-        let notify =
-            |bytes| self.queues.post_request(MachineRequest::Watch(Event::Limit { bytes }));
+        let notify = |bytes| {
+            self.queues.post_request(MachineRequest::Watch(Event::SetMemoryLimit { bytes }))
+        };
         self.queues.streams.update_limit(notify);
     }
 
-    fn count_taken(&self, item: &StreamItem) {
+    fn count_dequeued_events(&self, item: &StreamItem) {
         let events = item.events();
         if events > 0 {
             self.metrics.watch_events_pending.add(-gauge_value(events));

@@ -1,4 +1,8 @@
 //! Creates the subsystems of a member in dependency order, and starts their threads and tasks.
+//!
+//! Some subsystems exist only if the member has a *journal*, a log in an external database that
+//! replaces Raft. `effects` is the subsystem that executes the core's effects (its I/O requests),
+//! and `upkeep` the one for background maintenance.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -82,9 +86,9 @@ impl StartupContext {
         transport: Arc<dyn Transport>,
         peers: Vec<Peer>,
     ) -> MemberSubsystems {
-        let (proposer, proposals) = mpsc::unbounded_channel();
+        let (proposal_sender, proposals) = mpsc::unbounded_channel();
         let (upkeep_sender, upkeep_effects) = mpsc::unbounded_channel();
-        let effects = self.build_effects(proposer, upkeep_sender);
+        let effects = self.build_effects(proposal_sender, upkeep_sender);
         let (peer_rpc, upkeep) = self.build_requests(&effects);
         let recipients = Arc::new(wire!(InboxRecipients {
             self: [free_space, latest, metrics, queues, removal_claims, spool, runtime],
@@ -100,23 +104,24 @@ impl StartupContext {
             node: self.latest.identity.node,
             peer_request_permits: Arc::new(Semaphore::new(PEER_REQUESTS_MAX))
         }));
-        // The disk space thread reports only changes, so send the node the result of the first
-        // check here.
+        // Tell the node whether the disk has space for new commands (its `Intake`). The disk space
+        // thread reports only changes, so the result of the first check must be sent here.
         self.queues.post(Event::Intake(self.free_space.intake()));
         inbox.open(Arc::downgrade(&recipients));
         effects.peers.connect(transport, peers);
         // This must follow `connect`, which replaces all peers.
         effects.peers.update(&self.latest.published());
-        let effective = self.config.state.or_shared(self.latest.published().registry());
-        log_lines::log_startup(&self.latest, effective.quota_bytes);
+        // Cluster-wide settings override this member's flags.
+        let state_config = self.config.state.or_shared(self.latest.published().registry());
+        log_lines::log_startup(&self.latest, state_config.quota_bytes);
 
         let threads = MemberThreads::start(&effects, space);
         let registration = self.spawn_proposers(&effects, &upkeep.requests, proposals);
         let checkpoints = effects.journal.as_ref().map(|journal| {
             let (store, requests) =
                 (Arc::clone(&journal.checkpoints), Arc::clone(&upkeep.requests));
-            let storing = checkpointing::run(Arc::clone(&store), requests, Arc::clone(&peer_rpc));
-            async { tokio::join!(storing, store.run_fetcher()).0 }
+            let writer = checkpointing::run(Arc::clone(&store), requests, Arc::clone(&peer_rpc));
+            async { tokio::join!(writer, store.run_fetcher()).0 }
         });
         self.spawn_tasks(&effects, Arc::clone(&upkeep.handover));
         let teardown = wire!(Teardown {
@@ -230,8 +235,8 @@ impl StartupContext {
         })))
     }
 
-    /// Spawns the tasks that make proposals without a client. Returns the registration driver, if
-    /// the member has a journal.
+    /// Spawns the tasks that make proposals without a client. If the member has a journal, this
+    /// also starts and returns the driver that maintains the member list.
     fn spawn_proposers(
         &self,
         effects: &EffectExecutor,

@@ -1,5 +1,6 @@
-//! A mock transport for tests of mixed clusters. It wraps the in-memory transport, claims to
-//! support etcd's peer protocol, and reports chosen peers as running etcd.
+//! A mock transport for tests of mixed clusters, which have both etcd and etcdd members. It wraps
+//! the in-memory transport, claims to support etcd's peer protocol, and reports chosen peers as
+//! running etcd.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,11 +24,12 @@ use crate::Inbox;
 pub struct MockTransportState {
     /// The members that are reported as running etcd, with their releases.
     pub etcd_releases: Mutex<BTreeMap<NodeId, [u16; 3]>>,
-    /// The server that is reported for all other peers.
+    /// The server software that is reported for the peers that are not in `etcd_releases`.
     pub unlisted_peers: Option<PeerProgram>,
     /// Whether the transports report that they do not support etcd's peer protocol.
     pub lacks_etcd_protocol: AtomicBool,
-    /// The status that each member last gave to its transport.
+    /// The status ([`Standing`]) that each member last passed to its transport. It says, among
+    /// other things, whether the cluster is mixed.
     pub statuses: Mutex<BTreeMap<NodeId, Standing>>,
     /// The inbox of each member.
     pub inboxes: Mutex<BTreeMap<NodeId, Arc<Inbox>>>,
@@ -63,8 +65,8 @@ impl Transport for MockTransport {
     }
 
     fn call(&self, to: NodeId, ticket: CallTicket, request: Bytes) {
-        // etcd does not respond to this request. Simulate that with an empty request, to which no
-        // member responds.
+        // etcd does not respond to a status request. To simulate that, replace the request with an
+        // empty one, which every member ignores.
         let is_unsupported = self.state.etcd_releases.lock().contains_key(&to)
             && matches!(PeerRequest::from_wire(&request), Some(PeerRequest::Status(())));
         let request = if is_unsupported { Bytes::new() } else { request };
@@ -73,13 +75,16 @@ impl Transport for MockTransport {
 
     fn send_snapshot(&self, to: NodeId, header: Bytes, source: Box<dyn Source>) {
         let state = Arc::clone(&self.state);
-        let recorded =
+        let recording =
             RecordingSource { source, header: header.clone(), content: Vec::new(), state };
-        self.memory.send_snapshot(to, header, Box::new(recorded));
+        self.memory.send_snapshot(to, header, Box::new(recording));
     }
 
     fn set_peers(&self, peers: &[Peer]) {
-        assert!(self.state.statuses.lock().contains_key(&self.id), "the standing comes first");
+        assert!(
+            self.state.statuses.lock().contains_key(&self.id),
+            "`set_standing` must be called before `set_peers`"
+        );
         self.memory.set_peers(peers);
     }
 
@@ -108,8 +113,9 @@ impl Transport for MockTransport {
     }
 
     fn program(&self, peer: NodeId) -> Option<PeerProgram> {
-        let listed = self.state.etcd_releases.lock().get(&peer).copied().map(PeerProgram::Etcd);
-        listed.or(self.state.unlisted_peers.filter(|_| peer != self.id))
+        let etcd_server =
+            self.state.etcd_releases.lock().get(&peer).copied().map(PeerProgram::Etcd);
+        etcd_server.or(self.state.unlisted_peers.filter(|_| peer != self.id))
     }
 
     fn call_with_token(&self, to: NodeId, ticket: CallTicket, request: Bytes, token: &str) {

@@ -1,5 +1,13 @@
-//! Executes the effects of the pipeline and the state machine, which do no I/O themselves, with
-//! real threads, disks and the transport.
+//! Executes the effects (I/O requests) of the pipeline and the state machine, which do no I/O
+//! themselves. The pipeline orders log writes, messages and applies. [`EffectExecutor`] passes each
+//! effect to a thread, a disk or the transport.
+//!
+//! - A [`Ticket`] is the ID of a request, by which its waiting caller is found.
+//! - A [`Marker`] is Raft's snapshot metadata: a log position and the membership at that position.
+//! - The *spool* is the directory for received snapshots. A [`SpoolTicket`] identifies one of them.
+//! - To *publish* a state is to make it visible to readers.
+//! - `upkeep` is the state machine for background maintenance, such as corruption checks and
+//!   repairs.
 
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
@@ -18,7 +26,7 @@ use pipeline::{
     Applier, Effect, Environment, Inline, LogWriter, NodeResponse, OrderWork, Orderer, Owner,
 };
 use state::open::DivergenceRisk;
-use state::{AppliedGroup, Command, CompactionProgress, Machine, Published, RoutineWrite, TABLES};
+use state::{AppliedBatch, Command, CompactionProgress, Machine, Published, RoutineWrite, TABLES};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::mpsc;
 use tracing::error;
@@ -43,14 +51,15 @@ use crate::queues::{HostedMachine, WorkQueues};
 use crate::shutdown::{Shutdown, catch_panic};
 use crate::tokens::SimpleTokens;
 
-/// A command that the state machine wants to propose. If there is a term, only this member may
-/// propose it, as the leader of that term.
+/// A command that the state machine wants to propose. If the term is set, the command is valid only
+/// while this member is the leader of that term.
 pub(crate) type OwnProposal = (Box<Command>, Option<Term>);
 
 /// A journal call that consensus has requested.
 pub(crate) type JournalCall = (RequestTicket, journal::Request);
 
-/// Executes the effects of a consensus that uses a journal, a log in an external database.
+/// Executes the effects of a consensus implementation that uses a journal, a log in an external
+/// database.
 pub(crate) struct JournalSubsystem {
     /// The queue of the journal thread, which makes one call at a time. `None` stops the thread.
     pub(crate) calls: Sender<Option<JournalCall>>,
@@ -62,8 +71,8 @@ pub(crate) struct JournalSubsystem {
 }
 
 impl JournalSubsystem {
-    /// Stops the journal thread. Waits for a report in progress, but not for a database call. The
-    /// node's queue must be closed.
+    /// Stops the journal thread. If the thread is reporting a result, this waits for it. It does
+    /// not wait for a database call. The node's queue must already be closed.
     pub(crate) fn close(&self) {
         // The thread may have exited already.
         drop(self.calls.send(None));
@@ -93,10 +102,11 @@ pub(crate) struct EffectExecutor {
     pub(crate) journal: Option<Arc<JournalSubsystem>>,
     /// The channel for the commands that the state machine wants to propose.
     pub(crate) own_proposals: mpsc::UnboundedSender<OwnProposal>,
-    /// The channel for those effects of `upkeep` that need Tokio.
+    /// The channel for the effects of `upkeep` that must run as Tokio tasks.
     pub(crate) upkeep_effects: mpsc::UnboundedSender<upkeep::Effect>,
     pub(crate) snapshot_sender: Arc<SnapshotSender>,
     pub(crate) images: Arc<ImageSnapshots>,
+    /// Detects when the node's thread has been paused, during which it may have lost leadership.
     pub(crate) stalls: StallDetector,
 }
 
@@ -134,15 +144,15 @@ impl Environment for EffectExecutor {
     }
 
     fn requests_in_flight(&self) -> usize {
-        self.queues.waiters.len()
+        self.queues.pending_requests.len()
     }
 
     fn has_waiting_clients(&self) -> bool {
-        !self.queues.waiters.is_empty() || !self.queues.streams.is_empty()
+        !self.queues.pending_requests.is_empty() || !self.queues.streams.is_empty()
     }
 
     fn is_quick_to_apply(&self, entry: &Entry) -> bool {
-        is_plain_put(entry)
+        is_single_put(entry)
     }
 
     fn may_take_long(&self, entry: &Entry) -> bool {
@@ -155,17 +165,17 @@ impl Environment for EffectExecutor {
         }
         match effect {
             Effect::Respond { ticket, response: NodeResponse::Rejected(rejection) } => {
-                self.queues.waiters.complete(ticket, Err(rejection.into()));
+                self.queues.pending_requests.complete(ticket, Err(rejection.into()));
             }
             Effect::Respond { ticket, response: NodeResponse::Readable } => {
-                self.queues.waiters.complete(ticket, Ok(None));
+                self.queues.pending_requests.complete(ticket, Ok(None));
             }
             Effect::Respond { ticket, response: NodeResponse::Status(status) } => {
                 self.queues.status_requests.complete(ticket, Ok(status));
             }
             Effect::DiscardSnapshot { spool } => {
-                // Discard the image first, because the next snapshot may arrive as soon as the
-                // spool is free.
+                // If the snapshot is an image (a copy of engine files), discard that first, because
+                // the next snapshot may arrive as soon as the spool is free.
                 self.stores.discard_image();
                 self.spool.discard(spool);
             }
@@ -202,7 +212,7 @@ impl Environment for EffectExecutor {
                     crate::error::io_failure("removing an installed snapshot", &error)
                 })?;
             }
-            // Only `upkeep` requests this effect, and it was notified above.
+            // Only `upkeep` needs this effect, and it was notified above.
             Effect::StatusReported { .. } => {}
             Effect::TimersHandled(now) => self.note_timers_handled(now),
         }
@@ -210,7 +220,7 @@ impl Environment for EffectExecutor {
     }
 
     fn release_reads(&self, tickets: &[Ticket]) -> Result<(), StopReason> {
-        self.queues.waiters.complete_all(tickets.iter().map(|ticket| (*ticket, Ok(None))));
+        self.queues.pending_requests.complete_all(tickets.iter().map(|ticket| (*ticket, Ok(None))));
         Ok(())
     }
 
@@ -232,7 +242,8 @@ impl MachineContext<StopReason> for EffectExecutor {
     }
 
     fn awaits_response(&self, request: u64) -> bool {
-        !self.queues.waiters.is_empty() && self.queues.waiters.contains(Ticket(request))
+        !self.queues.pending_requests.is_empty()
+            && self.queues.pending_requests.contains(Ticket(request))
     }
 
     fn execute(&self, effect: MachineEffect<'_>) -> Result<(), StopReason> {
@@ -245,9 +256,14 @@ impl MachineContext<StopReason> for EffectExecutor {
             }
             MachineEffect::Compacted { step, took } => self.note_compaction_step(step, took),
             MachineEffect::Completed(completions) => {
-                self.queues.waiters.complete_all(completions.into_iter().map(|completion| {
-                    (Ticket(completion.request), completion.result.map(Some).map_err(Error::from))
-                }));
+                self.queues.pending_requests.complete_all(completions.into_iter().map(
+                    |completion| {
+                        (
+                            Ticket(completion.request),
+                            completion.result.map(Some).map_err(Error::from),
+                        )
+                    },
+                ));
             }
             MachineEffect::CompactionScheduled { published, previous } => {
                 if self.hashes.hash_compaction(published, previous) {
@@ -259,9 +275,9 @@ impl MachineContext<StopReason> for EffectExecutor {
                 self.queues.streams.deliver(stream, item, &self.metrics);
             }
             MachineEffect::MergeSoon => self.stores.merge_soon(),
-            MachineEffect::Propose { command, leader_term: by_leader_of } => {
+            MachineEffect::Propose { command, leader_term: required_term } => {
                 // The receiver is gone if the member has stopped.
-                drop(self.own_proposals.send((command, by_leader_of)));
+                drop(self.own_proposals.send((command, required_term)));
             }
             MachineEffect::Publish(published) => self.publish(published)?,
             MachineEffect::ReadChanges(request) => self.read_for_watchers(request),
@@ -278,7 +294,7 @@ impl MachineContext<StopReason> for EffectExecutor {
     }
 
     fn snapshot_taken(&self, to: NodeId, published: &Arc<Published>) {
-        self.snapshot_sender.remember_state(to, published);
+        self.snapshot_sender.record_source_state(to, published);
     }
 
     fn notify_upkeep(&self, event: upkeep::Event) {
@@ -308,13 +324,16 @@ impl MachineContext<StopReason> for EffectExecutor {
 }
 
 impl EffectExecutor {
-    /// Returns the stop reason for a member that believes itself the only voter, but has found
-    /// another leader. If it has no client data, it is a bootstrap member whose data directory was
-    /// wiped, and may be repaired. If it has acknowledged a write since, the histories have forked.
+    /// Returns the stop reason for a member that believes it is the only voter, but has found
+    /// another leader.
+    ///
+    /// If the member has no client data, it is a bootstrap member whose data directory was wiped,
+    /// and it can be repaired (`Emptied`). If it has acknowledged a write since the wipe, the two
+    /// histories have diverged (`RivalLeader`).
     fn stop_for_rival_leader(&self, leader: NodeId) -> StopReason {
         // Stop acknowledging writes first. A write is published before it is acknowledged, so the
         // check below then sees every acknowledged write.
-        self.queues.waiters.close(|| Err(Error::Stopped));
+        self.queues.pending_requests.close(|| Err(Error::Stopped));
         if self.latest.published().has_client_data() {
             StopReason::RivalLeader { leader }
         } else {
@@ -322,8 +341,8 @@ impl EffectExecutor {
         }
     }
 
-    /// Submits work to the node from a thread that serves sockets. If the node's thread is idle,
-    /// the calling thread does the work inline.
+    /// Submits work to the node. It is called from the threads that serve sockets. If the node's
+    /// thread is idle, the calling thread does the work inline.
     ///
     /// # Errors
     ///
@@ -338,8 +357,8 @@ impl EffectExecutor {
         Ok(())
     }
 
-    /// Counts a late heartbeat if a leader has handled its timers so late that its followers missed
-    /// one.
+    /// Records that the node has handled its timers. If a leader was so late that its followers
+    /// missed a heartbeat, this counts a late heartbeat.
     fn note_timers_handled(&self, now: Time) {
         let is_late = self.stalls.record_tick(now) > 2 * self.config.consensus.heartbeat;
         if is_late && self.latest.is_leader() && self.latest.published().members.current.len() > 1 {
@@ -348,7 +367,10 @@ impl EffectExecutor {
     }
 
     fn perform_journal_effect(&self, effect: JournalEffect) -> Result<(), StopReason> {
-        let journal = self.journal.as_ref().expect("a consensus with a journal starts with one");
+        let journal = self
+            .journal
+            .as_ref()
+            .expect("a member whose consensus uses a journal must be started with one");
         match effect {
             // The thread is gone if the member has stopped.
             JournalEffect::Call { ticket, request } => {
@@ -368,8 +390,9 @@ impl EffectExecutor {
         Ok(())
     }
 
-    /// Makes a newly applied state visible to readers. Fails if it is the state of a mixed cluster
-    /// and the transport does not support etcd's peer protocol.
+    /// Makes a newly applied state visible to readers. Fails if the cluster has become a mixed
+    /// cluster (one that etcd members can join), and the transport does not support etcd's peer
+    /// protocol.
     fn publish(&self, published: &Arc<Published>) -> Result<(), StopReason> {
         if ClusterPolicy::of(published).admitted_etcd.is_some()
             && self.peers.transport().is_some_and(|transport| !transport.speaks_etcd())
@@ -377,8 +400,9 @@ impl EffectExecutor {
             return Err(StopReason::NoTransportForEtcd);
         }
         log_lines::log_cluster_changes(&self.latest, published);
-        self.lease_memory.set(published.leases);
+        self.lease_memory.set_lease_count(published.leases);
         let node = self.latest.identity.node;
+        // The timeline identifies the cluster's history. The node ignores peers on another one.
         if let Some(timeline) = published.enforced_timeline(node)
             && self.latest.peek(|previous| previous.enforced_timeline(node) != Some(timeline))
         {
@@ -390,17 +414,17 @@ impl EffectExecutor {
         Ok(())
     }
 
-    /// Logs a warning if a member runs an etcd release that lacks the rule by which an entry was
-    /// applied. `upkeep` compares the members' data in any case.
-    fn log_possible_divergence(&self, doubt: &DivergenceRisk) {
-        if let Some((peer, release)) = self.peers.find_etcd_without(doubt.rule) {
-            log_lines::log_possible_divergence(doubt, peer, release);
+    /// Logs a warning if an entry was applied with a rule that some member's etcd release does not
+    /// implement. `upkeep` compares the members' data in either case.
+    fn log_possible_divergence(&self, risk: &DivergenceRisk) {
+        if let Some((peer, release)) = self.peers.find_etcd_without(risk.rule) {
+            log_lines::log_possible_divergence(risk, peer, release);
         }
     }
 
     /// Updates the metrics and writes the log lines for a batch of applied entries. The resulting
     /// state is not published yet.
-    fn note_applied(&self, entries: &[Entry], applied: &AppliedGroup, took: Duration) {
+    fn note_applied(&self, entries: &[Entry], applied: &AppliedBatch, took: Duration) {
         self.engine_sync.note_applied(entries);
         let config = &self.config.state;
         if !applied.conf_changes.is_empty() {
@@ -414,7 +438,7 @@ impl EffectExecutor {
         }
         applied.auth_reports.iter().for_each(log_lines::accounts::log);
         log_lines::refusals::log(entries, applied, took);
-        applied.divergence_risks.iter().for_each(|doubt| self.log_possible_divergence(doubt));
+        applied.divergence_risks.iter().for_each(|risk| self.log_possible_divergence(risk));
         log_lines::log_compaction_and_quota(applied, || {
             config.or_shared(self.latest.published().registry()).quota_bytes
         });
@@ -425,18 +449,27 @@ impl EffectExecutor {
         }
     }
 
-    /// Records a compaction step, and logs the end of the compaction after the last one. That line
-    /// contains the hash of the compacted history, so a task waits for the hash before writing it.
+    /// Records a compaction step. After the last step, logs that the compaction has finished. The
+    /// log line contains the hash of the compacted history, so a spawned task waits for the hash
+    /// and then writes the line.
     fn note_compaction_step(&self, step: &CompactionProgress, took: Duration) {
         let totals = self.metrics.note_compaction_step(step, took);
         let Some((revision, totals)) = step.finished.zip(totals) else { return };
-        let (hashed, in_use) = (self.hashes.wait_for_hash(revision), step.published.size());
+        let (hash_result, in_use_bytes) =
+            (self.hashes.wait_for_hash(revision), step.published.size());
         let stores = Arc::downgrade(&self.stores);
         self.runtime.spawn(async move {
-            let hashed = hashed.await.map(|hashed| (hashed.hash, Revision(hashed.compacted)));
+            let hash_result = hash_result
+                .await
+                .map(|hash_result| (hash_result.hash, Revision(hash_result.compacted)));
             let Some(stores) = stores.upgrade() else { return };
-            let size = stores.stats().disk_bytes.max(in_use);
-            log_lines::compactions::log_finished(revision, totals, hashed, (size, in_use));
+            let file_bytes = stores.stats().disk_bytes.max(in_use_bytes);
+            log_lines::compactions::log_finished(
+                revision,
+                totals,
+                hash_result,
+                (file_bytes, in_use_bytes),
+            );
         });
     }
 
@@ -473,9 +506,9 @@ impl EffectExecutor {
     }
 }
 
-/// Whether the entry writes a single key. Other commands can be just as small, and read or delete
-/// millions of keys.
-fn is_plain_put(entry: &Entry) -> bool {
+/// Whether the entry is a put of a single key, which is quick to apply. The entry's size is no
+/// guide, because other commands can be just as small and still read or delete millions of keys.
+fn is_single_put(entry: &Entry) -> bool {
     RoutineWrite::of(entry) == Some(RoutineWrite::Put)
 }
 
@@ -483,7 +516,7 @@ fn is_plain_put(entry: &Entry) -> bool {
 mod tests {
     use units::EntryKind;
 
-    use super::{Command, Entry, Index, Term, is_plain_put};
+    use super::{Command, Entry, Index, Term, is_single_put};
 
     #[test]
     fn only_a_put_is_short_enough_to_be_applied_inline() {
@@ -493,7 +526,7 @@ mod tests {
         let results = [put, delete].map(|mut command| {
             command.header.get_or_insert_default().id = 7;
             let data = state::encode(&command);
-            is_plain_put(&Entry { kind: EntryKind::Normal, term: Term(1), index: Index(1), data })
+            is_single_put(&Entry { kind: EntryKind::Normal, term: Term(1), index: Index(1), data })
         });
         assert_eq!(results, [true, false]);
     }

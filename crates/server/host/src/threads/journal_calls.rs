@@ -1,8 +1,10 @@
-//! The thread that makes the blocking calls to the journal (the log in an external database) for
-//! consensus.
+//! The thread that makes blocking calls to the journal (the log in an external database) on behalf
+//! of consensus. Each call has a `ticket`, the ID by which consensus matches the response. The
+//! results also update the journal's health: its current error (a `Fault`) and its latest metadata
+//! (the *head*).
 //!
 //! If the node's thread is idle, this thread runs the node inline to handle each response. At low
-//! load, a put therefore changes threads only twice. Shutdown does not wait for this thread,
+//! load, a put therefore switches threads only twice. Shutdown does not wait for this thread,
 //! because a call blocks until the database responds.
 
 use std::convert::Infallible;
@@ -22,44 +24,48 @@ use crate::error::{self, TimeoutCause};
 use crate::latest::JournalAccess;
 use crate::shutdown::catch_panic;
 
-/// The connection is closed after this time without a call. A leader, and a member that is looking
-/// for one, make calls more often, so only followers close theirs.
+/// The connection is closed after this time without a call. Leaders, and members that are looking
+/// for a leader, make calls more often than this, so only followers close their connections.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often a leader checks whether another client of the database slows the journal down, by
-/// keeping old rows from being freed.
-const INSPECT_INTERVAL: Duration = Duration::from_secs(10);
+/// How often a leader checks whether another client of the database keeps old row versions from
+/// being freed (vacuumed), which slows the journal down.
+const VACUUM_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Starts the thread. It exits when it receives `None`, or when the member is dropped.
 pub(crate) fn start(
     effects: &Arc<EffectExecutor>,
-    open: OpenJournal,
+    open_journal: OpenJournal,
     calls: Receiver<Option<JournalCall>>,
 ) {
     let name = format!("journal-{}", effects.latest.identity.node);
     let idle_timeout = IDLE_TIMEOUT.max(2 * effects.config.consensus.election_timeout);
     let (shutdown, effects) = (Arc::downgrade(&effects.shutdown), Arc::downgrade(effects));
     let run = move || {
-        let served = catch_panic(|| Ok(serve(&effects, &open, &calls, idle_timeout)));
-        if let (Err(reason), Some(shutdown)) = (served, shutdown.upgrade()) {
+        let result = catch_panic(|| Ok(serve(&effects, &open_journal, &calls, idle_timeout)));
+        if let (Err(reason), Some(shutdown)) = (result, shutdown.upgrade()) {
             shutdown.stop(reason);
         }
     };
-    Builder::new().name(name).spawn(run).expect("a process can have one more thread");
+    Builder::new()
+        .name(name)
+        .spawn(run)
+        .expect("the operating system must be able to spawn a thread");
 }
 
 /// Executes calls until the member has stopped. Always returns `None`; the `Option` allows `?` to
 /// exit.
 fn serve(
     effects: &Weak<EffectExecutor>,
-    open: &OpenJournal,
+    open_journal: &OpenJournal,
     calls: &Receiver<Option<JournalCall>>,
     idle_timeout: Duration,
 ) -> Option<Infallible> {
-    let (mut journal, mut inspected_at) = (open(), Instant::now());
+    let (mut journal, mut vacuum_checked_at) = (open_journal(), Instant::now());
     loop {
         let call = match calls.recv_timeout(idle_timeout) {
             Err(RecvTimeoutError::Timeout) => {
+                // Close the idle connection. The next call reopens it.
                 journal.rest();
                 note_idle(&*effects.upgrade()?);
                 calls.recv().ok()
@@ -67,10 +73,10 @@ fn serve(
             call => call.ok(),
         };
         let (ticket, request) = call.flatten()?;
-        let began = Instant::now();
+        let started = Instant::now();
         let response = request.execute(&mut *journal);
-        let (took, is_written) =
-            (began.elapsed(), matches!(response, JournalResponse::Written(Ok(_))));
+        let (took, is_write_ok) =
+            (started.elapsed(), matches!(response, JournalResponse::Written(Ok(_))));
         let effects = effects.upgrade()?;
         let subsystem = effects.journal.as_ref()?;
         let report_guard = subsystem.report_lock.lock();
@@ -84,23 +90,25 @@ fn serve(
             return None;
         }
         drop(report_guard);
-        // Skip the check after a slow write, because a second slow call would cost the leader its
-        // term.
-        let has_time = took < effects.config.consensus.election_timeout / 4;
-        if is_written && has_time && inspected_at.elapsed() >= INSPECT_INTERVAL {
+        // Skip the vacuum check after a slow write, because a second slow call could make the
+        // leader lose leadership.
+        let was_fast = took < effects.config.consensus.election_timeout / 4;
+        if is_write_ok && was_fast && vacuum_checked_at.elapsed() >= VACUUM_CHECK_INTERVAL {
             let (health, metrics) = (Arc::clone(&subsystem.health), Arc::clone(&effects.metrics));
             drop(effects);
-            inspected_at = Instant::now();
+            vacuum_checked_at = Instant::now();
             match journal.held_transactions() {
-                Ok(held) => metrics.journal.held_transactions.store(held, Ordering::Relaxed),
+                Ok(held_transactions) => {
+                    metrics.journal.held_transactions.store(held_transactions, Ordering::Relaxed)
+                }
                 Err(fault) => health.note_failure(&fault, JournalAccess::Head),
             }
         }
     }
 }
 
-/// Clears the fault of an idle follower. Its last call may have failed, but it has a leader and
-/// needs no further call.
+/// Clears the journal error of an idle follower. Its last call may have failed, but it now has a
+/// leader, so it makes no further call that could clear the error.
 fn note_idle(effects: &EffectExecutor) {
     let has_leader = effects.latest.leader_status().leadership.leader.is_some();
     if let Some(subsystem) = effects.journal.as_ref().filter(|_| has_leader) {
@@ -118,9 +126,9 @@ fn record_call(
 ) {
     let (metrics, health) = (&effects.metrics.journal, &subsystem.health);
     let (fault, access) = match response {
-        JournalResponse::Read(read) => {
-            metrics.count_call("read", read);
-            match read {
+        JournalResponse::Read(read_result) => {
+            metrics.count_call("read", read_result);
+            match read_result {
                 Ok(None) => return,
                 Ok(Some(page)) => {
                     health.note_head(page.head);
@@ -132,10 +140,10 @@ fn record_call(
                 Err(fault) => (fault, JournalAccess::Head),
             }
         }
-        JournalResponse::Written(written) => {
+        JournalResponse::Written(write_result) => {
             let is_append = matches!(request, Request::Append { .. });
-            metrics.count_call(if is_append { "append" } else { "acquire" }, written);
-            match written {
+            metrics.count_call(if is_append { "append" } else { "acquire" }, write_result);
+            match write_result {
                 Ok(head) => {
                     health.note_head(*head);
                     if let Request::Append { fence, .. } = request {
@@ -144,6 +152,7 @@ fn record_call(
                     }
                     return health.note_success(JournalAccess::Write);
                 }
+                // Another leader has taken over, which is not a problem with the journal.
                 Err(Error::Fenced) => return,
                 Err(Error::Unknown(fault)) => (fault, JournalAccess::Write),
             }
@@ -155,11 +164,14 @@ fn record_call(
     }
 }
 
-/// Fails all pending proposals and reads, because they would only time out.
+/// Fails all pending proposals and reads now, because they could only time out while the journal is
+/// unusable.
 pub(crate) fn fail_pending_requests(effects: &EffectExecutor) {
     let queues = &effects.queues;
-    for ticket in queues.waiters.tickets() {
+    for ticket in queues.pending_requests.tickets() {
         queues.post(Event::Withdraw { ticket });
-        queues.waiters.complete(ticket, Err(error::Error::TimedOut(TimeoutCause::Unknown)));
+        queues
+            .pending_requests
+            .complete(ticket, Err(error::Error::TimedOut(TimeoutCause::Unknown)));
     }
 }

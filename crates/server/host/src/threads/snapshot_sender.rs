@@ -25,12 +25,13 @@ use crate::policy::ClusterPolicy;
 use crate::queues::WorkQueues;
 use crate::shutdown::Shutdown;
 
-/// The delay before a failed snapshot is retried. A peer without disk space rejects each one
-/// immediately.
+/// The delay before a failed snapshot is retried. Without it, the leader would retry in a tight
+/// loop when a peer without disk space rejects each snapshot immediately.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// A peer that needs another snapshot within this time has failed to catch up after the last one.
-const REPEATED_WITHIN: Duration = Duration::from_secs(60);
+/// A warning is logged if a peer needs another snapshot within this time of the last one, because
+/// it has then failed to catch up.
+const REPEAT_WARNING_WINDOW: Duration = Duration::from_secs(60);
 
 /// Chooses the format of each outgoing snapshot, starts its transfer, and reports the result to the
 /// node.
@@ -43,21 +44,22 @@ pub(crate) struct SnapshotSender {
     pub(crate) shutdown: Arc<Shutdown>,
     pub(crate) stores: Arc<SharedStores>,
     pub(crate) runtime: Runtime,
-    /// The state from which each peer's latest snapshot was taken. The snapshot's record source
-    /// keeps it alive.
+    /// The state from which each peer's latest snapshot was taken. Images and database files are
+    /// built from it. The reference is weak, and the snapshot's record source keeps the state
+    /// alive.
     pub(crate) states: Mutex<BTreeMap<NodeId, Weak<Published>>>,
     /// When each peer's last snapshot arrived.
     pub(crate) arrived_at: Mutex<BTreeMap<NodeId, Instant>>,
     /// The peer whose snapshot last failed because this member could not read its own data. A
     /// change triggers a leadership transfer.
     pub(crate) failed_receiver: watch::Sender<Option<NodeId>>,
-    /// Read-locked by each task that is querying a peer's features. Such a task holds a view that
-    /// keeps the engine open, so `close` waits for it.
+    /// Read-locked by each task that is querying a peer for the formats that it accepts. Such a
+    /// task owns a snapshot, which keeps the engine open, so `close` waits for it.
     pub(crate) negotiations: Arc<RwLock<()>>,
 }
 
 impl SnapshotSender {
-    pub(crate) fn remember_state(&self, to: NodeId, published: &Arc<Published>) {
+    pub(crate) fn record_source_state(&self, to: NodeId, published: &Arc<Published>) {
         let mut states = self.states.lock();
         states.retain(|_, state| state.strong_count() > 0);
         states.insert(to, Arc::downgrade(published));
@@ -70,8 +72,8 @@ impl SnapshotSender {
         if self.images.format().is_none() || self.peers.etcd_release(to).is_some() {
             return self.start_transfer(to, term, (header, records), "");
         }
-        // Only `close` takes the lock exclusively.
-        let Ok(negotiation) = Arc::clone(&self.negotiations).try_read_owned() else { return };
+        // This fails only during shutdown, because only `close` takes the lock exclusively.
+        let Ok(negotiation_guard) = Arc::clone(&self.negotiations).try_read_owned() else { return };
         let this = Arc::clone(self);
         self.runtime.spawn(async move {
             let snapshot: (Bytes, Snapshot) = (header, records);
@@ -82,23 +84,23 @@ impl SnapshotSender {
                     drop(snapshot);
                     this.metrics.snapshots_sent.begin(to);
                     this.metrics.snapshots_sent.end(to, false);
-                    this.fail(to, &error);
+                    this.log_and_report_failure(to, &error);
                 }
                 Ok(Some(features)) => {
                     this.start_transfer(to, term, snapshot, &features.image_format)
                 }
                 Ok(None) | Err(_) => this.start_transfer(to, term, snapshot, ""),
             }
-            drop(negotiation);
+            drop(negotiation_guard);
         });
     }
 
-    /// Waits for the tasks that are querying peers, after which only `PeerNetwork` holds snapshots.
-    /// The member must have stopped.
+    /// Waits for the tasks that are querying peers. After that, the only remaining snapshots are
+    /// those in `PeerNetwork`. The member must have stopped.
     pub(crate) async fn close(&self) {
         debug_assert!(
             self.shutdown.has_stopped(),
-            "the snapshot sender is closed while the member runs"
+            "the member must stop before the snapshot sender is closed"
         );
         drop(self.negotiations.write().await);
     }
@@ -117,11 +119,13 @@ impl SnapshotSender {
         });
     }
 
-    fn fail(&self, to: NodeId, error: &dyn std::error::Error) {
+    fn log_and_report_failure(&self, to: NodeId, error: &dyn std::error::Error) {
         warn!("remote-peer-id" = %to, "error" = %error, "failed to send database snapshot");
         self.report_failure(to);
     }
 
+    /// Encodes the snapshot and passes it to the transport. `image_format` is the image format that
+    /// the peer accepts, and is empty if it accepts none.
     fn start_transfer(
         &self,
         to: NodeId,
@@ -129,18 +133,20 @@ impl SnapshotSender {
         snapshot: (Bytes, Snapshot),
         image_format: &str,
     ) {
-        // The peer is already receiving a copy for its repair. The node retries later.
+        // The peer is already receiving a copy of the data, to repair its own. The node retries
+        // later.
         if self.peers.is_sending_snapshot(to) {
             return self.report_failure(to);
         }
         let (header, content) = match self.encode(to, snapshot, image_format) {
             Ok(snapshot) => snapshot,
-            Err(error) => return self.fail(to, &error),
+            Err(error) => return self.log_and_report_failure(to, &error),
         };
         let format = if ImageSnapshots::is_image(&header) { "files" } else { "records" };
         info!("remote-peer-id" = %to, "format" = format, "sending database snapshot");
         self.metrics.snapshots_sent.begin(to);
-        if self.arrived_at.lock().remove(&to).is_some_and(|at| at.elapsed() < REPEATED_WITHIN) {
+        if self.arrived_at.lock().remove(&to).is_some_and(|at| at.elapsed() < REPEAT_WARNING_WINDOW)
+        {
             warn!(
                 "remote-peer-id" = %to,
                 "advice" = "if this repeats, its link is too slow for the writes, or this disk is \
@@ -167,24 +173,27 @@ impl SnapshotSender {
             return Err(UnreadableSnapshot("this member is out of service".into()));
         }
         if self.peers.etcd_release(to).is_none() {
-            let image = state.and_then(|it| self.images.export(&it, &snapshot.0, image_format));
+            let image = state
+                .and_then(|published| self.images.export(&published, &snapshot.0, image_format));
             let (header, records) = image.unwrap_or(snapshot);
             return Ok((
                 header,
-                Box::new(SnapshotEncoder::new(self.stores.pace.awaited_records(records))),
+                Box::new(SnapshotEncoder::new(self.stores.pace.paced_records(records))),
             ));
         }
-        let closed = || UnreadableSnapshot("it was taken while the cluster was closed".into());
+        // The peer runs etcd. It can use only a state from a time when the cluster admitted etcd
+        // members; otherwise the cluster is called "closed".
+        let not_mixed = || UnreadableSnapshot("it was taken while the cluster was closed".into());
         let state = state
             .filter(|state| ClusterPolicy::of(state).admitted_etcd.is_some())
-            .ok_or_else(closed)?;
+            .ok_or_else(not_mixed)?;
         let state = Arc::new(self.stores.pace.awaited_state(&state));
         snapshot_for_etcd((self.latest.identity.node, to), &snapshot.0, state, &self.shutdown)
     }
 }
 
 /// Wraps the data of a leader's snapshot, in any format. It aborts the transfer when the term
-/// changes, and reports if the data cannot be read.
+/// changes. If the data cannot be read, it triggers a leadership transfer.
 struct LeaderSnapshotSource {
     content: Box<dyn Source>,
     to: NodeId,
@@ -195,8 +204,8 @@ struct LeaderSnapshotSource {
 
 impl Source for LeaderSnapshotSource {
     fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
-        // The peer would discard this snapshot, and cannot accept one from the next leader while it
-        // is being sent.
+        // After a term change, the peer would discard this snapshot. Abort the transfer, because
+        // the peer cannot accept a snapshot from the next leader until this one ends.
         if self.latest.leader_status().leadership.term > self.term {
             return Err(UnreadableSnapshot("the leader has changed".into()));
         }

@@ -27,7 +27,7 @@ pub(super) async fn execute(
     let mut publish = |presence| port.publish_presence(presence, plan.security.peers.as_ref());
     let occupied = |what: &str| MachinePresence::Occupied(what.to_owned());
     Ok(match effect {
-        Effect::FindCluster(dir_state) => {
+        Effect::RunDiscoveryRound(dir_state) => {
             publish(match dir_state {
                 DataDirState::Nothing if plan.data.has_replaced_data() => {
                     occupied("has member.replaced")
@@ -35,7 +35,7 @@ pub(super) async fn execute(
                 DataDirState::Nothing => presence::empty_presence(config),
                 DataDirState::Engine | DataDirState::Log(_) => occupied("has data, and waits too"),
             })?;
-            Event::RoundFinished(
+            Event::DiscoveryFinished(
                 presence::discover(config, &connector)
                     .await
                     .map_err(|why| Error::Bootstrap(why.to_string()))?,

@@ -46,7 +46,7 @@ pub(super) fn other_peer_urls(config: &Config) -> Vec<Url> {
 /// Matches the members of the running cluster against `--initial-cluster`, by their peer URLs.
 pub(super) async fn match_members(config: &Config, membership: Membership) -> Event {
     match match_all(config, &membership).await {
-        Ok(own) => Event::Matched { known: membership, own: Some(own), mismatch: None },
+        Ok(own) => Event::MembersMatched { membership, local_id: Some(own), mismatch: None },
         Err(why) => {
             let mismatch =
                 Some(format!("error validating peerURLs {}: {why}", format_like_etcd(&membership)));
@@ -54,7 +54,11 @@ pub(super) async fn match_members(config: &Config, membership: Membership) -> Ev
             // take long.
             let urls = config.initial_cluster[&config.name].to_strings();
             let own = membership.members.iter().find(|member| member.peer_urls == urls);
-            Event::Matched { own: own.map(|member| NodeId(member.id)), known: membership, mismatch }
+            Event::MembersMatched {
+                local_id: own.map(|member| NodeId(member.id)),
+                membership,
+                mismatch,
+            }
         }
     }
 }

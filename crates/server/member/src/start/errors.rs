@@ -61,7 +61,7 @@ pub(super) fn from_refusal(refusal: StartRefusal, plan: &MemberPlan) -> Error {
         }
         StartRefusal::TooManyLearners => Error::Bootstrap(BadConfig::TooManyLearners.to_string()),
         StartRefusal::Journal(fault) => Error::Bootstrap(fault.to_string()),
-        StartRefusal::NotInJournal { known } => {
+        StartRefusal::NotInJournal { local_cluster: known } => {
             let missing = format!("the journal {} has no cluster with this name", plan.journal());
             Error::Bootstrap(match known {
                 Some(known) => format!(

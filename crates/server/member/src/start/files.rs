@@ -74,12 +74,12 @@ impl StartupStorage {
                 let log = self.log.as_mut().expect("the log is open");
                 host::bootstrap(log, &members).map_err(Error::Raftlog)?;
             }
-            Effect::NoteWiped(id) => {
+            Effect::WriteWipedNote(id) => {
                 plan.data
                     .write_repair_note(RepairNote::Outdated, &errors::emptied_message(id, plan))?;
             }
             Effect::MeasureData(index) => {
-                return Ok(Event::Measured(extent_or_warn(measure_extent(plan, index))));
+                return Ok(Event::DataMeasured(extent_or_warn(measure_extent(plan, index))));
             }
             Effect::SaveTimeline(_) | Effect::SaveForce(_) | Effect::FinishForce(_) => {
                 recovery_effects::save_record(plan, effect)?;
@@ -186,7 +186,7 @@ fn inspect(plan: &MemberPlan) -> Result<DataDirKind, Error> {
         }
     }
     let contents = plan.data.inspect(&plan.chosen.stores)?;
-    if let Some((note @ RepairNote::Stale, _)) = contents.note {
+    if let Some((note @ RepairNote::BelowHighWaterMark, _)) = contents.note {
         plan.data.clear_repair_note(note)?;
     }
     log_lines::starting(plan, &contents);

@@ -23,10 +23,10 @@ pub(super) fn load_facts(plan: &MemberPlan) -> Result<RecoveryInputs, Error> {
     let others = initial_members.into_iter().filter(|member| member.name != config.name);
     Ok(RecoveryInputs {
         flag: cluster.force_new.then(|| ForceFlag {
-            acts_once: cluster.is_force_one_shot(),
+            is_one_shot: cluster.is_force_one_shot(),
             token: cluster.force_again.clone(),
             id: cluster.force_id.clone(),
-            has_more_steps: cluster.force_has_more_steps,
+            is_part_of_join: cluster.force_has_more_steps,
         }),
         force: files.force_record()?,
         timeline: files.timeline()?,
@@ -34,7 +34,7 @@ pub(super) fn load_facts(plan: &MemberPlan) -> Result<RecoveryInputs, Error> {
         has_log: contents.is_some_and(|it| it.has_log),
         peer_urls: config.advertise_peer_urls.to_strings().join(","),
         initial_peers: others.flat_map(|member| member.peer_urls).collect(),
-        restore_sites: timelines::restore_sites(config),
+        restore_scope: timelines::restore_sites(config),
         random: (random_id() >> 32) as u32,
     })
 }

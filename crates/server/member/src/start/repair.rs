@@ -85,7 +85,9 @@ async fn check_etcdd_only(plan: &MemberPlan, identity: Identity) -> Result<(), E
     others.retain(|member| member.name != config.name);
     let others =
         peer_client::probe_members(others, &ProbeScope::Id(identity.cluster), &plan.dialer()).await;
-    let Some(mixed) = others.iter().find(|other| other.is_mixed()) else { return Ok(()) };
+    let Some(mixed) = others.iter().find(|other| other.is_in_mixed_cluster()) else {
+        return Ok(());
+    };
     let (engine, name) = (plan.data.engine.display(), &mixed.member.name);
     Err(Error::DataDir(format!(
         "cannot repair {engine}: member {name} {}; {MIXED_CLUSTER_REMEDY}",

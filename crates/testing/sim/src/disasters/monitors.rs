@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use lifecycle::StopReason;
 use lifecycle::fencing::{FenceReason, TimelineRecord, TimelineReport};
-use lifecycle::force::REPEAT_TIMEOUT;
+use lifecycle::force::REPEATED_FLAG_TIMEOUT;
 use lifecycle::timeline_monitor::{Effect, Event, MonitorObservation};
 use recovery::ForkCause;
 use units::NodeId;
@@ -39,7 +39,7 @@ impl DisasterRun<'_> {
         let Some(process) = &self.hosts[at].process else { return Ok(()) };
         ensure!(
             !process.must_force_if_alone
-                || self.now - process.started_at < REPEAT_TIMEOUT.as_secs(),
+                || self.now - process.started_at < REPEATED_FLAG_TIMEOUT.as_secs(),
             "machine {at} is alone, and ignores the force flag"
         );
         for peer in claimants {
@@ -180,7 +180,8 @@ impl DisasterRun<'_> {
                 if reason == StopReason::ForceDue {
                     let is_alone =
                         !self.disk(at).voters.iter().any(|peer| self.responds(at, *peer));
-                    let has_waited = self.now - process.started_at >= REPEAT_TIMEOUT.as_secs();
+                    let has_waited =
+                        self.now - process.started_at >= REPEATED_FLAG_TIMEOUT.as_secs();
                     ensure!(is_alone && has_waited, "machine {at} forces next to a voter");
                     self.tally.count("disaster: forced again");
                 }

@@ -104,7 +104,7 @@ impl DisasterRun<'_> {
         if let Some(disk) = &mut host.disk {
             disk.record = disk.record.clone().reloaded();
         }
-        let flag = ForceFlag { acts_once: self.has_autopilot, ..ForceFlag::default() };
+        let flag = ForceFlag { is_one_shot: self.has_autopilot, ..ForceFlag::default() };
         let (has_data, disk) = (host.disk.is_some(), host.disk.clone().unwrap_or_default());
         let initial_peers = (0..PRODUCTION).filter(|peer| at < PRODUCTION && *peer != at);
         RecoveryInputs {
@@ -149,8 +149,8 @@ impl DisasterRun<'_> {
                 }))
             }
             Effect::Open => Event::Opened(log_summary(at)),
-            Effect::Discover | Effect::FindCluster(_) => {
-                let bootstraps = self.has_autopilot && effect == Effect::Discover;
+            Effect::ResolveInitialCluster | Effect::RunDiscoveryRound(_) => {
+                let bootstraps = self.has_autopilot && effect == Effect::ResolveInitialCluster;
                 ensure!(!bootstraps, "empty machine {at} is forced, and serves an empty store");
                 self.join(at);
                 return Ok(self.hosts[at]
@@ -165,7 +165,7 @@ impl DisasterRun<'_> {
                 }
                 Event::Running(Box::new(self.view(at)))
             }
-            Effect::MeasureData(_) => Event::Measured(None),
+            Effect::MeasureData(_) => Event::DataMeasured(None),
             Effect::SaveTimeline(record) | Effect::FinishForce(record) => {
                 self.save_record(at, *record)?;
                 Event::Done

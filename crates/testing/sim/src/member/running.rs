@@ -509,7 +509,7 @@ impl RunningMember {
     fn record_applied(
         &self,
         entries: &[Entry],
-        applied: &state::AppliedGroup,
+        applied: &state::AppliedBatch,
     ) -> Result<(), MemberStop> {
         let (events, completions) = (all_events(applied)?, applied.completions.clone());
         let (entries, before) = (self.distorter.originals(entries), self.store.revision());

@@ -9,7 +9,7 @@ use raftlog::{LogReader, Marker, Opened};
 use state::read::hash_compaction;
 use state::{CommonVersion, Published, StateExport};
 use units::{NodeId, Revision, Time};
-use upkeep::peer_rpc::Hashed;
+use upkeep::peer_rpc::HashReport;
 use upkeep::{COMPACTION_HASHES_MAX, OfflineRepair, TaskError, Upkeep};
 
 use super::queue::ThreadQueue;
@@ -23,7 +23,7 @@ pub(crate) struct RunningUpkeep {
     /// During a repair, the state machine on the second engine, which holds the received copy.
     pub(crate) copy: RefCell<Option<state::Machine>>,
     /// The keyspace hashes of the most recent compactions.
-    pub(crate) compactions: RefCell<BTreeMap<Revision, Hashed>>,
+    pub(crate) compactions: RefCell<BTreeMap<Revision, HashReport>>,
 }
 
 /// A member in an offline repair, which fetches a copy of the data before the member starts.

@@ -120,7 +120,7 @@ impl World {
         let hashed =
             self.read_member(id, |it| or_stop(hash_kv(&it.store.published(), Revision(revision))));
         Ok(hashed?.map(|hashed| match hashed {
-            Ok(hashed) => PeerResponse::Hashed(hashed.into()),
+            Ok(hashed) => PeerResponse::HashReport(hashed.into()),
             Err(refusal) => RequestError::Refused(refusal).into(),
         }))
     }

@@ -36,10 +36,12 @@ impl World {
         let (records, copy) = self.tasks_of(id).copy.take().expect("a verified copy was stored");
         let machine = load(&records, config(id, &self.parameters)).expect("it was opened before");
         self.upkeep_checks.check_repair(&self.checks, (id, &copy), machine.published())?;
-        self.log.add(self.now, || format!("{id} adopts a copy of {}", copy.marker.position.index));
+        self.log.add(self.now, || {
+            format!("{id} adopts a copy of {}", copy.snapshot_metadata.position.index)
+        });
         self.crash_in_copy_install(id);
         let member = self.members.get_mut(&id).expect("the member exists");
-        if let Err(stop) = member.install_copy(&records, &copy.marker) {
+        if let Err(stop) = member.install_copy(&records, &copy.snapshot_metadata) {
             self.count("adoption of a copy interrupted");
             return self.finish_step(id, MemberOutput::with_effects(Err(stop)));
         }

@@ -23,8 +23,12 @@ impl World {
     pub(super) fn start_registration(&mut self, id: NodeId) -> Result<(), Violation> {
         let own = state::Member { id: id.0, ..member_record(self.members[&id].disk_owner) };
         let expiry_rounds = self.database().parameters.expiry_rounds;
-        let config =
-            Config { own, heartbeat: HEARTBEAT, election_timeout: ELECTION_TIMEOUT, expiry_rounds };
+        let config = Config {
+            local_member: own,
+            heartbeat: HEARTBEAT,
+            election_timeout: ELECTION_TIMEOUT,
+            expiry_rounds,
+        };
         self.member(id).registration = Some(MemberRegistration::new(config));
         self.step_registration(id, Event::Done)
     }
@@ -93,13 +97,16 @@ impl World {
             members: state.members.clone(),
             applied: state.applied.index,
             has_leader: member.running.as_ref().is_some_and(RunningMember::knows_leader),
-            leading: status.as_ref().filter(is_ready).and_then(RegistrationObservation::leading),
+            leadership: status
+                .as_ref()
+                .filter(is_ready)
+                .and_then(RegistrationObservation::leadership),
             head: self.database.as_ref().map(|database| database.head()),
         }
     }
 
     fn check_expiry(&mut self, id: NodeId, peer: NodeId) -> Result<(), Violation> {
-        let (runs, leading) = (self.running(peer).is_some(), self.observe(id).leading);
+        let (runs, leading) = (self.running(peer).is_some(), self.observe(id).leadership);
         let is_active = leading.is_some_and(|(_, active)| active.contains(&peer));
         ensure!(!(runs && is_active), "{id} removes {peer}, which runs and answers it");
         self.count(if runs { "running member expires" } else { "expiry" });

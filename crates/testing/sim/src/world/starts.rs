@@ -68,7 +68,7 @@ impl World {
         // all of them.
         let may_join = id != NodeId(1) && self.parameters.message_bytes >= 1 << 20;
         StartFlags {
-            joins: self.database.is_none()
+            joins_existing: self.database.is_none()
                 && (joins && may_join || !self.bootstrap_ids().contains(&id)),
             has_journal: self.database.is_some(),
             auto_repair: !lacks_repair,
@@ -98,10 +98,10 @@ impl World {
             Effect::OpenEngine => {
                 return Ok(Event::EngineOpened(member.open_engine(&self.parameters)?.0.index()));
             }
-            Effect::Discover => {
+            Effect::ResolveInitialCluster => {
                 let (identity, members) =
                     (member.identity(), bootstrap.into_iter().map(member_record));
-                return Ok(Event::Discovered(InitialCluster {
+                return Ok(Event::InitialClusterResolved(InitialCluster {
                     identity,
                     members: members.collect(),
                 }));
@@ -111,7 +111,11 @@ impl World {
                 let listed = || known.members.iter().map(|member| NodeId(member.id));
                 let matches = !bootstrap.contains(&id) || listed().eq(bootstrap);
                 let (own, mismatch) = (listed().find(|it| *it == id), "other members".to_owned());
-                return Ok(Event::Matched { known, own, mismatch: (!matches).then_some(mismatch) });
+                return Ok(Event::MembersMatched {
+                    membership: known,
+                    local_id: own,
+                    mismatch: (!matches).then_some(mismatch),
+                });
             }
             Effect::Probe(members, _) | Effect::ProbeToJoin(members, _) => {
                 return Ok(Event::Probed(self.probe(members)));
@@ -133,7 +137,7 @@ impl World {
                 }
                 self.member(id).bootstrap(&entries)?;
             }
-            Effect::NoteWiped(_) => member.disk.mark_outdated(),
+            Effect::WriteWipedNote(_) => member.disk.mark_outdated(),
             Effect::OpenLocalCopy => {
                 let (cluster, is_replaced) = (Some(CLUSTER), false);
                 return Ok(Event::LocalCopyOpened { cluster, has_state: true, is_replaced });

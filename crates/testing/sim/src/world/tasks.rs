@@ -66,12 +66,12 @@ impl World {
             Task::HashOfCompaction(revision) => {
                 let running = self.members[&id].running.as_ref().and_then(|it| it.upkeep.as_ref());
                 let hashed = running.and_then(|it| it.compactions.borrow().get(&revision).copied());
-                let result = hashed.map(TaskOutput::Hashed).ok_or(refused(Refusal::Compacted));
+                let result = hashed.map(TaskOutput::HashReport).ok_or(refused(Refusal::Compacted));
                 self.finish_after_work(id, task, result);
             }
             Task::Linearize => self.wait_for_node((id, task), |ticket| Event::Read { ticket })?,
             Task::Promote(learner, term) => self.promote(id, task, learner, term)?,
-            Task::Propose { mut command, urgency, by_leader_of } => {
+            Task::Propose { mut command, priority: urgency, leader_term: by_leader_of } => {
                 let Some(state) = self.published_at(id) else { return Ok(()) };
                 // A leader can blame itself without a hash, because it also compares its revisions
                 // after the hashes.
@@ -146,7 +146,7 @@ impl World {
             checks.record_correct_hash(id, index);
         }
         self.count("keyspace hashed for a check");
-        let result = hashed.map(|hashed| TaskOutput::Hashed(hashed.into())).map_err(refused);
+        let result = hashed.map(|hashed| TaskOutput::HashReport(hashed.into())).map_err(refused);
         self.finish_after_work(id, task, result);
         Ok(())
     }

@@ -74,10 +74,10 @@ fn etcd_error_messages_map_to_request_errors() {
 #[test]
 fn a_hash_response_without_a_revision_defaults_to_the_requested_one() {
     for (requested, revision) in [(4, 4), (0, 9)] {
-        let hashed = Hashed { hash: 1_084_519_789, revision, compacted: -1, newest: 9 };
+        let hashed = HashReport { hash: 1_084_519_789, revision, compacted: -1, newest: 9 };
         assert_eq!(
             decode(PeerRequest::Hash(requested), 200, OLD_HASH_BODY),
-            Some(PeerResponse::Hashed(hashed))
+            Some(PeerResponse::HashReport(hashed))
         );
     }
 }

@@ -1,4 +1,5 @@
-//! Prints a rollback: keys to standard output, and totals and progress to standard error.
+//! The output of the `rollback` command, which returns keys to an earlier revision. Keys go to
+//! standard output, and totals and progress go to standard error.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,7 +21,7 @@ const LISTED_MAX: u64 = 50;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct RollbackPrinter {
-    report: RowPrinter<4>,
+    rows: RowPrinter<4>,
     listed_max: u64,
     send_bytes_max: u64,
     last_progress: Option<Instant>,
@@ -29,9 +30,12 @@ pub(super) struct RollbackPrinter {
 /// Counts the keys of a rollback by outcome.
 #[derive(Default)]
 pub(super) struct RollbackCounts {
+    /// The keys that should be rolled back.
     planned: u64,
     written: u64,
+    /// Keys that were already in their target state.
     already_done: u64,
+    /// Keys that were skipped or rejected, or that another client has changed.
     pub(super) not_rolled_back: u64,
     /// Leased keys that are skipped because `--include-leased` is not set. Unlike
     /// `not_rolled_back`, they do not make the command fail.
@@ -46,33 +50,34 @@ impl RollbackPrinter {
             matches!(call.settings()?.format, OutputFormat::Simple | OutputFormat::Table);
         let listed_max =
             if is_human_readable && !call.flags.bool("dry-run") { LISTED_MAX } else { u64::MAX };
-        let report = RowPrinter::new(call, ["action", "key", "object", "reason"])?;
+        let rows = RowPrinter::new(call, ["action", "key", "object", "reason"])?;
         Ok(Self {
-            report,
+            rows,
             listed_max,
             send_bytes_max: call.settings()?.send_bytes_max as u64,
             last_progress: None,
         })
     }
 
-    /// Lists a key that an interrupted run already processed, but that is not in its target state.
+    /// Lists a conflict for `--resume`: a key that the interrupted run already processed, but that
+    /// is not in its target state.
     pub(super) fn print_conflict(
         &mut self,
         step: &PlanStep,
-        tally: &mut RollbackCounts,
+        counts: &mut RollbackCounts,
     ) -> Result<(), CliFailure> {
-        tally.planned += 1;
-        tally.not_rolled_back += 1;
-        self.row("conflict", step, Some("changed since; after an --undo, undo that instead"))
+        counts.planned += 1;
+        counts.not_rolled_back += 1;
+        self.print_row("conflict", step, Some("changed since; after an --undo, undo that instead"))
     }
 
     /// Lists the planned action for each key, and the totals. Returns the number of skipped keys.
     pub(super) fn print_plan(
         &mut self,
         plan: &mut RollbackPlan,
-        tally: &mut RollbackCounts,
+        counts: &mut RollbackCounts,
     ) -> Result<u64, CliFailure> {
-        let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
+        let mut keys_by_action: BTreeMap<&str, u64> = BTreeMap::new();
         plan.for_each(|step| {
             if step.is_write() && step.request_bytes() > self.send_bytes_max {
                 let (key, bytes) = (go::quote(&step.key), step.request_bytes());
@@ -89,72 +94,76 @@ impl RollbackPrinter {
                 _ => ("skip", Some("changed by another client")),
             };
             if step.action() == StepAction::SkipLeased {
-                tally.leased += 1;
+                counts.leased += 1;
             } else if !step.is_write() {
-                tally.planned += 1;
-                tally.not_rolled_back += 1;
+                counts.planned += 1;
+                counts.not_rolled_back += 1;
             }
-            let count = counts.entry(action).or_default();
+            let count = keys_by_action.entry(action).or_default();
             *count += 1;
-            if *count > self.listed_max { Ok(()) } else { self.row(action, &step, reason) }
+            if *count > self.listed_max { Ok(()) } else { self.print_row(action, &step, reason) }
         })?;
-        self.report.finish()?;
-        let hidden: u64 = counts.values().map(|count| count.saturating_sub(self.listed_max)).sum();
+        self.rows.finish()?;
+        let hidden: u64 =
+            keys_by_action.values().map(|count| count.saturating_sub(self.listed_max)).sum();
         if hidden > 0 {
             eprintln!("... and {hidden} more; --dry-run lists all");
         }
         let totals = ["restore", "revert", "delete", "skip"]
-            .map(|action| format!("{} to {action}", counts.get(action).unwrap_or(&0)));
+            .map(|action| format!("{} to {action}", keys_by_action.get(action).unwrap_or(&0)));
         eprintln!("Plan: {}", totals.join(", "));
-        Ok(counts.remove("skip").unwrap_or(0))
+        Ok(keys_by_action.remove("skip").unwrap_or(0))
     }
 
     /// Counts the outcomes of an applied batch, lists the keys that failed, and reports progress.
     pub(super) fn print_batch(
         &mut self,
         batch: RollbackBatch,
-        tally: &mut RollbackCounts,
+        counts: &mut RollbackCounts,
     ) -> Result<(), CliFailure> {
-        tally.revision = batch.revision.or(tally.revision);
+        counts.revision = batch.revision.or(counts.revision);
         for (step, outcome) in batch.outcomes {
             let count = match outcome {
-                KeyOutcome::Written => &mut tally.written,
-                KeyOutcome::AlreadyDone => &mut tally.already_done,
+                KeyOutcome::Written => &mut counts.written,
+                KeyOutcome::AlreadyDone => &mut counts.already_done,
                 KeyOutcome::Refused(error) => {
-                    self.row("refused", &step, Some(&error.to_string()))?;
-                    &mut tally.not_rolled_back
+                    self.print_row("refused", &step, Some(&error.to_string()))?;
+                    &mut counts.not_rolled_back
                 }
                 _ => {
-                    self.row("conflict", &step, Some("changed after the plan"))?;
-                    &mut tally.not_rolled_back
+                    self.print_row("conflict", &step, Some("changed after the plan"))?;
+                    &mut counts.not_rolled_back
                 }
             };
             *count += 1;
         }
-        let handled = tally.written + tally.already_done + tally.not_rolled_back;
-        if handled < tally.planned
-            && self.last_progress.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL)
+        let handled = counts.written + counts.already_done + counts.not_rolled_back;
+        if handled < counts.planned
+            && self.last_progress.is_none_or(|time| time.elapsed() >= PROGRESS_INTERVAL)
         {
-            eprintln!("{handled} of {} keys ({}%)", tally.planned, handled * 100 / tally.planned);
+            eprintln!("{handled} of {} keys ({}%)", counts.planned, handled * 100 / counts.planned);
             self.last_progress = Some(Instant::now());
         }
-        self.report.finish()
+        self.rows.finish()
     }
 
-    fn row(
+    fn print_row(
         &mut self,
         action: &str,
         step: &PlanStep,
         reason: Option<&str>,
     ) -> Result<(), CliFailure> {
-        let object =
-            step.target.iter().chain(&step.current).find_map(|it| describe_object(&it.value));
+        let object = step
+            .target
+            .iter()
+            .chain(&step.current)
+            .find_map(|record| describe_object(&record.value));
         let notes = [object.as_deref(), reason];
-        let mut simple = format!("{action:8} {}", self.report.format_key(&step.key));
+        let mut simple = format!("{action:8} {}", self.rows.format_key(&step.key));
         simple
             .extend(notes.iter().flatten().map(|note| format!("  ({})", escape(note.as_bytes()))));
         let [object, reason] = notes.map(|note| note.map_or(Cell::Absent, Cell::Text));
-        self.report.row(&simple, [Cell::Text(action), Cell::Bytes(&step.key), object, reason])
+        self.rows.row(&simple, [Cell::Text(action), Cell::Bytes(&step.key), object, reason])
     }
 }
 
@@ -163,6 +172,7 @@ impl RollbackCounts {
         Self { planned, ..Self::default() }
     }
 
+    /// Fails if any planned key was not rolled back.
     pub(super) fn require_complete(&self) -> Result<(), CliFailure> {
         match self.not_rolled_back {
             0 => Ok(()),

@@ -1,5 +1,9 @@
 //! Builds the plan for `rollback` from its arguments. A plan lists the writes that return the
 //! selected keys to their state in the source: an earlier revision, a backup or a snapshot.
+//!
+//! A backup or snapshot must share this cluster's history, unless `--other-history` is set. This is
+//! checked by comparing *timelines*. A timeline identifies one history of a cluster, and a restore
+//! or a forced start begins a new timeline that forks from the old one at some revision.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -32,7 +36,7 @@ pub(super) fn plan(call: &CommandCall) -> Result<RollbackPlan, CliFailure> {
     }
     if let Some(file) = text_flag(call, "undo")? {
         return call
-            .wait(load_plan(call, file, "undo", &[])?.undo(&cluster_client(call)?))?
+            .block_on(load_plan(call, file, "undo", &[])?.undo(&cluster_client(call)?))?
             .map_err(rollback_failure);
     }
     if call.flags.bool("prefix") && call.flags.bool("exact") {
@@ -40,16 +44,17 @@ pub(super) fn plan(call: &CommandCall) -> Result<RollbackPlan, CliFailure> {
     }
     let prefixes = prefixes(call)?;
     let scope = if call.flags.bool("exact") { KeyScope::Exact } else { KeyScope::Prefix };
-    let cluster = call.settings()?.source_name();
-    let (undo_revision, (source, name, revision)) = if call.flags.is_set("undo-rev") {
+    let cluster_name = call.settings()?.source_name();
+    let (undo_revision, (source, source_name, revision)) = if call.flags.is_set("undo-rev") {
         reject_combination(call, "undo-rev", &SOURCE_FLAGS)?;
-        let undone: i64 = int_flag(call, "undo-rev", 2..=i64::MAX)?;
-        (undone, (cluster_client(call)?, cluster.clone(), undone - 1))
+        let undone_revision: i64 = int_flag(call, "undo-rev", 2..=i64::MAX)?;
+        (undone_revision, (cluster_client(call)?, cluster_name.clone(), undone_revision - 1))
     } else {
-        (0, source(call, &prefixes[0])?)
+        (0, open_source(call, &prefixes[0])?)
     };
-    let opening = RevisionView::open_scoped(source, name.clone(), (scope, &prefixes[0]), revision);
-    let earlier = call.wait(opening)?.map_err(|error| match &error {
+    let opening =
+        RevisionView::open_scoped(source, source_name.clone(), (scope, &prefixes[0]), revision);
+    let earlier = call.block_on(opening)?.map_err(|error| match &error {
         KeyReadError::Range { source, .. } if source.reason() == Reason::Compacted => {
             let hint = "pass --from-backup or an older --from-snapshot, and a --rev to return to";
             CliFailure::new(ExitKind::Error, format!("{error}; {hint}"))
@@ -60,13 +65,13 @@ pub(super) fn plan(call: &CommandCall) -> Result<RollbackPlan, CliFailure> {
         call,
         RevisionView::open_scoped(
             cluster_client(call)?,
-            cluster,
+            cluster_name,
             (scope, &prefixes[0]),
             undo_revision,
         ),
     )?;
     eprintln!(
-        "Planning a rollback from revision {} to revision {} of {name}",
+        "Planning a rollback from revision {} to revision {} of {source_name}",
         current.revision(),
         earlier.revision()
     );
@@ -83,7 +88,7 @@ pub(super) fn plan(call: &CommandCall) -> Result<RollbackPlan, CliFailure> {
         ));
     }
     let client = cluster_client(call)?;
-    let planned = call.wait(async {
+    let planned = call.block_on(async {
         let mut plan = RollbackPlan::between(&earlier, &current, &prefixes, options).await?;
         // With `--undo-rev`, the plan starts from a past revision, so rebase it onto the current
         // one.
@@ -100,7 +105,7 @@ fn load_plan(
 ) -> Result<RollbackPlan, CliFailure> {
     reject_combination(call, flag, &[&KEY_FLAGS[..], &SOURCE_FLAGS, excluded].concat())?;
     call.exact_arguments::<0>(&format!("--{flag} does not go with a prefix"))?;
-    let loaded = call.wait(RollbackPlan::load(Path::new(file), &cluster_client(call)?))?;
+    let loaded = call.block_on(RollbackPlan::load(Path::new(file), &cluster_client(call)?))?;
     loaded.map_err(|error| with_context(&format!("{file:?}"), rollback_failure(error)))
 }
 
@@ -128,12 +133,18 @@ fn prefixes(call: &CommandCall) -> Result<Vec<Bytes>, CliFailure> {
 }
 
 /// Opens the source of the earlier state. Returns its client, its display name, and the revision to
-/// read, where 0 means the source's latest.
-fn source(call: &CommandCall, readable_key: &Bytes) -> Result<(Client, String, i64), CliFailure> {
+/// read, where 0 means the source's latest. `readable_key` is a key that the user has permission to
+/// read.
+fn open_source(
+    call: &CommandCall,
+    readable_key: &Bytes,
+) -> Result<(Client, String, i64), CliFailure> {
     let time = TimeFlag::read(call, "")?;
     let revision = if call.flags.is_set("rev") { int_flag(call, "rev", 1..=i64::MAX)? } else { 0 };
     if (call.flags.is_set("from-backup") || call.flags.is_set("from-snapshot"))
-        && call.request(cluster_client(call)?.revision_times())?.is_some_and(|it| it.has_namespace)
+        && call
+            .request(cluster_client(call)?.revision_times())?
+            .is_some_and(|times| times.has_namespace)
     {
         return Err(CliFailure::bad_arguments(
             "this proxy has a namespace, but backups and snapshots have whole keys; connect to a \
@@ -186,39 +197,44 @@ fn open_backup(
     time: Option<TimeFlag>,
 ) -> Result<(Client, i64), CliFailure> {
     if !BACKUP.is_enabled {
-        return Err(BACKUP.missing());
+        return Err(BACKUP.missing_error());
     }
     let (store, cluster) =
         (with_identities(call, store(call, target.as_bytes())?)?, cluster_client(call)?);
     let member_times = call.request(cluster.revision_times())?;
     let last_backup =
         call.flags.is_set("number").then(|| int_flag(call, "number", 1..=i64::MAX)).transpose()?;
-    let now = member_times.as_ref().map(|it| it.now_seconds);
-    let chosen = match time
-        .map(|time| (time, time.resolve_in_backups(call, &store, last_backup, now)))
+    let member_now = member_times.as_ref().map(|response| response.now_seconds);
+    let selection = match time
+        .map(|time| (time, time.resolve_in_backups(call, &store, last_backup, member_now)))
     {
         None => select_revision(call, &store, revision, last_backup)?,
-        Some((_, Ok(chosen))) => chosen,
-        // If the backups cannot map the time to a revision, query the members. This is safe because
-        // the check below proves that the backup shares their history.
+        Some((_, Ok(selection))) => selection,
+        // If the backups cannot map the time to a revision, query the members instead. Their result
+        // is valid for the backup too, because the check below proves that both share one history.
         Some((time, Err(failure))) => {
-            let can_query = now.is_some() && !call.flags.bool("other-history");
-            let live = can_query.then(|| time.resolve_in_cluster(call, &cluster)).transpose()?;
-            let revision = live.filter(|it| it.revision.is_ok()).ok_or(failure)?.report()?;
+            let can_query = member_now.is_some() && !call.flags.bool("other-history");
+            let lookup = can_query.then(|| time.resolve_in_cluster(call, &cluster)).transpose()?;
+            let revision =
+                lookup.filter(|response| response.revision.is_ok()).ok_or(failure)?.report()?;
             select_revision(call, &store, revision, last_backup)?
         }
     };
-    let (point, revision, is_earlier, chosen) =
-        (chosen.point(), chosen.revision, chosen.is_of_earlier_history, chosen.backup);
+    let (point, revision, is_of_earlier_history, selection) =
+        (selection.point(), selection.revision, selection.is_of_earlier_history, selection.backup);
 
+    // Read any permitted key, to get the cluster ID from the response header.
     let key = if readable_key.is_empty() { Bytes::from_static(&[0]) } else { readable_key.clone() };
     let header = call.request(cluster.get(Get::new(key).count_only()))?.header.unwrap_or_default();
     let timeline: Timeline = member_times.unwrap_or_default().timeline.parse()?;
-    let is_same_history = match timeline.compare(chosen.timeline()).differs() {
-        true => timeline.fork_point(chosen.timeline()) >= Some(revision),
-        // An equal timeline (history ID) is not enough: a cluster whose disks were rolled back
-        // keeps its timeline and its cluster ID.
-        false => !is_earlier && chosen.cluster_id() == format!("{:x}", header.cluster_id),
+    let is_same_history = match timeline.compare(selection.timeline()).differs() {
+        true => timeline.fork_point(selection.timeline()) >= Some(revision),
+        // An equal timeline is not enough: a cluster whose disks were rolled back keeps its
+        // timeline and its cluster ID. So also reject the backup if a later backup starts another
+        // history.
+        false => {
+            !is_of_earlier_history && selection.cluster_id() == format!("{:x}", header.cluster_id)
+        }
     };
     require_same_history(call, is_same_history, &format!("revision {revision} in these backups"))?;
     Ok((offline::open_backup(call.runtime()?, &store, point)?, revision))
@@ -236,12 +252,12 @@ fn select_revision(
         0 => last_backup.map_or(RestorePoint::Newest, RestorePoint::Number),
         _ => RestorePoint::Revision(revision, last_backup),
     };
-    let chosen = call.wait(backup::select(store, point))?.map_err(|error| {
+    let selection = call.block_on(backup::select(store, point))?.map_err(|error| {
         let hint = "`etcdctl backup list` shows the saved revisions";
         CliFailure::new(ExitKind::Error, format!("{error}; {hint}"))
     })?;
-    chosen.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
-    Ok(chosen)
+    selection.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
+    Ok(selection)
 }
 
 /// Checks that `revision` of a snapshot belongs to this cluster's history. Revision 0 means the
@@ -254,12 +270,13 @@ fn check_snapshot(call: &CommandCall, snapshot: &Client, revision: i64) -> Resul
     let cluster_timeline: Timeline =
         call.request(cluster.revision_times())?.unwrap_or_default().timeline.parse()?;
     let member_ids = |client: &Client| -> Result<BTreeSet<u64>, CliFailure> {
-        let listed = call.request(client.members(Consistency::Serializable))?;
-        Ok(listed.members.iter().map(|member| member.id).collect())
+        let response = call.request(client.members(Consistency::Serializable))?;
+        Ok(response.members.iter().map(|member| member.id).collect())
     };
     let is_same_history = match cluster_timeline.compare(&saved) {
         TimelineRelation::Same => true,
-        // A snapshot has no cluster ID, so look for a common member ID instead.
+        // One of the timelines has no ID yet, and a snapshot has no cluster ID, so look for a
+        // common member ID instead.
         TimelineRelation::Unknown => !member_ids(snapshot)?.is_disjoint(&member_ids(&cluster)?),
         _ => cluster_timeline.fork_point(&saved) >= Some(revision),
     };
@@ -269,15 +286,15 @@ fn check_snapshot(call: &CommandCall, snapshot: &Client, revision: i64) -> Resul
 fn require_same_history(
     call: &CommandCall,
     is_same_history: bool,
-    source: &str,
+    source_label: &str,
 ) -> Result<(), CliFailure> {
     if is_same_history || call.flags.bool("other-history") {
         return Ok(());
     }
-    let why = "is from another cluster, or was discarded by a restore";
+    let reason = "is from another cluster, or was discarded by a restore";
     Err(CliFailure::new(
         ExitKind::Error,
-        format!("{source} {why}; to use it anyway, pass --other-history"),
+        format!("{source_label} {reason}; to use it anyway, pass --other-history"),
     ))
 }
 

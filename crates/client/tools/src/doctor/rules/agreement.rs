@@ -1,4 +1,7 @@
 //! Doctor rules for what must be equal on all members: versions, settings and keyspace hashes.
+//!
+//! Each rule adds findings to the report of `etcdctl doctor`. A member's `program` field says
+//! whether it runs etcd or etcdd, and is `None` if its metrics could not be read.
 
 use std::collections::BTreeMap;
 
@@ -44,8 +47,8 @@ pub(super) fn check(evidence: &Evidence, report: &mut DoctorReport) {
         .extend(SHARED_FLAGS.into_iter().filter_map(|name| check_setting(evidence, name)));
     let runs_etcd = |member: &SampledMember| member.program == Some(Implementation::Etcd);
     if evidence.latest.members.len() > 1 && evidence.latest.members.iter().any(runs_etcd) {
-        let why = "etcd shows only its quota and its command line";
-        report.skip("settings from files and variables", why);
+        let reason = "etcd shows only its quota and its command line";
+        report.skip("settings from files and variables", reason);
     }
     check_hashes(evidence, report);
 }
@@ -78,7 +81,7 @@ fn check_versions(evidence: &Evidence) -> Option<Finding> {
         };
         groups.add(version, member);
     }
-    let (advice, command) = match evidence.open_for_etcd {
+    let (advice, command) = match evidence.joinable_etcd_version {
         Ok(Some(_)) => ("continue the move, one member at a time", "etcdctl migrate status"),
         _ => (
             "finish the upgrade or the downgrade, one member at a time",
@@ -92,8 +95,8 @@ fn check_versions(evidence: &Evidence) -> Option<Finding> {
 fn check_setting(evidence: &Evidence, name: &str) -> Option<Finding> {
     let mut groups = MembersByValue::default();
     for member in &evidence.latest.members {
-        // Use only the published values of these flags. Release 0.1.3 has them only on its command
-        // line, in a different format.
+        // For these flags, use only the values that members publish in their metrics. Release 0.1.3
+        // does not publish them, and its command line has them in a different format.
         let published = |name: &str| member.metrics.as_ref()?.setting(name);
         let value = match name {
             "audit-log-outputs" | "backup-target" | "tls-san" => published(name).map(str::to_owned),
@@ -151,7 +154,7 @@ fn check_hashes(evidence: &Evidence, report: &mut DoctorReport) {
                 let groups = by_range.entry((hash.compacted, hash.revision)).or_default();
                 groups.add(format!("hash {}", hash.hash), member);
             }
-            Err(why) => report.skip(format!("the hash of {}", member.label()), why),
+            Err(reason) => report.skip(format!("the hash of {}", member.label()), reason),
         }
     }
     if by_range.len() > 1 {
@@ -161,12 +164,17 @@ fn check_hashes(evidence: &Evidence, report: &mut DoctorReport) {
         let summary = format!("the keys of the members differ at revision {revision}");
         let Some(finding) = groups.finding(Check::HashesDiffer, &summary) else { continue };
         let finding = Finding { severity: Severity::Critical, ..finding };
-        // In a mixed cluster, all members of one implementation can be wrong in the same way, so
-        // the majority is trusted only in an etcdd-only cluster.
-        let is_etcdd_only = matches!(evidence.open_for_etcd, Ok(None))
-            && groups.0.values().flatten().all(|one| one.program != Some(Implementation::Etcd));
+        // In a cluster that mixes etcd and etcdd, all members of one implementation can be wrong in
+        // the same way. So the majority is trusted only in an etcdd-only cluster.
+        let is_etcdd_only = matches!(evidence.joinable_etcd_version, Ok(None))
+            && groups
+                .0
+                .values()
+                .flatten()
+                .all(|grouped_member| grouped_member.program != Some(Implementation::Etcd));
         let outlier = groups.majority().and_then(|_| groups.outliers().first().copied());
         report.findings.push(match outlier.filter(|_| is_etcdd_only) {
+            // This cluster keeps its log in PostgreSQL (a "journal") instead of using Raft.
             _ if evidence.latest.has_journal => finding.with_advice(
                 "save a snapshot of each member; then stop the members with wrong data, and start \
                  them again with empty directories",
@@ -193,10 +201,11 @@ impl<'a> MembersByValue<'a> {
     /// Returns the value that more than half of the members have. Read replicas are not counted,
     /// because many of them may have copied their data from the same leader.
     fn majority(&self) -> Option<&str> {
-        let count =
-            |members: &[&SampledMember]| members.iter().filter(|one| !one.is_replica).count();
-        let all: usize = self.0.values().map(Vec::as_slice).map(count).sum();
-        let group = self.0.iter().find(|(_, members)| count(members.as_slice()) * 2 > all);
+        let count_non_replicas =
+            |members: &[&SampledMember]| members.iter().filter(|member| !member.is_replica).count();
+        let total: usize = self.0.values().map(Vec::as_slice).map(count_non_replicas).sum();
+        let group =
+            self.0.iter().find(|(_, members)| count_non_replicas(members.as_slice()) * 2 > total);
         group.map(|(value, _)| value.as_str())
     }
 

@@ -1,4 +1,9 @@
-//! Doctor rules for backups: the members' scheduled backups, and the target passed to `--backup`.
+//! Rules of `etcdctl doctor` for backups: the members' scheduled backups, and the target passed to
+//! `--backup`.
+//!
+//! A target is the location where backups are stored. A chain is a full backup and the incremental
+//! backups that build on it. A timeline identifies a cluster's history since its last bootstrap,
+//! restore or forced start. A hold keeps the backups of an earlier history from expiring.
 
 use proto::autopilotpb::BackupProblem;
 use recovery::succession::BackupProblemKind;
@@ -12,30 +17,35 @@ use crate::doctor::report::{Check, DoctorReport, Finding, Severity};
 use crate::doctor::schedule::{BackupSchedule, has_backup_problem};
 use crate::inspect::escape;
 
-/// The time within which every member that shares the target notices its first backup.
+/// The time, in seconds, within which every member that shares a target notices the first backup in
+/// it.
 const DISCOVERY_TIME_S: f64 = 15.0;
 
 pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut DoctorReport) {
     let latest = &evidence.latest;
     if let Some(schedule) = BackupSchedule::from_sample(latest) {
         check_schedule(schedule, report);
-        report.findings.extend(check_backup_visibility(latest, schedule));
+        report.findings.extend(check_backups_readable(latest, schedule));
         report.findings.extend(check_backup_chain(latest));
     }
     if let Some(backups) = &options.backups {
         check_target(evidence, backups, &options.thresholds, report);
     }
     for (member, problems) in &evidence.backup_problems {
-        if let Err(why) = problems {
-            report.skip(format!("the backup problems of {member}"), why);
+        if let Err(error) = problems {
+            report.skip(format!("the backup problems of {member}"), error);
         }
     }
     let target_problems =
         options.backups.iter().flat_map(|backups| backups.problem.iter().flatten());
-    let member_problems = evidence.backup_problems.iter().flat_map(|(_, it)| it.iter().flatten());
+    let member_problems = evidence
+        .backup_problems
+        .iter()
+        .flat_map(|(_, member_problem_list)| member_problem_list.iter().flatten());
     for reason in BackupProblemKind::ALL {
-        let mut known = member_problems.clone().chain(target_problems.clone());
-        let details = known.find(|it| it.reason == reason.name());
+        let mut all_problems = member_problems.clone().chain(target_problems.clone());
+        let details =
+            all_problems.find(|member_problem_list| member_problem_list.reason == reason.name());
         if details.is_some()
             || latest.member_metrics().any(|(_, metrics)| has_backup_problem(metrics, reason))
         {
@@ -49,32 +59,34 @@ fn problem_finding(reason: BackupProblemKind, details: Option<&BackupProblem>) -
         BackupProblemKind::Refused => (
             Check::BackupRefused,
             "the backup target refuses this cluster",
-            "give a drill or a copy a target of its own; run the command only if this cluster \
-             replaces the saved one, whose backups then expire",
+            "use \
+             a separate target for a restore drill or a cluster copy; run the command below only if this cluster replaces the backed-up cluster, whose backups will then expire",
         ),
         BackupProblemKind::SecondWriter => (
             Check::BackupSecondWriter,
-            "two writers save to the backup target",
-            "stop the other cluster, or give it a target of its own; then run the command against \
-             the cluster that you keep",
+            "two clusters write to the backup target",
+            "stop \
+             the other cluster, or configure a separate target for it; then run the command below against the cluster that you keep",
         ),
         BackupProblemKind::Hold => (
             Check::BackupRetention,
-            "retention holds the backups of an earlier history",
-            "if no copy of this cluster saves there, and you need none of the lost writes, let \
-             these backups expire",
+            "the backups of an earlier history are kept from expiring",
+            "let \
+             these backups expire if no copy of this cluster writes to the target, and you need none of the lost writes",
         ),
         BackupProblemKind::PruneFailed => (
             Check::BackupRetention,
             "expired backups cannot be deleted",
-            "let the members delete in the target; they retry at least once a day",
+            "allow the members to delete files in the target; they retry at least once a day",
         ),
     };
     let escape_line = |line: &String| escape(line.as_bytes()).replace("\\\"", "\"");
-    let evidence = details.map(|it| it.evidence.iter().map(escape_line).collect());
+    let evidence = details.map(|problem| problem.evidence.iter().map(escape_line).collect());
     let evidence: Vec<String> =
-        evidence.unwrap_or_else(|| vec!["a member's metrics show it; details need root".into()]);
-    let arguments = details.map(|it| &it.arguments[..]).filter(|it| !it.is_empty());
+        evidence.unwrap_or_else(|| vec!["a \
+                 member's metrics report this problem; run doctor as the root user to see the details".into()]);
+    let arguments =
+        details.map(|problem| &problem.arguments[..]).filter(|problem| !problem.is_empty());
     let command = arguments.map_or_else(|| "etcdctl autopilot events".to_owned(), etcdctl_command);
     let severity = if id == Check::BackupRefused { Severity::Critical } else { Severity::Warning };
     Finding::new(id, severity, summary).with_evidence(evidence).with_advice(advice, command)
@@ -104,15 +116,16 @@ fn check_schedule(schedule: BackupSchedule, report: &mut DoctorReport) {
         }
     };
     let failures = format!("the members report {}", pluralize(schedule.failures, "failed attempt"));
-    let advice = "check that each voter has --backup-target, and can write there; the events have \
-                  the errors";
+    let advice = "check \
+                  that each voter has --backup-target and can write to the target; the command below shows the errors";
     report.findings.push(
         finding.with_evidence([state, failures]).with_advice(advice, "etcdctl autopilot events"),
     );
 }
 
-/// Reports members that cannot read the newest backup. Backups would stop if one became leader.
-fn check_backup_visibility(latest: &ClusterSample, schedule: BackupSchedule) -> Option<Finding> {
+/// Reports members that cannot read the newest backup. Backups would stop if such a member became
+/// leader.
+fn check_backups_readable(latest: &ClusterSample, schedule: BackupSchedule) -> Option<Finding> {
     let limit_s = schedule.age_s.filter(|_| !schedule.is_overdue)? + 2.0 * schedule.interval_s;
     let failing = latest.member_metrics().filter(|(_, metrics)| {
         let age_s = metrics.value("etcdd_backup_age_seconds");
@@ -125,9 +138,11 @@ fn check_backup_visibility(latest: &ClusterSample, schedule: BackupSchedule) -> 
     });
     let members = Vec::from_iter(failing.map(|(member, _)| member));
     members.first()?;
-    let evidence = members.iter().map(|it| format!("{} fails to read the newest one", it.label()));
-    let advice = "all members must share one target: check its mount on each machine, also on the \
-        one that saves, and give the members' user one ID on all machines";
+    let evidence = members
+        .iter()
+        .map(|failing_member| format!("{} fails to read the newest one", failing_member.label()));
+    let advice = "all \
+        members must share one target: check that it is mounted on each machine, including the one that saves backups, and that the members run with the same user ID on all machines";
     let finding = Finding::new(Check::BackupMissing, Severity::Warning, "members lack the backups");
     Some(
         finding
@@ -155,29 +170,35 @@ fn check_target(
     report: &mut DoctorReport,
 ) {
     let (latest, target) = (&evidence.latest, escape(backups.target.as_bytes()));
-    if let Err(why) = &evidence.timeline {
-        report.skip("the timeline of the backups", why);
+    if let Err(error) = &evidence.timeline {
+        report.skip("the timeline of the backups", error);
     }
     // A target without a readable backup is reported as a finding below, not as a skipped check.
-    if let (Ok(_), Err(why)) = (&backups.newest, &backups.problem) {
-        report.skip("the holds of the backups", why);
+    if let (Ok(_), Err(error)) = (&backups.newest, &backups.problem) {
+        report.skip("whether a hold keeps the backups from expiring", error);
     }
-    let is_foreign = backups.cluster_id.as_ref().is_some_and(|id| *id != latest.cluster_id);
-    // The target was read before the members, so a leader cannot be behind its newest backup unless
-    // writes were lost. A follower may just be lagging.
+    let is_from_other_cluster =
+        backups.cluster_id.as_ref().is_some_and(|id| *id != latest.cluster_id);
+    // The target was read before the members were sampled. So if the leader's revision is below
+    // that of the newest backup, writes were lost. A follower may just be lagging.
     let has_lost_writes = latest
         .running_members()
         .any(|(member, it)| it.leader == Some(member.id) && it.revision < backups.revision);
-    let is_forked = evidence.timeline.iter().any(|own| own.compare(&backups.timeline).differs());
-    let save = |flags: &[String]| {
+    let is_forked = evidence
+        .timeline
+        .iter()
+        .any(|cluster_timeline| cluster_timeline.compare(&backups.timeline).differs());
+    let save_command = |flags: &[String]| {
         let base_arguments = ["backup", "save", &backups.target].map(String::from);
         etcdctl_command(&[&base_arguments, flags, &backups.save_flags].concat())
     };
     let finding = match &backups.newest {
-        Err(why) => Finding::new(Check::BackupMissing, Severity::Critical, "there is no backup")
-            .with_evidence([format!("{target}: {why}")]),
-        Ok(_) if is_foreign || is_forked || has_lost_writes => {
-            let relation = match (is_foreign, is_forked) {
+        Err(error) => Finding::new(Check::BackupMissing, Severity::Critical, "there is no backup")
+            .with_evidence([format!("{target}: {error}")]),
+        Ok(_) if is_from_other_cluster || is_forked || has_lost_writes => {
+            // The message below says that the newest backup belongs to another cluster, belongs to
+            // another timeline of this cluster, or has a higher revision than this cluster.
+            let relation = match (is_from_other_cluster, is_forked) {
                 (true, _) => "not of",
                 (_, true) => "of another timeline of",
                 _ => "ahead of",
@@ -186,10 +207,11 @@ fn check_target(
                 format!("the newest one in {target} is {relation} cluster {}", latest.cluster_id);
             let summary = "there is no backup of this cluster";
             let finding = Finding::new(Check::BackupMissing, Severity::Critical, summary);
-            let advice = "give this cluster a target of its own; run the command only if it \
-                          replaces the saved one, whose backups then expire";
-            let finding =
-                finding.with_evidence([line]).with_advice(advice, save(&["--new-cluster".into()]));
+            let advice = "configure \
+                          a separate target for this cluster; run the command below only if this cluster replaces the backed-up cluster, whose backups will then expire";
+            let finding = finding
+                .with_evidence([line])
+                .with_advice(advice, save_command(&["--new-cluster".into()]));
             return report.findings.push(finding);
         }
         Ok(time) => {
@@ -209,7 +231,7 @@ fn check_target(
             "compare this target with --backup-target of the members, and read their events";
         return report.findings.push(finding.with_advice(advice, "etcdctl autopilot events"));
     }
-    report
-        .findings
-        .push(finding.with_advice("save a backup, and repeat that with a timer", save(&[])));
+    report.findings.push(
+        finding.with_advice("save a backup, and repeat that with a timer", save_command(&[])),
+    );
 }

@@ -29,12 +29,12 @@ pub(super) fn restart_command(sample: &ClusterSample, flags: &str) -> String {
     format!("{} ... {flags}", if is_etcd { "etcd" } else { "etcdd" })
 }
 
-/// Returns an `etcdctl config set` command if this cluster can change `flags` at runtime, and the
-/// [`restart_command`] otherwise.
+/// Returns an `etcdctl config set` command if this cluster can change `flags` at runtime. Otherwise
+/// returns the result of [`restart_command`].
 pub(super) fn reconfigure_command(sample: &ClusterSample, flags: &str) -> String {
     let is_dynamic = ["--auto-compaction-", "--backup-", "--quota-", "--tls-san"]
         .iter()
-        .any(|it| flags.starts_with(it));
+        .any(|prefix| flags.starts_with(prefix));
     match is_dynamic
         && sample.member_metrics().any(|(_, metrics)| metrics.setting("config-set").is_some())
     {

@@ -12,12 +12,13 @@ use crate::doctor::report::{Check, DoctorReport, Finding, Severity};
 /// The evidence to show for a fault whose error message is unavailable.
 const GENERIC_FAULT_EVIDENCE: &str = "its metric etcdd_journal_healthy is 0";
 
-/// The limit on the age of the database's oldest snapshot, in transactions. At this age, finding
-/// the journal's head reads about 70 database pages instead of 3.
+/// The age, in transactions, at which PostgreSQL's oldest open MVCC snapshot is reported. An old
+/// snapshot keeps dead rows from being vacuumed. At this age, finding the journal's last entry
+/// reads about 70 database pages instead of 3.
 const SNAPSHOT_AGE_MAX: f64 = 5_000.0;
 
-/// The mean append latency that counts as slow, in seconds. It is half of the default election
-/// timeout, which is how often an idle leader writes.
+/// The mean append latency that counts as slow, in seconds. This is half of the default election
+/// timeout, and an idle leader writes once in that time.
 const SLOW_APPEND_S: f64 = 0.5;
 
 pub(super) fn check(evidence: &Evidence, report: &mut DoctorReport) {
@@ -25,16 +26,18 @@ pub(super) fn check(evidence: &Evidence, report: &mut DoctorReport) {
     let faults = fault_findings(latest);
     let available = pluralize(latest.quorum.available as u64, "available member");
     match (latest.quorum.exists, &evidence.linearizable_read) {
-        (false, Err(why)) if faults.is_empty() => {
+        (false, Err(error)) if faults.is_empty() => {
             let urls = latest.members.iter().flat_map(|member| &member.client_urls);
-            let line = format!("the cluster has {available}, and a linearizable read fails: {why}");
+            let line =
+                format!("the cluster has {available}, and a linearizable read fails: {error}");
             report.findings.push(no_leader_finding(urls).with_evidence([line]));
         }
-        (_, Err(why)) => report.skip("a linearizable read", why),
+        (_, Err(error)) => report.skip("a linearizable read", error),
         (_, Ok(())) => {
             let leader = latest.members.iter().find(|member| member.is_leader);
-            let leader_text =
-                leader.map(|one| format!("{} leads; ", one.label())).unwrap_or_default();
+            let leader_text = leader
+                .map(|leader_member| format!("{} leads; ", leader_member.label()))
+                .unwrap_or_default();
             report.facts.push(format!("{leader_text}a journal orders the entries of {available}"));
         }
     }
@@ -58,7 +61,7 @@ fn check_latency(evidence: &Evidence) -> Option<Finding> {
         let finding = finding("a long transaction is open in the journal's database");
         return Some(finding.with_evidence([line]).with_advice(advice, command));
     }
-    let earlier = evidence.before.member(leader.id)?.metrics.as_ref()?.journal_appends()?;
+    let earlier = evidence.first_sample.member(leader.id)?.metrics.as_ref()?.journal_appends()?;
     let appends = metrics.journal_appends()?;
     let count = appends.count.checked_sub(earlier.count).filter(|count| *count > 0)?;
     let mean_s = (appends.sum - earlier.sum) / count as f64;
@@ -74,13 +77,13 @@ fn check_latency(evidence: &Evidence) -> Option<Finding> {
 /// Returns a finding for each kind of fault in these endpoints' metrics. Used when the members
 /// cannot be listed.
 pub(super) fn faults_from_metrics(scrapes: &[(String, ScrapedMetrics)]) -> Vec<Finding> {
-    let mut kinds = BTreeMap::<&str, Vec<&String>>::new();
+    let mut endpoints_by_kind = BTreeMap::<&str, Vec<&String>>::new();
     for (endpoint, metrics) in scrapes {
         if let Some(kind) = metrics.journal_fault() {
-            kinds.entry(kind).or_default().push(endpoint);
+            endpoints_by_kind.entry(kind).or_default().push(endpoint);
         }
     }
-    let findings = kinds.into_iter().map(|(kind, endpoints)| {
+    let findings = endpoints_by_kind.into_iter().map(|(kind, endpoints)| {
         let lines =
             endpoints.iter().map(|endpoint| format!("{endpoint}: {GENERIC_FAULT_EVIDENCE}"));
         finding_for_fault(kind, Severity::Critical).with_evidence(lines)
@@ -96,25 +99,25 @@ pub(super) fn no_leader_finding<'a>(urls: impl IntoIterator<Item = &'a String>) 
 }
 
 /// Reports a member that is down. This is only a warning, because no other member depends on it.
-pub(super) fn member_down_finding(member: &SampledMember, why: &str) -> Finding {
+pub(super) fn member_down_finding(member: &SampledMember, error: &str) -> Finding {
     let summary = format!("{} does not answer", member.label());
     let advice = "if it runs, add its address to --endpoints; otherwise start another member, and \
                   the leader removes this one by itself";
     Finding::new(Check::MemberDown, Severity::Warning, summary)
         .with_members([member])
-        .with_evidence([format!("{}: {why}", member.client_urls.join(","))])
+        .with_evidence([format!("{}: {error}", member.client_urls.join(","))])
         .with_advice(advice, status_command(&member.client_urls))
 }
 
 /// Returns a finding for each kind of journal fault that the members report.
 fn fault_findings(latest: &ClusterSample) -> Vec<Finding> {
-    let mut kinds = BTreeMap::<&str, Vec<&SampledMember>>::new();
+    let mut members_by_kind = BTreeMap::<&str, Vec<&SampledMember>>::new();
     for (member, metrics) in latest.member_metrics() {
         if let Some(kind) = metrics.journal_fault() {
-            kinds.entry(kind).or_default().push(member);
+            members_by_kind.entry(kind).or_default().push(member);
         }
     }
-    let findings = kinds.into_iter().map(|(kind, members)| {
+    let findings = members_by_kind.into_iter().map(|(kind, members)| {
         // A follower gets its entries from the leader, so a fault on a follower does not block
         // writes.
         let writes_fail = !latest.quorum.exists || members.iter().any(|member| member.is_leader);

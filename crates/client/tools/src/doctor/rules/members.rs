@@ -1,4 +1,8 @@
-//! Doctor rules for the Raft quorum and for the state of each member.
+//! Rules of `etcdctl doctor` for the Raft quorum and for the state of each member.
+//!
+//! Some clusters have features that etcd lacks. The autopilot (`--autopilot`) adds and removes
+//! members automatically. A journal is a shared log in PostgreSQL that replaces Raft, and so has no
+//! quorum. A read replica is a learner that serves clients.
 
 use super::format::{format_seconds, restart_command, status_command};
 use super::journal;
@@ -13,8 +17,8 @@ const ADD_COMMAND: &str = "etcdctl member add NAME --learner --peer-urls=URL";
 const AUTOPILOT_COMMAND: &str = "etcdctl autopilot status";
 const HEALTH_COMMAND: &str = "etcdctl endpoint health --cluster";
 
-/// The advice for a cluster with `--autopilot`, which manages membership itself. It would remove a
-/// voter that an operator adds beyond the target number.
+/// The advice for changing the number of voters in a cluster with `--autopilot`. It does not
+/// suggest `member add`, because the autopilot would remove a voter beyond its target number.
 const RESIZE_ADVICE: &str = "add machines until the autopilot has its wanted voters; if it wants \
                       one or an even number, run `etcdctl autopilot set --voters=NUMBER`";
 
@@ -28,36 +32,41 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut D
         report.findings.extend(check_force_flag(evidence));
     }
     for member in &evidence.latest.members {
-        let (label, why) = (member.label(), member.problem.clone().unwrap_or_default());
+        let (label, reason) = (member.label(), member.problem.clone().unwrap_or_default());
         match member.state {
             MemberState::Down if has_journal => {
-                report.findings.push(journal::member_down_finding(member, &why))
+                report.findings.push(journal::member_down_finding(member, &reason))
             }
             MemberState::Unstarted if has_journal => {
                 report.skip(format!("the state of {label}"), "it is still starting");
             }
-            MemberState::Down => report_down(evidence, member, &why, report),
-            MemberState::Unknown => report.skip(format!("the state of {label}"), why),
+            MemberState::Down => report_down(evidence, member, &reason, report),
+            MemberState::Unknown => report.skip(format!("the state of {label}"), reason),
             MemberState::Unstarted => report.findings.push(unstarted_finding(evidence, member)),
             MemberState::Up => {
-                let problem =
+                let service_finding =
                     check_out_of_service(member).or_else(|| check_isolated(evidence, member));
-                report.findings.extend(problem.or_else(|| check_lag(evidence, member, thresholds)));
+                report
+                    .findings
+                    .extend(service_finding.or_else(|| check_lag(evidence, member, thresholds)));
                 report.findings.extend(check_one_way_links(evidence, member));
             }
         }
-        if let Some(why) = &member.counters_problem {
+        if let Some(reason) = &member.counters_problem {
             let topics = "syncs, round trips, elections, clock, disk, history and settings";
-            report.skip(format!("{topics} of {label}"), why);
+            report.skip(format!("{topics} of {label}"), reason);
         }
-        // With the autopilot, an unresponsive learner is also assumed to be a read replica.
+        // Read replicas stay learners on purpose. With the autopilot, an unresponsive learner is
+        // assumed to be a read replica too.
         if member.is_learner && !member.is_replica && !evidence.latest.has_autopilot() {
             check_learner_age(evidence, member, thresholds, report);
         }
     }
-    if report.findings.iter().any(|it| it.id == Check::QuorumLost) {
-        let changes_members = [Check::EvenVoters, Check::MemberUnstarted];
-        for finding in report.findings.iter_mut().filter(|it| changes_members.contains(&it.id)) {
+    if report.findings.iter().any(|candidate| candidate.id == Check::QuorumLost) {
+        let membership_checks = [Check::EvenVoters, Check::MemberUnstarted];
+        for finding in
+            report.findings.iter_mut().filter(|candidate| membership_checks.contains(&candidate.id))
+        {
             finding.advice += "; members can be added or removed only once the quorum is back";
         }
     }
@@ -67,7 +76,7 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut D
                 evidence.latest.running_members().filter(|(member, _)| ids.contains(&member.id.0));
             report.findings.extend(members.map(|(member, _)| drained_finding(member)));
         }
-        Err(why) => report.skip("drained members", why),
+        Err(reason) => report.skip("drained members", reason),
     }
 }
 
@@ -83,41 +92,42 @@ pub(super) fn quorum_lost_finding<'a>(urls: impl IntoIterator<Item = &'a String>
 fn check_quorum(evidence: &Evidence, report: &mut DoctorReport) {
     let latest = &evidence.latest;
     let QuorumStatus { voters, needed, available, may_fail, exists } = latest.quorum;
-    let count =
+    let quorum_summary =
         format!("{available} of {voters} voters are available, and a quorum needs {needed}");
     let is_absent = |member: &&SampledMember| {
         !member.is_learner && matches!(member.state, MemberState::Down | MemberState::Unstarted)
     };
     let absent = latest.members.iter().filter(is_absent);
     match (exists, &evidence.linearizable_read) {
-        (false, Err(why)) => {
-            let lines = [count, format!("a linearizable read fails: {why}")];
+        (false, Err(reason)) => {
+            let lines = [quorum_summary, format!("a linearizable read fails: {reason}")];
             let urls = latest.members.iter().flat_map(|member| &member.client_urls);
             return report
                 .findings
                 .push(quorum_lost_finding(urls).with_members(absent).with_evidence(lines));
         }
         (false, Ok(())) => {
-            let why = "a linearizable read succeeds, but too few voters answer or have a leader";
-            return report.skip("how many voters may fail", why);
+            let reason = "a linearizable read succeeds, but too few voters answer or have a leader";
+            return report.skip("how many voters may fail", reason);
         }
-        (true, Err(why)) => report.skip("a linearizable read", why),
+        (true, Err(reason)) => report.skip("a linearizable read", reason),
         (true, Ok(())) => {}
     }
-    // In a split brain, a voter with a different history looks available, but is not in the quorum.
+    // In a split brain, the members are on different timelines (forked histories). A voter on
+    // another timeline looks available, but is not part of the quorum.
     if !evidence.timelines.is_empty() {
         return report.skip("how many voters may fail", "members are on different timelines");
     }
     let leader = latest.members.iter().find(|member| member.is_leader);
     let leader_text =
         leader.map(|leader| format!("{} leads; ", leader.label())).unwrap_or_default();
-    report.facts.push(format!("{leader_text}{count}: {may_fail} more may fail"));
+    report.facts.push(format!("{leader_text}{quorum_summary}: {may_fail} more may fail"));
     if may_fail == 0 {
         let summary = "the cluster stops if one more voter fails";
         // A single-voter cluster is a deliberate choice, not a failure.
         let severity = if voters == 1 { Severity::Info } else { Severity::Warning };
         let finding = Finding::new(Check::NoFaultTolerance, severity, summary);
-        let finding = finding.with_members(absent).with_evidence([count]);
+        let finding = finding.with_members(absent).with_evidence([quorum_summary]);
         report.findings.push(if available < voters {
             let advice = "stop no voter until the others are back or replaced";
             finding.with_advice(advice, HEALTH_COMMAND)
@@ -131,9 +141,9 @@ fn check_quorum(evidence: &Evidence, report: &mut DoctorReport) {
 
 fn check_even_voters(latest: &ClusterSample) -> Option<Finding> {
     let QuorumStatus { voters, needed, .. } = latest.quorum;
-    let odd = voters.checked_sub(1).filter(|odd| odd % 2 == 1)?;
+    let previous_odd = voters.checked_sub(1).filter(|previous_odd| previous_odd % 2 == 1)?;
     let evidence = format!(
-        "{voters} voters need {needed} for a quorum, and tolerate no more failures than {odd}"
+        "{voters} voters need {needed} for a quorum, and tolerate no more failures than {previous_odd}"
     );
     let finding =
         Finding::new(Check::EvenVoters, Severity::Warning, "the number of voters is even");
@@ -147,8 +157,9 @@ fn check_even_voters(latest: &ClusterSample) -> Option<Finding> {
     })
 }
 
-/// Reports members that still run with `--force-new-cluster`. etcdd publishes the flag as `once`
-/// instead of `true` if restarting with it has no further effect.
+/// Reports members that still run with `--force-new-cluster`. If restarting with the flag would
+/// have no further effect, etcdd publishes its value as `once` instead of `true`, and the member is
+/// not reported.
 fn check_force_flag(evidence: &Evidence) -> Option<Finding> {
     let is_set = |member: &&SampledMember| {
         let value = evidence.setting(member, "force-new-cluster");
@@ -157,13 +168,13 @@ fn check_force_flag(evidence: &Evidence) -> Option<Finding> {
     let members = Vec::from_iter(evidence.latest.members.iter().filter(is_set));
     let lines = members.iter().map(|member| {
         format!(
-            "if {} has other voters and starts while they are down, it removes them, with any \
-             writes that it lacks",
+            "if \
+             {} restarts while the other voters are down, it removes them from the cluster, and any writes that it has not received are lost",
             member.label()
         )
     });
-    let advice = "remove the flag from the member's configuration; this finding ends when the \
-                  member has restarted without it";
+    let advice = "remove \
+                  the flag from the member's configuration; this finding clears once the member has restarted without it";
     let finding =
         Finding::new(Check::ForceFlagSet, Severity::Warning, "--force-new-cluster is still set");
     let finding = finding.with_members(members.iter().copied()).with_evidence(lines);
@@ -172,34 +183,39 @@ fn check_force_flag(evidence: &Evidence) -> Option<Finding> {
     })
 }
 
-fn report_down(evidence: &Evidence, member: &SampledMember, why: &str, report: &mut DoctorReport) {
+fn report_down(
+    evidence: &Evidence,
+    member: &SampledMember,
+    reason: &str,
+    report: &mut DoctorReport,
+) {
     let severity = if member.is_learner { Severity::Warning } else { Severity::Critical };
     let (latest, id) = (&evidence.latest, member.id.to_string());
-    let connected = latest.member_metrics().find(|(_, metrics)| {
+    let connected_peer = latest.member_metrics().find(|(_, metrics)| {
         metrics
             .value_with_label("etcd_network_active_peers", "Remote", &id)
             .is_some_and(|count| count > 0.0)
     });
     // Behind a load balancer, the read can succeed although few members are directly reachable.
-    if connected.is_some() && evidence.linearizable_read.is_ok() && !latest.quorum.exists {
-        let why = format!("its peers reach it, but this machine does not: {why}");
-        return report.skip(format!("the state of {}", member.label()), why);
+    if connected_peer.is_some() && evidence.linearizable_read.is_ok() && !latest.quorum.exists {
+        let reason = format!("its peers reach it, but this machine does not: {reason}");
+        return report.skip(format!("the state of {}", member.label()), reason);
     }
     let summary = format!("{} does not answer", member.label());
     let finding = Finding::new(Check::MemberDown, severity, summary)
         .with_members([member])
-        .with_evidence([format!("{}: {why}", member.client_urls.join(","))]);
-    if why.contains(STARTING_PREFIX) {
-        let advice = "check its log for a cause, such as too little disk space; it serves when \
-            that wait ends, and needs no restart";
+        .with_evidence([format!("{}: {reason}", member.client_urls.join(","))]);
+    if reason.contains(STARTING_PREFIX) {
+        let advice = "check \
+            the member's log for a cause, such as too little disk space; the member needs no restart, because it serves clients once the wait is over";
         return report
             .findings
             .push(finding.with_advice(advice, status_command(&member.client_urls)));
     }
     let mut advice = "restart it, or add its address to --endpoints".to_owned();
-    // Suggest removal only if it is safe: it needs a quorum, and a member that its peers can reach
-    // may be part of that quorum.
-    if latest.quorum.exists && connected.is_none() {
+    // Suggest removing the member only if that is safe. A removal needs a quorum, and a member that
+    // its peers can still reach may be part of that quorum.
+    if latest.quorum.exists && connected_peer.is_none() {
         // With the autopilot, a manual removal would keep the machine from rejoining.
         advice += &match latest.has_autopilot() {
             true => {
@@ -213,24 +229,27 @@ fn report_down(evidence: &Evidence, member: &SampledMember, why: &str, report: &
             }
         };
     }
-    let connected = connected.map(|(peer, _)| {
+    let connected_peer = connected_peer.map(|(peer, _)| {
         format!(
             "{} still has a connection to it: it may hang, or be out of reach from here",
             peer.label()
         )
     });
     report.findings.push(
-        finding.with_evidence(connected).with_advice(advice, status_command(&member.client_urls)),
+        finding
+            .with_evidence(connected_peer)
+            .with_advice(advice, status_command(&member.client_urls)),
     );
 }
 
-/// Reports a member that has never started. A learner needs time to join, so it is only
-/// informational if its age is known: the `learner-for-long` check warns once it is overdue.
+/// Reports a member that has never started. For a learner whose age is known, the finding is only
+/// informational: a learner needs time to join, and the `learner-for-long` check warns once it is
+/// overdue.
 fn unstarted_finding(evidence: &Evidence, member: &SampledMember) -> Finding {
-    let may_wait = member.is_learner && learner_age_s(evidence, member).is_some();
-    let severity = if may_wait { Severity::Info } else { Severity::Warning };
+    let is_age_monitored = member.is_learner && learner_age_s(evidence, member).is_some();
+    let severity = if is_age_monitored { Severity::Info } else { Severity::Warning };
     let summary = format!("{} was added, but has never started", member.label());
-    let vote = if member.is_learner { "it is a learner" } else { "it counts as a voter" };
+    let role = if member.is_learner { "it is a learner" } else { "it counts as a voter" };
     let advice = format!("start it; only if it is not wanted, run `{}`", remove_command(member));
     let command = match evidence.latest.has_autopilot() {
         true => AUTOPILOT_COMMAND.to_owned(),
@@ -238,10 +257,11 @@ fn unstarted_finding(evidence: &Evidence, member: &SampledMember) -> Finding {
     };
     Finding::new(Check::MemberUnstarted, severity, summary)
         .with_members([member])
-        .with_evidence([format!("its peer URLs are {}, and {vote}", member.peer_urls.join(","))])
+        .with_evidence([format!("its peer URLs are {}, and {role}", member.peer_urls.join(","))])
         .with_advice(advice, command)
 }
 
+/// Reports a member whose clients and leadership an operator has moved away.
 fn drained_finding(member: &SampledMember) -> Finding {
     let advice = "restart it as planned, or let it serve again";
     Finding::new(Check::MemberDrained, Severity::Info, format!("{} is drained", member.label()))
@@ -252,6 +272,7 @@ fn drained_finding(member: &SampledMember) -> Finding {
         .with_advice(advice, format!("etcdctl member drain --undo {}", member.id))
 }
 
+/// Reports a member that is out of service: it still votes, but serves no clients.
 fn check_out_of_service(member: &SampledMember) -> Option<Finding> {
     let summary = format!("{} is out of service", member.label());
     let finding =
@@ -276,7 +297,8 @@ fn check_one_way_links(evidence: &Evidence, member: &SampledMember) -> Option<Fi
     };
     let peers = evidence.latest.members.iter();
     let peers = peers.filter(|peer| {
-        has_dial_failure(peer) && evidence.before.member(peer.id).is_some_and(has_dial_failure)
+        has_dial_failure(peer)
+            && evidence.first_sample.member(peer.id).is_some_and(has_dial_failure)
     });
     let urls = member.peer_urls.join(",");
     let lines: Vec<_> = peers.map(|peer| format!("{} cannot dial {urls}", peer.label())).collect();
@@ -298,20 +320,20 @@ fn check_isolated(evidence: &Evidence, member: &SampledMember) -> Option<Finding
         let status = sample.member(member.id).and_then(|member| member.status.as_ref());
         sample.quorum.exists && status.is_some_and(|status| status.leader.is_none())
     };
-    (is_isolated(&evidence.before) && is_isolated(&evidence.latest)).then(|| {
+    (is_isolated(&evidence.first_sample) && is_isolated(&evidence.latest)).then(|| {
         let summary = format!("{} is cut off from the leader", member.label());
         let has_journal = evidence.latest.has_journal;
-        let correction = match has_journal {
+        let update_command = match has_journal {
             true => "etcdd ... --initial-advertise-peer-urls=URL".to_owned(),
             false => format!("etcdctl member update {} --peer-urls=URL", member.id),
         };
         let advice = format!(
             "check the network and the certificates between the members; only if its peer URLs \
-             are not {}, run `{correction}`",
+             are not {}, run `{update_command}`",
             member.peer_urls.join(",")
         );
-        let is_needed = !member.is_learner && !has_journal;
-        let severity = if is_needed { Severity::Critical } else { Severity::Warning };
+        let counts_for_quorum = !member.is_learner && !has_journal;
+        let severity = if counts_for_quorum { Severity::Critical } else { Severity::Warning };
         let command = status_command(&member.client_urls);
         Finding::new(Check::MemberIsolated, severity, summary)
             .with_members([member])
@@ -330,7 +352,8 @@ fn check_lag(
     member: &SampledMember,
     thresholds: &Thresholds,
 ) -> Option<Finding> {
-    let committed = evidence.before.running_members().map(|(_, status)| status.index).max()?;
+    let committed =
+        evidence.first_sample.running_members().map(|(_, status)| status.index).max()?;
     let applied = member.status.as_ref()?.applied;
     let lag = committed.checked_sub(applied).filter(|lag| *lag >= thresholds.lag_entries.max(1))?;
     let summary = format!("{} is at least {lag} entries behind", member.label());

@@ -1,5 +1,5 @@
-//! Doctor rules for limits that reject client requests in an otherwise healthy cluster: prefix
-//! quotas, per-user rate limits and the memory limit.
+//! Rules of `etcdctl doctor` for limits that reject client requests in an otherwise healthy
+//! cluster: prefix quotas, per-user rate limits and the memory limit.
 
 use super::format::restart_command;
 use crate::doctor::evidence::Evidence;
@@ -10,7 +10,10 @@ use crate::doctor::report::{Check, DoctorReport, Finding, Severity};
 const FULL_RATIO: f64 = 0.9;
 
 pub(super) fn check(evidence: &Evidence, report: &mut DoctorReport) {
-    let memory = restart_command(&evidence.latest, "--memory-limit=SIZE");
+    let raise_memory_command = restart_command(&evidence.latest, "--memory-limit=SIZE");
+    // Each entry has the kind of limit as it appears in the metric's name, the metric label that
+    // identifies what was limited, the limit's name in the report, the advice, and the suggested
+    // command.
     let limits = [
         (
             "quota",
@@ -26,32 +29,44 @@ pub(super) fn check(evidence: &Evidence, report: &mut DoctorReport) {
             "slow the user down, or run `etcdctl limit set USER --requests-per-second=RATE`",
             "etcdctl limit list",
         ),
-        ("memory", "purpose", "the memory limit", "raise it, one member at a time", &memory),
+        (
+            "memory",
+            "purpose",
+            "the memory limit",
+            "raise it, one member at a time",
+            &raise_memory_command,
+        ),
     ];
-    for (kind, label, limit, advice, command) in limits {
-        let name = format!("etcdd_{kind}_refusals_total");
+    for (kind, label_name, limit_name, advice, command) in limits {
+        let metric_name = format!("etcdd_{kind}_refusals_total");
         let (mut members, mut lines, mut is_ongoing) = (Vec::new(), Vec::new(), false);
         for (member, metrics) in evidence.latest.member_metrics() {
-            let earlier = evidence.before.member(member.id).and_then(|one| one.metrics.as_ref());
-            is_ongoing |=
-                earlier.is_some_and(|earlier| earlier.value(&name) < metrics.value(&name));
-            let refused: Vec<_> =
-                metrics.series(&name).iter().filter(|one| one.value > 0.0).collect();
-            members.extend(refused.first().map(|_| member));
-            for series in refused {
+            let earlier = evidence
+                .first_sample
+                .member(member.id)
+                .and_then(|candidate| candidate.metrics.as_ref());
+            is_ongoing |= earlier
+                .is_some_and(|earlier| earlier.value(&metric_name) < metrics.value(&metric_name));
+            let nonzero_series: Vec<_> = metrics
+                .series(&metric_name)
+                .iter()
+                .filter(|candidate| candidate.value > 0.0)
+                .collect();
+            members.extend(nonzero_series.first().map(|_| member));
+            for series in nonzero_series {
                 let (member_label, count, value) =
-                    (member.label(), series.value, series.label(label));
-                is_ongoing |= label == "prefix" && is_quota_full(metrics, value);
+                    (member.label(), series.value, series.label(label_name));
+                is_ongoing |= label_name == "prefix" && is_quota_full(metrics, value);
                 let suffix = match value {
                     "" => String::new(),
-                    value => format!(", for the {label} {value}"),
+                    value => format!(", for the {label_name} {value}"),
                 };
                 lines.push(format!("{member_label} has refused {count} since its start{suffix}"));
             }
         }
         if !lines.is_empty() {
             let severity = if is_ongoing { Severity::Warning } else { Severity::Info };
-            let summary = format!("{limit} has refused requests");
+            let summary = format!("{limit_name} has refused requests");
             let finding =
                 Finding::new(Check::RequestsRefused, severity, summary).with_members(members);
             report.findings.push(finding.with_evidence(lines).with_advice(advice, command));

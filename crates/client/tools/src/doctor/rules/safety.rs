@@ -1,5 +1,8 @@
-//! Doctor rules for certificates, authentication, peer TLS, the audit log, and unfinished
-//! migrations and upgrades.
+//! Rules of `etcdctl doctor` for certificates, authentication, peer TLS, the audit log, and
+//! unfinished migrations and upgrades.
+//!
+//! An etcdd cluster can issue certificates from a built-in CA. Each machine then renews its own
+//! "machine certificates": those of its member, and its `root.pem` client certificate.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -25,20 +28,20 @@ pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut D
     let has_member_finding = report
         .findings
         .iter()
-        .any(|it| it.id == Check::CertificateExpiry && !it.members.is_empty());
+        .any(|reported| reported.id == Check::CertificateExpiry && !reported.members.is_empty());
     let kinds = ["ca", "member", "user"]
         .into_iter()
         .filter(|kind| *kind != "member" || !has_member_finding);
     report.findings.extend(kinds.filter_map(|kind| check_reported_expiry(latest, kind)));
-    match &evidence.has_auth {
+    match &evidence.auth_enabled {
         Ok(true) => {}
         Ok(false) => report.findings.push(auth_disabled_finding(evidence)),
-        Err(why) => report.skip("authentication", why),
+        Err(error) => report.skip("authentication", error),
     }
     report.findings.extend(check_peer_tls(latest));
     report.findings.extend(check_audit_log(latest));
     super::backups::check(evidence, options, report);
-    match &evidence.open_for_etcd {
+    match &evidence.joinable_etcd_version {
         Ok(None) => {}
         Ok(Some(version)) => {
             let summary = "the move from etcd is not finished";
@@ -49,7 +52,7 @@ pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut D
                 .findings
                 .push(finding.with_evidence([line]).with_advice(advice, "etcdctl migrate status"));
         }
-        Err(why) => report.skip("an unfinished migration", why),
+        Err(error) => report.skip("an unfinished migration", error),
     }
     match &evidence.pending_features {
         Ok(features) if features.is_empty() => {}
@@ -62,7 +65,7 @@ pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut D
                 finding.with_evidence(features.iter().map(|feature| format!("waiting: {feature}")));
             report.findings.push(finding.with_advice(advice, "etcdctl upgrade status"));
         }
-        Err(why) => report.skip("an unfinished upgrade", why),
+        Err(error) => report.skip("an unfinished upgrade", error),
     }
 }
 
@@ -75,41 +78,43 @@ fn check_expiry(
     let CertificateSource { location, member, is_ca_file, expiries } = source;
     let expiries = match expiries {
         Ok(expiries) => expiries,
-        Err(why) => return report.skip(format!("the certificate of {location}"), why),
+        Err(error) => return report.skip(format!("the certificate of {location}"), error),
     };
     let Some((name, expiry_ms)) = expiries.iter().min_by_key(|(_, expiry_ms)| *expiry_ms) else {
         return;
     };
-    let left_s = (expiry_ms - latest.time_ms) as f64 / 1e3;
-    let lifetime = issued_lifetime(latest, source).filter(|_| !is_ca_file);
+    let remaining_s = (expiry_ms - latest.time_ms) as f64 / 1e3;
+    let lifetime = machine_certificate_lifetime(latest, source).filter(|_| !is_ca_file);
     let is_machine_certificate =
         member.is_some() || name == "root" && Path::new(location).ends_with("root.pem");
-    // With the cluster's own CA, a machine renews its certificates at half of their lifetime, so
-    // the renewal is overdue when only a third is left.
-    let overdue =
+    // With the built-in CA, a machine renews its certificates at half of their lifetime, so the
+    // renewal is overdue when only a third is left.
+    let renewal_deadline =
         lifetime.filter(|_| is_machine_certificate).map_or(Duration::MAX, |lifetime| lifetime / 3);
-    if left_s >= thresholds.certificate_life.min(overdue).as_secs_f64() {
+    if remaining_s >= thresholds.certificate_life.min(renewal_deadline).as_secs_f64() {
         return;
     }
-    let (severity, when) = if left_s < 0.0 {
-        (Severity::Critical, format!("expired {} ago", format_seconds(-left_s)))
+    let (severity, expiry_text) = if remaining_s < 0.0 {
+        (Severity::Critical, format!("expired {} ago", format_seconds(-remaining_s)))
     } else {
-        (Severity::Warning, format!("expires in {}", format_seconds(left_s)))
+        (Severity::Warning, format!("expires in {}", format_seconds(remaining_s)))
     };
     let date = jiff::Timestamp::from_millisecond(*expiry_ms).unwrap_or(jiff::Timestamp::MAX);
     let finding = Finding::new(
         Check::CertificateExpiry,
         severity,
-        format!("a certificate of {location} {when}"),
+        format!("a certificate of {location} {expiry_text}"),
     )
     .with_members(member.and_then(|id| latest.member(id)))
     .with_evidence([format!("the certificate of {name:?} is valid until {date}")]);
     let advice = "have a new one issued, and replace the files; new connections use it at once";
     let command = "openssl x509 -req -in REQUEST -CA CA -CAkey CA_KEY -copy_extensions copy \
                    -days 365 -out CERTIFICATE";
+    // A chain starts with the leaf certificate, so any other certificate that expires first is a
+    // CA.
     let is_ca = *is_ca_file || expiries[0].1 != *expiry_ms;
     report.findings.push(match lifetime {
-        _ if is_ca && issued_lifetime(latest, source).is_some() => {
+        _ if is_ca && machine_certificate_lifetime(latest, source).is_some() => {
             finding.with_advice("rotate the CAs", "etcdctl ca start --help")
         }
         Some(_) if is_machine_certificate => finding.with_advice(
@@ -124,36 +129,37 @@ fn check_expiry(
     });
 }
 
-/// Reports the expiring certificates of one `kind` that members count in their metrics. Most of
-/// these certificates are not visible in a TLS handshake.
+/// Reports expiring certificates of one `kind` (`ca`, `member` or `user`), using the counts in the
+/// members' metrics. Most of these certificates are not visible in a TLS handshake.
 fn check_reported_expiry(latest: &ClusterSample, kind: &str) -> Option<Finding> {
     let (mut members, mut lines, mut severity) = (Vec::new(), Vec::new(), Severity::Warning);
     for (member, metrics) in latest.member_metrics() {
         let value = |name: &str| metrics.value_with_label(name, "kind", kind);
-        let Some(count) = value("etcdd_certificates_expiring").filter(|it| *it > 0.0) else {
+        let Some(count) = value("etcdd_certificates_expiring").filter(|expiring| *expiring > 0.0)
+        else {
             continue;
         };
-        let left_s =
+        let remaining_s =
             value("etcdd_certificate_expiry_timestamp_seconds")? - latest.time_ms as f64 / 1e3;
-        let when = if left_s < 0.0 {
-            format!("expired {} ago", format_seconds(-left_s))
+        let expiry_text = if remaining_s < 0.0 {
+            format!("expired {} ago", format_seconds(-remaining_s))
         } else {
-            format!("expires in {}", format_seconds(left_s))
+            format!("expires in {}", format_seconds(remaining_s))
         };
-        if left_s < 0.0 && kind == "member" {
+        if remaining_s < 0.0 && kind == "member" {
             severity = Severity::Critical;
         }
-        lines.push(format!("{} reports {count}, and the first {when}", member.label()));
+        lines.push(format!("{} reports {count}, and the first {expiry_text}", member.label()));
         members.push(member);
     }
-    let has_own_ca = members.first()?.metrics.as_ref()?.setting("certificate-life").is_some();
+    let uses_builtin_ca = members.first()?.metrics.as_ref()?.setting("certificate-life").is_some();
     let (advice, command) = match kind {
         "user" => (
             "renew each with `etcdctl cert issue USER --renew`, or revoke it",
             "etcdctl cert list --all",
         ),
-        "ca" if has_own_ca => ("rotate the CAs", "etcdctl ca start --help"),
-        _ if has_own_ca => {
+        "ca" if uses_builtin_ca => ("rotate the CAs", "etcdctl ca start --help"),
+        _ if uses_builtin_ca => {
             ("members renew their own, so read their logs", "etcdctl autopilot status")
         }
         _ => (
@@ -170,10 +176,14 @@ fn check_reported_expiry(latest: &ClusterSample, kind: &str) -> Option<Finding> 
     )
 }
 
-/// Returns the lifetime of machine certificates, if the cluster's own CA issues them.
-fn issued_lifetime(latest: &ClusterSample, source: &CertificateSource) -> Option<Duration> {
-    let all_metrics =
-        latest.member_metrics().filter(|(it, _)| source.member.is_none_or(|id| id == it.id));
+/// Returns the lifetime of machine certificates, or `None` if the built-in CA does not issue them.
+fn machine_certificate_lifetime(
+    latest: &ClusterSample,
+    source: &CertificateSource,
+) -> Option<Duration> {
+    let all_metrics = latest
+        .member_metrics()
+        .filter(|(member, _)| source.member.is_none_or(|id| id == member.id));
     all_metrics
         .filter_map(|(_, metrics)| parse_duration(metrics.setting("certificate-life")?).ok())
         .min()
@@ -202,7 +212,10 @@ fn auth_disabled_finding(evidence: &Evidence) -> Finding {
 
 fn check_audit_log(latest: &ClusterSample) -> Option<Finding> {
     let counts = latest.member_metrics().filter_map(|(member, metrics)| {
-        Some((member, metrics.value("etcdd_audit_records_dropped_total").filter(|it| *it > 0.0)?))
+        Some((
+            member,
+            metrics.value("etcdd_audit_records_dropped_total").filter(|dropped| *dropped > 0.0)?,
+        ))
     });
     let (members, counts): (Vec<&SampledMember>, Vec<f64>) = counts.unzip();
     members.first()?;
@@ -210,8 +223,8 @@ fn check_audit_log(latest: &ClusterSample) -> Option<Finding> {
         format!("{} has dropped {count} records since its start", member.label())
     };
     let evidence = Vec::from_iter(members.iter().zip(counts).map(line));
-    let advice = "an output is full, failing or too slow, or a user has too many refused calls; \
-                  see the member's log";
+    let advice = "an \
+                  audit log output is full, failing or too slow, or a user has too many refused calls; see the member's log";
     let finding = Finding::new(Check::AuditDropped, Severity::Warning, "the audit log has gaps");
     let command = "journalctl -u etcdd --grep 'dropped audit records'";
     Some(finding.with_evidence(evidence).with_members(members).with_advice(advice, command))
@@ -227,27 +240,29 @@ fn check_peer_tls(latest: &ClusterSample) -> Option<Finding> {
     }
     let flags = "--peer-cert-file=FILE --peer-key-file=FILE --peer-trusted-ca-file=FILE \
                  --peer-client-cert-auth";
-    let (member, first) = (*members.first()?, restart_command(latest, flags));
+    let (member, restart_with_certificates) = (*members.first()?, restart_command(latest, flags));
     let url = member.peer_urls.iter().find_map(|url| url.strip_prefix("http://"))?;
     let url = shell_quote(&escape(format!("https://{url}").as_bytes()));
-    let listen = "--listen-peer-urls=https://ADDRESS:PORT";
-    let restart_with_https =
-        restart_command(latest, &format!("{flags} {listen} --initial-advertise-peer-urls={url}"));
-    // A member that uses a journal registers its URLs at each start, so it needs no `member
-    // update`.
-    let update = match latest.has_journal {
+    let listen_flag = "--listen-peer-urls=https://ADDRESS:PORT";
+    let restart_with_https = restart_command(
+        latest,
+        &format!("{flags} {listen_flag} --initial-advertise-peer-urls={url}"),
+    );
+    // In a cluster that uses a journal (a shared log in PostgreSQL), a member registers its URLs at
+    // each start, so `etcdctl member update` is not needed.
+    let update_step = match latest.has_journal {
         true => String::new(),
         false => format!("run `etcdctl member update {} --peer-urls={url}`, and ", member.id),
     };
     let advice = format!(
-        "first restart each member with the command below, one at a time; then {update}restart \
+        "first restart each member with the command below, one at a time; then {update_step}restart \
          that member as `{restart_with_https}`; run doctor again for the next member"
     );
     let summary = "members connect to each other without TLS";
     let is_local = members.iter().flat_map(|member| &member.peer_urls).all(|url| is_loopback(url));
     let severity = if is_local { Severity::Info } else { Severity::Warning };
     let finding = Finding::new(Check::PeersWithoutTls, severity, summary).with_members(members);
-    Some(finding.with_evidence(lines).with_advice(advice, first))
+    Some(finding.with_evidence(lines).with_advice(advice, restart_with_certificates))
 }
 
 fn is_loopback(url: &str) -> bool {

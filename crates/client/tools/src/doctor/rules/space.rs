@@ -1,5 +1,5 @@
-//! Doctor rules for storage: alarms, the database quota, disk space, and the history, prefixes and
-//! clients that use them up.
+//! Rules of `etcdctl doctor` for storage: alarms, the database quota and disk space. They also
+//! report what uses up that space: uncompacted history, large prefixes and busy clients.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::doctor::evidence::{Evidence, PrefixSize};
 use crate::doctor::options::Thresholds;
 use crate::doctor::report::{Check, DoctorReport, Finding, Severity};
 
-/// The number of prefixes that a report lists. This many fit on one line.
+/// The number of prefixes that a report lists. Three fit on one line.
 const PREFIXES_MAX: usize = 3;
 
 /// The minimum sampling interval for a growth forecast to count as a warning. A shorter interval
@@ -26,10 +26,12 @@ const FORECAST_MIN_S: f64 = 600.0;
 /// paginated reads.
 const RETAINED_REVISIONS_MAX: u64 = 10_000;
 
-/// Below this percentage of the quota, a disarmed NOSPACE alarm is not raised again immediately.
+/// Disarming a NOSPACE alarm is suggested only below this percentage of the quota, so that the
+/// alarm is not raised again immediately.
 const DISARM_PERCENT_MAX: u64 = 60;
 
-/// The default of `--max-request-bytes`. One request can raise the alarm on an empty store.
+/// The default of `--max-request-bytes`. The quota must have space for one such request, which can
+/// raise the alarm even on an empty store.
 const REQUEST_BYTES_MAX: u64 = 1536 << 10;
 
 const DISARM_COMMAND: &str = "etcdctl alarm disarm";
@@ -40,23 +42,23 @@ struct Headroom<'a> {
     free_bytes: u64,
     bytes_per_s: f64,
     /// A description of the current usage, for the report.
-    state: String,
-    is_low: bool,
+    usage_text: String,
+    is_below_threshold: bool,
 }
 
 pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut DoctorReport) {
     let latest = &evidence.latest;
     let alarms: BTreeSet<&Alarm> =
         latest.running_members().flat_map(|(_, status)| &status.alarms).collect();
-    report.findings.extend(alarms.into_iter().filter_map(|one| alarm_finding(evidence, one)));
+    report.findings.extend(alarms.into_iter().filter_map(|alarm| alarm_finding(evidence, alarm)));
     let quotas = latest
         .running_members()
         .filter_map(|(member, _)| quota_headroom(evidence, member, thresholds));
     let finding = Finding::new(Check::QuotaFilling, Severity::Warning, "the quota is running out");
     let compaction = compact_command(latest, suggested_compaction_revision(latest));
     let advice = format!(
-        "raise the quota, one member at a time; or delete keys; or free the space of old history \
-         for good with `{compaction}`, which pauses each member of etcd"
+        "raise \
+         the quota, one member at a time; or delete keys; or discard old history for good with `{compaction}`, which pauses each member that runs etcd"
     );
     report_headroom(
         evidence,
@@ -65,15 +67,15 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut D
         thresholds,
         report,
     );
-    let (mut disks, mut unknown) = (Vec::new(), Vec::new());
+    let (mut disks, mut members_without_metric) = (Vec::new(), Vec::new());
     for (member, _) in latest.member_metrics() {
         match disk_headroom(evidence, member, thresholds) {
             Some(disk) => disks.push(disk),
-            None => unknown.push(member.label()),
+            None => members_without_metric.push(member.label()),
         }
     }
-    if !unknown.is_empty() {
-        let check = format!("the free disk space of {}", unknown.join(", "));
+    if !members_without_metric.is_empty() {
+        let check = format!("the free disk space of {}", members_without_metric.join(", "));
         report.skip(check, "it is not among the metrics");
     }
     let finding = if disks.iter().any(|disk| is_refusing_writes(disk.member)) {
@@ -83,8 +85,8 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut D
         Finding::new(Check::DiskFilling, Severity::Warning, "a disk is running out")
     };
     let advice = format!(
-        "enlarge the disk, or remove other files from it; unless it is completely full, you can \
-         also free the space of old history for good with `{compaction}`"
+        "enlarge \
+         the disk, or remove other files from it; unless it is completely full, you can also discard old history for good with `{compaction}`"
     );
     report_headroom(
         evidence,
@@ -96,11 +98,11 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut D
     check_history(evidence, thresholds, report);
     match &evidence.prefixes {
         Ok(sizes) => check_prefixes(sizes, thresholds, report),
-        Err(why) => report.skip("the largest prefixes", why),
+        Err(reason) => report.skip("the largest prefixes", reason),
     }
     match &evidence.client_rates {
         Ok(rates) => report.findings.extend(check_dominant_client(rates, thresholds)),
-        Err(why) => report.skip("the busiest clients", why),
+        Err(reason) => report.skip("the busiest clients", reason),
     }
 }
 
@@ -113,7 +115,7 @@ fn no_space_remedy(evidence: &Evidence) -> (String, String) {
     };
     if latest.running_members().all(has_space) {
         return (
-            "the quota has room again, so clear the alarm".to_owned(),
+            "usage is below the quota again, so disarm the alarm".to_owned(),
             DISARM_COMMAND.to_owned(),
         );
     }
@@ -152,6 +154,7 @@ fn alarm_finding(evidence: &Evidence, alarm: &Alarm) -> Option<Finding> {
             no_space_advice.as_str(),
             no_space_command,
         ),
+        // This cluster keeps its log in PostgreSQL (a "journal") instead of using Raft.
         "CORRUPT" if latest.has_journal => (
             Check::AlarmCorrupt,
             "the data of a member differs",
@@ -159,12 +162,18 @@ fn alarm_finding(evidence: &Evidence, alarm: &Alarm) -> Option<Finding> {
              alarm",
             "etcdctl endpoint hashkv --cluster".to_owned(),
         ),
-        "CORRUPT" if member.is_some_and(|one| one.program == Some(Implementation::Etcdd)) => (
-            Check::AlarmCorrupt,
-            "the data of a member differs",
-            "replace its data with a copy from the majority",
-            format!("etcdctl member repair {id}"),
-        ),
+        "CORRUPT"
+            if member.is_some_and(|alarmed_member| {
+                alarmed_member.program == Some(Implementation::Etcdd)
+            }) =>
+        {
+            (
+                Check::AlarmCorrupt,
+                "the data of a member differs",
+                "replace its data with a copy from the majority",
+                format!("etcdctl member repair {id}"),
+            )
+        }
         "CORRUPT" => (
             Check::AlarmCorrupt,
             "the data of a member differs",
@@ -197,13 +206,13 @@ fn quota_headroom<'a>(
         member,
         free_bytes: quota.saturating_sub(used),
         bytes_per_s: growth_bytes_per_s(evidence, member),
-        state: format!("uses {used_text} of its quota of {quota_text} ({percent}%)"),
-        is_low: percent >= thresholds.quota_percent,
+        usage_text: format!("uses {used_text} of its quota of {quota_text} ({percent}%)"),
+        is_below_threshold: percent >= thresholds.quota_percent,
     })
 }
 
-/// Returns the headroom on a member's fullest disk. The rate is the database's growth, because
-/// other files on the disk come and go.
+/// Returns the headroom on a member's fullest disk. The rate is based on the database's growth
+/// alone, because other files on the disk are created and deleted all the time.
 fn disk_headroom<'a>(
     evidence: &Evidence,
     member: &'a SampledMember,
@@ -216,33 +225,37 @@ fn disk_headroom<'a>(
         member,
         free_bytes,
         bytes_per_s: growth_bytes_per_s(evidence, member),
-        state: format!("has {} free on its disk{effect}", format_size(free_bytes)),
-        is_low: free_bytes < thresholds.disk_free_bytes || is_refusing_writes(member),
+        usage_text: format!("has {} free on its disk{effect}", format_size(free_bytes)),
+        is_below_threshold: free_bytes < thresholds.disk_free_bytes || is_refusing_writes(member),
     })
 }
 
 fn is_refusing_writes(member: &SampledMember) -> bool {
-    member.metrics.as_ref().and_then(|it| it.value("etcdd_disk_space_low")) == Some(1.0)
+    member.metrics.as_ref().and_then(|metrics| metrics.value("etcdd_disk_space_low")) == Some(1.0)
 }
 
-/// Adds the smallest headroom to the report's facts, and adds `finding` if any member's headroom is
-/// low or will run out soon.
+/// Adds the smallest headroom to the report's informational lines. Also adds `finding` if any
+/// member's headroom is below the threshold or will run out soon.
 fn report_headroom(
     evidence: &Evidence,
-    mut all: Vec<Headroom<'_>>,
+    mut headrooms: Vec<Headroom<'_>>,
     mut finding: Finding,
     thresholds: &Thresholds,
     report: &mut DoctorReport,
 ) {
-    all.sort_by_key(|headroom| headroom.free_bytes);
-    report.facts.extend(all.first().map(Headroom::describe));
-    let is_soon = |seconds: f64| seconds < thresholds.horizon.as_secs_f64();
-    all.retain(|headroom| headroom.is_low || headroom.time_to_full_s().is_some_and(is_soon));
-    if all.is_empty() {
+    headrooms.sort_by_key(|headroom| headroom.free_bytes);
+    report.facts.extend(headrooms.first().map(Headroom::describe));
+    let is_within_horizon = |seconds: f64| seconds < thresholds.horizon.as_secs_f64();
+    headrooms.retain(|headroom| {
+        headroom.is_below_threshold || headroom.time_to_full_s().is_some_and(is_within_horizon)
+    });
+    if headrooms.is_empty() {
         return;
     }
-    finding.evidence.extend(all.iter().map(Headroom::describe));
-    if evidence.elapsed_s() < FORECAST_MIN_S && !all.iter().any(|headroom| headroom.is_low) {
+    finding.evidence.extend(headrooms.iter().map(Headroom::describe));
+    if evidence.elapsed_s() < FORECAST_MIN_S
+        && !headrooms.iter().any(|headroom| headroom.is_below_threshold)
+    {
         finding.severity = Severity::Info;
         finding.summary.push_str(", if the present growth lasts");
         let advice =
@@ -250,7 +263,7 @@ fn report_headroom(
         finding =
             finding.with_advice(advice, format!("etcdctl doctor --interval={FORECAST_MIN_S}s"));
     }
-    report.findings.push(finding.with_members(all.iter().map(|headroom| headroom.member)));
+    report.findings.push(finding.with_members(headrooms.iter().map(|headroom| headroom.member)));
 }
 
 /// Returns the size that counts toward the quota. etcd also counts the free pages in its file.
@@ -266,12 +279,12 @@ fn growth_bytes_per_s(evidence: &Evidence, member: &SampledMember) -> f64 {
     let size = |sampled: &SampledMember| {
         sampled.status.as_ref().map(|status| quota_usage_bytes(member, status))
     };
-    let sizes = size(member).zip(evidence.before.member(member.id).and_then(size));
+    let sizes = size(member).zip(evidence.first_sample.member(member.id).and_then(size));
     sizes.map_or(0, |(latest, before)| latest.saturating_sub(before)) as f64 / evidence.elapsed_s()
 }
 
-/// Reports a long history that nothing compacts. A client such as Kubernetes may compact instead of
-/// the members, so there is no finding if at least half of all revisions are compacted.
+/// Reports a long history that is never compacted. A client such as Kubernetes may request
+/// compactions itself, so there is no finding if at least half of all revisions are compacted.
 fn check_history(evidence: &Evidence, thresholds: &Thresholds, report: &mut DoctorReport) {
     let latest = &evidence.latest;
     let retention = |member: &SampledMember| evidence.setting(member, "auto-compaction-retention");
@@ -283,14 +296,13 @@ fn check_history(evidence: &Evidence, thresholds: &Thresholds, report: &mut Doct
     if !is_long || latest.members.iter().filter_map(retention).any(is_positive) {
         return;
     }
-    if latest
-        .running_members()
-        .any(|(one, _)| one.program != Some(Implementation::Etcdd) && retention(one).is_none())
-    {
-        let why = "it is unknown, because etcd does not show settings from files and variables";
-        return report.skip(format!("whether a member compacts the {retained} revisions"), why);
+    if latest.running_members().any(|(running, _)| {
+        running.program != Some(Implementation::Etcdd) && retention(running).is_none()
+    }) {
+        let reason = "it is unknown, because etcd does not show settings from files and variables";
+        return report.skip(format!("whether a member compacts the {retained} revisions"), reason);
     }
-    let last = match compacted {
+    let last_compaction = match compacted {
         0 => "the history was never compacted".to_owned(),
         revision => format!("the last compaction was at revision {revision}"),
     };
@@ -305,26 +317,28 @@ fn check_history(evidence: &Evidence, thresholds: &Thresholds, report: &mut Doct
         "--auto-compaction-mode=periodic --auto-compaction-retention=1h",
     );
     let finding = Finding::new(Check::HistoryUncompacted, Severity::Warning, summary)
-        .with_evidence([format!("the newest revision is {newest}, and {last}")]);
+        .with_evidence([format!("the newest revision is {newest}, and {last_compaction}")]);
     report.findings.push(finding.with_advice(advice, command));
 }
 
 fn check_prefixes(sizes: &[PrefixSize], thresholds: &Thresholds, report: &mut DoctorReport) {
-    let amount = |size: &PrefixSize| {
+    let describe_size = |size: &PrefixSize| {
         let about = if size.is_estimated { "about " } else { "" };
         format!("{about}{} in {}", format_size(size.bytes), pluralize(size.keys, "key"))
     };
     let largest = &sizes[..sizes.len().min(PREFIXES_MAX)];
-    let named: Vec<_> =
-        largest.iter().map(|one| format!("{} ({})", one.prefix, amount(one))).collect();
-    if !named.is_empty() {
-        report.facts.push(format!("the largest prefixes: {}", named.join(", ")));
+    let descriptions: Vec<_> = largest
+        .iter()
+        .map(|entry| format!("{} ({})", entry.prefix, describe_size(entry)))
+        .collect();
+    if !descriptions.is_empty() {
+        report.facts.push(format!("the largest prefixes: {}", descriptions.join(", ")));
     }
     for size in largest.iter().filter(|size| size.bytes >= thresholds.prefix_bytes) {
         let summary = format!("the prefix {} is large", size.prefix);
         let command = format!("etcdctl du -- {}", shell_quote(&size.prefix));
         let finding = Finding::new(Check::LargePrefix, Severity::Info, summary);
-        let finding = finding.with_evidence([format!("it has {}", amount(size))]);
+        let finding = finding.with_evidence([format!("it has {}", describe_size(size))]);
         report
             .findings
             .push(finding.with_advice("see what it contains, and delete what is unused", command));
@@ -332,13 +346,14 @@ fn check_prefixes(sizes: &[PrefixSize], thresholds: &Thresholds, report: &mut Do
 }
 
 fn check_dominant_client(rates: &[(String, f64)], thresholds: &Thresholds) -> Option<Finding> {
-    let all: f64 = rates.iter().map(|(_, rate)| rate).sum();
-    let (name, rate) = rates.iter().find(|(name, rate)| !name.is_empty() && *rate > all / 2.0)?;
+    let total_rate: f64 = rates.iter().map(|(_, rate)| rate).sum();
+    let (name, rate) =
+        rates.iter().find(|(name, rate)| !name.is_empty() && *rate > total_rate / 2.0)?;
     (*rate >= thresholds.client_rate as f64).then(|| {
         let summary = format!("the client {name} sends most requests");
         let advice = "see which keys it uses; `etcdctl limit` can limit the rate of its user";
         Finding::new(Check::DominantClient, Severity::Info, summary)
-            .with_evidence([format!("it sends {rate:.0} of {all:.0} requests a second")])
+            .with_evidence([format!("it sends {rate:.0} of {total_rate:.0} requests a second")])
             .with_advice(advice, "etcdctl top")
     })
 }
@@ -371,18 +386,18 @@ fn raise_quota_command(latest: &ClusterSample) -> String {
     reconfigure_command(latest, &format!("--quota-backend-bytes={bytes}"))
 }
 
-/// Returns the shell command that compacts to `revision` and then defragments. The two are joined
-/// with `;`, because the compaction command fails if that revision is already compacted, and times
-/// out if compacting takes long.
+/// Returns the shell command that compacts to `revision` and then defragments. The two commands are
+/// joined with `;`, so that defragmentation runs even if the compaction command fails. That happens
+/// if the revision is already compacted, or if a long compaction times out.
 fn compact_command(latest: &ClusterSample, revision: u64) -> String {
     // `--cluster` would fail if a member is down.
     let urls = latest
         .running_members()
-        .filter(|(one, _)| one.can_serve())
-        .filter_map(|(one, _)| one.endpoint.as_ref());
+        .filter(|(member, _)| member.can_serve())
+        .filter_map(|(member, _)| member.endpoint.as_ref());
     let are_all_up = latest.running_members().count() == latest.members.len();
-    let members = if are_all_up { "--cluster".to_owned() } else { endpoints_flag(urls) };
-    let defrag = format!("etcdctl defrag {members}");
+    let target_flag = if are_all_up { "--cluster".to_owned() } else { endpoints_flag(urls) };
+    let defrag = format!("etcdctl defrag {target_flag}");
     match compacted_revision(latest) {
         Some(compacted) if compacted >= revision => defrag,
         _ => format!("etcdctl compaction --physical {revision} ; {defrag}"),
@@ -404,6 +419,6 @@ impl Headroom<'_> {
                     format_seconds(seconds)
                 )
             });
-        format!("{} {}; {forecast}", self.member.label(), self.state)
+        format!("{} {}; {forecast}", self.member.label(), self.usage_text)
     }
 }

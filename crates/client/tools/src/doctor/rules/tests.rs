@@ -53,13 +53,13 @@ fn cluster(change: impl FnOnce(&mut Vec<SampledMember>)) -> Evidence {
     };
     let hash = KvHash { compacted: 0, revision: 4_000, hash: 7 };
     Evidence {
-        before: at(NOW_MS - 2_000),
+        first_sample: at(NOW_MS - 2_000),
         latest: at(NOW_MS),
         linearizable_read: Ok(()),
         hashes: (1..=3).map(|id| (MemberId(id), Ok(hash))).collect(),
         flags: BTreeMap::new(),
-        has_auth: Ok(true),
-        open_for_etcd: Ok(None),
+        auth_enabled: Ok(true),
+        joinable_etcd_version: Ok(None),
         pending_features: Ok(Vec::new()),
         drained: Ok(Vec::new()),
         backup_problems: Vec::new(),
@@ -191,9 +191,9 @@ fn a_single_local_member_and_a_new_learner_need_no_action() {
 #[test]
 fn a_forecast_needs_action_only_after_a_long_interval() {
     let grown_in = |ms: i64| {
-        let before = ClusterSample { time_ms: NOW_MS - ms, ..healthy().before };
+        let before = ClusterSample { time_ms: NOW_MS - ms, ..healthy().first_sample };
         let grown = cluster(|members| status(&mut members[0]).used_bytes = 200_000_000);
-        evaluate(Evidence { before, ..grown })
+        evaluate(Evidence { first_sample: before, ..grown })
     };
     assert!(!grown_in(2_000).needs_action());
     let finding = grown_in(600_000).findings.remove(0);
@@ -205,8 +205,8 @@ fn a_forecast_needs_action_only_after_a_long_interval() {
 #[test]
 fn missing_evidence_is_reported_as_unchecked() {
     let evidence = Evidence {
-        has_auth: Err(QueryError::other("denied")),
-        open_for_etcd: Err(QueryError::other("denied")),
+        auth_enabled: Err(QueryError::other("denied")),
+        joinable_etcd_version: Err(QueryError::other("denied")),
         prefixes: Err(QueryError::other("denied")),
         client_rates: Err(QueryError::other("denied")),
         hashes: vec![(MemberId(1), Err(QueryError::other("denied")))],
@@ -369,9 +369,9 @@ fn syncs_and_round_trips_are_compared_with_the_heartbeat() {
     assert_eq!(findings_of(with_metrics(&syncs(100, 10))), ["slow-syncs m2"]);
     assert_eq!(findings_of(with_metrics(&syncs(0, 9))), NONE);
     assert_eq!(findings_of(with_metrics(&syncs(100_000, 10))), NONE);
-    let before = with_metrics(&syncs(100_000, 0)).before;
+    let before = with_metrics(&syncs(100_000, 0)).first_sample;
     assert_eq!(
-        findings_of(Evidence { before, ..with_metrics(&syncs(100_000, 10)) }),
+        findings_of(Evidence { first_sample: before, ..with_metrics(&syncs(100_000, 10)) }),
         ["slow-syncs m2"]
     );
     let trips = |fast, slow| histogram("etcd_network_peer_round_trip_time_seconds", fast, slow);
@@ -429,7 +429,8 @@ fn low_or_quickly_shrinking_space_is_reported() {
     let with_usage = |bytes| cluster(|members| status(&mut members[0]).used_bytes = bytes);
     assert_eq!(findings_of(with_usage(1_600_000_000)), ["quota-filling m1"]);
     assert_eq!(findings_of(with_metrics("etcdd_disk_free_bytes 9e8")), ["disk-filling m2"]);
-    let grown = |bytes| findings_of(Evidence { before: healthy().before, ..with_usage(bytes) });
+    let grown =
+        |bytes| findings_of(Evidence { first_sample: healthy().first_sample, ..with_usage(bytes) });
     assert_eq!(grown(1_100_000), NONE);
     assert_eq!(grown(2_000_000), ["quota-filling m1"]);
     assert_eq!(grown(9_000_000), ["quota-filling m1", "disk-filling m1"]);
@@ -486,14 +487,14 @@ fn a_certificate_is_critical_when_it_has_expired() {
 
 #[test]
 fn disabled_auth_plaintext_peers_and_mixed_clusters_are_reported() {
-    let open = || Evidence { has_auth: Ok(false), ..healthy() };
+    let open = || Evidence { auth_enabled: Ok(false), ..healthy() };
     assert!(evaluate(open()).needs_action());
     let flags = (1..=3).map(|id| (MemberId(id), parse_flags(&["--client-cert-auth", "--name=m"])));
     let report = evaluate(Evidence { flags: flags.collect(), ..open() });
     assert!(report.findings[0].id == Check::AuthDisabled && !report.needs_action());
     let plain = cluster(|members| members[1].peer_urls = vec!["http://m2:2380".to_owned()]);
     assert_eq!(findings_of(plain), ["peers-without-tls m2"]);
-    let migrating = Evidence { open_for_etcd: Ok(Some("3.6".to_owned())), ..healthy() };
+    let migrating = Evidence { joinable_etcd_version: Ok(Some("3.6".to_owned())), ..healthy() };
     assert_eq!(findings_of(migrating), ["migration-unfinished"]);
 }
 
@@ -517,7 +518,9 @@ fn rejected_requests_need_action_only_while_ongoing() {
     assert_eq!(findings_of(refusing(0)), NONE);
     assert_eq!(findings_of(refusing(1)), ["requests-refused m2"]);
     assert!(!evaluate(refusing(1)).needs_action());
-    assert!(evaluate(Evidence { before: refusing(1).before, ..refusing(2) }).needs_action());
+    assert!(
+        evaluate(Evidence { first_sample: refusing(1).first_sample, ..refusing(2) }).needs_action()
+    );
 }
 
 #[test]
@@ -541,10 +544,13 @@ fn out_of_service_members_unfinished_upgrades_and_slow_journals_are_reported() {
     let appended =
         |count, sum| with_leader_metrics(&format!("{}{name}_sum {sum}", histogram(name, count, 0)));
     assert_eq!(
-        findings_of(Evidence { before: appended(1, 0).before, ..appended(3, 4) }),
+        findings_of(Evidence { first_sample: appended(1, 0).first_sample, ..appended(3, 4) }),
         ["journal-slow m1"]
     );
-    assert_eq!(findings_of(Evidence { before: appended(1, 0).before, ..appended(99, 4) }), NONE);
+    assert_eq!(
+        findings_of(Evidence { first_sample: appended(1, 0).first_sample, ..appended(99, 4) }),
+        NONE
+    );
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! The doctor rule for a split brain, in which members are on different timelines.
 //!
-//! A timeline is one history of a cluster. It starts at a bootstrap, a restore or a forced start.
+//! A timeline is one history of a cluster. It starts at a bootstrap, a restore or a forced start
+//! (`--force-new-cluster`). A member is "fenced" if it is kept from starting because its cluster
+//! was restored or forced elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,12 +37,15 @@ struct TimelineSide {
     has_leader: bool,
 }
 
-/// Reports a split brain as the first finding, and replaces the advice of most others. That advice
-/// assumes a single history: a repair, a removal or a compaction could discard the only copy of one
-/// side's writes.
+/// Reports a split brain as the first finding, and replaces the advice of most other findings.
+/// Their advice assumes a single history. In a split brain, a repair, a member removal or a
+/// compaction could discard the only copy of one side's writes.
 pub(super) fn check(evidence: &Evidence, report: &mut DoctorReport) {
     let Some(split_brain) = split_brain_finding(evidence) else { return };
-    for finding in report.findings.iter_mut().filter(|it| !NON_DESTRUCTIVE_CHECKS.contains(&it.id))
+    for finding in report
+        .findings
+        .iter_mut()
+        .filter(|candidate| !NON_DESTRUCTIVE_CHECKS.contains(&candidate.id))
     {
         finding.advice = "resolve the split brain first, and then check again".into();
         finding.command = "etcdctl doctor".into();
@@ -49,6 +54,7 @@ pub(super) fn check(evidence: &Evidence, report: &mut DoctorReport) {
 }
 
 fn split_brain_finding(evidence: &Evidence) -> Option<Finding> {
+    // The map is empty unless there is a conflict.
     evidence.timelines.first_key_value()?;
     let mut sides = BTreeMap::<&str, TimelineSide>::new();
     for status in evidence.timelines.values().flatten().flatten() {
@@ -58,11 +64,11 @@ fn split_brain_finding(evidence: &Evidence) -> Option<Finding> {
         side.revision = side.revision.max(status.revision);
         side.has_leader |= status.has_leader;
     }
-    // Each side is compared with the next one.
+    // Compare each side with the next one, and the last with the first.
     let pairs = sides.values().zip(sides.values().cycle().skip(1));
-    let lines = pairs.map(|(side, other)| describe(side, &other.timeline));
+    let lines = pairs.map(|(side, other)| describe_side(side, &other.timeline));
     let errors = evidence.timelines.values().filter_map(|sides| sides.as_ref().err());
-    let errors = errors.map(|why| format!("the details cannot be read: {why}"));
+    let errors = errors.map(|error| format!("the details cannot be read: {error}"));
     let finding =
         Finding::new(Check::SplitBrain, Severity::Critical, "members are on different timelines");
     let finding = finding
@@ -74,7 +80,7 @@ fn split_brain_finding(evidence: &Evidence) -> Option<Finding> {
     )
 }
 
-fn describe(side: &TimelineSide, other: &Timeline) -> String {
+fn describe_side(side: &TimelineSide, other: &Timeline) -> String {
     let TimelineSide { timeline, urls, revision, has_leader } = side;
     let origin = match timeline.compare(other) {
         TimelineRelation::Ancestor => "the original",
@@ -84,7 +90,7 @@ fn describe(side: &TimelineSide, other: &Timeline) -> String {
     };
     let writes = pluralize(timeline.writes_since_fork(other, *revision), "write");
     let position = match timeline.fork_point(other) {
-        Some(at) => format!("has {writes} since the fork at revision {at}"),
+        Some(fork_revision) => format!("has {writes} since the fork at revision {fork_revision}"),
         None => format!("is at revision {revision}, which a restore may have raised"),
     };
     format!(

@@ -1,4 +1,5 @@
-//! Doctor rules for timing: leader changes, fsync latency, network round trips and clock skew.
+//! Rules of `etcdctl doctor` for timing: leader changes, fsync latency, network round trips and
+//! clock skew. In the advice, "the timers" are `--heartbeat-interval` and `--election-timeout`.
 
 use std::time::Duration;
 
@@ -17,14 +18,16 @@ const DEFAULT_HEARTBEAT: Duration = Duration::from_millis(100);
 /// The default ratio of the election timeout to the heartbeat interval.
 const ELECTION_HEARTBEATS: u128 = 10;
 
-/// The minimum number of slow fsyncs for a finding. A single stall, as at startup, can cause fewer.
+/// The minimum number of slow fsyncs for a finding. It is high enough that a single stall, such as
+/// one at startup, is not reported.
 const SLOW_SYNCS_MIN: u64 = 10;
 
-/// A disk is slow if one in this many fsyncs is slow, because etcd's guidance is about the p99.
+/// A disk is slow if at least one in this many fsyncs is slow. etcd's guidance also uses the 99th
+/// percentile.
 const SYNCS_PER_SLOW_SYNC: u64 = 100;
 
-/// The minimum number of slow round trips for a finding. A single stall of a peer can cause two,
-/// because etcd runs two probes per peer.
+/// The minimum number of slow round trips for a finding. A single stall of a peer can slow down two
+/// round trips, because etcd runs two probes per peer.
 const SLOW_ROUND_TRIPS_MIN: u64 = 3;
 
 /// A suggested heartbeat interval is rounded up to a multiple of this value.
@@ -38,11 +41,13 @@ const HOUR_S: f64 = 3_600.0;
 pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut DoctorReport) {
     report.findings.extend(check_leader_changes(evidence, thresholds));
     for (member, metrics) in evidence.latest.member_metrics() {
-        // With a journal (a shared log in PostgreSQL), a member's own log is in memory.
+        // If the cluster uses a journal (a shared log in PostgreSQL), a member's own log is in
+        // memory, so there are no fsyncs to check.
         if !evidence.latest.has_journal {
             report.findings.extend(check_fsyncs(evidence, member, metrics, thresholds));
         }
         report.findings.extend(check_round_trips(evidence, member, metrics, thresholds));
+        // The clock offset is computed from the `Date` header of the member's `/metrics` response.
         if member.clock_ms.is_none() {
             report.skip(format!("the clock of {}", member.label()), "its page has no Date header");
         }
@@ -92,16 +97,19 @@ fn check_fsyncs(
     let counts =
         |fsyncs: &DurationHistogram| (fsyncs.count_above(limit.as_secs_f64()), fsyncs.count);
     let fsyncs = metrics.wal_fsyncs()?;
-    let (slow, all) = counts(&fsyncs);
-    let earlier =
-        evidence.before.member(member.id).and_then(|one| one.metrics.as_ref()?.wal_fsyncs());
-    let (slow_before, all_before) = earlier.as_ref().map_or((slow, all), counts);
-    let recent = (slow.saturating_sub(slow_before), all.saturating_sub(all_before));
-    let ((slow, all), when) = [(recent, "between the samples"), ((slow, all), "since its start")]
-        .into_iter()
-        .find(|((slow, all), _)| *slow >= SLOW_SYNCS_MIN && *slow >= all / SYNCS_PER_SLOW_SYNC)?;
+    let (slow, total) = counts(&fsyncs);
+    let earlier = evidence
+        .first_sample
+        .member(member.id)
+        .and_then(|sampled| sampled.metrics.as_ref()?.wal_fsyncs());
+    let (slow_before, total_before) = earlier.as_ref().map_or((slow, total), counts);
+    let recent = (slow.saturating_sub(slow_before), total.saturating_sub(total_before));
+    let ((slow, total), period) =
+        [(recent, "between the samples"), ((slow, total), "since its start")].into_iter().find(
+            |((slow, total), _)| *slow >= SLOW_SYNCS_MIN && *slow >= total / SYNCS_PER_SLOW_SYNC,
+        )?;
     let lines = [
-        format!("{slow} of {all} syncs {when} took more than {}", format_duration(limit)),
+        format!("{slow} of {total} syncs {period} took more than {}", format_duration(limit)),
         describe_mean(&fsyncs, heartbeat),
     ];
     let summary = format!("the disk of {} is slow", member.label());
@@ -127,12 +135,12 @@ fn check_round_trips(
 ) -> Option<Finding> {
     let heartbeat = heartbeat_interval(evidence, member);
     let limit = thresholds.round_trip_time.unwrap_or(heartbeat);
-    let all = metrics.round_trips();
+    let round_trips_by_peer = metrics.round_trips();
     let (mut peers, mut lines, mut slowest_ms) = (Vec::new(), Vec::new(), 0.0_f64);
     // Iterate over the member list, because the metrics also include removed members. A member that
     // is down has its own finding.
     for peer in evidence.latest.members.iter().filter(|peer| peer.state != MemberState::Down) {
-        let Some(trips) = all.get(&peer.id.to_string()) else { continue };
+        let Some(trips) = round_trips_by_peer.get(&peer.id.to_string()) else { continue };
         let (slow, count) = (trips.count_above(limit.as_secs_f64()), trips.count);
         if slow >= SLOW_ROUND_TRIPS_MIN && slow >= count.div_ceil(2) {
             let (label, limit) = (peer.label(), format_duration(limit));
@@ -156,35 +164,43 @@ fn check_round_trips(
     })
 }
 
-/// Reports clock skew. Each offset is known only within bounds, so this uses the smallest skew that
-/// the bounds allow.
+/// Reports clock skew. Each member's clock offset (`clock_ms`) is known only within bounds, so this
+/// uses the smallest skew that the bounds allow.
 fn check_clock_skew(latest: &ClusterSample, thresholds: &Thresholds) -> Option<Finding> {
-    let offsets = || latest.members.iter().filter_map(|one| Some((one, one.clock_ms.as_ref()?)));
+    let offsets =
+        || latest.members.iter().filter_map(|sampled| Some((sampled, sampled.clock_ms.as_ref()?)));
     let (ahead, highest) = offsets().max_by_key(|(_, bounds)| *bounds.start())?;
     let (behind, lowest) = offsets().min_by_key(|(_, bounds)| *bounds.end())?;
     let skew = Duration::from_millis((highest.start() - lowest.end()).try_into().ok()?);
     (skew > thresholds.clock_skew).then(|| {
-        let (first, second, skew) = (ahead.label(), behind.label(), format_duration(skew));
+        let (ahead_label, behind_label, skew) =
+            (ahead.label(), behind.label(), format_duration(skew));
         Finding::new(Check::ClockSkew, Severity::Warning, "the clocks of the members differ")
             .with_members([ahead, behind])
-            .with_evidence([format!("{first} is at least {skew} ahead of {second}")])
+            .with_evidence([format!("{ahead_label} is at least {skew} ahead of {behind_label}")])
             .with_advice("synchronize the clock of each machine", "timedatectl set-ntp true")
     })
 }
 
 fn heartbeat_interval(evidence: &Evidence, member: &SampledMember) -> Duration {
-    let ms = evidence.setting(member, "heartbeat-interval").and_then(|ms| ms.parse::<u32>().ok());
-    ms.map_or(DEFAULT_HEARTBEAT, |ms| Duration::from_millis(ms.into()))
+    let heartbeat_ms = evidence
+        .setting(member, "heartbeat-interval")
+        .and_then(|heartbeat_ms| heartbeat_ms.parse::<u32>().ok());
+    heartbeat_ms
+        .map_or(DEFAULT_HEARTBEAT, |heartbeat_ms| Duration::from_millis(heartbeat_ms.into()))
 }
 
-fn describe_mean(times: &DurationHistogram, heartbeat: Duration) -> String {
-    let (mean_ms, heartbeat) = (times.mean_ms(), format_duration(heartbeat));
+fn describe_mean(durations: &DurationHistogram, heartbeat: Duration) -> String {
+    let (mean_ms, heartbeat) = (durations.mean_ms(), format_duration(heartbeat));
     format!("the mean is {mean_ms:.1}ms, and the heartbeat interval is {heartbeat}")
 }
 
 fn raise_timers_command(sample: &ClusterSample, heartbeat: Duration) -> String {
-    let ms = heartbeat.as_millis().next_multiple_of(HEARTBEAT_STEP_MS);
-    let ms = ms.min(ELECTION_MS_MAX / ELECTION_HEARTBEATS);
-    let election_ms = ms * ELECTION_HEARTBEATS;
-    restart_command(sample, &format!("--heartbeat-interval={ms} --election-timeout={election_ms}"))
+    let heartbeat_ms = heartbeat.as_millis().next_multiple_of(HEARTBEAT_STEP_MS);
+    let heartbeat_ms = heartbeat_ms.min(ELECTION_MS_MAX / ELECTION_HEARTBEATS);
+    let election_ms = heartbeat_ms * ELECTION_HEARTBEATS;
+    restart_command(
+        sample,
+        &format!("--heartbeat-interval={heartbeat_ms} --election-timeout={election_ms}"),
+    )
 }

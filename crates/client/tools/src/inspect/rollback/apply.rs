@@ -1,4 +1,8 @@
 //! Applies a rollback plan, in batches of conditional writes.
+//!
+//! A plan has one step for each key that differs from its earlier state. A step is written only if
+//! its key has not changed since the plan was made. Each Kubernetes object is written in its own
+//! transaction, because the API server expects a revision to change only one object.
 
 use std::num::NonZero;
 
@@ -21,7 +25,7 @@ pub struct Rollback<'a> {
     /// The position just after the last step that was read, as numbered by `order`.
     read_position: u64,
     /// The next write, which was read ahead and is not in a batch yet.
-    next: Option<PlanStep>,
+    next_write: Option<PlanStep>,
     txn_ops_max: usize,
     /// Whether a batch must not be split.
     is_atomic: bool,
@@ -60,8 +64,8 @@ impl RollbackPlan {
 
     /// Returns whether the remaining writes, excluding Kubernetes objects, fit in one transaction.
     pub fn non_kubernetes_writes_fit(&self, txn_ops_max: NonZero<usize>) -> bool {
-        let others = self.writes() - self.kubernetes_objects();
-        others <= txn_ops_max.get() as u64 && self.request_bytes <= TXN_BYTES_MAX
+        let other_writes = self.writes() - self.kubernetes_objects();
+        other_writes <= txn_ops_max.get() as u64 && self.request_bytes <= TXN_BYTES_MAX
     }
 
     /// Starts applying the plan at its first unfinished step.
@@ -76,9 +80,16 @@ impl RollbackPlan {
     ) -> Result<Rollback<'a>, RollbackError> {
         let (is_atomic, order) = (self.non_kubernetes_writes_fit(txn_ops_max), self.order);
         let (steps, txn_ops_max) = (self.all_steps()?, txn_ops_max.get());
-        let mut rollback =
-            Rollback { client, steps, order, read_position: 0, next: None, txn_ops_max, is_atomic };
-        rollback.next = rollback.read_next_write()?;
+        let mut rollback = Rollback {
+            client,
+            steps,
+            order,
+            read_position: 0,
+            next_write: None,
+            txn_ops_max,
+            is_atomic,
+        };
+        rollback.next_write = rollback.read_next_write()?;
         Ok(rollback)
     }
 }
@@ -92,8 +103,9 @@ impl Rollback<'_> {
     /// not be used further.
     pub async fn next(&mut self) -> Result<Option<RollbackBatch>, RollbackError> {
         // The caller has reported the previous batch by now, so mark it as finished for later runs.
-        self.steps.set_finished(self.read_position - u64::from(self.next.is_some()))?;
-        if self.next.is_none() {
+        self.steps
+            .set_finished_position(self.read_position - u64::from(self.next_write.is_some()))?;
+        if self.next_write.is_none() {
             return Ok(None);
         }
         let (mut pending, mut batch) = (vec![self.read_batch()?], RollbackBatch::default());
@@ -116,7 +128,7 @@ impl Rollback<'_> {
                     pending.extend([steps.split_off(steps.len() / 2), steps]);
                 }
                 Err(error) if error.reason() == Reason::PermissionDenied => {
-                    steps.sort_by(|one, other| one.key.cmp(&other.key));
+                    steps.sort_by(|left, right| left.key.cmp(&right.key));
                     let [first, last] = [0, steps.len() - 1].map(|index| steps[index].key.clone());
                     return Err(RollbackError::Denied(first, last));
                 }
@@ -129,32 +141,34 @@ impl Rollback<'_> {
     /// Reads as many writes as fit in one transaction. A Kubernetes object gets its own batch.
     fn read_batch(&mut self) -> Result<Vec<PlanStep>, RollbackError> {
         let (mut steps, mut bytes) = (Vec::new(), 0);
-        while let Some(step) = self.next.take_if(|step| {
+        while let Some(step) = self.next_write.take_if(|step| {
             let fits =
                 steps.len() < self.txn_ops_max && bytes + step.request_bytes() <= TXN_BYTES_MAX;
             steps.is_empty() || fits && !step.is_kubernetes_object()
         }) {
-            let is_alone = step.is_kubernetes_object();
+            let needs_own_batch = step.is_kubernetes_object();
             bytes += step.request_bytes();
             steps.push(step);
-            self.next = self.read_next_write()?;
-            if is_alone {
+            self.next_write = self.read_next_write()?;
+            if needs_own_batch {
                 break;
             }
         }
         Ok(steps)
     }
 
-    /// Reads the next unfinished write. The plan is read once per pass; see [`WriteOrder`].
+    /// Reads the next unfinished write. Steps are written in several passes (see [`WriteOrder`]),
+    /// and each pass reads the whole plan again.
     fn read_next_write(&mut self) -> Result<Option<PlanStep>, RollbackError> {
         while self.read_position < self.order.end() {
-            let (position, index) = (self.read_position, self.read_position % self.order.steps);
+            let (position, index) =
+                (self.read_position, self.read_position % self.order.step_count);
             if index == 0 {
                 self.steps.rewind_to_steps()?;
             }
             let step: PlanStep = self.steps.next()?.ok_or(RollbackError::Damaged)?;
             self.read_position += 1;
-            if position >= self.steps.finished
+            if position >= self.steps.finished_position
                 && step.is_write()
                 && self.order.position(index, step.pass()) == position
             {
@@ -181,7 +195,7 @@ impl Rollback<'_> {
             let (mut reads, mut index) = (response.responses.into_iter(), 0);
             let attempted = steps.len();
             while let Some(step) = steps.get(index) {
-                if let Some(Response::ResponseRange(read)) = reads.next().and_then(|it| it.response)
+                if let Some(Response::ResponseRange(read)) = reads.next().and_then(|op| op.response)
                     && step.is_unchanged(read.kvs.first())
                 {
                     index += 1;
@@ -206,7 +220,7 @@ fn build_txn(steps: &[PlanStep]) -> Txn {
         Compare::mod_revision(
             key.clone(),
             Relation::Equal,
-            current.as_ref().map_or(0, |it| it.mod_revision),
+            current.as_ref().map_or(0, |record| record.mod_revision),
         )
     });
     let writes = steps.iter().map(|PlanStep { key, target, .. }| match target {

@@ -1,9 +1,10 @@
-//! The file format of a rollback plan.
+//! The file format of a rollback plan, which lists the writes (steps) that return keys to an
+//! earlier state.
 //!
-//! The file starts with [`MAGIC`], the [position](super::order) up to which the plan has been
-//! applied, and that number's bitwise complement. A sequence of frames follows: the header, the
-//! steps, and an empty end marker. Each frame is a length, an XXH3 checksum and a protobuf message.
-//! All integers are 64-bit little-endian.
+//! The file starts with a preamble: [`MAGIC`], the [position](super::order) up to which the plan
+//! has been applied, and that number's bitwise complement. A sequence of frames follows: the
+//! header, the steps, and an empty end marker. Each frame is a length, an XXH3 checksum and a
+//! protobuf message. All integers are 64-bit little-endian.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
@@ -18,7 +19,8 @@ use super::RollbackError;
 
 const MAGIC: &[u8] = b"etcdctl rollback plan 1\n";
 
-/// A larger plan spills to a temporary file. A smaller one also works on a read-only file system.
+/// The size up to which a plan stays in memory, and so needs no writable file system. A larger plan
+/// spills to a temporary file.
 const MEMORY_BYTES_MAX: usize = 16 << 20;
 
 /// Where a plan is stored.
@@ -32,9 +34,9 @@ pub(super) struct PlanWriter(BufWriter<SpooledTempFile>);
 
 pub(super) struct PlanReader<'a> {
     input: BufReader<Box<dyn SeekableInput + 'a>>,
-    saved: Option<&'a File>,
+    saved_file: Option<&'a File>,
     /// The position up to which earlier runs have applied the plan.
-    pub(super) finished: u64,
+    pub(super) finished_position: u64,
 }
 
 trait SeekableInput: Read + Seek + Send {}
@@ -48,8 +50,8 @@ impl PlanFile {
         if reader.read_bytes(MAGIC.len() as u64)? != MAGIC {
             return Err(RollbackError::Damaged);
         }
-        reader.finished = reader.read_u64()?;
-        if reader.read_u64()? == !reader.finished {
+        reader.finished_position = reader.read_u64()?;
+        if reader.read_u64()? == !reader.finished_position {
             Ok(reader)
         } else {
             Err(RollbackError::Damaged)
@@ -62,7 +64,7 @@ impl PlanFile {
     }
 
     fn reader_from_start(&mut self) -> io::Result<PlanReader<'_>> {
-        let (input, saved): (Box<dyn SeekableInput>, _) = match self {
+        let (input, saved_file): (Box<dyn SeekableInput>, _) = match self {
             Self::Temporary(file) => {
                 file.rewind()?;
                 (Box::new(file), None)
@@ -72,7 +74,7 @@ impl PlanFile {
                 (Box::new(&*file), Some(&*file))
             }
         };
-        Ok(PlanReader { input: BufReader::new(input), saved, finished: 0 })
+        Ok(PlanReader { input: BufReader::new(input), saved_file, finished_position: 0 })
     }
 }
 
@@ -111,10 +113,10 @@ impl PlanReader<'_> {
             .map_err(|_| RollbackError::Damaged)
     }
 
-    /// Records progress in a saved plan. No fsync is needed, because a step that is applied twice
-    /// fails its condition.
-    pub(super) fn set_finished(&self, position: u64) -> io::Result<()> {
-        self.saved.map_or(Ok(()), |file| file.write_all_at(&preamble(position), 0))
+    /// Records progress in a saved plan. No fsync is needed: each write is conditional on its key
+    /// being unchanged, so applying a step twice has no effect.
+    pub(super) fn set_finished_position(&self, position: u64) -> io::Result<()> {
+        self.saved_file.map_or(Ok(()), |file| file.write_all_at(&preamble(position), 0))
     }
 
     /// Seeks back to the first step.
@@ -136,8 +138,8 @@ impl PlanReader<'_> {
     }
 }
 
-fn preamble(finished: u64) -> Vec<u8> {
-    [MAGIC, &finished.to_le_bytes(), &(!finished).to_le_bytes()].concat()
+fn preamble(finished_position: u64) -> Vec<u8> {
+    [MAGIC, &finished_position.to_le_bytes(), &(!finished_position).to_le_bytes()].concat()
 }
 
 #[cfg(test)]

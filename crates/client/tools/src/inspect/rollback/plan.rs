@@ -1,5 +1,5 @@
 //! Plans a rollback: compares an earlier view with the current one, and decides what to write for
-//! each key that differs.
+//! each key that differs. A view reads the keys of a cluster or a snapshot file at one revision.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -105,7 +105,8 @@ struct PlanHeader {
     /// The revision of the earlier records.
     #[prost(int64, tag = "5")]
     target_revision: i64,
-    /// The cluster's timeline, which changes at a restore or forced start. Empty for etcd.
+    /// The cluster's timeline: an identifier of its history, which changes at a restore or forced
+    /// start. Empty for etcd.
     #[prost(string, tag = "6")]
     timeline: String,
     /// Whether the steps are written in several passes. Release 0.1.4 writes them in key order.
@@ -117,7 +118,7 @@ struct Planner<'a> {
     client: &'a Client,
     options: PlanOptions,
     writer: PlanWriter,
-    is_lease_alive: HashMap<i64, bool>,
+    lease_liveness: HashMap<i64, bool>,
 }
 
 /// Looks up the current records of keys in ascending order, in a single scan over the prefixes.
@@ -146,8 +147,8 @@ impl PlanStep {
     }
 
     pub(super) fn pass(&self) -> WritePass {
-        let [current, target] =
-            [&self.current, &self.target].map(|it| it.as_ref().map(|record| record.value.len()));
+        let [current, target] = [&self.current, &self.target]
+            .map(|state| state.as_ref().map(|record| record.value.len()));
         match (self.is_kubernetes_object(), target > current) {
             (true, false) => WritePass::ShrinkingObjects,
             (false, false) => WritePass::ShrinkingKeys,
@@ -156,13 +157,14 @@ impl PlanStep {
         }
     }
 
-    /// Returns whether `found` shows that the key has not changed since the plan was made.
-    pub(super) fn is_unchanged(&self, found: Option<&KeyValue>) -> bool {
-        found.map(|it| it.mod_revision) == self.current.as_ref().map(|it| it.mod_revision)
+    /// Returns whether `live_record` shows that the key has not changed since the plan was made.
+    pub(super) fn is_unchanged(&self, live_record: Option<&KeyValue>) -> bool {
+        live_record.map(|record| record.mod_revision)
+            == self.current.as_ref().map(|record| record.mod_revision)
     }
 
-    pub(super) fn is_at_target(&self, found: Option<&KeyValue>) -> bool {
-        has_same_content(found, self.target.as_ref())
+    pub(super) fn is_at_target(&self, live_record: Option<&KeyValue>) -> bool {
+        has_same_content(live_record, self.target.as_ref())
     }
 }
 
@@ -198,9 +200,9 @@ impl RollbackPlan {
             let mut changes = Diff::new(earlier, current, prefix, diff_options);
             while let Some(KeyDiff { key, old, new }) = changes.next().await? {
                 if !options.allows_other_history
-                    && new
-                        .as_ref()
-                        .is_some_and(|new| !can_follow(new, old.as_ref(), earlier.revision()))
+                    && new.as_ref().is_some_and(|new| {
+                        !could_descend_from(new, old.as_ref(), earlier.revision())
+                    })
                 {
                     return Err(RollbackError::OtherHistory(key));
                 }
@@ -221,13 +223,15 @@ impl RollbackPlan {
         let mut plan =
             Self::from_file(PlanFile::Saved(File::options().read(true).write(true).open(path)?))?;
         let (view, revision) = (plan.current_view(client).await?, plan.revision());
-        // Detect a restored etcd, which has no timeline to compare and reuses revisions: a record
-        // that is no newer than the plan must equal the one in the plan.
+        // etcd has no timeline to compare, and reuses revisions after a restore. To detect a
+        // restored etcd, check the records: any record that was last modified before the plan was
+        // made must equal the plan's copy.
         let (mut records, mut steps) = (OrderedLookup::new(&view, &plan.header), plan.all_steps()?);
         while let Some(step) = steps.next::<PlanStep>()? {
-            let found = records.find(&step.key).await?;
-            let is_older = found.as_ref().is_some_and(|it| it.mod_revision <= revision);
-            if is_older && found != step.current {
+            let live_record = records.find(&step.key).await?;
+            let predates_plan =
+                live_record.as_ref().is_some_and(|record| record.mod_revision <= revision);
+            if predates_plan && live_record != step.current {
                 return Err(RollbackError::OtherCluster);
             }
         }
@@ -267,8 +271,8 @@ impl RollbackPlan {
     }
 
     /// Calls `visit` for each key that an earlier run has processed, but that is not in its target
-    /// state. Such a key was skipped, or has been changed or undone since. Resuming the plan does
-    /// not write it again.
+    /// state. Either that run skipped the key, or the key has been changed since, possibly by an
+    /// undo. Resuming the plan does not write such a key again.
     ///
     /// # Errors
     ///
@@ -281,9 +285,9 @@ impl RollbackPlan {
         let view = self.current_view(client).await?;
         let (mut records, order) = (OrderedLookup::new(&view, &self.header), self.order);
         let mut steps = self.all_steps()?;
-        for index in 0..order.steps {
+        for index in 0..order.step_count {
             let step: PlanStep = steps.next()?.ok_or(RollbackError::Damaged)?;
-            let is_finished = order.position(index, step.pass()) < steps.finished;
+            let is_finished = order.position(index, step.pass()) < steps.finished_position;
             if is_finished
                 && step.is_write()
                 && !step.is_at_target(records.find(&step.key).await?.as_ref())
@@ -303,7 +307,7 @@ impl RollbackPlan {
         let directory = Path::new(".").join(path.parent().unwrap_or(path));
         let file = NamedTempFile::with_prefix_in("rollback-", &directory)?;
         self.file.copy_to(file.as_file())?;
-        self.file = PlanFile::Saved(file.persist_noclobber(path).map_err(|it| it.error)?);
+        self.file = PlanFile::Saved(file.persist_noclobber(path).map_err(|failure| failure.error)?);
         Ok(())
     }
 
@@ -337,9 +341,9 @@ impl RollbackPlan {
         mut visit: impl FnMut(PlanStep) -> Result<(), E>,
     ) -> Result<(), E> {
         let (order, mut steps) = (self.order, self.all_steps()?);
-        for index in 0..order.steps {
+        for index in 0..order.step_count {
             let step: PlanStep = steps.next()?.ok_or(RollbackError::Damaged)?;
-            if order.position(index, step.pass()) >= steps.finished {
+            if order.position(index, step.pass()) >= steps.finished_position {
                 visit(step)?;
             }
         }
@@ -390,24 +394,24 @@ impl RollbackPlan {
     fn from_file(mut file: PlanFile) -> Result<Self, RollbackError> {
         let mut frames = file.read()?;
         let header: PlanHeader = frames.next()?.ok_or(RollbackError::Damaged)?;
-        let mut order = WriteOrder { steps: 0, passes: if header.has_passes { PASSES } else { 1 } };
+        let mut order =
+            WriteOrder { step_count: 0, pass_count: if header.has_passes { PASSES } else { 1 } };
         while frames.next::<()>()?.is_some() {
-            order.steps += 1;
+            order.step_count += 1;
         }
         drop(frames);
-        let (mut writes, mut objects, mut request_bytes) = (0, 0, 0);
-        let mut plan =
-            Self { header, file, order, writes, kubernetes_objects: objects, request_bytes };
+        let (mut writes, mut kubernetes_objects, mut request_bytes) = (0, 0, 0);
+        let mut plan = Self { header, file, order, writes, kubernetes_objects, request_bytes };
         plan.for_each::<RollbackError>(|step| {
             writes += u64::from(step.is_write());
             match step.is_write() {
-                true if step.is_kubernetes_object() => objects += 1,
+                true if step.is_kubernetes_object() => kubernetes_objects += 1,
                 true => request_bytes += step.request_bytes(),
                 false => {}
             }
             Ok(())
         })?;
-        Ok(Self { writes, kubernetes_objects: objects, request_bytes, ..plan })
+        Ok(Self { writes, kubernetes_objects, request_bytes, ..plan })
     }
 
     /// Opens a view of the current revision, and checks that the plan was made for this cluster.
@@ -418,11 +422,12 @@ impl RollbackPlan {
         let view =
             RevisionView::open_scoped(client.clone(), "the cluster".to_owned(), (scope, first), 0)
                 .await?;
-        let timelines = [timeline, &fetch_timeline(client).await?].map(|it| it.parse::<Timeline>());
-        let is_same = matches!(timelines, [Ok(then), Ok(now)] if !then.compare(&now).differs())
+        let timelines =
+            [timeline, &fetch_timeline(client).await?].map(|text| text.parse::<Timeline>());
+        let is_same_cluster = matches!(timelines, [Ok(planned), Ok(live)] if !planned.compare(&live).differs())
             && view.cluster_id == *cluster_id
             && view.revision() >= *revision;
-        if is_same { Ok(view) } else { Err(RollbackError::OtherCluster) }
+        if is_same_cluster { Ok(view) } else { Err(RollbackError::OtherCluster) }
     }
 }
 
@@ -436,7 +441,7 @@ impl<'a> Planner<'a> {
             client,
             options,
             writer: PlanWriter::new(header)?,
-            is_lease_alive: HashMap::new(),
+            lease_liveness: HashMap::new(),
         })
     }
 
@@ -459,21 +464,24 @@ impl<'a> Planner<'a> {
     }
 
     async fn is_lease_alive(&mut self, lease: i64) -> Result<bool, RollbackError> {
-        if let Some(is_lease_alive) = self.is_lease_alive.get(&lease) {
-            return Ok(*is_lease_alive);
+        if let Some(is_alive) = self.lease_liveness.get(&lease) {
+            return Ok(*is_alive);
         }
-        if self.is_lease_alive.len() == CACHED_LEASES_MAX {
-            self.is_lease_alive.clear();
+        if self.lease_liveness.len() == CACHED_LEASES_MAX {
+            self.lease_liveness.clear();
         }
-        let is_lease_alive = self.client.time_to_live(lease).await?.ttl >= 0;
-        self.is_lease_alive.insert(lease, is_lease_alive);
-        Ok(is_lease_alive)
+        let is_alive = self.client.time_to_live(lease).await?.ttl >= 0;
+        self.lease_liveness.insert(lease, is_alive);
+        Ok(is_alive)
     }
 }
 
 impl<'a> OrderedLookup<'a> {
     fn new(view: &'a RevisionView, header: &PlanHeader) -> Self {
-        Self { cursors: header.prefixes.iter().rev().map(|it| view.scan(it)).collect(), head: None }
+        Self {
+            cursors: header.prefixes.iter().rev().map(|prefix| view.scan(prefix)).collect(),
+            head: None,
+        }
     }
 
     async fn find(&mut self, key: &Bytes) -> Result<Option<KeyValue>, RollbackError> {
@@ -491,13 +499,14 @@ async fn fetch_timeline(client: &Client) -> Result<String, RollbackError> {
     Ok(client.revision_times().await?.unwrap_or_default().timeline)
 }
 
-/// Returns whether writes after `revision` could have changed `old` into the different record
-/// `new`.
-fn can_follow(new: &KeyValue, old: Option<&KeyValue>, revision: i64) -> bool {
+/// Returns whether writes after `revision` could have changed the record `old` into the different
+/// record `new`. If not, the two records come from different histories.
+fn could_descend_from(new: &KeyValue, old: Option<&KeyValue>, revision: i64) -> bool {
     let is_same_generation = old.is_some_and(|old| old.create_revision == new.create_revision);
     new.mod_revision > revision && (new.create_revision > revision || is_same_generation)
 }
 
-fn has_same_content(one: Option<&KeyValue>, other: Option<&KeyValue>) -> bool {
-    one.map(|it| (&it.value, it.lease)) == other.map(|it| (&it.value, it.lease))
+fn has_same_content(left: Option<&KeyValue>, right: Option<&KeyValue>) -> bool {
+    left.map(|record| (&record.value, record.lease))
+        == right.map(|record| (&record.value, record.lease))
 }

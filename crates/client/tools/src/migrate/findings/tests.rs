@@ -6,7 +6,7 @@ use crate::QueryError;
 /// Returns the facts of three healthy voters with authentication and just enough disk space.
 fn cluster(version: &str) -> MigrationFacts {
     let member = |id| MemberFacts {
-        listed: Member {
+        list_entry: Member {
             id,
             name: format!("m{id}"),
             peer_urls: vec![format!("https://m{id}:2380")],
@@ -20,7 +20,7 @@ fn cluster(version: &str) -> MigrationFacts {
     MigrationFacts {
         members: (1..=3).map(member).collect(),
         has_auth: Ok(true),
-        has_users_of_3_4: Ok(false),
+        has_etcd_3_4_users: Ok(false),
         is_downgrading: Ok(false),
         differences: Vec::new(),
         reserved_bytes: 0,
@@ -81,7 +81,7 @@ fn migration_blockers_are_reported_as_problems() {
     assert_found(problem, "auth disable", |facts| *facts = cluster("3.4.45"));
     assert_found(problem, "upgrade to 3.5.30", |facts| *facts = cluster("3.5.1"));
     assert_found(problem, "member update", |facts| {
-        facts.members[0].listed.peer_urls = vec!["no URL".to_owned()];
+        facts.members[0].list_entry.peer_urls = vec!["no URL".to_owned()];
     });
     assert_found(problem, "disk space", |facts| facts.free_bytes = Some(2_999));
 }
@@ -96,13 +96,13 @@ fn migration_risks_are_reported_as_warnings() {
     assert_found(warning, "upgrade to 3.4.25", |facts| {
         *facts = MigrationFacts { has_auth: Ok(false), ..cluster("3.4.23") };
     });
-    assert_found(warning, "user passwd", |facts| facts.has_users_of_3_4 = Ok(true));
+    assert_found(warning, "user passwd", |facts| facts.has_etcd_3_4_users = Ok(true));
     assert_found(warning, "has users (no leader)", |facts| {
-        facts.has_users_of_3_4 = Err(QueryError::other("no leader"));
+        facts.has_etcd_3_4_users = Err(QueryError::other("no leader"));
     });
     assert_found(warning, "--enable-v2", |facts| facts.members[0].v2_keys = V2Keys::Listed(0));
     assert_found(warning, "has v2 keys", |facts| facts.members[2].v2_keys = V2Keys::Listed(1));
-    assert_found(warning, "is a learner", |facts| facts.members[0].listed.is_learner = true);
+    assert_found(warning, "is a learner", |facts| facts.members[0].list_entry.is_learner = true);
     assert_found(warning, "fewer than 3 voters", |facts| facts.members.truncate(2));
     assert_found(warning, "--data-dir", |facts| facts.free_bytes = None);
 }

@@ -1,9 +1,9 @@
 //! Counts the initial usage of a new prefix quota without stalling the state machine.
 //!
-//! The proposer scans the prefix outside the state machine, and puts its count and the revision
-//! into the command. Each member then reads only the keys that have changed since that revision.
-//! The result equals that of a full count, so it agrees with members of earlier releases, which
-//! always count all keys.
+//! The proposer scans the prefix outside the state machine. It puts its count, and the revision at
+//! which it counted, into the command. Each member then reads only the keys that have changed since
+//! that revision. The result equals that of a full count, so it agrees with members of earlier
+//! releases, which always count all keys.
 
 use alloc::collections::BTreeSet;
 use core::ops::ControlFlow;
@@ -54,11 +54,12 @@ impl Limits {
 /// Brings the proposer's count up to date. Returns `None` if the quota has no count, the count's
 /// revision has been compacted, or too many keys have changed since.
 fn catch_up_count(reader: &Reader<'_>, quota: &PrefixQuota) -> Result<Option<QuotaUsage>, Fault> {
-    let at = Revision(quota.counted_at);
-    if at.0 <= 0 || reader.resolve(at).is_err() {
+    let counted_at = Revision(quota.counted_at);
+    if counted_at.0 <= 0 || reader.resolve(counted_at).is_err() {
         return Ok(None);
     }
-    let (first, last) = (RevisionKey::first(at.next()), RevisionKey::last(reader.newest().next()));
+    let (first, last) =
+        (RevisionKey::first(counted_at.next()), RevisionKey::last(reader.newest().next()));
     let mut changed = BTreeSet::new();
     reader.each_change(first..=last, &mut |change| {
         if change.key().starts_with(&quota.prefix) {
@@ -71,7 +72,8 @@ fn catch_up_count(reader: &Reader<'_>, quota: &PrefixQuota) -> Result<Option<Quo
     }
     let mut used = QuotaUsage { keys: quota.keys, bytes: quota.bytes };
     for key in changed {
-        let before = reader.get(&key, at)?.map(|record| QuotaUsage::of(&key, &record.value()));
+        let before =
+            reader.get(&key, counted_at)?.map(|record| QuotaUsage::of(&key, &record.value()));
         used = used.minus(before.unwrap_or_default()).plus(QuotaUsage::stored(reader, &key)?);
     }
     Ok(Some(used))

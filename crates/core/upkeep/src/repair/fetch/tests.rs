@@ -29,7 +29,7 @@ fn fetch(hashes: &[u32], send_action: RepairAction) -> Result<Marker, RepairErro
         }
         let Some(Effect::Run { id, task }) = io.effects.pop_front() else { panic!("it hangs") };
         let respond = |respond| Some((id, Ok(TaskOutput::Response(respond))));
-        io.finished = match task {
+        io.finished_task = match task {
             Task::Call { to, request: PeerRequest::Repair(step) } => {
                 match (hashes[usize::try_from(to.0 - 2).unwrap_or(0)], step.action()) {
                     (DOWN, _) => Some((id, Err(CallError::Unreachable.into()))),
@@ -48,7 +48,11 @@ fn fetch(hashes: &[u32], send_action: RepairAction) -> Result<Marker, RepairErro
             Task::ReceiveCopy { .. } => receiving.replace(id).and(None),
             Task::StoreChunk(chunk) if chunk.is_empty() => {
                 let voters = (1..=VOTERS).map(NodeId).collect();
-                let copy = ReceivedCopy { digest: digest(1), voters, marker: Marker::default() };
+                let copy = ReceivedCopy {
+                    digest: digest(1),
+                    voters,
+                    snapshot_metadata: Marker::default(),
+                };
                 receiving.map(|id| (id, Ok(TaskOutput::Copy(copy))))
             }
             _ => Some((id, Ok(TaskOutput::Done))),

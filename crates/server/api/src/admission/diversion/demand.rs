@@ -43,7 +43,7 @@ impl RequestDemand {
             // Rejections would only add latency for a client that has a single endpoint.
             ServingHealth::Slow if failover != Failover::OtherEndpoint => return true,
             ServingHealth::Partitioned => ServingRequirement::Leader,
-            ServingHealth::Slow | ServingHealth::Behind | ServingHealth::BehindAndFull => {
+            ServingHealth::Slow | ServingHealth::Stalled | ServingHealth::StalledOutOfSpace => {
                 ServingRequirement::CurrentState
             }
             ServingHealth::OutOfSpace => ServingRequirement::WritableLog,
@@ -107,7 +107,7 @@ mod tests {
             (ServingHealth::Slow, [true; 4]),
             (ServingHealth::LowOnSpace, [true, true, true, false]),
             (ServingHealth::OutOfSpace, [true, true, false, false]),
-            (ServingHealth::Behind, [true, false, false, false]),
+            (ServingHealth::Stalled, [true, false, false, false]),
             (ServingHealth::Partitioned, [false; 4]),
         ] {
             let found = demands.map(|it| it.unwrap().is_met_by(health, Failover::NextEndpoint));

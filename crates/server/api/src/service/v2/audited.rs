@@ -56,15 +56,17 @@ impl AuditedSession {
         })
     }
 
-    fn record(&self, name: &'static str, subject: AuditSubject) -> Box<AuditRecord<'_>> {
+    fn start_record(&self, name: &'static str, subject: AuditSubject) -> Box<AuditRecord<'_>> {
         let mut record = AuditRecord::new(&self.log, &self.shared, &self.caller, name, subject);
         record.set_user(&self.user);
         record
     }
 
-    /// Starts the record of a call on a v2 node. Users and roles are stored as nodes too. They are
-    /// logged as accounts instead of keys, so that no excluded prefix can hide changes to them.
-    fn record_node(
+    /// Starts the audit record of a call on a v2 node (a key or a directory).
+    ///
+    /// The v2 store also keeps users and roles in nodes. Those are logged as accounts instead of
+    /// keys, so that a key prefix that is excluded from auditing cannot hide changes to them.
+    fn start_node_record(
         &self,
         name: &'static str,
         operation: KeyOperation,
@@ -75,11 +77,12 @@ impl AuditedSession {
         } else {
             AuditClass::Read
         });
+        // The paths are equal for an ordinary key, and differ for a user or a role.
         match *path == Path::key(path.relative()) {
             true => subject.key(operation, &Bytes::copy_from_slice(path.relative())),
             false => subject.text("account", path.relative()),
         };
-        self.record(name, subject)
+        self.start_record(name, subject)
     }
 }
 
@@ -91,25 +94,26 @@ impl Session for AuditedSession {
             Method::Post => ("v2/Post", KeyOperation::Put),
             _ => ("v2/Put", KeyOperation::Put),
         };
-        let record = self.record_node(name, operation, &request.path().ok_or(Failure::Denied)?);
+        let record =
+            self.start_node_record(name, operation, &request.path().ok_or(Failure::Denied)?);
         finish(record, self.session.apply(request, suffix).await)
     }
 
     async fn get(&self, query: &Query) -> Result<(Listing, u64), Failure> {
         finish(
-            self.record_node("v2/Get", KeyOperation::Get, &query.path),
+            self.start_node_record("v2/Get", KeyOperation::Get, &query.path),
             self.session.get(query).await,
         )
     }
 
     async fn watch(&self, query: &Query, wait_index: u64) -> Result<(Events, u64), Failure> {
-        let record = self.record_node("v2/Watch", KeyOperation::Watch, &query.path);
+        let record = self.start_node_record("v2/Watch", KeyOperation::Watch, &query.path);
         finish(record, self.session.watch(query, wait_index).await)
     }
 
     async fn statistics(&self) -> Result<Statistics, Failure> {
         finish(
-            self.record("v2/Stats", AuditSubject::new(AuditClass::IfDenied)),
+            self.start_record("v2/Stats", AuditSubject::new(AuditClass::IfDenied)),
             self.session.statistics().await,
         )
     }
@@ -120,7 +124,7 @@ impl Session for AuditedSession {
 
     fn check_root(&self) -> Result<(), Failure> {
         finish(
-            self.record("v2/Auth", AuditSubject::new(AuditClass::IfDenied)),
+            self.start_record("v2/Auth", AuditSubject::new(AuditClass::IfDenied)),
             self.session.check_root(),
         )
     }
@@ -131,7 +135,7 @@ impl Session for AuditedSession {
 
     async fn administrator(&self) -> Result<Caller, Failure> {
         finish(
-            self.record("v2/Members", AuditSubject::new(AuditClass::Always)),
+            self.start_record("v2/Members", AuditSubject::new(AuditClass::Always)),
             self.session.administrator().await,
         )
     }

@@ -28,8 +28,8 @@ pub(super) enum V2Permissions {
         /// Whether the caller authenticated with a password rather than a token or a certificate.
         has_password: bool,
     },
-    /// Full access as far as v2 authentication is concerned. For v3 authentication, the caller is
-    /// anonymous.
+    /// Full access under the v2 rules: v2 authentication is disabled, or the caller has the v2
+    /// `root` role. For v3 authentication, the caller is anonymous.
     V2Root,
     /// Access only to the keys that these v2 roles cover.
     Roles(Vec<Role>),
@@ -38,7 +38,8 @@ pub(super) enum V2Permissions {
 /// The outcome of a v2 login, for the audit log.
 #[derive(Default)]
 pub(super) struct V2Login {
-    /// The name of an existing user. It is unverified if the login failed.
+    /// The user name, if such a user exists. If the login failed, the caller has only claimed this
+    /// name.
     pub(super) user: String,
     pub(super) has_failed: bool,
 }
@@ -55,21 +56,21 @@ impl V2Permissions {
     pub(super) async fn authenticate(
         shared: &ApiContext,
         caller: &Caller,
-        basic: Option<&Basic>,
+        basic_auth: Option<&Basic>,
         login: &mut V2Login,
     ) -> Result<Self, Failure> {
-        if let Some(name) = v3_root_name(shared, caller, basic, login).await? {
+        if let Some(name) = v3_root_name(shared, caller, basic_auth, login).await? {
             if shared.has_user_limits() {
                 shared.check_rate(&name)?;
             }
-            return Ok(Self::V3Root { name, has_password: basic.is_some() });
+            return Ok(Self::V3Root { name, has_password: basic_auth.is_some() });
         }
         if !shared
             .read_inline(|state| read_if_permitted(state, "", |store| store.is_auth_enabled()))?
         {
             return Ok(Self::V2Root);
         }
-        let names = role_names(shared, caller, basic, login).await?;
+        let names = role_names(shared, caller, basic_auth, login).await?;
         if names.iter().any(|name| name == ROOT) {
             return Ok(Self::V2Root);
         }
@@ -104,6 +105,8 @@ impl V2Permissions {
     pub(super) fn check(&self, access: V2Access, query: &Query) -> Result<(), Failure> {
         let Self::Roles(roles) = self else { return Ok(()) };
         let mut key = query.path.relative().to_vec();
+        // Roles apply only to ordinary keys. Of the auth records, a caller may read only whether
+        // authentication is enabled.
         let is_permitted = if query.path == Path::key(&key) {
             key.extend((query.suffix == Suffix::Slash).then_some(b'/'));
             roles.iter().any(|role| covers(role, access, &key, query.scope))
@@ -113,13 +116,14 @@ impl V2Permissions {
         if is_permitted { Ok(()) } else { Err(Failure::Denied) }
     }
 
-    /// Returns the v3 caller to use for membership changes. The RPC table checks its permission
-    /// again.
+    /// Returns the v3 caller to use for membership changes. The v3 `Cluster` service checks that
+    /// caller's permission again.
     pub(super) async fn admin_caller(
         &self,
         shared: &ApiContext,
         caller: &Caller,
     ) -> Result<Caller, Failure> {
+        // `peek` reads a field of the applied state.
         let (is_enabled, revision) =
             shared.handle.peek(|state| (state.auth.is_enabled(), state.auth.revision()));
         let mut caller = caller.clone();
@@ -135,7 +139,8 @@ impl V2Permissions {
     }
 }
 
-/// Runs `read` on the v2 store, unless v3 authentication denies access to `v3_user`.
+/// Runs `read` on the v2 store, unless v3 authentication denies access to `v3_user`. The outer
+/// error ([`Fault`]) is a disk or data error, and the inner one ([`Refusal`]) is the denial.
 pub(super) fn read_if_permitted<T>(
     state: &Published,
     v3_user: &str,
@@ -151,13 +156,13 @@ pub(super) fn read_if_permitted<T>(
 async fn v3_root_name(
     shared: &ApiContext,
     caller: &Caller,
-    basic: Option<&Basic>,
+    basic_auth: Option<&Basic>,
     login: &mut V2Login,
 ) -> Result<Option<String>, Status> {
     if !shared.handle.peek(|state| state.auth.is_enabled()) {
         return Ok(None);
     }
-    let name = if let Some(Basic { name, password }) = basic {
+    let name = if let Some(Basic { name, password }) = basic_auth {
         match shared.check_password(caller, name, &Password::new(password.as_slice())).await {
             Ok(()) => name.clone(),
             Err(status) if status.code() == Code::Unavailable => return Err(status),
@@ -179,17 +184,17 @@ async fn v3_root_name(
 async fn role_names(
     shared: &ApiContext,
     caller: &Caller,
-    basic: Option<&Basic>,
+    basic_auth: Option<&Basic>,
     login: &mut V2Login,
 ) -> Result<Vec<String>, Status> {
-    let Some(Basic { name, password }) = basic else {
+    let Some(Basic { name, password }) = basic_auth else {
         if caller.token.is_some() {
             return Ok(Vec::new());
         }
-        let certified = caller.certified_user().filter(|_| shared.logins.by_certificate);
-        let user = certified.map(|name| user(shared, name)).transpose()?.flatten();
+        let certified_name = caller.certified_user().filter(|_| shared.logins.by_certificate);
+        let user = certified_name.map(|name| user(shared, name)).transpose()?.flatten();
         login.user = user.as_ref().map(|user| user.user.clone()).unwrap_or_default();
-        return Ok(user.map_or_else(|| vec![GUEST.to_owned()], roles_of));
+        return Ok(user.map_or_else(|| vec![GUEST.to_owned()], role_names_of));
     };
     let (passwords, password) = (&shared.logins.passwords, Password::new(password.as_slice()));
     let user = user(shared, name)?;
@@ -206,19 +211,20 @@ async fn role_names(
         login.has_failed = true;
         return Ok(Vec::new());
     }
-    Ok(user.map(roles_of).unwrap_or_default())
+    Ok(user.map(role_names_of).unwrap_or_default())
 }
 
-fn roles_of(user: User) -> Vec<String> {
+fn role_names_of(user: User) -> Vec<String> {
     user.completed().roles.unwrap_or_default()
 }
 
+/// Reads the v2 user with this name, if it exists.
 fn user(shared: &ApiContext, name: &str) -> Result<Option<User>, Status> {
-    let found =
+    let record =
         read_auth_record(shared, &User::path(name), |text| serde_json::from_slice::<User>(text))?;
     // Compare the stored name, because a name such as `../roles/guest` resolves to a different
     // record.
-    Ok(found.filter(|user| user.user == name))
+    Ok(record.filter(|user| user.user == name))
 }
 
 /// Reads the record of a user or a role. A malformed record counts as missing, and so grants

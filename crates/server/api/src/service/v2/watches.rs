@@ -1,5 +1,9 @@
 //! Watches of the v2 API. A watch has no event queue: it is a cursor into the v2 store's event
 //! history.
+//!
+//! The history is read from [`Published`], an immutable view of the applied state, and
+//! `Handle::peek` reads a single field of that view. A read can fail with a [`Refusal`] (the
+//! request is rejected) or a [`Fault`] (a disk or data error).
 
 use std::mem;
 use std::sync::Arc;
@@ -9,7 +13,7 @@ use futures_util::{StreamExt, stream};
 use metrics::Gauge;
 use services::Caller;
 use services::v2::{Event, Events, Failure, Query};
-use state::v2::Watch;
+use state::v2::WatchCursor;
 use state::{Fault, Published, Refusal};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
@@ -49,10 +53,10 @@ pub(super) struct V2Watchers {
 struct V2WatchStream {
     watchers: V2Watchers,
     v3_user: String,
-    position: Watch,
+    cursor: WatchCursor,
     /// The next event to send to the client.
     next_event: Option<Event>,
-    end: StreamEndSignal,
+    end_signal: StreamEndSignal,
     /// Counts this watch against its user's watcher limit.
     _slot: WatcherSlot,
     _memory: Grant,
@@ -67,7 +71,7 @@ impl V2Watchers {
         tokio::spawn(async move {
             loop {
                 let index = published.borrow_and_update().v2_summary().index;
-                sender.send_if_modified(|known| mem::replace(known, index) != index);
+                sender.send_if_modified(|last_index| mem::replace(last_index, index) != index);
                 let is_running = tokio::select! {
                     changed = published.changed() => changed.is_ok(),
                     () = sender.closed() => false,
@@ -102,14 +106,14 @@ impl V2Watchers {
         let mut watch = V2WatchStream {
             watchers: self.clone(),
             v3_user: v3_user.to_owned(),
-            position: Watch::new(query.path.clone(), query.scope, wait_index, index),
+            cursor: WatchCursor::new(query.path.clone(), query.scope, wait_index, index),
             next_event: None,
-            end: self.shared.terminator.signal_for(caller),
+            end_signal: self.shared.terminator.signal_for(caller),
             _slot: slot,
             _memory: memory,
         };
-        // Scan once now, so that an index older than the history is reported in the response's
-        // status.
+        // Scan once before responding. If `wait_index` is older than the retained history, the
+        // client then gets the error as the response status.
         watch.scan_history().await?;
         Ok((stream::try_unfold(watch, V2WatchStream::next).boxed(), index))
     }
@@ -126,8 +130,8 @@ impl V2Watchers {
         let mut task = JoinSet::new();
         task.spawn(async move {
             let _permit = read_permits.acquire().await.map_err(|_| host::Error::Stopped)?;
-            let member = handle.clone();
-            handle.read_on(move || read(&member.published())).await
+            let reader_handle = handle.clone();
+            handle.read_on(move || read(&reader_handle.published())).await
         });
         let result = task.join_next().await.and_then(Result::ok).ok_or_else(error::stopped)?;
         result.map_err(error::of_read)?.map_err(error::of_refusal)
@@ -141,14 +145,14 @@ impl V2WatchStream {
             if let Some(event) = self.next_event.take() {
                 return Ok(Some((event, self)));
             }
-            let (next, index) = (self.position.next_index(), &mut self.watchers.index);
+            let (next, index) = (self.cursor.next_index(), &mut self.watchers.index);
             let reached = async move { index.wait_for(|index| *index >= next).await.is_ok() };
-            let ended = tokio::select! {
+            let end_status = tokio::select! {
                 biased;
-                status = self.end.wait() => Some(status),
+                status = self.end_signal.wait() => Some(status),
                 is_reached = reached => (!is_reached).then(error::stopped),
             };
-            if let Some(status) = ended {
+            if let Some(status) = end_status {
                 return Err(status.into());
             }
             self.scan_history().await?;
@@ -157,19 +161,19 @@ impl V2WatchStream {
 
     /// Advances the cursor through the history, up to the next matching event.
     async fn scan_history(&mut self) -> Result<(), Failure> {
-        let (mut position, user) = (self.position.clone(), self.v3_user.clone());
+        let (mut cursor, user) = (self.cursor.clone(), self.v3_user.clone());
         let shared = &self.watchers.shared;
         let index = shared.handle.peek(Published::v2_summary).index;
-        let is_near = index.saturating_sub(position.next_index()) < INLINE_EVENTS_MAX;
+        let is_nearly_caught_up = index.saturating_sub(cursor.next_index()) < INLINE_EVENTS_MAX;
         let poll = move |state: &Published| {
-            read_if_permitted(state, &user, move |store| Ok((position.poll(store)?, position)))
+            read_if_permitted(state, &user, move |store| Ok((cursor.poll(store)?, cursor)))
         };
-        let (found, position) = if is_near {
+        let (event, cursor) = if is_nearly_caught_up {
             shared.read_inline(poll)?
         } else {
             self.watchers.read_with_permit(poll).await?
         };
-        (self.next_event, self.position) = (found?, position);
+        (self.next_event, self.cursor) = (event?, cursor);
         Ok(())
     }
 }

@@ -1,9 +1,12 @@
 //! Encodes watch responses as etcd does.
 //!
-//! The events of one revision form one message, unless the client accepts fragments, and such a
-//! message can be as large as the keyspace. So a large message is measured first, and then encoded
-//! chunk by chunk while the client receives it. No snapshot is held between chunks, because a
-//! client that stops reading must not keep obsolete engine files on disk.
+//! The events of one revision form one message, unless the client accepts fragments (several
+//! smaller messages, as in etcd). A message can therefore be as large as the keyspace. A large
+//! message is measured first, and then encoded in chunks while the client receives it. Each chunk
+//! is a [`WatchPiece`], and the client sees only their concatenation.
+//!
+//! No snapshot is held between chunks, because a client that stops reading must not keep obsolete
+//! engine files on disk.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -37,18 +40,23 @@ pub(super) struct EncodeLimits {
 pub(super) struct WatchEncoder {
     /// The fields other than the events, which every message repeats.
     envelope: WatchResponse,
+    /// The events that are in memory, grouped by revision in `picked`, and the watcher's `prev_kv`
+    /// and `fragment` options.
     delivery: Delivery,
+    /// The events that must be read from the storage engine, if there are any.
     stored: Option<Arc<StoredEvents>>,
     /// The position of the next event: the index of its revision in `delivery`, and its index
     /// within that revision.
-    next: (usize, usize),
-    /// The number of events, and their bytes, that the current message still needs.
+    next_position: (usize, usize),
+    /// The number of events of the current message that are not encoded yet, and their size in
+    /// bytes.
     remaining: (usize, usize),
 }
 
-/// A chunk, with the encoder for the rest of the response if there is more. `None` if the message
-/// cannot be completed, because a compaction has removed its events, or has removed previous values
-/// since it was measured.
+/// A chunk, and the encoder for the rest of the response if there is more.
+///
+/// The value is `None` if the message cannot be completed. This happens when a compaction removes
+/// its events, or removes previous values after the message was measured.
 pub(super) type EncodedChunk = Option<(WatchPiece, Option<WatchEncoder>)>;
 
 /// An event to encode: the position after it, its revision, and the event itself.
@@ -79,7 +87,9 @@ impl WatchEncoder {
         })
     }
 
-    /// A resume point: a progress response for all watchers, marked by its cancel reason.
+    /// Creates an encoder for a resume point: a progress notification from which the client can
+    /// resume all its watchers. A special `cancel_reason` tells it apart from other progress
+    /// notifications.
     pub(super) fn resume_point(revision: Revision, header: ResponseHeader) -> Self {
         Self::without_events(WatchResponse {
             header: Some(ResponseHeader { revision: revision.0, ..header }),
@@ -92,7 +102,7 @@ impl WatchEncoder {
     /// Creates an encoder for a response without events.
     pub(super) fn without_events(envelope: WatchResponse) -> Self {
         let delivery = Delivery { picked: Vec::new(), previous: false, fragment: false };
-        Self { envelope, delivery, stored: None, next: (0, 0), remaining: (0, 0) }
+        Self { envelope, delivery, stored: None, next_position: (0, 0), remaining: (0, 0) }
     }
 
     /// Returns the watcher's ID.
@@ -101,77 +111,87 @@ impl WatchEncoder {
     }
 
     /// Returns whether encoding the remaining events may take more than `count` engine reads.
-    pub(super) fn reads_more_than(&self, count: usize) -> bool {
+    pub(super) fn may_read_more_than(&self, count: usize) -> bool {
         self.stored.is_some()
             || self.delivery.previous && self.in_memory_events().nth(count).is_some()
     }
 
-    /// Encodes the next chunk. Previous values are read from the published state, unless they were
-    /// compacted.
+    /// Encodes the next chunk. Previous values are read from `published`, the member's latest
+    /// applied state, unless they were compacted. A [`Fault`] is a disk or data error.
     pub(super) fn next_chunk(
         mut self,
         limits: EncodeLimits,
         published: &Published,
     ) -> Result<EncodedChunk, Fault> {
-        let newest = &published.snapshot;
-        let retained = match self.stored.as_ref().map(|stored| stored.source(newest)) {
+        let latest_snapshot = &published.snapshot;
+        // Stored events provide the snapshot to read them from, unless they were compacted.
+        let retained = match self.stored.as_ref().map(|stored| stored.source(latest_snapshot)) {
             Some(None) => return Ok(None),
             retained => retained.flatten(),
         };
-        let source = retained.as_ref().unwrap_or(newest);
-        let (mut events, mut bytes) = (Vec::new(), 0);
+        let source = retained.as_ref().unwrap_or(latest_snapshot);
+        let (mut events, mut chunk_bytes) = (Vec::new(), 0);
         let is_continuation = self.remaining.0 > 0;
-        // Measure the message in this loop. Its first chunk must announce the total length, so it
-        // also counts the events that go into later chunks.
-        let (mut count, mut length, mut fragment) = (0, 0, false);
+        // This loop collects the chunk's events, and also measures the message. The first chunk
+        // must announce the total length of the message, so for that chunk the loop goes on to
+        // count the events of the later chunks.
+        let (mut message_events, mut message_bytes, mut fragment) = (0, 0, false);
         let empty_fragment = || WatchResponse { fragment: true, ..self.envelope.clone() };
         let overhead = if self.delivery.fragment { empty_fragment().encoded_len() } else { 0 };
-        let mut next = self.next;
+        let mut next_position = self.next_position;
         for pending in self.in_memory_events().map(Ok).chain(self.stored(source)) {
-            let (after, revision, event) = pending?;
-            let is_full = !events.is_empty() && bytes >= limits.chunk_bytes;
-            if is_continuation && (is_full || count == self.remaining.0) {
+            let (position_after, revision, event) = pending?;
+            let is_chunk_full = !events.is_empty() && chunk_bytes >= limits.chunk_bytes;
+            if is_continuation && (is_chunk_full || message_events == self.remaining.0) {
                 break;
             }
             let previous = match self.delivery.previous {
                 true => source.previous(revision, &event)?,
                 false => None,
             };
-            let field = field_len(
-                event.encoded.len() + previous.as_ref().map_or(0, |it| field_len(it.len())),
+            let field_bytes = field_len(
+                event.encoded.len() + previous.as_ref().map_or(0, |value| field_len(value.len())),
             );
-            let exceeds = overhead + length + field >= limits.fragment_bytes_max;
-            fragment = self.delivery.fragment && !is_continuation && count > 0 && exceeds;
+            let exceeds_fragment =
+                overhead + message_bytes + field_bytes >= limits.fragment_bytes_max;
+            fragment = self.delivery.fragment
+                && !is_continuation
+                && message_events > 0
+                && exceeds_fragment;
             if fragment {
                 break;
             }
-            (count, length) = (count + 1, length + field);
-            if !is_full {
+            (message_events, message_bytes) = (message_events + 1, message_bytes + field_bytes);
+            if !is_chunk_full {
                 events.push(with_previous(&event.encoded, previous.as_deref()));
-                (bytes, next) = (bytes + field, after);
+                (chunk_bytes, next_position) = (chunk_bytes + field_bytes, position_after);
             }
         }
-        let (count, length) = if is_continuation { self.remaining } else { (count, length) };
-        let (events_left, Some(bytes_left)) = (count - events.len(), length.checked_sub(bytes))
+        let (message_events, message_bytes) =
+            if is_continuation { self.remaining } else { (message_events, message_bytes) };
+        // The two checks below fail if the events no longer add up to the announced length, because
+        // of a compaction since the first chunk.
+        let (events_left, Some(bytes_left)) =
+            (message_events - events.len(), message_bytes.checked_sub(chunk_bytes))
         else {
             return Ok(None);
         };
         if events_left == 0 && bytes_left > 0 || events.is_empty() && self.has_more_events() {
             return Ok(None);
         }
-        (self.next, self.remaining) = (next, (events_left, bytes_left));
+        (self.next_position, self.remaining) = (next_position, (events_left, bytes_left));
         let chunk = if is_continuation {
             WatchPiece::new(WatchResponse { events, ..WatchResponse::default() }, None)
         } else {
             let fields = WatchResponse { events, fragment, ..self.envelope.clone() };
-            let bytes = fields.encoded_len() + bytes_left;
-            WatchPiece::new(fields, Some(bytes))
+            let chunk_bytes = fields.encoded_len() + bytes_left;
+            WatchPiece::new(fields, Some(chunk_bytes))
         };
         Ok(Some((chunk, self.has_more_events().then_some(self))))
     }
 
     fn has_more_events(&self) -> bool {
-        self.stored.as_ref().is_some_and(|stored| stored.reaches(self.next.1))
+        self.stored.as_ref().is_some_and(|stored| stored.reaches(self.next_position.1))
             || self.in_memory_events().next().is_some()
     }
 
@@ -181,27 +201,27 @@ impl WatchEncoder {
         source: &'a Snapshot,
     ) -> impl Iterator<Item = Result<PendingEvent<'a>, Fault>> {
         self.stored.iter().flat_map(move |stored| {
-            stored.read(source, self.next.1).map(move |read| {
-                let (after, mut event) = read?;
+            stored.read(source, self.next_position.1).map(move |read| {
+                let (position_after, mut event) = read?;
                 if self.delivery.previous {
                     source.resolve_previous(stored.revision, &mut event)?;
                 }
-                Ok(((0, after), stored.revision, Cow::Owned(event)))
+                Ok(((0, position_after), stored.revision, Cow::Owned(event)))
             })
         })
     }
 
     /// Returns the remaining events that are in memory.
     fn in_memory_events(&self) -> impl Iterator<Item = PendingEvent<'_>> {
-        let (current, done) = self.next;
-        self.delivery.picked.iter().enumerate().skip(current).flat_map(
-            move |(at, revision_events)| {
-                let first = if at == current { done } else { 0 };
+        let (current_revision_index, events_done) = self.next_position;
+        self.delivery.picked.iter().enumerate().skip(current_revision_index).flat_map(
+            move |(revision_index, revision_events)| {
+                let first = if revision_index == current_revision_index { events_done } else { 0 };
                 let (revision, events) =
                     (revision_events.changes.revision, revision_events.events_from(first));
-                events
-                    .zip(first + 1..)
-                    .map(move |(event, next)| ((at, next), revision, Cow::Borrowed(event)))
+                events.zip(first + 1..).map(move |(event, next)| {
+                    ((revision_index, next), revision, Cow::Borrowed(event))
+                })
             },
         )
     }

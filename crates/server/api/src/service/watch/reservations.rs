@@ -1,5 +1,8 @@
-//! Tracks what each watcher of a stream holds: memory from the member's budget, and a slot in its
-//! user's watcher limit.
+//! Tracks the resources that each watcher of a stream reserves: memory from the member's budget,
+//! and a slot in its user's watcher limit.
+//!
+//! A stream forwards each create request to the watch hub, which tracks all watchers of the member,
+//! and which creates or rejects the watcher later.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,9 +16,9 @@ use crate::admission::tenants::WatcherSlot;
 /// hub and of its stream.
 const WATCHER_BYTES: usize = 768;
 
-/// Watchers may use at most the budget's working memory divided by this. A watcher lives as long as
-/// its client wants, so the rest must stay available for requests.
-const WORK_DIVISOR: usize = 2;
+/// Watchers may use at most half of the budget's working memory. A watcher lives as long as its
+/// client wants, so the other half must stay available for requests.
+const WATCHER_SHARE_DIVISOR: usize = 2;
 
 /// The reservations of one stream's watchers. `P` is a guard that counts a watcher against its
 /// user's limit.
@@ -39,7 +42,8 @@ impl<P> Default for WatcherReservations<P> {
 }
 
 impl<P> WatcherReservations<P> {
-    /// Reserves memory for the watcher that is requested from the hub next.
+    /// Reserves memory for a new watcher. Call this just before sending its create request to the
+    /// hub.
     pub(super) fn reserve(
         &mut self,
         memory: &Memory,
@@ -56,8 +60,10 @@ impl<P> WatcherReservations<P> {
     pub(super) fn handle_response(&mut self, id: WatchId, body: &Body) {
         match body {
             Body::Created => {
-                let reservation =
-                    self.requested.pop_front().expect("the hub answers each request once");
+                let reservation = self
+                    .requested
+                    .pop_front()
+                    .expect("the hub responds exactly once to each create request");
                 self.created.insert(id, reservation);
             }
             Body::Refused(_) => _ = self.requested.pop_front(),
@@ -76,7 +82,7 @@ impl<P> WatcherReservations<P> {
 
 /// Charges a watcher's memory to the budget. Fails if watchers would exceed their share.
 pub(crate) fn charge_watcher(memory: &Memory, bytes: usize) -> Result<Grant, Status> {
-    let bytes_max = memory.shares().work / WORK_DIVISOR;
+    let bytes_max = memory.shares().work / WATCHER_SHARE_DIVISOR;
     if memory.used(Purpose::Watcher) + bytes > bytes_max {
         return Err(Status::resource_exhausted(format!(
             "etcdserver: watchers would take more than {bytes_max} bytes, their share of \

@@ -17,40 +17,44 @@ const RETAINED_PER_MEASURE: usize = 256;
 /// Keeps the names with the most traffic, and the sum of all others.
 #[derive(Default)]
 pub(super) struct TrafficRanking {
-    named: HashMap<Vec<u8>, Traffic>,
+    by_name: HashMap<Vec<u8>, Traffic>,
     others: Traffic,
 }
 
 impl TrafficRanking {
     pub(super) fn add(&mut self, name: &[u8], traffic: Traffic) {
         let name = &name[..name.len().min(NAME_BYTES_MAX)];
-        if let Some(sum) = self.named.get_mut(name) {
+        if let Some(sum) = self.by_name.get_mut(name) {
             *sum += traffic;
             return;
         }
-        if self.named.len() == NAMES_MAX {
+        if self.by_name.len() == NAMES_MAX {
             self.evict();
         }
-        self.named.insert(name.to_vec(), traffic);
+        self.by_name.insert(name.to_vec(), traffic);
     }
 
+    /// Returns one entry per name. The sum of the evicted names is an extra entry with an empty
+    /// name.
     pub(super) fn into_sources(self) -> Vec<Source> {
         let others = (self.others != Traffic::default()).then_some((Vec::new(), self.others));
-        let all = self.named.into_iter().chain(others);
+        let all = self.by_name.into_iter().chain(others);
         all.map(|(name, traffic)| Source { name: name.into(), traffic: Some(traffic) }).collect()
     }
 
+    /// Keeps the top names by each measure, and adds the traffic of the remaining names to
+    /// `others`.
     fn evict(&mut self) {
-        let mut rest: Vec<_> = self.named.drain().collect();
+        let mut candidates: Vec<_> = self.by_name.drain().collect();
         let measures: [fn(&Traffic) -> u64; 3] =
             [|traffic| traffic.requests, Traffic::bytes, |traffic| traffic.watchers];
         for measure in measures {
-            rest.select_nth_unstable_by_key(RETAINED_PER_MEASURE, |(_, traffic)| {
+            candidates.select_nth_unstable_by_key(RETAINED_PER_MEASURE, |(_, traffic)| {
                 Reverse(measure(traffic))
             });
-            self.named.extend(rest.drain(..RETAINED_PER_MEASURE));
+            self.by_name.extend(candidates.drain(..RETAINED_PER_MEASURE));
         }
-        for (_, traffic) in rest {
+        for (_, traffic) in candidates {
             self.others += traffic;
         }
     }
@@ -70,11 +74,12 @@ mod tests {
             if number >= 10_000 && number % 10 == 0 {
                 ranking.add(b"late", received(0));
             }
-            assert!(ranking.named.len() <= NAMES_MAX);
+            assert!(ranking.by_name.len() <= NAMES_MAX);
         }
-        assert_eq!(ranking.named[&[b'x'; NAME_BYTES_MAX][..]], sent(9_999));
-        assert_eq!(ranking.named[&b"late"[..]].requests, 1_000);
-        let requests = ranking.into_sources().into_iter().map(|one| one.traffic.unwrap().requests);
+        assert_eq!(ranking.by_name[&[b'x'; NAME_BYTES_MAX][..]], sent(9_999));
+        assert_eq!(ranking.by_name[&b"late"[..]].requests, 1_000);
+        let requests =
+            ranking.into_sources().into_iter().map(|source| source.traffic.unwrap().requests);
         assert_eq!(requests.sum::<u64>(), 21_000);
     }
 }

@@ -1,4 +1,7 @@
 //! Tracks the watchers of each watch stream, for the reports of `etcdctl top`.
+//!
+//! A stream forwards each create request to the watch hub, which serves all watchers of the member,
+//! and which creates or rejects the watcher later.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::iter;
@@ -52,7 +55,10 @@ impl StreamWatchers {
     pub(crate) fn handle_response(&mut self, id: WatchId, body: &Body) {
         match body {
             Body::Created => {
-                let key = self.requested.pop_front().expect("the hub answers each request once");
+                let key = self
+                    .requested
+                    .pop_front()
+                    .expect("the hub responds exactly once to each create request");
                 self.watched.keys.lock().insert(id, key);
             }
             Body::Refused(_) => drop(self.requested.pop_front()),

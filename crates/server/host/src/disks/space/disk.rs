@@ -58,27 +58,27 @@ pub(super) fn for_directories(directories: &[PathBuf]) -> Vec<DataDisk> {
 
 /// Returns the directory, or its closest ancestor that exists.
 fn nearest_existing(directory: &Path) -> &Path {
-    let found = directory.ancestors().find(|path| path.is_dir());
-    found.unwrap_or(Path::new("."))
+    let existing = directory.ancestors().find(|path| path.is_dir());
+    existing.unwrap_or(Path::new("."))
 }
 
 fn measure_space(path: &Path) -> io::Result<DiskSpace> {
-    let disk = retry_on_intr(|| rustix::fs::statvfs(path))?;
-    let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+    let stats = retry_on_intr(|| rustix::fs::statvfs(path))?;
+    let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
     // `f_bfree` would include blocks that only root can use.
-    Ok(DiskSpace { free: bytes(disk.f_bavail), total: bytes(disk.f_blocks) })
+    Ok(DiskSpace { free: bytes(stats.f_bavail), total: bytes(stats.f_blocks) })
 }
 
 impl DataDisk {
     /// Returns the size of the reserve, or 0 if there is none. Removes a reserve that is sparse or
     /// smaller than `bytes_min`.
     pub(super) fn reserve_bytes(&self, bytes_min: u64) -> u64 {
-        let Ok(found) = fs::metadata(&self.reserve) else { return 0 };
-        if found.len() < bytes_min || is_sparse(&found) {
+        let Ok(metadata) = fs::metadata(&self.reserve) else { return 0 };
+        if metadata.len() < bytes_min || is_sparse(&metadata) {
             self.remove_reserve();
             return 0;
         }
-        found.len()
+        metadata.len()
     }
 
     /// Creates or replaces the reserve. On failure, the partial file is removed.
@@ -112,7 +112,8 @@ impl DataDisk {
                 // Not every file system supports `fallocate`, and signals may interrupt every
                 // attempt. Fall back to writing the file.
                 Err(Errno::INTR | Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {}
-                // ZFS reports success, but only checks that the space exists.
+                // ZFS reports success after only checking that the space exists, and allocates
+                // nothing. Fall back to writing the file.
                 Ok(()) if is_sparse(&file.metadata()?) => {}
                 allocated => return Ok(allocated?),
             }
@@ -135,8 +136,8 @@ fn write_random(file: &mut File, bytes: u64) -> io::Result<()> {
 }
 
 /// Whether less than half of the file is allocated. `st_blocks` is in units of 512 bytes.
-fn is_sparse(file: &fs::Metadata) -> bool {
-    file.blocks() * 512 < file.len() / 2
+fn is_sparse(metadata: &fs::Metadata) -> bool {
+    metadata.blocks() * 512 < metadata.len() / 2
 }
 
 #[cfg(test)]

@@ -9,9 +9,10 @@ use home::SpaceLimits;
 pub(super) enum SpaceLevel {
     /// There is enough space, and the reserve is in place.
     Ample,
-    /// There is too little space to accept requests that need more.
+    /// Space is low, so requests that consume space are rejected.
     Low,
-    /// The remaining space may be needed for entries that are already in the log.
+    /// The disk is nearly full, so the Raft log accepts no new commands. The remaining space may be
+    /// needed for entries that are already in the log.
     Full,
 }
 
@@ -25,17 +26,18 @@ pub(super) enum ReserveAction {
 }
 
 impl SpaceLevel {
-    /// Returns the next level of a disk with these free and reserved bytes. The thresholds have
-    /// hysteresis: the level rises when free space falls below a limit, and falls only when there
-    /// is clearly more. Otherwise the member would flap between accepting and rejecting requests.
+    /// Returns the disk's new level, given its free bytes and the size of its reserve file
+    /// (`reserved`). The thresholds have hysteresis: a disk enters `Low` or `Full` when free space
+    /// falls below a limit, and leaves that level only at a higher limit. Otherwise the member
+    /// would flap between accepting and rejecting requests.
     pub(super) fn next(self, limits: SpaceLimits, free: u64, reserved: u64) -> Self {
-        let full = if self == Self::Full { 2 * limits.full } else { limits.full };
-        let low = if self == Self::Ample { limits.low } else { limits.resume };
+        let full_threshold = if self == Self::Full { 2 * limits.full } else { limits.full };
+        let low_threshold = if self == Self::Ample { limits.low } else { limits.resume };
         // Without a reserve, space counts as low, because the disk could fill up before committed
         // entries are written.
-        if free < full {
+        if free < full_threshold {
             Self::Full
-        } else if free < low || reserved == 0 && limits.reserve > 0 {
+        } else if free < low_threshold || reserved == 0 && limits.reserve > 0 {
             Self::Low
         } else {
             Self::Ample
@@ -44,17 +46,17 @@ impl SpaceLevel {
 }
 
 impl ReserveAction {
-    /// Chooses the action for a disk with these free and reserved bytes. It is executed before the
-    /// level is computed.
+    /// Chooses the action, given the disk's free bytes and the size of its reserve file
+    /// (`reserved`). The caller executes the action before it computes the disk's level.
     pub(super) fn choose(limits: SpaceLimits, free: u64, reserved: u64) -> Self {
         // Creating the reserve must not itself make space low. An oversized reserve shrinks only
         // when space is not ample.
-        let is_affordable = free.saturating_add(reserved) >= limits.required_to_start();
+        let reserve_fits = free.saturating_add(reserved) >= limits.required_to_start();
         let has_wrong_size =
             reserved < limits.reserve || reserved > limits.reserve && free < limits.resume;
         if reserved > 0 && free < limits.full {
             Self::Remove
-        } else if has_wrong_size && is_affordable {
+        } else if has_wrong_size && reserve_fits {
             Self::Create
         } else {
             Self::Nothing

@@ -83,7 +83,9 @@ async fn a_member_finds_itself_in_an_existing_cluster() {
         let known =
             Membership { cluster: ClusterId(0xc1), members: members.clone(), first_revision: None };
         let config = config("a", &cluster, &["--initial-cluster-state=existing"]);
-        let Event::Matched { own, mismatch, .. } = match_members(&config, known).await else {
+        let Event::MembersMatched { local_id: own, mismatch, .. } =
+            match_members(&config, known).await
+        else {
             panic!("the comparison has another result")
         };
         (own, mismatch.unwrap_or_default())

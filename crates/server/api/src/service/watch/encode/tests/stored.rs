@@ -7,7 +7,7 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest,
 };
-use state::{AppliedGroup, Budget, Command, Machine};
+use state::{AppliedBatch, Budget, Command, Machine};
 use units::{Entry, EntryKind, Revision, Term, Time};
 use watch::{
     Config, Create, Effect, Event, Filters, Hub, PendingResponse, ReadRequest, StreamId,
@@ -23,13 +23,13 @@ fn put(key: &str, value: &str) -> Request {
     Request::RequestPut(PutRequest { key, value, ..PutRequest::default() })
 }
 
-fn apply(machine: &mut Machine, command: &Command) -> AppliedGroup {
+fn apply(machine: &mut Machine, command: &Command) -> AppliedBatch {
     let (index, data) = (machine.published().applied.index.next(), state::encode(command));
     let entry = Entry { kind: EntryKind::Normal, term: Term(1), index, data };
     machine.apply(Time::ZERO, &[entry]).expect("memory has no faults")
 }
 
-fn txn(machine: &mut Machine, requests: impl Iterator<Item = Request>) -> AppliedGroup {
+fn txn(machine: &mut Machine, requests: impl Iterator<Item = Request>) -> AppliedBatch {
     let success = requests.map(|request| RequestOp { request: Some(request) }).collect();
     let txn = Some(TxnRequest { success, ..TxnRequest::default() });
     apply(machine, &Command { txn, ..Command::default() })

@@ -24,8 +24,8 @@ pub(crate) enum ResultFormat {
 }
 
 impl ResultFormat {
-    pub(crate) fn from_flags(call: &ParsedArgs) -> Result<Self, CliFailure> {
-        match call.string("write-out") {
+    pub(crate) fn from_flags(args: &ParsedArgs) -> Result<Self, CliFailure> {
+        match args.string("write-out") {
             "fields" => Ok(Self::Fields),
             "json" => Ok(Self::Json),
             "simple" => Ok(Self::Simple),
@@ -37,13 +37,13 @@ impl ResultFormat {
 }
 
 /// Returns the value of a string flag, unless it is empty.
-pub(crate) fn non_empty<'a>(call: &'a ParsedArgs, name: &str) -> Option<&'a str> {
-    Some(call.string(name)).filter(|text| !text.is_empty())
+pub(crate) fn non_empty<'a>(args: &'a ParsedArgs, name: &str) -> Option<&'a str> {
+    Some(args.string(name)).filter(|text| !text.is_empty())
 }
 
 /// Fails unless all these flags have a value.
-pub(crate) fn require(call: &ParsedArgs, names: &[&str]) -> Result<(), CliFailure> {
-    let missing = names.iter().filter(|name| non_empty(call, name).is_none());
+pub(crate) fn require(args: &ParsedArgs, names: &[&str]) -> Result<(), CliFailure> {
+    let missing = names.iter().filter(|name| non_empty(args, name).is_none());
     let missing: Vec<String> = missing.map(|name| format!("{name:?}")).collect();
     if missing.is_empty() {
         return Ok(());
@@ -58,10 +58,10 @@ pub(crate) fn require(call: &ParsedArgs, names: &[&str]) -> Result<(), CliFailur
 /// directory. When running as root, it then hands any files that root created back to the
 /// directory's owner.
 pub(crate) fn retry_while_locked<T>(
-    call: &ParsedArgs,
+    args: &ParsedArgs,
     mut attempt: impl FnMut() -> Result<T, Error>,
 ) -> Result<T, Error> {
-    let (timeout, started) = (call.duration("timeout"), Instant::now());
+    let (timeout, started) = (args.duration("timeout"), Instant::now());
     loop {
         match attempt() {
             Err(Error::InUse(_)) if timeout.is_zero() || started.elapsed() < timeout => {
@@ -69,7 +69,7 @@ pub(crate) fn retry_while_locked<T>(
             }
             Err(error @ Error::InUse(_)) => return Err(error),
             result => {
-                let path = |flag| call.has(flag).then(|| non_empty(call, flag))?.map(Path::new);
+                let path = |flag| args.has(flag).then(|| non_empty(args, flag))?.map(Path::new);
                 let chowned = path("data-dir")
                     .map_or(Ok(()), |root| restore_ownership(root, path("wal-dir")));
                 return result.and_then(|value| chowned.map(|()| value));

@@ -1,4 +1,8 @@
 //! Evaluates the hashes of a corruption check, and decides which members are corrupt.
+//!
+//! Writes and compactions continue while the members hash. So the leader records its own position
+//! (revisions and applied index) `before` it requests the hashes, and again `after` it has received
+//! them. These two positions bound what an intact member can have reported.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -12,11 +16,12 @@ use units::{Index, NodeId, injected_bug};
 use crate::broadcast::{PeerResponses, is_unsupported};
 use crate::error::TaskError;
 use crate::facts::UpkeepFacts;
-use crate::peer_rpc::{Hashed, PeerResponse};
+use crate::peer_rpc::{HashReport, PeerResponse};
 
-/// The member ID in an alarm when no majority has the same data, as in etcd. It is also used when
-/// the responses depend on timing; see [`evaluate`].
-pub(super) const UNKNOWN: NodeId = NodeId(0);
+/// The member ID in an alarm if the corrupt member cannot be identified. As in etcd, that is the
+/// case if no majority has the same data. It is also the case if the responses depend on timing;
+/// see [`evaluate`].
+pub(super) const UNKNOWN_MEMBER: NodeId = NodeId(0);
 
 /// The fingerprint of each member whose hash can be compared.
 pub(super) type Fingerprints = BTreeMap<NodeId, Fingerprint>;
@@ -27,7 +32,7 @@ pub(super) type Fingerprints = BTreeMap<NodeId, Fingerprint>;
 pub(super) struct LeaderPosition {
     pub(super) revision: i64,
     compacted: i64,
-    /// See [`UpkeepFacts::replacements`].
+    /// A counter that increases with each repair; see [`UpkeepFacts::replacements`].
     pub(super) replacements: u64,
     applied: Index,
     /// Whether the CORRUPT alarm is active, so that no entry changes a key.
@@ -61,24 +66,25 @@ pub(super) struct Fingerprint {
     pub(super) hash: u32,
     pub(super) revision: i64,
     pub(super) compacted: i64,
-    /// Whether the member has a revision that the same entries did not create on the leader.
+    /// Whether the member's latest revision is higher than the leader's, although the leader has
+    /// applied the same entries.
     is_ahead: bool,
 }
 
 impl Fingerprint {
-    pub(super) fn of(Hashed { hash, revision, compacted, .. }: Hashed) -> Self {
+    pub(super) fn of(HashReport { hash, revision, compacted, .. }: HashReport) -> Self {
         let hash = if injected_bug!(HashesIgnored) { 0 } else { hash };
         Self { hash, revision, compacted, is_ahead: false }
     }
 
-    /// Returns the fingerprint of a member that hashed between the two positions, or `None` if a
-    /// compaction between them has changed its hash.
-    fn between(before: LeaderPosition, after: LeaderPosition, hashed: Hashed) -> Option<Self> {
+    /// Returns the fingerprint of a member that hashed between `before` and `after`, or `None` if a
+    /// compaction in that interval has changed its hash.
+    fn between(before: LeaderPosition, after: LeaderPosition, report: HashReport) -> Option<Self> {
         let was_compacted =
-            before.compacted < hashed.compacted && hashed.compacted <= after.compacted;
-        let is_ahead = hashed.newest > after.revision;
+            before.compacted < report.compacted && report.compacted <= after.compacted;
+        let is_ahead = report.newest > after.revision;
         (!was_compacted || injected_bug!(CompactedHashCompared))
-            .then_some(Self { is_ahead, ..Self::of(hashed) })
+            .then_some(Self { is_ahead, ..Self::of(report) })
     }
 }
 
@@ -88,10 +94,10 @@ pub(super) fn collect_hashes(
     node: NodeId,
     revision: i64,
     responses: PeerResponses,
-) -> Vec<(NodeId, Hashed)> {
-    let hash = |(id, response): (NodeId, Result<PeerResponse, TaskError>)| {
-        if let Ok(PeerResponse::Hashed(hashed)) = response {
-            return Some((id, hashed));
+) -> Vec<(NodeId, HashReport)> {
+    let extract_hash = |(id, response): (NodeId, Result<PeerResponse, TaskError>)| {
+        if let Ok(PeerResponse::HashReport(report)) = response {
+            return Some((id, report));
         }
         warn!(
             "local-member-id" = %node,
@@ -102,11 +108,11 @@ pub(super) fn collect_hashes(
         );
         None
     };
-    responses.into_iter().filter_map(hash).collect()
+    responses.into_iter().filter_map(extract_hash).collect()
 }
 
-/// Removes the etcd members from `responses`, and returns their IDs. They are recognized by not
-/// implementing the request.
+/// Removes the etcd members from `responses`, and returns their IDs. A member counts as etcd if it
+/// does not implement the request, and the cluster admits etcd members.
 pub(super) fn take_etcd_members(facts: &UpkeepFacts, responses: &mut PeerResponses) -> Vec<NodeId> {
     let mut etcd_members = Vec::new();
     responses.retain(|id, response| {
@@ -117,54 +123,55 @@ pub(super) fn take_etcd_members(facts: &UpkeepFacts, responses: &mut PeerRespons
     etcd_members
 }
 
-/// Returns the `HashKV` results that can be compared with the hashes that etcdd members computed
-/// between the two positions.
+/// Returns the etcd members' `HashKV` results that can be compared with the etcdd members' hashes.
 ///
-/// `HashKV` does not wait for a Raft index, so the member may not have applied a compaction yet.
-/// After a later compaction, it may return that compaction's hash. So a hash is conclusive only if
-/// it has the leader's compacted revision, and that revision has not changed.
+/// `HashKV` does not wait for a Raft index, so an etcd member may not have applied the latest
+/// compaction yet. It may also have applied a later compaction, and return the hash of that one. So
+/// a result is usable only if its compacted revision equals the leader's, both `before` and
+/// `after`.
 pub(super) fn comparable_etcd_hashes(
     before: LeaderPosition,
     after: LeaderPosition,
-    hashes: &[(NodeId, Hashed)],
-) -> Vec<(NodeId, Hashed)> {
-    let is_comparable = |hashed: &Hashed| {
-        hashed.compacted == before.compacted && after.compacted == before.compacted
+    hashes: &[(NodeId, HashReport)],
+) -> Vec<(NodeId, HashReport)> {
+    let is_comparable = |report: &HashReport| {
+        report.compacted == before.compacted && after.compacted == before.compacted
     };
-    let usable = hashes.iter().filter(|(_, hashed)| is_comparable(hashed));
+    let usable = hashes.iter().filter(|(_, report)| is_comparable(report));
     // etcd hashes at the requested revision or fails. Before 3.6, its response omits the revision.
-    usable.map(|&(id, hashed)| (id, Hashed { revision: before.revision, ..hashed })).collect()
+    usable.map(|&(id, report)| (id, HashReport { revision: before.revision, ..report })).collect()
 }
 
-/// Drops the etcd hashes that may differ from all etcdd hashes only because etcd is compacting.
+/// Drops the etcd hashes whose mismatch may be caused by a running compaction.
 ///
-/// If no key exists at the revision, etcd also hashes the key versions that its compaction has not
-/// removed yet. A matching hash still counts, so that a learner can be promoted.
+/// If no key exists at the hashed revision (`has_keys` is false), etcd's hash includes the key
+/// versions that its compaction has not removed yet. Such a hash is retained only if it equals an
+/// etcdd member's hash, so that a learner can still be promoted.
 pub(super) fn drop_unstable_hashes(
-    mut etcd_hashes: Vec<(NodeId, Hashed)>,
-    etcdd_hashes: &[(NodeId, Hashed)],
+    mut etcd_hashes: Vec<(NodeId, HashReport)>,
+    etcdd_hashes: &[(NodeId, HashReport)],
     has_keys: bool,
-) -> Vec<(NodeId, Hashed)> {
-    etcd_hashes.retain(|(_, hashed)| {
-        let is_equal = etcdd_hashes.iter().any(|(_, other)| other.hash == hashed.hash);
-        has_keys || hashed.compacted <= 0 || is_equal
+) -> Vec<(NodeId, HashReport)> {
+    etcd_hashes.retain(|(_, report)| {
+        let is_equal = etcdd_hashes.iter().any(|(_, other)| other.hash == report.hash);
+        has_keys || report.compacted <= 0 || is_equal
     });
     etcd_hashes
 }
 
-/// Returns the fingerprints of the members that hashed between the two positions of the leader, and
-/// the IDs of the corrupt members.
+/// Returns the fingerprints of the comparable members, and the IDs of the corrupt members.
 ///
-/// A response whose revision or compacted revision is not the leader's proves a mismatch with the
-/// leader. But during writes, such a response depends on when the member hashed, so two intact
-/// members can respond differently. The result is then [`UNKNOWN`] instead of a specific member.
+/// If a response has a different revision or compacted revision than the leader, either that member
+/// or the leader is corrupt. But during writes, these revisions depend on when each member hashed,
+/// so two intact members can respond differently. The result is then [`UNKNOWN_MEMBER`] instead of
+/// a specific member.
 pub(super) fn evaluate(
     before: LeaderPosition,
     after: LeaderPosition,
-    hashes: &[(NodeId, Hashed)],
+    hashes: &[(NodeId, HashReport)],
     members: &Members,
 ) -> (Fingerprints, Vec<NodeId>) {
-    let fingerprint = |&(id, hashed): &_| Some((id, Fingerprint::between(before, after, hashed)?));
+    let fingerprint = |&(id, report): &_| Some((id, Fingerprint::between(before, after, report)?));
     let fingerprints: Fingerprints = hashes.iter().filter_map(fingerprint).collect();
     let corrupt = find_outliers(&fingerprints, members);
     let is_misaligned = |fingerprint: &Fingerprint| {
@@ -174,28 +181,30 @@ pub(super) fn evaluate(
     };
     let is_uncertain =
         before.may_have_writes_until(after) && fingerprints.values().any(is_misaligned);
-    (fingerprints, if is_uncertain && !corrupt.is_empty() { vec![UNKNOWN] } else { corrupt })
+    (fingerprints, if is_uncertain && !corrupt.is_empty() { vec![UNKNOWN_MEMBER] } else { corrupt })
 }
 
 /// Returns the members whose fingerprint differs from that of a majority of the voters, or
-/// [`UNKNOWN`] if the fingerprints differ and none has a majority. Learners do not count toward the
+/// [`UNKNOWN_MEMBER`] if the fingerprints differ and none has a majority. Learners do not count toward the
 /// majority, because a corrupt leader may have sent its data to any number of them.
 pub(super) fn find_outliers(fingerprints: &Fingerprints, members: &Members) -> Vec<NodeId> {
-    let has_majority =
-        |one: &&Fingerprint| members.is_majority(|id| fingerprints.get(&id) == Some(*one));
-    let majority =
-        fingerprints.values().find(|one| has_majority(one) || injected_bug!(FirstHashTrusted));
+    let has_majority = |candidate: &&Fingerprint| {
+        members.is_majority(|id| fingerprints.get(&id) == Some(*candidate))
+    };
+    let majority = fingerprints
+        .values()
+        .find(|candidate| has_majority(candidate) || injected_bug!(FirstHashTrusted));
     let reference = majority.or_else(|| fingerprints.values().next());
-    let others = fingerprints.iter().filter(|(_, fingerprint)| Some(*fingerprint) != reference);
-    let others: Vec<NodeId> = others.map(|(id, _)| *id).collect();
-    if others.is_empty() || majority.is_some() { others } else { vec![UNKNOWN] }
+    let outliers = fingerprints.iter().filter(|(_, fingerprint)| Some(*fingerprint) != reference);
+    let outliers: Vec<NodeId> = outliers.map(|(id, _)| *id).collect();
+    if outliers.is_empty() || majority.is_some() { outliers } else { vec![UNKNOWN_MEMBER] }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const INTACT: Hashed = Hashed { hash: 1, revision: 10, compacted: 3, newest: 10 };
+    const INTACT: HashReport = HashReport { hash: 1, revision: 10, compacted: 3, newest: 10 };
 
     const BEFORE: LeaderPosition = LeaderPosition {
         revision: 10,
@@ -207,14 +216,14 @@ mod tests {
 
     /// Returns the members reported as corrupt, given the hashes of voters 1, 2 and 3, and learner
     /// 4. The leader is at revision 10 before the members hash, and at `revision` afterwards.
-    fn corrupt_until(revision: i64, hashes: &[Hashed]) -> Vec<u64> {
-        corrupt_between(BEFORE, LeaderPosition { revision, compacted: 5, ..BEFORE }, hashes)
+    fn corrupt_members_at(revision: i64, hashes: &[HashReport]) -> Vec<u64> {
+        corrupt_members_between(BEFORE, LeaderPosition { revision, compacted: 5, ..BEFORE }, hashes)
     }
 
-    fn corrupt_between(
+    fn corrupt_members_between(
         before: LeaderPosition,
         after: LeaderPosition,
-        hashes: &[Hashed],
+        hashes: &[HashReport],
     ) -> Vec<u64> {
         let mut members = Members::default();
         for id in 1..=4 {
@@ -229,13 +238,13 @@ mod tests {
     #[test]
     fn the_majority_decides_which_member_is_corrupt() {
         for (revision, other) in [
-            (12, Hashed { hash: 2, ..INTACT }),
-            (10, Hashed { compacted: 2, ..INTACT }),
-            (10, Hashed { compacted: 6, ..INTACT }),
-            (10, Hashed { revision: 9, ..INTACT }),
-            (10, Hashed { newest: 11, ..INTACT }),
+            (12, HashReport { hash: 2, ..INTACT }),
+            (10, HashReport { compacted: 2, ..INTACT }),
+            (10, HashReport { compacted: 6, ..INTACT }),
+            (10, HashReport { revision: 9, ..INTACT }),
+            (10, HashReport { newest: 11, ..INTACT }),
         ] {
-            let corrupt = |hashes: &[Hashed]| corrupt_until(revision, hashes);
+            let corrupt = |hashes: &[HashReport]| corrupt_members_at(revision, hashes);
             assert_eq!(corrupt(&[other, INTACT, INTACT]), [1]);
             assert_eq!(corrupt(&[INTACT, INTACT, other]), [3]);
             assert_eq!(corrupt(&[INTACT, other]), [0]);
@@ -246,70 +255,71 @@ mod tests {
 
     #[test]
     fn an_etcd_hash_counts_only_without_a_concurrent_compaction() {
-        let counted = |compacted, hashed: Hashed| {
+        let comparable = |compacted, report: HashReport| {
             comparable_etcd_hashes(
                 BEFORE,
                 LeaderPosition { compacted, ..BEFORE },
-                &[(NodeId(1), hashed)],
+                &[(NodeId(1), report)],
             )
         };
-        assert_eq!(counted(3, Hashed { revision: 0, ..INTACT }), [(NodeId(1), INTACT)]);
-        assert!(counted(3, Hashed { compacted: 2, ..INTACT }).is_empty());
-        assert!(counted(10, INTACT).is_empty());
+        assert_eq!(comparable(3, HashReport { revision: 0, ..INTACT }), [(NodeId(1), INTACT)]);
+        assert!(comparable(3, HashReport { compacted: 2, ..INTACT }).is_empty());
+        assert!(comparable(10, INTACT).is_empty());
     }
 
     #[test]
     fn a_differing_etcd_hash_is_ignored_after_compacting_an_empty_keyspace() {
-        let counts = |hashed: Hashed, has_keys: bool| {
-            !drop_unstable_hashes(vec![(NodeId(2), hashed)], &[(NodeId(1), INTACT)], has_keys)
+        let is_retained = |report: HashReport, has_keys: bool| {
+            !drop_unstable_hashes(vec![(NodeId(2), report)], &[(NodeId(1), INTACT)], has_keys)
                 .is_empty()
         };
-        let other = Hashed { hash: 2, ..INTACT };
-        assert!(!counts(other, false));
-        assert!(counts(other, true));
-        assert!(counts(INTACT, false));
-        assert!(counts(Hashed { compacted: -1, ..other }, false));
+        let other = HashReport { hash: 2, ..INTACT };
+        assert!(!is_retained(other, false));
+        assert!(is_retained(other, true));
+        assert!(is_retained(INTACT, false));
+        assert!(is_retained(HashReport { compacted: -1, ..other }, false));
     }
 
     #[test]
     fn revision_mismatches_during_writes_blame_no_intact_member() {
-        // The leader has lost its latest write. Only the second member hashed late enough to show
-        // it.
-        let ahead = Hashed { newest: 13, ..INTACT };
-        assert_eq!(corrupt_until(12, &[INTACT, ahead, INTACT]), [0]);
+        // The leader has lost its latest write. Only member 2 hashed late enough to report a higher
+        // revision than the leader.
+        let ahead = HashReport { newest: 13, ..INTACT };
+        assert_eq!(corrupt_members_at(12, &[INTACT, ahead, INTACT]), [0]);
         // The leader has an extra write. The learner hashed before it reached the revision.
-        let (extra, early) = (Hashed { hash: 2, ..INTACT }, Hashed { revision: 9, ..INTACT });
-        assert_eq!(corrupt_until(12, &[extra, INTACT, INTACT, early]), [0]);
+        let (extra, early) =
+            (HashReport { hash: 2, ..INTACT }, HashReport { revision: 9, ..INTACT });
+        assert_eq!(corrupt_members_at(12, &[extra, INTACT, INTACT, early]), [0]);
     }
 
     #[test]
     fn a_write_missing_only_on_the_leader_blames_no_intact_member() {
         // Only the second member hashed after applying the entry.
-        let hashes = [INTACT, Hashed { newest: 11, ..INTACT }, INTACT];
+        let hashes = [INTACT, HashReport { newest: 11, ..INTACT }, INTACT];
         let after = LeaderPosition { applied: Index(21), ..BEFORE };
-        assert_eq!(corrupt_between(BEFORE, after, &hashes), [0]);
+        assert_eq!(corrupt_members_between(BEFORE, after, &hashes), [0]);
         // The alarm blocks writes, so the second member must have created that revision on its own.
         let blocked = |position| LeaderPosition { writes_blocked: true, ..position };
-        assert_eq!(corrupt_between(blocked(BEFORE), blocked(after), &hashes), [2]);
+        assert_eq!(corrupt_members_between(blocked(BEFORE), blocked(after), &hashes), [2]);
     }
 
     #[test]
     fn a_compaction_missing_only_on_the_leader_blames_no_intact_member() {
         let after = LeaderPosition { applied: Index(21), ..BEFORE };
-        // The leader has lost the compaction, or has refused it because of an incorrect earlier
-        // one.
+        // The leader has lost a compaction (to revision 4), or has refused one (to revision 2)
+        // because it had wrongly compacted further.
         for compacted in [4, 2] {
-            let hashes = [INTACT, Hashed { hash: 2, compacted, ..INTACT }, INTACT];
-            assert_eq!(corrupt_between(BEFORE, after, &hashes), [0]);
+            let hashes = [INTACT, HashReport { hash: 2, compacted, ..INTACT }, INTACT];
+            assert_eq!(corrupt_members_between(BEFORE, after, &hashes), [0]);
         }
     }
 
     #[test]
     fn later_revisions_and_missing_responses_are_not_mismatches() {
         let (later, compacted) =
-            (Hashed { newest: 12, ..INTACT }, Hashed { hash: 2, compacted: 5, ..INTACT });
+            (HashReport { newest: 12, ..INTACT }, HashReport { hash: 2, compacted: 5, ..INTACT });
         for hashes in [&[][..], &[INTACT], &[INTACT, later, compacted]] {
-            assert!(corrupt_until(12, hashes).is_empty(), "{hashes:?}");
+            assert!(corrupt_members_at(12, hashes).is_empty(), "{hashes:?}");
         }
     }
 }
