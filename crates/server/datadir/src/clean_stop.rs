@@ -1,12 +1,14 @@
-//! The clean shutdown record, `DIR/member/stopped`.
+//! Writes and reads `DIR/member/stopped`, which records that the member shut down cleanly.
 //!
 //! Between a clean shutdown and the next start, the file contains the applied index, followed by
 //! the file names in the log directory, one per line.
 //!
 //! A backup of the data directory includes this list. If the backup is copied over another data
 //! directory, the Raft log uses the list to distinguish its own files from those that were already
-//! there. At all other times the file is empty rather than missing, so that any backup overwrites
-//! the list at its destination.
+//! there.
+//!
+//! While the member runs, and after a crash, the file is empty rather than missing. A backup from
+//! such a time therefore still overwrites the list in the directory that it is copied over.
 
 use std::path::Path;
 use std::{fs, io};
@@ -49,8 +51,8 @@ pub(crate) fn engine_progress(
     engine: &dyn Backend,
 ) -> Result<EngineProgress, Error> {
     let applied = state::applied_position(&*engine.view()).map_err(Error::Engine)?;
-    // A missing or invalid record is safe: the log then only becomes stricter about its files. A
-    // record with a different applied index is stale, and is ignored.
+    // A missing or invalid record is safe: without the list, the Raft log only checks its files
+    // more strictly. A record with a different applied index is stale, and is ignored.
     let text = fs::read_to_string(member.join(STOPPED)).unwrap_or_default();
     let names =
         text.strip_prefix(&format!("{}\n", applied.index)).and_then(|it| it.strip_suffix(END_LINE));

@@ -1,4 +1,6 @@
-//! Converts a stopped member's data directory to a different storage engine or Raft log.
+//! Converts a stopped member's data directory to a different storage engine or Raft log. These two
+//! are called *components*. This file also defines [`StoppedMember`], which the other offline tools
+//! use to read a data directory.
 //!
 //! ```text
 //!   source (locked) ──► temporary copy ──► opened with the old components ──► hashed
@@ -8,8 +10,12 @@
 //!
 //! Opening an engine modifies its files, so the conversion opens a copy and leaves the source
 //! untouched. The output is marked as unfinished until the last step, and no server opens an
-//! unfinished directory. This also protects against a crash, and against converted data that
+//! unfinished directory. So the output cannot be used after a crash, or if the converted data
 //! differs from the source.
+//!
+//! The *high-water mark* is a committed index that the Raft log is known to have synced. It is
+//! stored outside the log, so that a lost or rolled-back log can be detected. A *journal* is a
+//! shared log in an external database, which members can use instead of Raft.
 
 mod keyspace;
 
@@ -158,7 +164,9 @@ pub(crate) struct StoppedMember {
     pub(crate) root: PathBuf,
     /// The components that wrote the directory.
     pub(crate) chosen: ChosenStores,
+    /// The Raft log's directory.
     pub(crate) log: PathBuf,
+    /// The engine's directory.
     pub(crate) engine: PathBuf,
 }
 
@@ -169,16 +177,17 @@ pub(crate) struct ReplayedState {
     pub(crate) identity: Identity,
     /// Whether the log lacks the engine's last applied entry, or ends before the high-water mark.
     ///
-    /// This can be harmless: a crash during a snapshot installation loses no write, and a copy of a
-    /// running member holds a state that once existed. But the log may also be a leftover from
-    /// before the member was given a `--wal-dir`, in which case the latest writes are in that
-    /// directory.
+    /// This is harmless if the member crashed while installing a snapshot, or if the directory was
+    /// copied while the member was running: the engine's state is valid in both cases. But the log
+    /// may also be a leftover from before the member was started with `--wal-dir`. The latest
+    /// writes are then in the log at `--wal-dir`.
     pub(crate) is_log_stale: bool,
 }
 
 impl StoppedMember {
     /// Finds the data that a member with this `--data-dir` and `--wal-dir` uses.
     pub(crate) fn find(parts: &Parts, root: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
+        // An early release converted etcd's data into a separate directory, with its own log.
         let (root, wal_dir) = match separate_dir::find(root)? {
             Some(separate) => (separate, None),
             None => (root.to_owned(), wal_dir),
@@ -265,7 +274,8 @@ impl StoppedMember {
         )))
     }
 
-    /// Opens a copy, and applies all entries of its log.
+    /// Opens a temporary copy of the member's data, and applies all log entries to it, including
+    /// uncommitted ones.
     pub(crate) fn replay_log(
         &self,
         source: &LockedSource,
@@ -306,6 +316,7 @@ fn not_durable_error(part: &str) -> Error {
     Error::DataDir(format!("{part} stores nothing on disk, and cannot be converted from or to"))
 }
 
+/// Looks up the components with these names.
 fn choose(parts: &Parts, names: &StoreNames) -> Result<ChosenStores, Error> {
     // If the in-memory components are not compiled in, `Parts::choose` would suggest enabling their
     // feature, although they cannot be converted anyway.

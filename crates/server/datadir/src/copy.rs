@@ -25,7 +25,8 @@ use crate::source::LockedSource;
 use crate::target::TargetDir;
 use crate::{ChosenStores, Error, Parts, machine};
 
-/// The member's `--max-learners` is unknown here, and has no effect on keys.
+/// The learner limit for replaying a log. The member's `--max-learners` is unknown here, but the
+/// limit does not affect any key, so none is enforced.
 const LEARNERS_MAX: usize = usize::MAX;
 
 /// The state of a snapshot file or a data directory, loaded into a temporary engine.
@@ -49,8 +50,8 @@ impl StateCopy {
     /// Returns [`Error::InUse`] if etcd is using the file. Also fails if the file is damaged or is
     /// not an etcd database, or on an I/O error.
     pub fn of_snapshot(parts: &Parts, file: &Path, scratch: &Path) -> Result<Self, Error> {
-        // Lock only regular files: opening a named pipe would block. `BoltDatabase::open` rejects
-        // one.
+        // Lock only regular files, because opening a named pipe would block. `BoltDatabase::open`
+        // rejects a pipe later.
         let _lock = file.is_file().then(|| lock_shared(file)).transpose()?;
         Self::load(parts, file, scratch)
     }
@@ -81,8 +82,8 @@ impl StateCopy {
     /// Returns whether a member restored from this snapshot file would report `hash` as its
     /// `HashKV` at the latest revision.
     ///
-    /// The file is loaded into `scratch` only if hashing it directly gives a different result. The
-    /// caller may hold a lock on the file.
+    /// The file is loaded into `scratch` only if hashing it directly gives a different result. This
+    /// function does not lock the file, so the caller may keep it locked.
     ///
     /// # Errors
     ///
@@ -122,7 +123,8 @@ impl StateCopy {
     }
 
     /// Copies the data directory of an etcdd or etcd member, and applies all entries of its log,
-    /// like [`Save::run`](crate::etcd::Save::run). The directory is locked for the duration.
+    /// like [`SnapshotSave::run`](crate::etcd::SnapshotSave::run). The directory is locked until
+    /// this function returns.
     ///
     /// # Errors
     ///

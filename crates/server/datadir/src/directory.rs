@@ -1,13 +1,14 @@
 //! The layout of a data directory, and the checks that run before a member uses one.
 //!
-//! A member that uses a journal, which is a shared log in an external database, has no Raft log
-//! here.
+//! A member that uses a journal, which is a shared log in an external database, has no Raft log in
+//! its data directory. The Raft log and the storage engine are pluggable, and are called
+//! *components*.
 //!
 //! ```text
 //!   DIR/member/parts    the names of the Raft log and the engine that wrote the directory
 //!   DIR/member/wal      the default Raft log; others use raft-NAME (see also --wal-dir)
 //!   DIR/member/lsm      the default engine; others use their own NAME
-//!   DIR/member/witness  replaces the Raft log with a journal: the last known term and leader
+//!   DIR/member/witness  the last known term and leader, if the member uses a journal
 //!   DIR/member/spool    snapshots that are being received
 //!   DIR/member/repair   marker files and engine copies for a repair
 //!   DIR/member/reserve  a ballast file, deleted when the disk is nearly full
@@ -151,16 +152,17 @@ impl DataDir {
     pub fn create(&self, chosen: &ChosenStores) -> Result<(), Error> {
         make(&self.root, "cannot access data directory")?;
         make(&self.member, "cannot access member directory")?;
-        // Older releases reject the placeholder. To allow a rollback, an existing directory gets it
-        // only once the cluster has enabled the command level for it.
+        // Write the placeholder only in a new directory. Older releases reject it, so writing it to
+        // an existing directory would prevent a rollback. Such a directory gets it later, once the
+        // cluster has enabled the features of `state::Level::PLACEHOLDER`.
         if StoreNames::read(&self.member)?.is_none() {
             // Create `spool` first: a directory with only a placeholder counts as a failed restore.
             make(&self.spool, "cannot access the directory for snapshots")?;
             sync_ancestors(&self.spool)?;
             self.write_placeholder()?;
         }
-        // Write the `parts` file before any data. Without it, data is assumed to belong to `wal`
-        // and `lsm`.
+        // Write the `parts` file before any data. Without that file, a later start would assume
+        // that the default components, `wal` and `lsm`, wrote the data.
         chosen.names.write(&self.member)?;
         // The log creates its own directory, so only its parent is created here.
         let Some(parent) = self.log.parent().filter(|parent| *parent != self.member) else {
@@ -221,8 +223,8 @@ pub fn salvage_hint(data_dir: &Path, wal_dir: Option<&Path>) -> String {
     format!("to save the intact data, run etcdutl snapshot salvage {flags} salvaged.db")
 }
 
-/// Returns the directory name for a Raft log implementation. Each has its own, so that none opens
-/// another's files.
+/// Returns the directory name for a Raft log implementation. Each implementation has its own
+/// directory, so that it never opens another one's files.
 pub(crate) fn log_dir_name(part: &str) -> String {
     match part {
         "wal" => part.to_owned(),
@@ -231,7 +233,7 @@ pub(crate) fn log_dir_name(part: &str) -> String {
     }
 }
 
-/// Creates `dir` and its parents, if they are missing. `failure` prefixes the error message.
+/// Creates `dir` and its parents, if they are missing. `error_prefix` starts the error message.
 fn make(dir: &Path, failure: &str) -> Result<(), Error> {
     // The parent of a relative path can be empty, which means the current directory.
     if dir.as_os_str().is_empty() || dir.is_dir() {

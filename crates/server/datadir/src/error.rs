@@ -1,4 +1,5 @@
-//! Errors from using a data directory, and from choosing a component.
+//! Errors from using a data directory, and from choosing a pluggable component, such as a storage
+//! engine or a Raft log.
 
 use std::path::PathBuf;
 
@@ -26,7 +27,7 @@ pub enum Error {
 }
 
 /// The reason why a component cannot be chosen. If a Cargo feature would compile it in, the message
-/// names that feature.
+/// mentions that feature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unavailable(pub String);
 

@@ -1,10 +1,10 @@
 //! Reads and writes snapshot files, and the data directories of etcd 3.4 to 3.7.
 //!
 //! ```text
-//!   snapshot file ──► Restore ──► etcdd directory, for a new cluster
+//!   snapshot file ──► SnapshotRestore ──► etcdd directory, for a new cluster
 //!   snapshot file ──► JournalRestore ──► new cluster in a journal (an external database)
 //!   etcd directory ──► adopt ──► etcdd directory ──► Conversion::to_etcd ──► etcd directory
-//!   etcd or etcdd directory ──► Save ──► snapshot file
+//!   etcd or etcdd directory ──► SnapshotSave ──► snapshot file
 //! ```
 //!
 //! etcd keeps its Raft log in `member/wal`, its database in `member/snap/db`, and the cluster
@@ -16,18 +16,22 @@
 //! [`Conversion::to_etcd_in_place`](crate::Conversion::to_etcd_in_place) convert one member of such
 //! a cluster.
 //!
-//! A running member makes two passes over its state to produce a snapshot file, because the file
-//! starts with its size and root page. The file is streamed rather than stored, so a backup also
-//! works on a full disk.
+//! # Design notes
+//!
+//! A running member makes two passes over its state to produce a snapshot file, because the file's
+//! header contains its size and root page, which the first pass computes. The file is streamed
+//! rather than stored, so a backup also works on a full disk.
 //!
 //! A restore writes key versions directly to the new engine, and sorts the other tables in a
 //! temporary engine. So large values are written only once, and memory use does not grow with the
 //! file size.
 //!
-//! A directory is converted in place, because the tools that copy, remove or restore a member know
-//! only that path. Before etcd 3.6, the membership is read from the `.snap` file and the log,
-//! because old databases can list members that do not exist. Converting back to etcd deletes etcd's
-//! original files, because an etcd started on them would have forgotten its later votes.
+//! A directory is converted in place, because external tools that copy, remove or restore a member
+//! expect its data at `--data-dir`. For a cluster older than etcd 3.6, the membership is read from
+//! the `.snap` file and the log, because its database can list members that do not exist.
+//!
+//! A conversion from etcd archives etcd's original files. Converting back to etcd deletes that
+//! archive, because an etcd started on it would lack the votes that the member has cast since.
 
 mod adopt;
 mod database;

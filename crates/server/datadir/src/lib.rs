@@ -22,10 +22,10 @@
 //! - A conversion modifies no source file until it has verified that the new files contain the same
 //!   data. No server opens the new files before that.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! Command-line flags and running members. The only connection that this crate makes is to a
-//! journal, during a restore.
+//! This crate does not parse command-line flags, and does not contact running members. Its only
+//! network connection is to a journal (see below), during a restore.
 //!
 //! # Where to start
 //!

@@ -1,4 +1,5 @@
-//! The local data of a member that uses a journal, which is a shared log in an external database.
+//! Opens the local data of a member that uses a journal, which is a shared log in an external
+//! database.
 //!
 //! Such a member stores an engine, which it can reload from the journal, and a leader record in
 //! `member/witness`: the latest term and leader that it has seen.
@@ -26,9 +27,10 @@ pub struct JournalMemberData {
 impl JournalMemberData {
     /// Opens the local data in a directory that [`DataDir::create`] has prepared.
     ///
-    /// An engine that is damaged, or [marked](DataDir::write_repair_note) as damaged, is moved
-    /// aside and replaced with an empty one. The same happens if a CORRUPT alarm names this member:
-    /// it gets a new ID at every start, so the alarm would no longer apply to it.
+    /// An engine that is damaged, or [marked](DataDir::write_repair_marker) as damaged, is moved
+    /// aside and replaced with an empty one. The same happens if a CORRUPT alarm was raised for
+    /// this member's previous ID. The member gets a new ID at every start, so it would otherwise
+    /// escape the alarm and serve corrupt data.
     ///
     /// # Errors
     ///
@@ -101,7 +103,7 @@ impl JournalMemberData {
     }
 
     /// Picks a new random member ID. Returns the engine, and an empty log that continues from its
-    /// applied index. The log keeps the directory locked.
+    /// applied index. The directory stays locked until the log is dropped.
     ///
     /// # Errors
     ///

@@ -1,4 +1,7 @@
 //! Reads, copies and hashes the Raft log of a stopped member.
+//!
+//! A log's *snapshot marker* ([`Marker`]) is the position after which a restart needs its entries,
+//! together with the membership at that position.
 
 use raftlog::{Identity, LogReader, Marker, Opened, RaftLog, ReadError};
 use units::{Entry, HardState, Index, Position};
@@ -11,8 +14,8 @@ use crate::{Error, Progress, Step};
 const CHUNK_BYTES: usize = 8 << 20;
 
 /// The metadata and a hash of a Raft log, used to compare two logs. Entries up to the snapshot
-/// marker are excluded even if they are still readable: only slow followers need them, and those
-/// can receive a snapshot instead.
+/// marker are excluded even if they are still readable: only slow followers need them, and they can
+/// receive a snapshot instead.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct LogDigest {
     identity: Identity,

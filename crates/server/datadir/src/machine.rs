@@ -10,7 +10,8 @@ use units::NodeId;
 
 use crate::Error;
 
-/// The limits of one compaction step. No request is waiting, so they only bound memory use.
+/// The limits of one compaction step. Latency does not matter offline, so they only bound memory
+/// use.
 const COMPACTION_BUDGET: Budget = Budget { versions_max: 4096, bytes_max: 16 << 20 };
 
 /// The minimum lease TTL with etcd's default timeouts, in seconds.
@@ -55,7 +56,8 @@ pub(crate) fn finish_compaction(machine: &mut Machine) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns the log marker from which a member with this state continues.
+/// Returns the snapshot marker for this state: its applied position and its membership. The
+/// member's Raft log continues after that position.
 pub(crate) fn marker(published: &Published) -> Marker {
     Marker { position: published.applied, conf_state: published.conf_state.as_ref().clone() }
 }

@@ -9,8 +9,9 @@ use std::path::Path;
 use crate::Error;
 use crate::directory::io_error;
 
-/// When running as root, changes each root-owned file under `directory/member` and `wal_dir` to the
-/// owner of that directory. This is needed because engines create files whenever they are opened.
+/// When running as root, changes the owner of each root-owned file under `directory/member` and
+/// `wal_dir` to the owner of the respective directory. This is needed because engines create files
+/// whenever they are opened.
 ///
 /// # Errors
 ///

@@ -1,12 +1,14 @@
-//! The small disaster recovery files that a member reads at startup, before it opens its engine.
+//! Reads and writes the small disaster recovery files that a member reads at startup, before it
+//! opens its engine.
 //!
-//! A *timeline* is one history of a cluster, which starts with a bootstrap, a restore or a forced
-//! start. A member is *fenced*, and refuses to start, once its cluster has been restored or forced
-//! elsewhere.
+//! A *timeline* is one history of a cluster, which starts with a bootstrap, a restore or
+//! `--force-new-cluster`. A member is *fenced* once its cluster has continued on a new timeline
+//! without it. A fenced member refuses to start.
 //!
 //! ```text
 //!   DIR/member/timeline.json   the timeline, the other members, and whether the member is fenced
-//!   DIR/member/forced          a token and the peer URLs, while --force-new-cluster is set
+//!   DIR/member/forced          exists if the last start used --force-new-cluster; contains
+//!                              the token for --force-new-cluster-again, and the peer URLs
 //!   DIR/member/forced-ids      the IDs that --force-new-cluster-on has already used, one per line
 //! ```
 
@@ -21,8 +23,8 @@ use lifecycle::force::{ForceRecord, LastStart};
 use crate::Error;
 use crate::directory::{FORCE_IDS, FORCE_TOKEN, TIMELINE, io_error, sync_directory};
 
-/// The recovery files of one data directory. Each write is atomic and durable, except that a fence
-/// is written in place on a full disk.
+/// The recovery files of one data directory. Each write is atomic and durable, with one exception:
+/// on a full disk, fencing or unfencing the member overwrites the file in place.
 #[derive(Clone, Debug)]
 pub struct RecoveryFiles {
     member: PathBuf,
@@ -58,9 +60,9 @@ impl RecoveryFiles {
     pub fn set_timeline(&self, record: &TimelineRecord) -> Result<(), Error> {
         let text = serde_json::to_string(record).expect("the record is plain data");
         let written = self.write(TIMELINE, (!record.is_blank()).then_some(&text));
-        // Setting and lifting a fence must work on a full disk too, so fall back to overwriting the
-        // file. Its existing block has enough space. A torn write is safe, because a damaged file
-        // stops the member from starting.
+        // Fencing and unfencing the member must work on a full disk too, so fall back to
+        // overwriting the file. Its existing block has enough space. A torn write is safe, because
+        // a damaged file stops the member from starting.
         let was_fenced = || self.timeline().is_ok_and(|stored| stored.fence().is_some());
         let path = self.member.join(TIMELINE);
         written.or_else(|error| match record.fence().is_some() || was_fenced() {

@@ -1,20 +1,24 @@
-//! The files in `member/repair`, which a member uses to replace a damaged or outdated engine with a
-//! copy from its peers.
+//! Manages the files in `member/repair`, which a member uses to replace a damaged or outdated
+//! engine with a copy from its peers.
 //!
-//! A *repair note* is a marker file that tells the next start what is wrong. It contains the reason
-//! as text.
+//! A *repair marker* is a file that records a problem for the member's next start. Its name
+//! identifies the problem, and its content is a description for the operator.
 //!
 //! ```text
-//!   copy        the engine in which the copy from the peers is verified
+//! Engine directories:
+//!   copy        the state fetched from the peers, until it is verified and installed
 //!   former      the engine that was most recently replaced
 //!
-//!   damaged     note: the engine is damaged, and the next start must replace it
-//!   forked      note: the member has acted as leader separately from its cluster
-//!   left-open   note: this member left etcd for a mixed cluster, but its peers are etcdd-only
-//!   outdated    note: the Raft log lacks acknowledged entries or votes
-//!   refused     note: the peers have a different history, so no repair may run
-//!   removed     note: the member was removed from the cluster
-//!   stale       note: the Raft log ends before the high-water mark
+//! Repair markers:
+//!   damaged     the engine is damaged, and the next start must replace it
+//!   forked      the member has acted as leader separately from its cluster
+//!   left-open   this member converted its etcd data to run alongside etcd, but its peers
+//!               converted theirs for an etcdd-only cluster
+//!   outdated    the Raft log lacks acknowledged entries or votes
+//!   refused     the peers have a different history, so no repair may run
+//!   removed     the member was removed from the cluster
+//!   stale       the Raft log ends before the high-water mark, a separately stored index that
+//!               the log is known to have synced
 //! ```
 
 use std::path::{Path, PathBuf};
@@ -33,7 +37,7 @@ impl DataDir {
         self.repair_dir().join("copy")
     }
 
-    /// Durably writes a repair note for the next start, with `why` as its content.
+    /// Durably writes a repair marker for the next start, with `reason` as its content.
     ///
     /// # Errors
     ///
@@ -42,8 +46,8 @@ impl DataDir {
         self.write_note(&self.note_path(note), why)
     }
 
-    /// Durably records that the peers have a different history, which blocks further repairs. `why`
-    /// describes the evidence.
+    /// Durably records that the peers have a different history, which blocks further repairs.
+    /// `reason` describes the evidence.
     ///
     /// # Errors
     ///
@@ -52,7 +56,7 @@ impl DataDir {
         self.write_note(&self.refused_note_path(), why)
     }
 
-    /// Durably removes the `outdated` and `forked` notes, if they exist.
+    /// Durably removes the `outdated` and `forked` markers, if they exist.
     ///
     /// # Errors
     ///
@@ -62,7 +66,7 @@ impl DataDir {
         self.clear_repair_note(RepairNote::Forked)
     }
 
-    /// Durably removes a repair note, if it exists.
+    /// Durably removes a repair marker, if it exists.
     ///
     /// # Errors
     ///
@@ -76,7 +80,8 @@ impl DataDir {
     ///
     /// # Errors
     ///
-    /// Fails if the note from [`refuse_repairs`](Self::refuse_repairs) exists, or is unreadable.
+    /// Fails if [`block_repairs`](Self::block_repairs) has written its marker, or if that marker is
+    /// unreadable.
     pub fn check_repairable(&self) -> Result<(), Error> {
         let note = self.refused_note_path();
         let Some(why) = read_note(&note)? else { return Ok(()) };
@@ -107,7 +112,7 @@ impl DataDir {
         self.clear_outdated_notes()
     }
 
-    /// Removes the fetched copy, and the notes for conditions that a member would detect again by
+    /// Removes the fetched copy, and the markers for problems that a member would detect again by
     /// itself. Does nothing if a crash interrupted the installation of the copy. The replaced
     /// engine is always kept. The caller must hold the lock on the log or on the engine.
     ///
@@ -133,8 +138,8 @@ impl DataDir {
     ///
     /// Fails on an I/O error.
     pub fn set_aside(&self, why: SetAsideReason) -> Result<PathBuf, Error> {
-        // Move the log first. After a crash in between, the next start finds an engine without a
-        // log, and finishes the job.
+        // Move the log first. After a crash between the two renames, the next start finds an engine
+        // without a log, and moves the rest.
         let log = Some(&self.log).filter(|log| !log.starts_with(&self.member) && log.exists());
         for path in log.into_iter().chain([&self.member]) {
             let target = set_aside_path(path, why);
@@ -152,7 +157,7 @@ impl DataDir {
         set_aside_path(&self.member, SetAsideReason::Replaced).exists()
     }
 
-    /// Returns the most severe repair note that exists, and its text.
+    /// Returns the most severe repair marker that exists, and its text.
     pub(crate) fn most_severe_note(&self) -> Result<Option<(RepairNote, String)>, Error> {
         for note in [
             RepairNote::Forked,
@@ -202,7 +207,7 @@ impl DataDir {
         self.repair_dir().join("former")
     }
 
-    /// Returns the path of a repair note.
+    /// Returns the path of a repair marker.
     #[must_use]
     pub fn note_path(&self, note: RepairNote) -> PathBuf {
         self.repair_dir().join(match note {

@@ -13,12 +13,12 @@ use crate::{Error, Progress, Step};
 /// The number of bytes copied between two progress reports.
 const CHUNK_BYTES: u64 = 8 << 20;
 
-/// The directory at the top of a mount point that only root can read.
+/// A directory that file systems create at a mount point. Only root can read it, so it is skipped.
 const LOST_AND_FOUND: &str = "lost+found";
 
-/// The locked files of a Raft log and an engine. Each file is locked in every way that any
-/// component uses. This detects a running server, and stops other servers from opening the
-/// directory.
+/// The locked files of a Raft log and an engine. Each file has both kinds of lock that the log and
+/// engine implementations use (see [`try_lock_both`]). This detects a running server, and stops
+/// other servers from opening the directory.
 pub(crate) struct LockedSource {
     /// The log directory, then the engine directory.
     roots: [PathBuf; 2],
@@ -62,8 +62,8 @@ impl LockedSource {
         &self.roots[0]
     }
 
-    /// Copies the log directory to `targets[0]`, and the engine directory to `targets[1]` if
-    /// present.
+    /// Copies the log directory to `targets[0]`, and the engine directory to `targets[1]` if there
+    /// is a second target.
     pub(crate) fn copy(
         &self,
         targets: &[PathBuf],
@@ -207,12 +207,13 @@ mod tests {
     fn roots(temp_dir: &TempDir, files: &[(&str, u64)]) -> ([PathBuf; 2], Vec<File>) {
         let roots = ["log", "engine"].map(|name| temp_dir.path().join(name));
         for root in &roots {
-            fs::create_dir(root).expect("there is room");
+            fs::create_dir(root).expect("the temporary directory is writable");
         }
         let create_locked = |(name, age): &(&str, u64)| {
-            let file = File::create(temp_dir.path().join(name)).expect("there is room");
+            let file = File::create(temp_dir.path().join(name))
+                .expect("the temporary directory is writable");
             let modified = SystemTime::now() - Duration::from_secs(*age);
-            file.set_modified(modified).expect("it is ours");
+            file.set_modified(modified).expect("the test owns the file");
             file.lock().expect("no other process has locked it");
             file
         };
@@ -224,7 +225,7 @@ mod tests {
     /// between.
     #[test]
     fn a_running_server_is_detected_by_its_oldest_file() {
-        let temp_dir = TempDir::new().expect("there is room");
+        let temp_dir = TempDir::new().expect("the temporary directory is writable");
         let files = [("log/0.tmp", 0), ("log/0.wal", 60), ("engine/lock", 3600)];
         let (roots, locked) = roots(&temp_dir, &files);
         let error = LockedSource::lock(roots.clone()).err();

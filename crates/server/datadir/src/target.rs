@@ -1,5 +1,9 @@
-//! The output directory of a conversion or a restore. Neither etcdd nor etcd opens it until it is
-//! finished, even after a crash.
+//! Creates the output directory of a conversion or a restore. Neither etcdd nor etcd opens it until
+//! it is finished, even after a crash.
+//!
+//! Each server is kept out in its own way. For etcdd, the file `member/parts`, which normally lists
+//! the directory's Raft log and engine, marks the directory as unfinished. etcd ignores that file,
+//! but refuses a data directory that contains both `member` and `proxy`.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
@@ -13,8 +17,7 @@ use crate::directory::{
     DIR_MODE, StoreNames, io_error, sync_ancestors, sync_dir, write_placeholder,
 };
 
-/// The name of the scratch directory. etcdd recognizes an unfinished directory by its `parts` file,
-/// which etcd ignores. But etcd refuses a data directory that contains both `member` and `proxy`.
+/// The name of the scratch directory. It is `proxy` so that etcd refuses the unfinished directory.
 const SCRATCH: &str = "proxy";
 /// The name of the scratch directory while it is being deleted from a finished etcd directory.
 const DISCARDED: &str = "proxy.tmp";
@@ -25,10 +28,10 @@ pub(crate) struct TargetDir {
     pub(crate) member: PathBuf,
     /// A directory for temporary files.
     pub(crate) scratch: PathBuf,
-    /// Whether `root` existed before.
+    /// Whether `root` already existed, in which case [`discard`](Self::discard) keeps it.
     existed: bool,
-    /// Stops a second process from mistaking the directory for the leftover of an interrupted
-    /// attempt.
+    /// A lock on `root`. It stops a second process from mistaking the directory for the leftover of
+    /// an interrupted attempt.
     _lock: LockableFile,
 }
 
@@ -100,11 +103,12 @@ impl TargetDir {
 
     /// Finishes a directory for etcd, which must have no `parts` file.
     pub(crate) fn finish_for_etcd(&self) -> Result<(), Error> {
-        // Delete the large copies first. That is slow, and if it is interrupted, a retry needs the
-        // `parts` file to recognize the leftovers.
+        // Delete the large temporary copies first, while the `parts` file is still in place. The
+        // deletion is slow, and if it is interrupted, a retry needs that file to recognize the
+        // leftovers.
         remove_subdirs(&self.scratch)?;
-        // Move the `parts` file into `proxy`. A single rename then removes both `proxy`, which
-        // keeps etcd out, and the file that allows a retry to delete the data.
+        // Move the `parts` file into `proxy`. Renaming `proxy` then does two things atomically:
+        // etcd accepts the directory, and a retry stops treating it as a leftover to delete.
         StoreNames::move_file(&self.member, &self.scratch)?;
         let discarded = self.root.join(DISCARDED);
         let renamed = fs::rename(&self.scratch, &discarded);

@@ -1,7 +1,8 @@
-//! The file `DIR/member/times`, which persists the map from wall-clock time to revision.
+//! Reads and writes `DIR/member/times`, which persists the map from wall-clock time to revision.
 //!
-//! Its first line names the timeline that the revisions belong to: the cluster's history since its
-//! last bootstrap, restore or forced start. The encoded map follows.
+//! The first line identifies the *timeline* that the revisions belong to. A timeline is the
+//! cluster's history since its last bootstrap, restore or `--force-new-cluster`. The encoded map
+//! follows.
 //!
 //! The file is never synced, so that it cannot delay the Raft log. A power failure can therefore
 //! leave a gap in the map.

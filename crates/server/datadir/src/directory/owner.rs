@@ -20,7 +20,7 @@ pub(crate) const CONVERTING: &str = "converting";
 /// The working directory, inside `member`, of an in-place conversion to etcd.
 pub(crate) const LEAVING: &str = "leaving";
 
-/// The file in [`LEAVING`] whose creation commits the conversion to etcd.
+/// The file in [`TO_ETCD_WORK_DIR`] whose creation commits the conversion to etcd.
 pub(crate) const COMMITTED: &str = "committed";
 
 /// The server whose data a directory contains.
@@ -48,6 +48,7 @@ enum DbFileKind {
 }
 
 impl DirOwner {
+    /// Determines the owner of the data directory `root` from the files in it.
     pub(crate) fn of(root: &Path) -> Result<Self, Error> {
         let member = root.join("member");
         if !member.is_dir() || StoreNames::is_unfinished(&member) {
@@ -56,8 +57,8 @@ impl DirOwner {
         let has_etcdd_data = StoreNames::file_exists(&member) || member.join("lsm").exists();
         let looks_like_etcd =
             || member.join("snap").exists() || has_only(&member, &["wal", CONVERTING]);
-        // If root started the conversion, the member's user cannot read `leaving`. So an error
-        // counts as committed.
+        // If root started a conversion to etcd, the member's user cannot read its working
+        // directory. To be safe, treat the conversion as committed on any error.
         let is_leaving = || member.join(LEAVING).join(COMMITTED).try_exists().unwrap_or(true);
         Ok(match DbFileKind::of(&member)? {
             DbFileKind::Other if has_etcdd_data => Self::Both,
@@ -107,7 +108,7 @@ pub(super) fn check_owned_by_etcdd(root: &Path) -> Result<(), Error> {
         && DbFileKind::of(&member)? == DbFileKind::Placeholder;
     let (shown, member) = (root.display(), member.display());
     Err(Error::DataDir(match DirOwner::of(root)? {
-        // etcd's tools leave such a directory if they are told to restore from the placeholder.
+        // etcd's restore tool leaves such a directory if its input is the placeholder.
         DirOwner::Etcdd if has_only_placeholder => format!(
             "{member}/snap/db is a copy of etcdd's placeholder, and {shown} has no data: save the \
              original directory with etcdutl snapshot save --data-dir and restore that file, or \
@@ -152,8 +153,8 @@ pub(crate) fn write_placeholder(member: &Path) -> Result<(), Error> {
         return Ok(());
     }
     let snap = member.join("snap");
-    // An empty `snap` directory would look like etcd's. So a new one is filled under a temporary
-    // name, and then renamed.
+    // An empty `snap` directory would look like etcd's. So if it is missing, create it under a
+    // temporary name, and rename it once it has the placeholder.
     let dir = if snap.exists() { snap.clone() } else { member.join("snap.tmp") };
     make(&dir, "cannot access snapshot directory")?;
     // If a crash leaves this file behind, etcd deletes it because its name starts with `tmp`.

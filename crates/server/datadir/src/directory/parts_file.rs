@@ -1,4 +1,5 @@
-//! The file `member/parts`, which names the Raft log and the engine that wrote a data directory.
+//! Reads and writes `member/parts`, which records the names of the Raft log and the engine (the
+//! *components*) that wrote a data directory.
 //!
 //! While a conversion or a restore is writing the directory, the file marks it as unfinished
 //! instead.
@@ -81,6 +82,8 @@ impl StoreNames {
         member.join(FILE).exists()
     }
 
+    /// Reads the names from the `member` directory. Returns `None` if it has no data, and fails if
+    /// it is unfinished.
     pub(crate) fn read(member: &Path) -> Result<Option<Self>, Error> {
         let path = member.join(FILE);
         let text = match fs::read_to_string(&path) {

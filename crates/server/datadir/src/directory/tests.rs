@@ -1,3 +1,5 @@
+//! Tests for inspecting and creating a data directory, and for replacing its engine in a repair.
+
 use std::path::Path;
 use std::{fs, io};
 
@@ -6,7 +8,7 @@ use super::{DataDir, DataLocation, sync_directory};
 use crate::{ChosenStores, Error, Parts};
 
 fn default_stores() -> ChosenStores {
-    Parts::compiled_in().choose(Some("wal"), Some("lsm")).expect("the parts are available")
+    Parts::compiled_in().choose(Some("wal"), Some("lsm")).expect("wal and lsm are compiled in")
 }
 
 fn inspect_with(root: &Path, chosen: &ChosenStores) -> Result<DataDir, Error> {
@@ -20,7 +22,7 @@ fn inspect(root: &Path) -> Result<DataDir, String> {
 
 /// Returns whether the directory has an engine, and whether it has a log.
 fn has_engine_and_log(data: &DataDir) -> (bool, bool) {
-    let contents = data.inspect(&default_stores()).expect("it is ours");
+    let contents = data.inspect(&default_stores()).expect("etcdd owns the directory");
     (contents.has_engine, contents.has_log)
 }
 
@@ -30,15 +32,15 @@ fn inspect_creates_nothing_and_create_makes_the_directory() {
     let dir = temporary.path().join("a/b");
     let data = inspect(&dir).expect("the directory is empty");
     assert_eq!((has_engine_and_log(&data), &data.log), ((false, false), &dir.join("member/wal")));
-    assert!(!temporary.path().join("a").exists(), "it was only looked at");
-    data.create(&default_stores()).expect("it can be made");
+    assert!(!temporary.path().join("a").exists(), "inspect must not create directories");
+    data.create(&default_stores()).expect("create succeeds");
     assert!(dir.join("member").is_dir());
     // An engine exists as soon as its directory does, but a log only once it has a segment.
-    fs::create_dir_all(&data.engine).expect("it can be created");
-    fs::create_dir_all(&data.log).expect("it can be created");
+    fs::create_dir_all(&data.engine).expect("mkdir succeeds");
+    fs::create_dir_all(&data.log).expect("mkdir succeeds");
     assert_eq!(has_engine_and_log(&data), (true, false));
     fs::write(data.log.join("0000000000000000-0000000000000000.wal"), "")
-        .expect("it can be written");
+        .expect("the write succeeds");
     assert_eq!(has_engine_and_log(&data), (true, true));
 }
 
@@ -46,13 +48,13 @@ fn inspect_creates_nothing_and_create_makes_the_directory() {
 fn an_etcd_directory_is_rejected_and_not_modified() {
     let temporary = tempfile::tempdir().expect("a temporary directory");
     let dir = temporary.path();
-    fs::create_dir_all(dir.join("member/snap")).expect("it can be created");
-    fs::create_dir_all(dir.join("member/wal")).expect("it can be created");
-    let error = inspect(dir).expect_err("the data is a genuine etcd's");
+    fs::create_dir_all(dir.join("member/snap")).expect("mkdir succeeds");
+    fs::create_dir_all(dir.join("member/wal")).expect("mkdir succeeds");
+    let error = inspect(dir).expect_err("etcd owns the directory");
     assert!(error.contains("contains the data of a genuine etcd"), "{error}");
-    assert_eq!(fs::read_dir(dir.join("member")).expect("it is there").count(), 2);
-    fs::create_dir(dir.join("proxy")).expect("it can be created");
-    let error = inspect(dir).expect_err("there are two directories");
+    assert_eq!(fs::read_dir(dir.join("member")).expect("the path exists").count(), 2);
+    fs::create_dir(dir.join("proxy")).expect("mkdir succeeds");
+    let error = inspect(dir).expect_err("both member and proxy exist");
     assert_eq!(error, "invalid datadir; both member and proxy directories exist");
 }
 
@@ -63,29 +65,32 @@ fn missing_support_for_hard_links_and_directory_fsync_is_tolerated() {
     // Linux returns `EPERM` or `EOPNOTSUPP` if the file system has no hard links.
     for errno in [1, 95] {
         let unsupported_link = |_: &Path, _: &Path| Err(io::Error::from_raw_os_error(errno));
-        fs::write(&temporary_file, "new").expect("it can be written");
+        fs::write(&temporary_file, "new").expect("the write succeeds");
         rename_no_replace(&temporary_file, &path, unsupported_link).expect("the name is free");
         assert!(!temporary_file.exists());
-        fs::write(&temporary_file, "newer").expect("it can be written");
+        fs::write(&temporary_file, "newer").expect("the write succeeds");
         let taken = rename_no_replace(&temporary_file, &path, unsupported_link)
             .expect_err("the name is taken");
         assert_eq!(taken.kind(), io::ErrorKind::AlreadyExists);
-        assert_eq!(fs::read_to_string(&path).expect("it is there"), "new");
-        fs::remove_file(&path).expect("it can be removed");
+        assert_eq!(fs::read_to_string(&path).expect("the path exists"), "new");
+        fs::remove_file(&path).expect("the file is removed");
     }
     // Linux returns `EINVAL` if the file system cannot sync directories.
     sync_directory(Path::new("/proc")).expect("the error is ignored");
-    sync_directory(&path).expect_err("it is not there");
+    sync_directory(&path).expect_err("the path does not exist");
 }
 
 #[test]
 fn a_log_without_its_engine_is_detected() {
     let temporary = tempfile::tempdir().expect("a temporary directory");
     let log = temporary.path().join("member/wal");
-    fs::create_dir_all(&log).expect("it can be created");
-    fs::write(log.join("0000000000000000-0000000000000000.wal"), "").expect("it can be written");
-    fs::create_dir(temporary.path().join("member/spool")).expect("it can be created");
-    assert_eq!(has_engine_and_log(&inspect(temporary.path()).expect("it is ours")), (false, true));
+    fs::create_dir_all(&log).expect("mkdir succeeds");
+    fs::write(log.join("0000000000000000-0000000000000000.wal"), "").expect("the write succeeds");
+    fs::create_dir(temporary.path().join("member/spool")).expect("mkdir succeeds");
+    assert_eq!(
+        has_engine_and_log(&inspect(temporary.path()).expect("etcdd owns the directory")),
+        (false, true)
+    );
 }
 
 #[test]
@@ -93,12 +98,15 @@ fn a_directory_opens_only_with_the_components_that_wrote_it() {
     let temporary = tempfile::tempdir().expect("a temporary directory");
     let mut chosen = default_stores();
     let inspect = |chosen: &ChosenStores| inspect_with(temporary.path(), chosen);
-    let data = inspect(&chosen).expect("it is empty");
-    data.create(&chosen).expect("it can be made");
+    let data = inspect(&chosen).expect("the directory is empty");
+    data.create(&chosen).expect("create succeeds");
     let parts_file = temporary.path().join("member/parts");
-    let text = fs::read_to_string(&parts_file).expect("there is a note");
+    let text = fs::read_to_string(&parts_file).expect("the parts file exists");
     assert_eq!(text, "etcdd data directory 1\nraft-log=wal\nbackend=lsm\n");
-    inspect(&chosen).expect("it is ours").create(&chosen).expect("it is made");
+    inspect(&chosen)
+        .expect("etcdd owns the directory")
+        .create(&chosen)
+        .expect("a second create succeeds");
     let rejection = |chosen: &ChosenStores| match inspect(chosen) {
         Err(Error::DataDir(text)) => text,
         other => panic!("{other:?}"),
@@ -115,13 +123,13 @@ fn a_directory_opens_only_with_the_components_that_wrote_it() {
     // A damaged `parts` file is rejected, even with the components that wrote the directory.
     chosen.names.engine = "lsm".to_owned();
     for damaged in ["", "etcdd data directory 2\nraft-log=wal\nbackend=lsm\n"] {
-        fs::write(&parts_file, damaged).expect("it can be written");
+        fs::write(&parts_file, damaged).expect("the write succeeds");
         assert!(rejection(&chosen).contains("does not say which parts wrote the directory"));
     }
     // A directory without a `parts` file is assumed to be written by `wal` and `lsm`.
-    fs::remove_file(&parts_file).expect("it can be removed");
-    fs::create_dir(temporary.path().join("member/lsm")).expect("it can be created");
-    inspect(&chosen).expect("it is ours");
+    fs::remove_file(&parts_file).expect("the file is removed");
+    fs::create_dir(temporary.path().join("member/lsm")).expect("mkdir succeeds");
+    inspect(&chosen).expect("etcdd owns the directory");
     chosen.names.log = "other".to_owned();
     rejection(&chosen);
 }
@@ -131,12 +139,12 @@ fn an_interrupted_repair_loses_neither_engine() {
     let temporary = tempfile::tempdir().expect("a temporary directory");
     let data = inspect(temporary.path()).expect("the directory is empty");
     for content in [data.engine.join("old"), data.repair_copy_dir().join("new")] {
-        fs::create_dir_all(content).expect("it can be created");
+        fs::create_dir_all(content).expect("mkdir succeeds");
     }
     data.install_repair_copy(|| Err(Error::DataDir("a crash".to_owned())))
-        .expect_err("it is interrupted");
-    data.clean_up_repair().expect("a failed retry ends");
+        .expect_err("the installation is interrupted");
+    data.clean_up_repair().expect("cleanup after the failure succeeds");
     data.install_repair_copy(|| Ok(())).expect("the copy is still there");
-    data.clean_up_repair().expect("the repair ends");
+    data.clean_up_repair().expect("cleanup after the repair succeeds");
     assert!(data.engine.join("new").exists() && data.member.join("repair/former/old").exists());
 }

@@ -28,7 +28,7 @@ pub struct Adoption {
     pub data_dir: PathBuf,
     /// `--wal-dir`
     pub wal_dir: Option<PathBuf>,
-    /// `--max-learners`. etcd applied its entries with the same limit.
+    /// `--max-learners`. It must be the limit with which etcd applied its entries.
     pub learners_max: usize,
     /// The member's Raft log and engine.
     pub chosen: ChosenStores,
@@ -37,9 +37,10 @@ pub struct Adoption {
 /// A callback that determines whether the given members are running or stopped.
 type ProbePeersFn<'a> = &'a mut dyn FnMut(&[Member]) -> Result<ConversionPeers, Error>;
 
-/// Converts the data directory if it belongs to etcd, or resumes an interrupted conversion. If an
-/// earlier release converted it into a separate directory, moves that data back. Afterwards, all of
-/// the member's data is in the data directory and the log directory.
+/// Converts the data directory if it belongs to etcd, or resumes an interrupted conversion. An
+/// early etcdd release wrote the converted data to a separate directory. If there is one, this
+/// function moves that data into the data directory. Afterwards, all of the member's data is in the
+/// data directory and the log directory.
 ///
 /// The other members must be [stopped](ConversionPeers::Stopped).
 ///
@@ -93,9 +94,12 @@ pub fn adopt_rolling(
 
 /// The step that is required before a member can open its directory.
 enum AdoptionStep {
+    /// Convert etcd's files.
     Convert,
-    /// Move the member's data back from this separate directory, which an earlier release wrote.
+    /// Move the member's data into place from this separate directory, which an early release
+    /// wrote.
     MoveBack(PathBuf),
+    /// Finish a conversion that was interrupted after its commit point.
     Resume,
 }
 
@@ -167,12 +171,13 @@ impl Adoption {
         Ok(source)
     }
 
-    /// Locks the files in the separate directory, and etcd's files.
+    /// Locks the converted files in the separate directory, and etcd's original files.
     fn lock_both_dirs(&self, separate: &Path) -> Result<Vec<LockedSource>, Error> {
         let (member, names) = (separate.join("member"), StoreNames::of(separate)?);
         let etcdd_dirs = [member.join(log_dir_name(&names.log)), member.join(&names.engine)];
         let etcd_dirs = [self.wal(), snap_dir(&self.data_dir)];
         // A repair can leave a member without an engine, and etcd's log may have been removed.
+        // `LockedSource` takes two directories, so if only one exists, pass it twice.
         let existing = |[one, other]: [PathBuf; 2]| match (one.exists(), other.exists()) {
             (true, true) => Some([one, other]),
             (true, false) => Some([one.clone(), one]),

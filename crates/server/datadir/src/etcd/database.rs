@@ -1,4 +1,7 @@
-//! etcd's bbolt database file: opens one, loads it into an engine, and writes one from a state.
+//! Reads and writes etcd's bbolt database files. A file can be loaded into a storage engine, and a
+//! member's state can be dumped to a file. Both directions verify the result record by record.
+//!
+//! A *mixed cluster* is one in which etcd and etcdd members can run together.
 
 use std::cell::{Cell, RefCell};
 use std::fs::{self, File};
@@ -33,8 +36,8 @@ pub(super) const NEWEST_VERSION: Version = etcd_version(7);
 
 /// The cache size of the temporary engine that sorts a file's keys.
 const SCRATCH_CACHE_BYTES: usize = 8 << 20;
-/// The total memtable size of that engine, which usually needs a quarter of it. Smaller memtables
-/// cause repeated merges, which take a tenth of the restore time.
+/// The limit on that engine's total memtable size. Usually only a quarter of the limit is used.
+/// Smaller memtables cause repeated merges, which take a tenth of the restore time.
 const SCRATCH_MEMTABLES_BYTES: usize = 128 << 20;
 
 /// A function that loads a file. Its arguments are the file, a temporary engine, and the
@@ -49,8 +52,9 @@ type ItemVisitor<'a> = &'a mut dyn FnMut(DumpItem<'_>) -> io::Result<()>;
 pub(crate) struct BoltDatabase {
     path: PathBuf,
     pub(crate) reader: BoltReader,
-    /// Records that replace the file's v2 store bucket. If this is `Some`, the file is treated as
-    /// etcd's own, and etcdd's other buckets (limits, registry and timeline) read as empty.
+    /// Records that replace the file's v2 store bucket. `Some` also means that the file is treated
+    /// as written by etcd, so the other etcdd-specific buckets ([`LIMITS`], [`REGISTRY`] and
+    /// [`TIMELINE`]) read as empty.
     v2: Option<Vec<(Bytes, Bytes)>>,
     /// Set by another thread to cancel a load. Reading the next key then returns a fault.
     pub(super) is_cancelled: AtomicBool,
@@ -92,8 +96,8 @@ impl BoltDatabase {
         Self { v2: Some(Vec::new()), ..self }
     }
 
-    /// Reads a version that is stored as text. The text may end with an etcdd command level, which
-    /// is an error if this release does not support that level.
+    /// Reads a version that is stored as text. The text may end with a [`Level`], which identifies
+    /// the etcdd features that the data needs. Fails if this release does not support that level.
     pub(super) fn version(&self, bucket: &str, key: &[u8]) -> Result<Option<Version>, Error> {
         let parse = |text: &[u8]| CommonVersion::read(str::from_utf8(text).ok()?);
         let common = self.file().read_value(bucket, key, parse)?;
@@ -205,9 +209,9 @@ impl BoltDatabase {
         let engine = target.member.join(&chosen.names.engine);
         let scratch = target.scratch.join("engine");
         let versions = self.read_with_progress((Step::Move, None), on_progress, |file| {
-            // Use the server's options rather than the tool options, so that the files have their
-            // normal size and need fewer syncs. `replace` uses neither the cache nor memtables, so
-            // this costs no memory.
+            // Use `open` rather than `open_for_tools`, so that the engine's files have their normal
+            // size and need fewer syncs. `replace` uses neither the cache nor memtables, so this
+            // costs no memory.
             let into = with_parallel_replace(&chosen.names.engine, chosen.engine.open(&engine)?);
             let sorter = chosen.engine.open_within(
                 &scratch,
@@ -215,13 +219,15 @@ impl BoltDatabase {
                 SCRATCH_MEMTABLES_BYTES,
             )?;
             fill(file, &*sorter, &*into)?;
-            // Quotas and rate limits follow the keys in an ordinary batch, which needs a sync.
+            // `replace` is durable, but quotas and rate limits are written after it in an ordinary
+            // batch, which needs a sync.
             into.sync()
         })?;
         remove_tree(&scratch)?;
         // Reopen the engine, to verify what has actually reached the disk.
         let backend = chosen.engine.open_for_tools(&engine)?;
-        // This is the first time that leases, users and alarms are parsed, so blame the file.
+        // This is the first time that leases, users and alarms are parsed, so an error means that
+        // the input file is invalid. Include its path.
         let published = machine::published(&backend)
             .map_err(|error| Error::DataDir(format!("{}: {error}", self.path.display())))?;
         self.compare(&published, Some(versions), on_progress)?;
@@ -251,7 +257,8 @@ pub(super) fn dump(
     Ok(records)
 }
 
-/// Like [`dump`], for an etcd that replaces this member in a mixed cluster.
+/// Like [`dump`], but writes the database on which etcd will take over from this etcdd member in a
+/// mixed cluster.
 pub(super) fn dump_mixed(
     path: &Path,
     published: &Published,
@@ -284,7 +291,8 @@ fn v2_records(published: &Published) -> Result<Vec<(Bytes, Bytes)>, Fault> {
     Ok(records)
 }
 
-/// Writes a database file from the items that `list` produces. Returns the number of records.
+/// Writes a database file from the items that `produce_items` passes to its visitor. Returns the
+/// number of records.
 fn write_items(
     path: &Path,
     on_progress: ProgressFn<'_>,

@@ -3,6 +3,9 @@
 //! The translation depends only on the entry, so all members of a cluster end up with identical
 //! logs. An entry keeps its index and term. If the destination server has no use for the command,
 //! the entry becomes a no-op.
+//!
+//! This file also classifies the entries of a *mixed cluster*, in which etcd and etcdd members can
+//! run together.
 
 use std::path::Path;
 
@@ -42,13 +45,14 @@ fn command(entry: &Entry, log: &Path) -> Result<Command, Error> {
     })
 }
 
-/// Returns whether etcdd cannot decode the entry, although etcd may have applied it.
+/// Returns whether etcd may have applied the entry, although etcdd cannot decode it.
 fn is_only_for_etcd(entry: &Entry, log: &Path) -> bool {
     command(entry, log).is_err() && UndecodableCommand::read(&entry.data).is_some()
 }
 
 /// Translates an etcd entry for etcdd. The database already contains the effects of all commands up
-/// to index `stored`, so only membership changes and member attributes are kept from those entries.
+/// to `consistent_index`, so only membership changes and member attributes are kept from those
+/// entries.
 pub(super) fn from_etcd(
     entry: Entry,
     stored: Index,
@@ -76,9 +80,12 @@ pub(super) fn from_etcd(
     Ok(Entry { data: state::encode(&command), ..entry })
 }
 
-/// Makes a translated entry have the same result as in etcd, or fails. The results could differ
-/// because the converted state is below the command level [`Level::IMPORTED`]. `published` is the
-/// state after the committed entries that precede this one.
+/// Ensures that a translated entry has the same result as in etcd, and fails if that is impossible.
+/// `published` is the state after the committed entries that precede this one.
+///
+/// The results can differ in two edge cases: a permission with an empty key, and a key whose lease
+/// does not exist. etcdd follows etcd's rules for them only once the cluster has enabled
+/// [`Level::IMPORTED`], and a newly converted cluster has not.
 pub(super) fn preserve_etcd_result(
     entry: Entry,
     published: &Published,
@@ -94,8 +101,8 @@ pub(super) fn preserve_etcd_result(
     }
 }
 
-/// Returns whether applying this entry could take an etcdd member of a mixed cluster out of
-/// service.
+/// Returns whether an etcdd member of a mixed cluster may be unable to apply this entry as etcd
+/// does. Such a member stops serving requests.
 pub(super) fn could_stop_member(
     entry: &Entry,
     version: Version,
@@ -130,8 +137,8 @@ pub(super) fn to_etcd(entry: Entry, auth: &Auth, log: &Path) -> Result<Entry, Er
     }
     let mut command = command(&entry, log)?;
     // Drop etcdd's own commands. Also drop `SetAttributes`: etcd 3.4 does not know it, and etcd
-    // members publish their names at every start. A v2 request has nothing to delete, because the
-    // conversion requires an empty v2 store.
+    // members publish their names at every start. Drop v2 requests too: the caller has checked that
+    // the v2 store is empty and that no entry adds to it, so they have no effect.
     if matches!(
         CommandOp::of(&command),
         CommandOp::RecordBackup(_)
@@ -183,9 +190,9 @@ fn is_version_or_login(command: &Command) -> bool {
     matches!(CommandOp::of(command), LogIn(_) | SetDowngrade(_) | SetVersion(_) | TestDowngrade(_))
 }
 
-/// Returns whether one member may have permitted the command while another would reject it after
-/// the conversion. In transactions, etcd 3.5.1 does not check the permissions for leases, `prev_kv`
-/// and nested transactions.
+/// Returns whether the command's permission check depends on the etcd version. In transactions,
+/// etcd 3.5.1 does not check the permissions for leases, `prev_kv` and nested transactions. So one
+/// member may already have applied the command, while another would reject it after the conversion.
 fn depends_on_version(command: &Command, auth: &Auth) -> bool {
     let is_unchecked = |op: &RequestOp| match &op.request {
         Some(Request::RequestPut(put)) => put.prev_kv || put.lease != 0,

@@ -5,14 +5,16 @@
 //!   member/converting/new        the new data directory, while it is being written
 //!                     former     collects etcd's original files
 //!                     wal-dir    contains the value of --wal-dir, if that flag is set
-//!                     separate   exists if the new files are in a separate directory instead
+//!                     separate   exists if the new files are in a separate directory that an
+//!                                early release wrote, instead of in `new`
 //! ```
 //!
 //! 1. The new files are written. The directory still belongs to etcd, and a retry starts over.
 //! 2. A single rename replaces `member/snap/db` with a placeholder text file. This is the commit
 //!    point: etcd now refuses to start, and etcdd resumes with the remaining steps when it starts.
 //! 3. etcd's files move to `former`, which is then renamed to `member/etcd-former`.
-//! 4. The new files move into place, the `parts` file last.
+//! 4. The new files move into place. The `parts` file, which lists the directory's Raft log and
+//!    engine, moves last, so its presence shows that this step is complete.
 //! 5. `converting` is removed.
 //!
 //! Files are moved one by one, because any directory may be a mount point or a symlink to another
@@ -61,8 +63,8 @@ pub fn former_files(root: &Path) -> Result<Vec<PathBuf>, Error> {
         .collect())
 }
 
-/// Deletes [etcd's original files](former_files), and returns the directories that contained them.
-/// The member may be running.
+/// Deletes [etcd's original files](archived_etcd_dirs), and returns the directories that contained
+/// them. The member may be running.
 ///
 /// # Errors
 ///
@@ -95,8 +97,8 @@ impl<'a> FromEtcdSwap<'a> {
     /// Creates a fresh working directory. Must not be called after the commit.
     pub(super) fn begin(&self) -> Result<(), Error> {
         self.abort()?;
-        // Remove what a conversion to etcd has left. Once the placeholder is written, those
-        // leftovers would look like an unfinished conversion.
+        // Remove the leftovers of an earlier conversion to etcd. Once the placeholder is written,
+        // they would make that conversion look unfinished.
         remove_tree(&self.member.join(LEAVING))?;
         create_dirs(&self.former_dir().join("snap"))?;
         let write_wal_dir =
@@ -155,8 +157,8 @@ impl<'a> FromEtcdSwap<'a> {
     }
 
     /// Checks that `--wal-dir` has not changed since the swap started, so that the log is not split
-    /// between two directories. A different path is accepted if it is not empty, because the log
-    /// directory may have been copied there.
+    /// between two directories. A different directory is accepted if it contains files, because the
+    /// log directory may have been copied there.
     fn check_wal_dir_flag(&self) -> Result<(), Error> {
         let path = self.work_dir.join("wal-dir");
         let remedy = match (fs::read(&path), self.wal_dir) {
@@ -177,6 +179,7 @@ impl<'a> FromEtcdSwap<'a> {
         Err(Error::DataDir(format!("the conversion of {root} is not finished: start {remedy}")))
     }
 
+    /// Moves etcd's log and `.snap` files to `former`, and renames it to `member/etcd-former`.
     fn archive_etcd_files(&self) -> Result<(), Error> {
         let wal = self.wal_dir.map_or_else(|| default_wal_dir(self.root), Path::to_owned);
         for (from, name) in [(snap_dir(self.root), "snap"), (wal, "wal")] {
@@ -204,7 +207,8 @@ impl<'a> FromEtcdSwap<'a> {
         let Some(stores) = StoreNames::read(new)?.filter(|_| StoreNames::file_exists(new)) else {
             return Err(self.missing_data_error(&new.display().to_string()));
         };
-        // An earlier member in this directory may have left a high-water mark behind.
+        // An earlier etcdd member in this directory may have left its high-water mark, the index
+        // that its log was known to reach. That index does not apply to the new log.
         home::HighWaterMark::at(&self.member).reset()?;
         let log = log_dir_name(&stores.log);
         let log_dir = self.wal_dir.map_or_else(|| self.member.join(&log), Path::to_owned);
@@ -214,6 +218,7 @@ impl<'a> FromEtcdSwap<'a> {
         move_entries(new, &self.member, &|name| name == NOTE)
     }
 
+    /// Moves the new files into place from the [separate directory](separate_dir), and removes it.
     fn install_from_separate(&self) -> Result<(), Error> {
         match separate_dir::locate(self.root)? {
             Some(separate) => {
@@ -230,7 +235,8 @@ impl<'a> FromEtcdSwap<'a> {
             }
         }
         // Remove the placeholder, so that a rollback to the release that wrote these files stays
-        // possible. If `snap` is a mount point, it stays, and that release rejects the directory.
+        // possible. If `snap` is a mount point, it cannot be removed, and that release will reject
+        // the directory.
         let snap = snap_dir(self.root);
         match fs::rename(&snap, self.work_dir.join("snap")) {
             Err(error)

@@ -6,7 +6,8 @@
 //!                      └──► term, vote and uncommitted entries: written to the new log
 //! ```
 //!
-//! etcd's files are never modified.
+//! etcd's files are never modified. The entries are translated, so the whole cluster must be
+//! stopped. `mixed_import.rs` handles a member whose peers keep running.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -36,7 +37,8 @@ pub(super) struct EtcdFiles {
     pub(super) database: BoltDatabase,
     /// etcd's consistent index: the last entry whose effect is in the database.
     pub(super) stored: Index,
-    /// The log position at which `members` and `v2_store` were recorded. It is at most `stored`.
+    /// The log position at which `members` and `v2_store` were recorded. Its index is at most
+    /// `consistent_index`.
     pub(super) position: Position,
     pub(super) members: Members,
     pub(super) v2_store: SnapV2Store,
@@ -56,7 +58,7 @@ impl EtcdFiles {
         let dir = snap_dir(root);
         let (database, stored) = open_database(&dir, &opened, &target.scratch)?;
         // etcd does not sync commit index updates. But it applies only committed entries, so the
-        // commit index is at least `stored`.
+        // commit index is at least the consistent index.
         opened.hard_state.commit = opened.hard_state.commit.max(stored);
         if opened.hard_state.commit == Index(0) {
             let text = "has not joined its cluster yet: remove it, and start again";
@@ -68,7 +70,8 @@ impl EtcdFiles {
     }
 
     /// Returns the other members of the cluster. An uncommitted membership change may or may not
-    /// take effect, so it only adds members and URLs, and never removes any.
+    /// take effect, so the result includes the members and URLs that it adds, and also those that
+    /// it removes.
     pub(super) fn other_members(&self) -> Result<Vec<Member>, Error> {
         let mut members = self.members.clone();
         log::for_each_entry(&self.opened, self.position.index, &mut |entry| {
@@ -204,9 +207,10 @@ fn translate(
 
 /// Gives the new log's only segment the name and the length of etcd's last segment.
 ///
-/// `kubeadm` rolls back an upgrade by copying a backup over the data directory. With the same name,
-/// the backup overwrites etcdd's segment, which etcd could not read as a continuation of its own
-/// log. With etcd's length, the log does not start a second segment during the upgrade.
+/// `kubeadm` rolls back an upgrade by copying a backup over the data directory. If etcdd's segment
+/// survived that copy, etcd would fail to read it as a continuation of its own log. Using the same
+/// name ensures that the backup overwrites the segment. Using etcd's length keeps etcdd from
+/// starting a second segment during the upgrade.
 fn match_etcd_segment(etcd_log: &Path, new: &Path, marker: Index) -> Result<(), Error> {
     /// The size to which etcd preallocates its segments.
     const ETCD_SEGMENT_BYTES: u64 = 64_000_000;
@@ -218,6 +222,7 @@ fn match_etcd_segment(etcd_log: &Path, new: &Path, marker: Index) -> Result<(), 
     let (etcd_segments, new_segments) = (segments(etcd_log)?, segments(new)?);
     let (Some(last), [only]) = (etcd_segments.last(), &new_segments[..]) else { return Ok(()) };
     // etcd's tools search for a snapshot marker only in segments that start at or before its index.
+    // Keep the name if renaming would hide the marker from them.
     if first_index(last) > Some(marker) {
         return Ok(());
     }

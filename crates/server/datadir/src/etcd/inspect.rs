@@ -78,8 +78,8 @@ fn compute_status(database: &BoltDatabase) -> Result<SnapshotStatus, Error> {
     Ok(SnapshotStatus { hash, revision, keys: counter.live_keys(), bytes: reader.size(), version })
 }
 
-/// Reads the cluster version from an etcd data directory. Returns `None` for a directory that was
-/// converted from an etcdd-only cluster.
+/// Reads the cluster version from an etcd data directory. Returns `None` if the directory was
+/// converted from an etcdd-only cluster, because that conversion writes no version.
 ///
 /// # Errors
 ///
@@ -132,8 +132,8 @@ pub fn hash_kv(path: &Path, requested: i64) -> Result<FileHashKv, Error> {
     // hashed. Unlike an engine, the file does not link a version to its predecessor, so a first
     // pass finds the superseded ones.
     let (mut counter, mut changed) = (LiveKeyCounter::new(compactions), BTreeMap::new());
-    // etcd treats a key that `revision` deletes as deleted, even if the same revision puts it
-    // again.
+    // If the transaction at `revision` deletes a key and then puts it again, etcd's hash treats the
+    // key as deleted.
     let (mut deleted, mut put_again) = (BTreeSet::new(), BTreeSet::new());
     if compacted.0 > 0 {
         each_version(&file, revision, |stored, _| {
@@ -187,8 +187,9 @@ fn each_version(
 /// is unfinished.
 struct LiveKeyCounter {
     compactions: CompactionRevisions,
-    /// The live keys among the revisions that are being compacted. Any of their versions may
-    /// already be gone, so creations and deletions cannot be counted there.
+    /// The hashes of the live keys in the revisions that an unfinished compaction covers. The
+    /// compaction may already have removed any of their versions, so counting creations and
+    /// deletions would give a wrong result.
     uncertain: BTreeSet<u128>,
     /// The number of creations minus the number of deletions in all other revisions.
     net_created: i64,

@@ -54,7 +54,8 @@ impl JournalRestore {
     ) -> Result<RestoredCluster, Error> {
         check_durable(chosen)?;
         check_no_cluster(journal)?;
-        // Close the connection for now: loading can take longer than the database's idle timeout.
+        // Disconnect from the journal, because loading the file can take longer than the external
+        // database's idle timeout.
         journal.rest();
         let file = SnapshotFile { path: &self.snapshot, skips_hash_check: self.skips_hash_check };
         let database = file.open()?;

@@ -56,12 +56,13 @@ pub enum MigrationOutcome {
     Unchanged,
     /// The version was changed.
     Updated,
-    /// The version was changed despite this error.
+    /// The version was changed despite this error, because of `--force`.
     Forced(Error),
 }
 
 impl StorageMigration {
-    /// Changes the storage version. An etcdd directory always has the newest one.
+    /// Changes the storage version. An etcdd directory always has the newest version, and cannot be
+    /// changed to an older one.
     ///
     /// # Errors
     ///
@@ -102,6 +103,8 @@ impl StorageMigration {
     }
 }
 
+/// Reads the storage version of etcd's database. etcd 3.5 stores none, and is recognized by the
+/// `term` key that older versions lack.
 fn storage_version(root: &Path) -> Result<Version, Error> {
     let (database, _lock) = open_exclusive(root)?;
     match database.version(META, STORAGE_VERSION)? {

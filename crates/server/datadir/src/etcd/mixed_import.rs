@@ -1,15 +1,16 @@
 //! Imports an etcd data directory into a new engine and Raft log while the other members keep
 //! running. The member then continues in a mixed cluster of etcd and etcdd.
 //!
-//! In the diagram, `position` is the entry at which the membership is known, and `stored` is the
-//! last entry whose effect is in etcd's database.
+//! In the diagram, `membership_position` is the entry at which etcd recorded the membership, and
+//! `consistent_index` is the last entry whose effect is in etcd's database. The labels show how the
+//! import applies each range of entries to the new engine.
 //!
 //! ```text
-//!   position            stored            commit            last
-//!      ├──────────────────┼─────────────────┼────────────────┤
-//!       only membership    applied           not applied
-//!       and names applied  unchanged
-//!                 ├──────────── new log, entries unchanged ──┤
+//!   membership_position     consistent_index        commit           last
+//!      ├──────────────────────────┼────────────────────┼───────────────┤
+//!        only membership changes    applied in full      not applied
+//!        and member attributes
+//!                    ├──────────── copied unchanged to the new log ────┤
 //! ```
 //!
 //! This member can become the leader and replicate its entries to etcd, so no entry may be
@@ -44,9 +45,9 @@ pub(super) const RETAINED_ENTRIES_MAX: u64 = 5000;
 const ONLY_ETCD_CAN_APPLY: &str = "only etcd can apply it, and it is not in the database yet; \
     start this member with etcd, write any key with the v3 API, and stop it with SIGTERM";
 
-/// The error text for a directory in which etcd has applied the `etcdctl migrate finish` entry.
-/// etcd treats that entry as a no-op, and so applies all later entries by the rules of a mixed
-/// cluster.
+/// The error text for a directory in which etcd has applied the `etcdctl migrate finish` entry,
+/// which makes the cluster etcdd-only. etcd treats that entry as a no-op, so it may have applied
+/// later entries differently from the other members.
 const MISSED_MIGRATION_FINISH: &str = "it has closed the cluster while this member ran etcd; \
     remove this member, and add it again with etcdd and an empty directory";
 
@@ -55,7 +56,8 @@ pub(super) struct MixedImport<'a> {
     /// The data directory, for error messages.
     pub(super) root: &'a Path,
     pub(super) files: EtcdFiles,
-    /// Describes a peer whose etcd is too old to check all permissions in transactions, if any.
+    /// A description of a peer whose etcd is too old to check all permissions in transactions.
+    /// `None` if there is no such peer.
     pub(super) outdated: Option<String>,
 }
 
@@ -87,15 +89,16 @@ impl MixedImport<'_> {
 
         let position = log::position_at(opened, retained_after);
         let marker = Marker { position, ..machine::marker(machine.published()) };
-        // Unlike in `import.rs`, the segment is not renamed to match etcd's last one. etcd must not
-        // be able to start on a backup that is copied over this log, because it would forget votes.
+        // Unlike in `import.rs`, the segment is not renamed to match etcd's last one. If an old
+        // backup is copied over this log, etcd must fail to start: the backup lacks the votes that
+        // this member has cast since.
         let log_dir = target.member.join(log_dir_name(&chosen.names.log));
         let new = chosen.log.create(&log_site(&log_dir), opened.identity)?;
         log::copy(opened, new, &marker, &mut Ok)
     }
 
-    /// Returns the cluster state to load the database with. It has the cluster version as of
-    /// `stored`. Its v2 store is empty, and is written later.
+    /// Returns the cluster state to load the database with. It has the cluster version as of the
+    /// consistent index. Its v2 store is empty, and is written later.
     fn initial_state(&self) -> Result<MixedClusterState, Error> {
         let EtcdFiles { opened, database, stored, position, members, v2_store, .. } = &self.files;
         let mut version = v2_store.version.or(database.file().cluster_version()?);
@@ -146,9 +149,9 @@ impl MixedImport<'_> {
             if is_fatal && entry.index > *stored {
                 return Err(entries::entry_error(&entry, log, ONLY_ETCD_CAN_APPLY));
             }
-            // Start the new log after the last membership change, because its marker holds the
-            // current membership. Also start after any entry that would stop an etcdd peer, so that
-            // such a peer receives a snapshot instead.
+            // Start the new log after the last membership change, because the log's snapshot marker
+            // contains the current membership. Also start after any entry that etcdd cannot apply,
+            // so that a lagging etcdd peer receives a snapshot instead of that entry.
             if entry.index <= commit && (is_fatal || entry.kind != EntryKind::Normal) {
                 retained_after = retained_after.max(entry.index);
             }
@@ -157,7 +160,8 @@ impl MixedImport<'_> {
         Ok(retained_after)
     }
 
-    /// Returns the v2 store as of `stored`. The content of `any_state` does not affect the result.
+    /// Returns the v2 store as of the consistent index. `empty_state` is only needed to validate
+    /// membership changes.
     fn replay_v2_store(
         &self,
         any_state: &Published,
@@ -174,7 +178,8 @@ impl MixedImport<'_> {
         v2.content()
     }
 
-    /// Applies only the membership changes and member attributes among the entries up to `stored`.
+    /// Applies only the membership changes and member attributes among the entries up to the
+    /// consistent index.
     fn replay_membership(&self, machine: &mut Machine) -> Result<(), Error> {
         let EtcdFiles { opened, stored, position, log, .. } = &self.files;
         log::for_each_entry(opened, opened.marker.position.index, &mut |entry| {
@@ -198,7 +203,8 @@ impl MixedImport<'_> {
         log::for_each_entry(opened, *stored, &mut |entry| {
             if entry.index <= opened.hard_state.commit {
                 let applied = machine.apply(Time::default(), std::slice::from_ref(&entry))?;
-                // Older etcd patch releases apply such an entry, while newer ones reject it.
+                // A divergence risk means that older etcd patch releases apply the entry, while
+                // newer ones reject it.
                 if !applied.divergence_risks.is_empty() {
                     return Err(entries::entry_error(&entry, log, ONLY_ETCD_CAN_APPLY));
                 }

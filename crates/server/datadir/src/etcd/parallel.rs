@@ -23,7 +23,8 @@ type RecordChunk = Result<Vec<TableRecord>, Fault>;
 /// An engine wrapper whose `replace` writes on a new thread, while the calling thread reads.
 struct ParallelReplace(Arc<dyn Backend>);
 
-/// Wraps `engine` so that `replace` writes on another thread. `lsm` already does that itself.
+/// Wraps `engine` so that `replace` writes on another thread. The `lsm` engine is not wrapped,
+/// because it already does so.
 pub(super) fn with_parallel_replace(name: &str, engine: Arc<dyn Backend>) -> Arc<dyn Backend> {
     if name == "lsm" { engine } else { Arc::new(ParallelReplace(engine)) }
 }

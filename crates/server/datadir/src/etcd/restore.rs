@@ -1,4 +1,8 @@
 //! Restores a snapshot file into the data directory of a member of a new cluster.
+//!
+//! A *command level* is the set of commands and rules that a cluster has enabled. It is raised only
+//! once every member's etcdd release supports it. A restored cluster starts at the lowest level
+//! that its data needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -25,7 +29,8 @@ use crate::target::{TargetDir, create_dirs, parent_dir, remove_tree};
 use crate::{ChosenStores, Error, Progress, clean_stop, log, machine};
 
 /// The niceness of the thread that computes the SHA-256. Writing the engine keeps two cores busy,
-/// but verifying it only one. On a two-core machine, the hash therefore uses only idle CPU time.
+/// while verifying the engine uses only one. With a low priority, hashing does not slow down the
+/// writing on a two-core machine, and runs on the idle core during the verification.
 const DIGEST_NICE: i32 = 8;
 
 /// The Raft term of a restored member.
@@ -70,7 +75,8 @@ pub fn bootstrap_members(cluster: &BTreeMap<String, Urls>, token: &str) -> Vec<M
     members
 }
 
-/// Why a restore's flags do not describe a cluster with this member. The messages are etcd's.
+/// An inconsistency between a restore's `--name`, `--initial-cluster` and peer URLs. The messages
+/// match etcd's.
 #[derive(Debug, thiserror::Error)]
 enum InitialClusterError {
     #[error(transparent)]
@@ -153,6 +159,8 @@ impl Restore {
         self.parse_membership().map_err(|why| Error::DataDir(why.to_string()))
     }
 
+    /// Initializes the loaded engine for the new cluster, creates the Raft log, and marks the
+    /// target as finished.
     fn write(
         &self,
         backend: Arc<dyn Backend>,
@@ -174,8 +182,9 @@ impl Restore {
             log::initialize(&mut *opened.log, state, &machine::marker(machine.published()));
         let applied = machine.published().applied.index;
         drop((opened, machine, backend));
-        // The log may be outside the target, so `undo_on_error` does not cover it. Remove it only
-        // from here on, where this call is known to have created it.
+        // The log may be outside the target, so `undo_on_error` does not remove it. Remove it here
+        // on failure. An earlier failure must not do so, because the log might then belong to
+        // another member.
         let written =
             initialized.and_then(|()| write_state_files(&target.member, &log_dir, applied));
         let finished = written.and_then(|()| target.finish(&chosen.names));
@@ -219,7 +228,7 @@ impl Restore {
     }
 }
 
-/// Writes the high-water mark, the timeline record and the clean shutdown record, which a member
+/// Writes the files `high-water-mark`, `timeline.json` and `stopped` in `member`, which the member
 /// would otherwise create later. If the restored directory is copied over an old one, they
 /// overwrite the old member's files, which describe a different history.
 fn write_state_files(member: &Path, log: &Path, applied: Index) -> Result<(), Error> {

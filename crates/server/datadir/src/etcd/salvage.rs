@@ -77,6 +77,7 @@ impl Save {
 }
 
 impl DamagedCopy<'_> {
+    /// Salvages from the member's engine, or from an empty one if that is missing or damaged.
     fn salvage(&self, on_progress: ProgressFn<'_>) -> Result<SalvageReport, Error> {
         let damage = if self.original.chosen.engine.is_there(&self.engine) {
             match self.salvage_with(&self.engine, None, on_progress) {
@@ -91,6 +92,7 @@ impl DamagedCopy<'_> {
         self.salvage_with(&self.target.scratch.join("empty"), Some(damage), on_progress)
     }
 
+    /// Replays the log on the engine in the directory `engine`, and writes the snapshot file.
     fn salvage_with(
         &self,
         engine: &Path,
@@ -150,8 +152,9 @@ impl DamagedCopy<'_> {
             ))),
             Err(fault @ (raftlog::Fault::Corrupt { .. } | raftlog::Fault::Foreign { .. })) => {
                 let mut entries = log.salvage(&site, applied.index)?.into_iter().peekable();
-                // Skip the engine's last applied entry. If its term differs, the log is from a
-                // replaced history, and the check below applies nothing.
+                // Skip the engine's last applied entry. If the log has a different term at that
+                // index, the log has diverged from the engine. The entry is then not skipped, so
+                // the check below fails and nothing is applied.
                 entries.next_if(|entry| (entry.index, entry.term) == (applied.index, applied.term));
                 let next = applied.index.next();
                 if entries

@@ -17,7 +17,8 @@ use crate::source::LockedSource;
 use crate::target::{TargetDir, parent_dir, remove_tree};
 use crate::{Error, Parts, Progress, machine};
 
-/// A restore replaces all members, so the learner limit has no effect on the saved data.
+/// The learner limit for replaying the log. None is enforced, because a restore replaces the saved
+/// membership anyway.
 pub(super) const LEARNERS_MAX: usize = usize::MAX;
 
 /// The settings for saving a data directory to a snapshot file. The fields mirror the arguments of
@@ -90,6 +91,7 @@ impl Save {
         })
     }
 
+    /// Checks that the output path is a regular file, or does not exist yet.
     pub(super) fn check_file(&self) -> Result<(), Error> {
         let file = &self.file;
         if file.file_name().is_none() || file.metadata().is_ok_and(|metadata| !metadata.is_file()) {
@@ -118,6 +120,7 @@ impl Save {
         Ok(saved)
     }
 
+    /// Writes the state to a temporary file, appends the SHA-256, and renames the file into place.
     pub(super) fn write(
         &self,
         published: &Published,

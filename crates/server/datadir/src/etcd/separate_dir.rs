@@ -1,8 +1,9 @@
 //! Finds data that an early etcdd release (commit 93cde8e) converted from etcd into a separate
 //! directory, instead of in place.
 //!
-//! That release left etcd's files in `DIR`, and wrote its own to `DIR.etcdd` or `DIR/etcdd`. There,
-//! the file `member/origin` holds a fingerprint of the etcd database that was converted.
+//! That release left etcd's files in `DIR`, and wrote its own to `DIR.etcdd` or `DIR/etcdd`. In
+//! that separate directory, the file `member/origin` contains a fingerprint of the etcd database
+//! that was converted.
 
 use std::fs::{self, File};
 use std::io::Read;

@@ -90,8 +90,8 @@ pub(super) fn write(dir: &Path, published: &Published) -> Result<(), Error> {
     };
     let Position { term, index } = published.applied;
     let (conf_state, term, index) = (Some(conf_state), Some(term.0), Some(index.0));
-    // Without a cluster version, the file works with every etcd. A member of a mixed cluster needs
-    // the actual version.
+    // Omit the cluster version, so that every etcd version accepts the file. The exception is a
+    // mixed cluster of etcd and etcdd, whose other members keep running at the actual version.
     let version = published.open_version().and(published.cluster_version);
     let snapshot = raftpb::Snapshot {
         data: Some(write_store(&published.members, version, &published.v2_content()?).into()),

@@ -1,5 +1,5 @@
 //! Tests for converting one member of a mixed cluster from etcd to etcdd and back, and for
-//! restores.
+//! restores. A *mixed cluster* is one in which etcd and etcdd members can run together.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -51,6 +51,7 @@ fn put(key: &'static str) -> Bytes {
     encode_command(|command| command.put.get_or_insert_default().key = key.into())
 }
 
+/// Encodes the command that sets the cluster version to `3.minor`.
 fn version(minor: u16) -> Bytes {
     state::encode(&CommonVersion { version: etcd_version(minor), level: Level::FIRST }.command())
 }
@@ -109,6 +110,8 @@ impl Fixture {
         Self::of(entries, 3 + stored.len(), commit)
     }
 
+    /// Writes an etcd data directory with this log. The first `consistent_index` entries are in the
+    /// database, and the first `commit` entries are committed.
     fn of(entries: Vec<Entry>, stored: usize, commit: usize) -> Self {
         let (temp_dir, parts) = (tempfile::tempdir().unwrap(), Parts::compiled_in());
         let root = temp_dir.path().join("data");
@@ -221,7 +224,7 @@ fn open_log(temp_dir: &Path) -> Opened {
 fn a_round_trip_through_etcdd_preserves_version_vote_and_entries() {
     let fixture = Fixture::typical();
     assert_eq!(fixture.adopt(Ok(RUNNING)), Ok(vec![2, 3]));
-    assert_eq!(fixture.adopt(Err(Error::DataDir("not asked".to_owned()))), Ok(Vec::new()));
+    assert_eq!(fixture.adopt(Err(Error::DataDir("must not probe".to_owned()))), Ok(Vec::new()));
     let check_state = || {
         let published = fixture.published().unwrap();
         let versions = (published.cluster_version, published.open_version());
@@ -278,7 +281,7 @@ fn the_peer_probe_includes_members_that_are_only_in_the_log() {
     }
     assert_eq!(Fixture::of(entries, 3, 4).adopt(Ok(ConversionPeers::Stopped)), Ok(vec![3, 4]));
     let alone = Fixture::of(state::bootstrap(&[member(1)]), 1, 1);
-    assert_eq!(alone.adopt(Err(Error::DataDir("not asked".to_owned()))), Ok(Vec::new()));
+    assert_eq!(alone.adopt(Err(Error::DataDir("must not probe".to_owned()))), Ok(Vec::new()));
 }
 
 #[test]
@@ -386,7 +389,8 @@ fn an_unreadable_conversion_to_etcd_counts_as_committed() {
 #[test]
 fn a_conversion_to_etcd_resumes_after_a_crash_at_any_step() {
     let (parts, count) = (Parts::compiled_in(), ToEtcdSwap::steps().len());
-    // `None` stops before the commit. The second-to-last step hands the directory over to etcd.
+    // `steps_done` is the number of steps that run after the commit. `None` simulates a crash
+    // before the commit. The second-to-last step hands the directory over to etcd.
     for done in [None].into_iter().chain((0..count).map(Some)) {
         let fixture = Fixture::typical().with_wal_dir();
         fixture.adopt(Ok(RUNNING)).unwrap();

@@ -61,8 +61,8 @@ impl Conversion {
     }
 
     /// Converts a member of a mixed cluster to etcd in place. The other members may keep running.
-    /// Only `data_dir` and `wal_dir` are used. etcd and etcdd never both accept the directory, and
-    /// a second call resumes an interrupted conversion.
+    /// Only `data_dir` and `wal_dir` are used. At no point do both etcd and etcdd accept the
+    /// directory. If the conversion is interrupted, a second call resumes it.
     ///
     /// Returns `None` if the directory already belongs to etcd, or if this call only finished
     /// moving the files that an earlier call wrote and verified.
@@ -226,8 +226,11 @@ fn no_data_error(root: &Path) -> Error {
     Error::DataDir(format!("{} holds no data", root.display()))
 }
 
-/// Applies the committed entries that a crash kept from reaching the engine, except those that can
-/// be left to etcd. Older etcd versions do not know all commands of an etcdd-only cluster.
+/// Applies the committed entries that are missing from the engine, for example after a crash.
+///
+/// For an etcdd-only cluster, this applies all of them if possible, because older etcd versions do
+/// not support all of its commands. For a mixed cluster, it stops after the last entry that
+/// switches between mixed and etcdd-only.
 fn apply_committed(opened: &Opened, backend: &Arc<dyn Backend>) -> Result<Arc<Published>, Error> {
     let mut machine = machine::open(backend, 0)?;
     check_log_matches_engine(opened, machine.published())?;
@@ -239,8 +242,8 @@ fn apply_committed(opened: &Opened, backend: &Arc<dyn Backend>) -> Result<Arc<Pu
         Ok(())
     })?;
     apply_up_to(opened, &mut machine, last_transition)?;
-    // In a mixed cluster, leave the remaining entries to etcd. It can also apply an entry that
-    // stopped this member.
+    // In a mixed cluster, leave the remaining entries to etcd. They may include an entry that etcdd
+    // cannot apply, but etcd can.
     if machine.published().open_version().is_none() || machine.published().applied.index == Index(0)
     {
         apply_up_to(opened, &mut machine, commit)?;
@@ -253,8 +256,8 @@ fn apply_up_to(opened: &Opened, machine: &mut Machine, last: Index) -> Result<()
     let mut should_apply = true;
     log::for_each_chunk(opened, machine.published().applied.index, &mut |mut chunk| {
         chunk.retain(|entry| {
-            // Stop before a learner is added. That depends on `--max-learners`, so etcd must
-            // decide.
+            // Stop before an entry that adds a learner. Its result depends on `--max-learners`,
+            // which is unknown here, so leave it to etcd.
             should_apply &= entry.index <= last && !adds_learner(entry);
             should_apply
         });

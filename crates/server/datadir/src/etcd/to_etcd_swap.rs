@@ -1,6 +1,10 @@
 //! Replaces etcdd's files in a data directory with files converted for etcd. The swap can be
 //! resumed after a crash at any step.
 //!
+//! The *placeholder* is a text file that etcdd keeps at `member/snap/db`, so that etcd refuses to
+//! start on the directory. The file `member/parts` lists the Raft log and the engine that etcdd
+//! uses.
+//!
 //! ```text
 //!   member/leaving/new         the new data directory, while it is being written
 //!                  committed   the commit marker; contains the value of --wal-dir, if any
@@ -10,7 +14,7 @@
 //! 2. `committed` is created atomically. etcdd now refuses to start, and so does etcd, because
 //!    `member/snap/db` is still etcdd's placeholder file. A retry resumes with the remaining steps.
 //! 3. etcdd's files are deleted, and so are etcd's original files from an earlier conversion. The
-//!    `parts` file goes last: while it exists, the log directory holds the old log.
+//!    `parts` file is deleted last, because a retry deletes the log only while that file exists.
 //! 4. The new log and the `.snap` file move into place.
 //! 5. A single rename replaces the placeholder with the database. The directory now belongs to
 //!    etcd.
@@ -163,7 +167,7 @@ impl<'a> ToEtcdSwap<'a> {
                 .is_some_and(|extension| extension == "wal" || extension == "tmp")
         };
         // Keep the directories, because each may be a mount point or a symlink to another disk.
-        // `member/wal` can hold a stale log from before the member was given a `--wal-dir`.
+        // `member/wal` can hold a stale log from before the member was started with `--wal-dir`.
         remove_entries(&default_wal_dir(self.root), &is_segment)?;
         if let Some(wal_dir) = self.wal_dir {
             let is_non_wal_log_file = |name: &OsString| stores.log != WAL && name != "lost+found";

@@ -1,9 +1,10 @@
-//! Replays etcd's v2 store along an etcd log, and translates the requests that modify it.
+//! Replays an etcd log against etcd's v2 store, and translates the requests that modify the store
+//! into etcdd commands.
 //!
 //! The v2 store's index is not recorded in the log, and membership changes advance it too. So an
-//! in-memory copy of the store applies every entry, and each translated request carries the index
-//! that preceded it. The result depends only on the entries up to that request, so all members end
-//! up with identical logs.
+//! in-memory copy of the store applies every entry, and each translated request records the store's
+//! index from just before it. The result depends only on the entries up to that request, so all
+//! members end up with identical logs.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use crate::Error;
 pub(super) struct SnapV2Store {
     /// The keys, users and roles.
     pub(super) nodes: Vec<Node>,
+    /// The store's current index, which every change advances.
     pub(super) index: u64,
     /// The v2 index of the last write to `nodes`.
     pub(super) last_write: u64,
@@ -68,7 +70,7 @@ impl V2Replay {
     }
 
     /// Applies the next entry. Returns the translated command if the entry modifies v2 keys, users
-    /// or roles. The content of `state` does not affect the result.
+    /// or roles. `state` is only used to validate membership changes.
     pub(super) fn apply_entry(
         &mut self,
         entry: &Entry,

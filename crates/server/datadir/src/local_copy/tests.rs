@@ -1,3 +1,6 @@
+//! Tests for the data directory of a member that uses a journal (a shared log in an external
+//! database) instead of Raft, and for restoring a snapshot into a journal.
+
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,6 +22,7 @@ const CLUSTER: ClusterId = ClusterId(7);
 const HARD_STATE: HardState = HardState { term: Term(3), vote: Some(NodeId(9)), commit: Index(0) };
 const APPLIED: Position = Position { term: Term(3), index: Index(1) };
 
+/// The data directory of a journal member, inside a temporary directory.
 struct Fixture {
     temp_dir: TempDir,
     root: PathBuf,
@@ -65,6 +69,7 @@ impl Fixture {
         JournalMemberData::open(&data, || self.chosen.engine.open_for_tools(&data.engine))
     }
 
+    /// Opens the engine and the log, as a member of `cluster` does at startup.
     fn begin(&self, cluster: ClusterId) -> Result<(Arc<dyn Backend>, Opened), Error> {
         self.open()?.into_stores(cluster)
     }

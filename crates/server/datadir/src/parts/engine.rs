@@ -22,8 +22,8 @@ const KIND: PartKind = PartKind {
 
 /// A factory for a storage engine that `--backend` can choose.
 pub trait EnginePart: Send + Sync {
-    /// Opens the engine in this directory, or creates it there. The engine has the directory to
-    /// itself.
+    /// Opens the engine in this directory, or creates it there. Nothing else stores files in the
+    /// directory.
     ///
     /// # Errors
     ///
@@ -73,6 +73,7 @@ pub trait EnginePart: Send + Sync {
     }
 }
 
+/// Returns the engines that Cargo features have compiled in. The first one is the default.
 pub(super) fn compiled_in() -> Choices<dyn EnginePart> {
     Choices::of(
         KIND,
@@ -113,6 +114,7 @@ mod on_disk {
 
     /// A built-in engine that stores its data on disk.
     pub(super) struct DiskEnginePart {
+        /// The limits for [`EnginePart::open_for_tools`].
         tool_limits: MemoryLimits,
         open: fn(&Path, MemoryLimits) -> OpenEngineResult,
     }
@@ -207,8 +209,8 @@ mod memory {
 
     use super::{Arc, Backend, EnginePart, Fault, Path};
 
-    /// An in-memory engine. Its data is lost when the process exits, so a member always starts
-    /// without one.
+    /// An in-memory engine. Its data is lost when the process exits, so a member always starts with
+    /// an empty state.
     pub(super) struct MemoryEnginePart;
 
     impl EnginePart for MemoryEnginePart {

@@ -1,4 +1,5 @@
-//! The local log of a member that uses a journal, which is a shared log in an external database.
+//! Implements the local log of a member that uses a journal, which is a shared log in an external
+//! database.
 //!
 //! The journal stores the entries, so this log keeps them only in memory. It persists just a
 //! *leader record*, in `member/witness/reign`: the latest term and leader that the member has seen.
@@ -50,7 +51,8 @@ struct LeaderRecord {
     leader: Option<NodeId>,
 }
 
-/// An in-memory log that persists each new term and vote as the leader record.
+/// An in-memory log that persists each new term and vote as the leader record. With a journal, the
+/// vote in the hard state is the leader that the member has seen.
 struct JournalMemberLog {
     entries: Box<dyn RaftLog>,
     identity: Identity,

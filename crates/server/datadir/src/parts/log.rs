@@ -42,9 +42,9 @@ pub trait LogPart: Send + Sync {
     /// Fails if the log is unreadable or damaged, or if another process is using it.
     fn open(&self, site: &LogSite<'_>) -> Result<Opened, Fault>;
 
-    /// Like [`open`](Self::open), but with the progress of the engine that the log belongs to. If a
-    /// backup was copied over the directory, a log with several files can use this to distinguish
-    /// its own files from leftovers.
+    /// Like [`open`](Self::open), but also receives the engine's applied position, and the log's
+    /// file names at the last clean shutdown. If a backup was copied over the directory, a log with
+    /// several files can use them to distinguish its own files from leftovers.
     ///
     /// # Errors
     ///
@@ -84,13 +84,14 @@ pub trait LogPart: Send + Sync {
 /// The location of a Raft log, and whether to sync it.
 #[derive(Clone, Copy, Debug)]
 pub struct LogSite<'a> {
-    /// The log's directory, which need not exist before the log is created. The log has it to
-    /// itself, except for the ballast file `reserve` if the log is on a separate disk.
+    /// The log's directory, which need not exist before the log is created. Nothing else stores
+    /// files in it, except that a log on a separate disk shares it with the ballast file `reserve`.
     pub directory: &'a Path,
     /// Whether to skip fsync (`--unsafe-no-fsync`). A machine crash can then destroy the whole log.
     pub skips_syncs: bool,
 }
 
+/// Returns the logs that Cargo features have compiled in. The first one is the default.
 pub(super) fn compiled_in() -> Choices<dyn LogPart> {
     Choices::of(
         KIND,
@@ -253,7 +254,7 @@ mod memory {
     use super::{Fault, Identity, LogPart, LogSite, Opened};
 
     /// An in-memory Raft log. Its data is lost when the process exits, so a member always starts
-    /// without one.
+    /// with a new log.
     struct MemoryLogPart;
 
     pub(super) fn part() -> Arc<dyn LogPart> {

@@ -57,7 +57,8 @@ fn write_etcd_dir(root: &Path, requests: &[V2Request]) {
     opened.log.sync().unwrap();
 }
 
-/// Checks the v2 nodes that the next test's requests create. Returns the state's command level.
+/// Checks the v2 nodes that the requests in the test below create. Returns the state's command
+/// level.
 fn check_nodes(root: &Path) -> state::Level {
     let stopped = StoppedMember::find(&Parts::compiled_in(), root, None).unwrap();
     let backend = stopped.chosen.engine.open_for_tools(&stopped.engine).unwrap();
