@@ -1,5 +1,5 @@
 //! Token and password errors. Each message starts with the text that etcd or its libraries use, and
-//! names the option or file in parentheses.
+//! adds the option or file in parentheses.
 
 /// An error from parsing token options, loading a key, signing a token or hashing a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

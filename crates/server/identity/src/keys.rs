@@ -17,7 +17,7 @@ use crate::Error;
 use crate::method::{KeyPairAlgorithm, SigningMethod, SigningScheme};
 use crate::pss::{self, PssHash};
 
-/// A key file named by the `priv-key` or `pub-key` option.
+/// A key file specified by the `priv-key` or `pub-key` option.
 pub(crate) struct KeyFile<'a> {
     pub(crate) option: &'static str,
     pub(crate) path: &'a str,
@@ -27,8 +27,9 @@ pub(crate) struct KeyFile<'a> {
 
 /// The keys of a signing method.
 pub(crate) enum JwtKey {
+    /// An HMAC secret, which both signs and verifies.
     Secret(hmac::Key),
-    /// Without a private key, tokens can only be verified.
+    /// An asymmetric key pair. Without a private key, tokens can only be verified.
     Pair {
         private: Option<JwtPrivateKey>,
         public: ParsedPublicKey,
@@ -105,8 +106,9 @@ impl JwtKey {
     pub(crate) fn is_valid_signature(&self, message: &[u8], signature: &[u8]) -> bool {
         match self {
             Self::Secret(key) => hmac::verify(key, message, signature).is_ok(),
-            // Try the parsed key first. It is faster, but for RSA-PSS it accepts only the salt
-            // length that members use when they sign. Then fall back to accepting any salt length.
+            // Try the parsed key first. It is faster, but for RSA-PSS it accepts only a salt as
+            // long as the hash, which is what members use when they sign. Then fall back to
+            // accepting any salt length.
             Self::Pair { public, pss, .. } => {
                 let is_valid_with_any_salt = |(hash, key): &(PssHash, Vec<u8>)| {
                     pss::is_valid_signature(key, *hash, message, signature)

@@ -7,8 +7,8 @@
 //!
 //! [`AuthToken`] selects the kind of token that members use. This crate signs and verifies `jwt`
 //! tokens. `simple` tokens are stored in each member's memory, and this crate only generates their
-//! random prefix ([`fresh_prefix`]). [`Passwords`] computes hashes on Tokio's blocking threads,
-//! because each takes tens of milliseconds.
+//! random prefix ([`random_token_prefix`]). [`Passwords`] computes hashes on Tokio's blocking
+//! threads, because each takes tens of milliseconds.
 //!
 //! # Invariants
 //!
@@ -20,7 +20,7 @@
 //!
 //! # Out of scope
 //!
-//! This crate knows nothing about users, roles or gRPC.
+//! This crate does not handle users, roles or gRPC.
 //!
 //! # Where to start
 //!

@@ -14,6 +14,7 @@ pub(crate) struct SigningMethod {
     pub(crate) scheme: SigningScheme,
 }
 
+/// The kind of key that a signing method uses, with its algorithm.
 #[derive(Clone, Copy)]
 pub(crate) enum SigningScheme {
     /// The same secret signs and verifies.
@@ -25,7 +26,7 @@ pub(crate) enum SigningScheme {
 /// An asymmetric signature algorithm.
 #[derive(Clone, Copy)]
 pub(crate) enum KeyPairAlgorithm {
-    /// `pss` is the hash algorithm if the method uses PSS padding.
+    /// RSA. `pss` is the hash algorithm if the method uses PSS padding.
     Rsa {
         signing: &'static RsaSignatureEncoding,
         verification: &'static RsaParameters,
@@ -35,7 +36,7 @@ pub(crate) enum KeyPairAlgorithm {
     Ed25519,
 }
 
-/// All methods that etcd knows, except `none`, which it rejects for tokens.
+/// All signing methods of etcd's JWT library, except `none`, which etcd rejects.
 const METHODS: [SigningMethod; 13] = [
     secret("HS256", hmac::HMAC_SHA256),
     secret("HS384", hmac::HMAC_SHA384),

@@ -26,7 +26,7 @@ pub enum AuthToken {
 
 impl AuthToken {
     /// Parses a value such as `simple` or `jwt,priv-key=a.pem,sign-method=RS256,ttl=10m`, and loads
-    /// the files that it names.
+    /// the key files that it specifies.
     ///
     /// # Errors
     ///
@@ -77,7 +77,8 @@ fn parse_jwt_options(mut options: BTreeMap<&str, &str>) -> Result<Jwt, Error> {
     Ok(Jwt::new(method, JwtKey::load(method, private, public)?, ttl))
 }
 
-/// Reads the file that an option names. An empty file counts as a missing option.
+/// Reads the key file at `path`, which is the value of `option`. An empty file counts as a missing
+/// option.
 fn read_key_file<'a>(
     option: &'static str,
     path: Option<&'a str>,

@@ -19,7 +19,8 @@ const COST_MIN: u32 = 4;
 const COST_MAX: u32 = 31;
 const COST_DEFAULT: u32 = 10;
 
-/// The maximum length of a password that can be hashed. Verification ignores any bytes beyond it.
+/// The maximum length of a password that can be hashed. Verification ignores any bytes beyond this
+/// length.
 const PASSWORD_BYTES_MAX: usize = 72;
 
 /// The maximum number of queued requests. All clients authenticate at once after a restart, so the

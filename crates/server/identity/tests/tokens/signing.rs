@@ -56,12 +56,12 @@ fn all_key_formats_of_golang_jwt_are_accepted() {
 
 #[test]
 fn pem_files_may_have_crlf_and_a_byte_order_mark() {
-    let dir = tempfile::tempdir().expect("the system has temporary files");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("key.pem");
     for name in ["rsa-public.pem", "rsa.pem"] {
         let text = std::fs::read_to_string(fixture_path(name)).expect("the fixtures are complete");
         let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
-        std::fs::write(&file, text).expect("the folder is writable");
+        std::fs::write(&file, text).expect("the directory is writable");
         let option = if name == "rsa.pem" { "priv-key" } else { "pub-key" };
         let key = jwt(&format!("sign-method=RS256,{option}={}", file.display()));
         assert_eq!(key.verify(&golang_token("RS256"), unix_time(CREATED)), Some(alice()), "{name}");

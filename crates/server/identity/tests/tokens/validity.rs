@@ -149,7 +149,7 @@ fn altered_tokens_are_not_valid() {
             assert_eq!(key.verify(&token[..length], unix_time(CREATED)), None, "{method} {length}");
             let mut altered = token.clone().into_bytes();
             let index = random.usize(..token.len() - 1);
-            altered[index] = *random.choice(b"azAZ09-_.=\0 ").expect("there are characters");
+            altered[index] = *random.choice(b"azAZ09-_.=\0 ").expect("the list is not empty");
             let altered = String::from_utf8(altered).expect("the characters are ASCII");
             if altered != token {
                 assert_eq!(key.verify(&altered, unix_time(CREATED)), None, "{altered}");
