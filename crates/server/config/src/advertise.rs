@@ -6,9 +6,9 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
 
 use urls::{Url, Urls};
 
-/// Returns the comma-separated URLs at which other machines can reach these listeners. A wildcard
-/// host is replaced by one of the local addresses that `own` returns. Returns `None` if none of
-/// them is reachable from other machines.
+/// Returns the comma-separated URLs at which other machines can reach `listen_urls`. A wildcard
+/// host is replaced by one of the addresses that `local_ips` returns. Returns `None` if a wildcard
+/// must be replaced, but none of those addresses is reachable from other machines.
 pub(crate) fn reachable_urls(listening: &Urls, own: impl Fn() -> Vec<IpAddr>) -> Option<String> {
     let advertised_url = |url: &Url| {
         let Some(listen_ip) = url.host().parse::<IpAddr>().ok().filter(IpAddr::is_unspecified)
@@ -23,9 +23,10 @@ pub(crate) fn reachable_urls(listening: &Urls, own: impl Fn() -> Vec<IpAddr>) ->
     Some(listening.iter().map(advertised_url).collect::<Option<Vec<_>>>()?.join(","))
 }
 
-/// Like [`reachable_urls`], but names this machine in the same style as the bootstrap members. If
-/// their URLs have IP addresses, this uses the one that is local. Otherwise it uses the host name
-/// `name` within their domain.
+/// Like [`reachable_urls`], but follows the addressing scheme of the bootstrap members
+/// (`--autopilot-founders`). If their URLs contain IP addresses, a wildcard host is replaced by the
+/// address that belongs to this machine. Otherwise it is replaced by the host name `name`, followed
+/// by the domain of the bootstrap members.
 pub(crate) fn urls_like_bootstrap_members(
     listening: &Urls,
     bootstrap_urls: &Urls,

@@ -10,9 +10,9 @@ pub struct AuditConfig {
     pub outputs: Vec<LogOutput>,
     /// The rotation settings, which are shared with the main log.
     pub rotation: Option<Rotation>,
-    /// `--audit-log-reads`
+    /// `--audit-log-reads`: whether reads and watches are audited too.
     pub includes_reads: bool,
-    /// `--audit-log-exclude-prefixes`
+    /// `--audit-log-exclude-prefixes`: the key prefixes whose reads and writes are not audited.
     pub excluded_prefixes: Vec<String>,
 }
 

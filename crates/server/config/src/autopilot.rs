@@ -1,5 +1,9 @@
 //! The flags for the autopilot, which manages a cluster automatically: it bootstraps and joins
 //! members, replaces dead voters, renews certificates, and saves and restores backups.
+//!
+//! The *bootstrap members* (`--autopilot-founders`) are the members that create a new cluster. A
+//! *machine* is a host that was set up with `etcdd init` or `etcdd join`. A *recipient* is an `age`
+//! public key to which backups are encrypted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -20,36 +24,40 @@ pub const RECIPIENTS_FLAG: &str = "backup-encrypt-to";
 /// configuration file means nanoseconds.
 const PERIOD_MIN: Duration = Duration::from_secs(1);
 
-/// The minimum certificate lifetime. Half of the lifetime is available for renewal.
+/// The minimum certificate lifetime. It must leave time for a renewal, which has only half of the
+/// lifetime to succeed.
 const CERTIFICATE_LIFETIME_MIN: Duration = Duration::from_secs(15);
 
 /// The settings for automatic cluster management, certificates and backups.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct AutopilotConfig {
-    /// `--autopilot`
+    /// `--autopilot`: whether the autopilot is enabled.
     pub is_on: bool,
     /// `--autopilot-founders`: the peer URLs of the bootstrap members, sorted.
     pub founders: Vec<Url>,
-    /// `--autopilot-peers`
+    /// `--autopilot-peers`: additional peer URLs at which to look for the cluster.
     pub peers: Vec<Url>,
-    /// `--autopilot-replace-after`
+    /// `--autopilot-replace-after`: how long a voter may be down before it is replaced.
     pub replace_after: Duration,
-    /// `--autopilot-restore`: whether empty bootstrap members restore a backup.
+    /// `--autopilot-restore`: whether a backup is restored if none of the bootstrap members has
+    /// data.
     pub restores: bool,
     /// Which backup is restored.
     pub restore: RestoreConfig,
     /// The backup settings, or `None` if there is neither a backup target nor a restore source.
     pub backups: Option<BackupConfig>,
-    /// `--certificate-life`
+    /// `--certificate-life`: the lifetime of the certificates that this member signs.
     pub certificate_life: Duration,
-    /// `--leader-priority`
+    /// `--leader-priority`: the healthy voter with the highest priority becomes the leader.
     pub leader_priority: i64,
-    /// `--machine-dir`
+    /// `--machine-dir`: the directory with this machine's certificates, which `etcdd init` or
+    /// `etcdd join` creates.
     pub machine_dir: Option<PathBuf>,
-    /// `--backup-spill-dir`
+    /// `--backup-spill-dir`: the directory for a backup's temporary files if the data directory
+    /// lacks the space.
     pub backup_spill_dir: Option<PathBuf>,
-    /// `--tls-san`, in canonical form.
+    /// `--tls-san`: additional SANs for the server certificate, in canonical form.
     pub sans: BTreeSet<String>,
     /// The explicitly set flags that joining machines inherit. Empty without `--machine-dir`.
     pub inherited_flags: BTreeMap<String, String>,
@@ -59,15 +67,17 @@ pub struct AutopilotConfig {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct RestoreConfig {
-    /// `--autopilot-restore-from`
+    /// `--autopilot-restore-from`: the directory or bucket to restore from, instead of the backup
+    /// target.
     pub source: Option<String>,
-    /// `--autopilot-restore-number`
+    /// `--autopilot-restore-number`: the number of the backup to restore.
     pub number: Option<i64>,
-    /// `--autopilot-restore-rev`
+    /// `--autopilot-restore-rev`: the revision to restore.
     pub revision: Option<i64>,
-    /// `--autopilot-restore-time`
+    /// `--autopilot-restore-time`: the point in time to restore.
     pub time: Option<String>,
-    /// `--autopilot-restore-skip-hash-check`
+    /// `--autopilot-restore-skip-hash-check`: whether to restore data that does not match the
+    /// recorded hash.
     pub skips_hash_check: bool,
     /// Whether the restore is run by `etcdd init`, which has no log and prints progress to standard
     /// error.
@@ -78,15 +88,16 @@ pub struct RestoreConfig {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BackupConfig {
-    /// `--backup-target`
+    /// `--backup-target`: the directory or bucket that stores the backups. It defaults to
+    /// `--autopilot-restore-from`.
     pub target: String,
-    /// `--backup-interval`
+    /// `--backup-interval`: the time between backups.
     pub interval: Duration,
-    /// `--backup-keep-for`
+    /// `--backup-keep-for`: the retention period for point-in-time restores.
     pub keep_for: Duration,
-    /// `--backup-encrypt-to`
+    /// `--backup-encrypt-to`: the `age` public keys to which backups are encrypted.
     pub recipients: Vec<String>,
-    /// `--backup-identity-file`
+    /// `--backup-identity-file`: the file with the `age` private key, for restoring.
     pub identity_file: Option<PathBuf>,
     /// Whether the member saves backups. Otherwise it only restores from the target.
     pub saves: bool,
@@ -110,10 +121,10 @@ pub enum AutopilotFlagError {
     /// The first flag is set without the second.
     #[error("--{0} needs --{1}")]
     MissingFlag(&'static str, &'static str),
-    /// A journal is combined with flags that need Raft.
+    /// `--journal` (consensus through PostgreSQL) is combined with flags that need Raft.
     #[error("--journal does not go with --autopilot or --leader-priority")]
     Journal,
-    /// The autopilot has no machine to contact.
+    /// `--autopilot` is set, but no flag specifies where to find the other members.
     #[error("--autopilot needs --autopilot-founders or --autopilot-peers")]
     NoPeers,
     /// A flag has a URL with an unsupported scheme.
@@ -128,6 +139,7 @@ impl AutopilotConfig {
             .map_err(|error| BadConfig::Cluster(error.to_string()))
     }
 
+    /// Parses the flags without checking how they are combined.
     pub(crate) fn read(settings: &RawSettings) -> Result<Self, AutopilotFlagError> {
         let path = |flag| Some(settings.text(flag)).filter(|it| !it.is_empty()).map(PathBuf::from);
         let at_least = |flag, min| {
@@ -184,7 +196,8 @@ pub(crate) fn canonical_host(host: &str) -> String {
 }
 
 fn parse_sans(list: &str) -> Result<BTreeSet<String>, AutopilotFlagError> {
-    // A machine sends this list to a voter, which limits requests to a few kilobytes.
+    // A machine sends this list in its certificate request, and the voter that signs the
+    // certificate accepts only a few kilobytes.
     const BYTES_MAX: usize = 2_000;
     if list.len() > BYTES_MAX {
         return Err(AutopilotFlagError::SansTooLong(BYTES_MAX));
@@ -204,7 +217,8 @@ fn check_combinations(settings: &RawSettings) -> Result<(), AutopilotFlagError> 
     let defaults = RawSettings::defaults();
     let is_set = |flag: &str| settings.value(flag) != defaults.value(flag);
     for (flag, required) in [
-        // Otherwise each member would bootstrap a separate cluster.
+        // Without `--autopilot`, the peers in these flags would be ignored, and each member would
+        // bootstrap a separate cluster.
         ("autopilot-founders", "autopilot"),
         ("autopilot-peers", "autopilot"),
         ("machine-dir", "autopilot"),

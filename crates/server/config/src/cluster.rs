@@ -20,8 +20,8 @@ use crate::table::NAME_DEFAULT;
 use crate::value::SettingValue;
 use crate::{BadConfig, RawSettings};
 
-/// How often the leader checks for learners to promote. A promoted learner lags by at most this
-/// interval.
+/// How often the leader checks for learners to promote. When a learner is promoted, it lags behind
+/// the leader by at most this interval.
 const LEARNER_PROMOTION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The settings for cluster discovery, consistency checks, disaster recovery and etcdd's
@@ -29,39 +29,45 @@ const LEARNER_PROMOTION_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ClusterConfig {
-    /// `--unsafe-allow-outdated-etcd`
+    /// `--unsafe-allow-outdated-etcd`: whether to serve alongside an etcd version that lacks some
+    /// RBAC checks, although the members' data can then diverge.
     pub allow_outdated_etcd: bool,
     /// The audit log settings.
     pub audit: AuditConfig,
-    /// `--auto-promote-learners`
+    /// `--auto-promote-learners`: whether the leader promotes learners that have caught up.
     pub auto_promote_learners: bool,
-    /// `--auto-repair`
+    /// `--auto-repair`: whether damaged, missing or diverged data is replaced with a copy from the
+    /// peers.
     pub auto_repair: bool,
     /// The settings for the autopilot (automatic cluster management).
     pub autopilot: AutopilotConfig,
-    /// `--backend-batch-interval`
+    /// `--backend-batch-interval`: how often a single-member cluster syncs its storage engine.
     pub backend_batch_interval: Option<Duration>,
-    /// `--client-cert-optional`
+    /// `--client-cert-optional`: whether password logins need no client certificate while
+    /// authentication is enabled.
     pub client_cert_optional: bool,
-    /// `--root-password-file`
+    /// `--root-password-file`: the file with the root password, for enabling authentication at
+    /// startup.
     pub root_password_file: Option<PathBuf>,
-    /// `--divert-clients`
+    /// `--divert-clients`: whether clients are made to fail over while this member is partitioned,
+    /// lagging, stalled or out of disk space.
     pub divert_clients: bool,
-    /// `--enable-console`
+    /// `--enable-console`: whether the web console is served.
     pub enable_console: bool,
     /// `--enable-v2`: whether this member serves the v2 API. All members store its data.
     pub enable_v2: bool,
-    /// `--force-new-cluster`
+    /// Whether `--force-new-cluster` is set, or `--force-new-cluster-on` selects this member.
     pub force_new: bool,
-    /// `--force-new-cluster-again`
+    /// `--force-new-cluster-again`: the token from the log that confirms a repeated
+    /// `--force-new-cluster`.
     pub force_again: String,
     /// The `ID` in `--force-new-cluster-on=NAME@ID`. Each ID takes effect only once per data
     /// directory.
     pub force_id: Option<String>,
     /// Whether `--force-new-cluster-on` is set.
     force_names_member: bool,
-    /// Whether a forced start counts as interrupted until `etcdd join` has finished its remaining
-    /// steps.
+    /// Whether this start is one step of `etcdd join --force-new-cluster`. The forced recovery then
+    /// counts as interrupted until that command has finished its remaining steps.
     pub force_has_more_steps: bool,
     /// `--corrupt-check-time`; `None` disables the check.
     pub corrupt_check_interval: Option<Duration>,
@@ -77,9 +83,10 @@ pub struct ClusterConfig {
     pub discovery_token: String,
     /// `--discovery-endpoints`, and the other client options for the discovery service.
     pub discovery_client: client::Options,
-    /// `--hide-tenant-metrics`
+    /// `--hide-tenant-metrics`: whether `/metrics` omits the metrics that contain user names and
+    /// key prefixes.
     pub hide_tenant_metrics: bool,
-    /// The `--journal*` settings, or `None` if no journal is configured.
+    /// The `--journal*` settings, or `None` if the member does not store its log in PostgreSQL.
     pub journal: Option<JournalConfig>,
     /// `--learner-serves`: whether this member serves all client calls while it is a learner.
     pub learner_serves: bool,
@@ -98,21 +105,22 @@ pub struct ClusterConfig {
     pub(crate) discovery_insecure_transport: bool,
 }
 
-/// The settings for the journal: the log in PostgreSQL that orders entries with
+/// The settings for the journal: the PostgreSQL database that stores and orders the log with
 /// `--consensus=journal`.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct JournalConfig {
     /// `--journal`, `--journal-cluster` and `--journal-password-file`.
     pub location: JournalLocation,
-    /// `--journal-checkpoint-bytes`: no checkpoint is stored while the journal's entries are
-    /// smaller than this in total.
+    /// `--journal-checkpoint-bytes`: the minimum total size of the journal's entries before a
+    /// checkpoint (a snapshot of the state) is stored.
     pub checkpoint_bytes_min: u64,
 }
 
 impl ClusterConfig {
-    /// Returns whether `--force-new-cluster` is ignored when it is repeated on a later start. This
-    /// is the case in setups where many members may share their flags.
+    /// Returns whether `--force-new-cluster` takes effect only once, and is ignored on later
+    /// starts. This applies with `--autopilot` and `--force-new-cluster-on`, where members often
+    /// share their flags.
     #[doc(hidden)]
     #[must_use]
     pub fn is_force_one_shot(&self) -> bool {
@@ -203,8 +211,8 @@ fn snapshot_rate_limit(text: &str) -> Result<Option<NonZeroU64>, BadConfig> {
     }
 }
 
-/// Returns the members in `--initial-cluster`, or only this member. With discovery, the others are
-/// looked up at startup.
+/// Returns the members in `--initial-cluster`, or only this member if that flag does not apply.
+/// With discovery, the other members are looked up at startup.
 pub(crate) fn initial_cluster(settings: &RawSettings) -> Result<BTreeMap<String, Urls>, BadConfig> {
     let name = settings.text("name");
     // As in etcd, the default list applies only with the default `--name`. A member that uses a
@@ -256,7 +264,8 @@ fn check_discovery(settings: &RawSettings) -> Result<(), &'static str> {
     if !endpoints.is_empty() && endpoints.split(',').any(|one| one.trim().is_empty()) {
         return Err("--discovery-endpoints must not contain empty endpoints");
     }
-    // Otherwise each member would bootstrap a separate cluster.
+    // Without `--discovery-srv`, the flag would be ignored, and each member would bootstrap a
+    // separate cluster.
     if discovery_method_count(settings) == 0
         && !is_listed
         && !settings.text("discovery-srv-name").is_empty()

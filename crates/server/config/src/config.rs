@@ -132,14 +132,13 @@ pub struct Config {
     pub bcrypt_cost: u64,
     /// `--unsafe-no-fsync`
     pub unsafe_no_fsync: bool,
-    /// `--raft-log`: the name of the implementation to use, or `None` for the default. The next
-    /// three fields work the same way.
+    /// `--raft-log`: the name of the Raft log implementation, or `None` for the default.
     pub raft_log: Option<String>,
-    /// `--backend`
+    /// `--backend`: the name of the storage engine, or `None` for the default.
     pub backend: Option<String>,
-    /// `--peer-transport`
+    /// `--peer-transport`: the name of the peer transport, or `None` for the default.
     pub peer_transport: Option<String>,
-    /// `--consensus`
+    /// `--consensus`: the name of the consensus implementation, or `None` for the default.
     pub consensus: Option<String>,
     /// Whether all peer URL flags are unset. A transport that does not support `http` then uses the
     /// default URLs with its own scheme.
@@ -191,8 +190,8 @@ const KEEPALIVE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(20);
 /// grpc-go's minimum keepalive interval. Shorter settings are raised to it.
 const KEEPALIVE_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-/// The upper bound for `--max-request-bytes`. A message's length field has 32 bits, and the message
-/// contains more than the request.
+/// The upper bound for `--max-request-bytes`. It leaves room for the rest of the message that
+/// carries a request, whose length must fit in 32 bits.
 const REQUEST_BYTES_MAX: usize = 1 << 30;
 
 const PEER_URL_DEFAULT: &str = "http://localhost:2380";
@@ -307,6 +306,7 @@ impl Config {
         Ok(self)
     }
 
+    /// Validates the URLs, the Raft timeouts and the TLS settings.
     fn check(&self) -> Result<(), BadConfig> {
         let all = [&self.listen_peer_urls, &self.listen_client_urls];
         let others = self.http.listen_urls.iter().chain(&self.listen_metrics_urls);
@@ -446,6 +446,7 @@ fn infer_local_address(advertised: &Urls) -> Option<IpAddr> {
     addresses.find(|address| !address.to_canonical().is_loopback() && !address.is_unspecified())
 }
 
+/// Rejects advertised URLs that have no host. `form` describes the expected format in the error.
 fn check_hosts(flag: &'static str, form: &'static str, urls: &Urls) -> Result<(), BadConfig> {
     match urls.iter().find(|url| !url.is_unix() && url.host().is_empty()) {
         Some(url) => {

@@ -89,7 +89,8 @@ impl TracingConfig {
 fn parse_grpc_target(target: &str) -> Option<String> {
     host_and_port(target).or_else(|| {
         let (scheme, rest) = target.split_once(':')?;
-        // `//` introduces the URI's server name, which must be empty.
+        // `//` introduces the URI authority, where a DNS server would be specified. It must be
+        // empty.
         let path = rest
             .strip_prefix("//")
             .map_or(Some(rest), |path| path.starts_with('/').then_some(path));

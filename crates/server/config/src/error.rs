@@ -34,7 +34,7 @@ pub enum Error {
     /// The data directory cannot be used.
     #[error("{0}")]
     DataDir(String),
-    /// The member has stopped for this reason.
+    /// The member has stopped. Contains the reason.
     #[error("{}", describe(.0))]
     Ended(Ending),
     /// The storage engine has failed.

@@ -134,7 +134,7 @@ const ETCDD_LIST_FLAGS: [&str; 6] = [
     "tls-san",
 ];
 
-/// etcd's flags whose values are lists in the file.
+/// etcd's flags whose values are lists in the file. As in etcd, a single string is an error.
 const ETCD_LIST_FLAGS: [&str; 7] = [
     CLIENT_COMMON_NAMES,
     "cipher-suites",
@@ -314,11 +314,12 @@ fn key_matches(a: &str, b: &str) -> bool {
     a.eq_ignore_ascii_case(b)
 }
 
-/// A value does not fit its flag's type. The text describes the value as Go's error does.
+/// The error for a value that does not match its flag's type. Contains Go's description of the
+/// value, such as `string` or `number -1`.
 struct WrongType(String);
 
 /// Converts a YAML value to the text that a user would write on the command line, or to `None` if
-/// the default applies. On a type mismatch, the error names the type that was found.
+/// the default applies.
 fn flag_text(flag: &FlagDefinition, value: &Yaml) -> Result<Option<String>, WrongType> {
     let keeps_default =
         matches!(flag.kind, SettingType::Gates | SettingType::OneOf(_) | SettingType::Urls)
@@ -336,8 +337,8 @@ fn flag_text(flag: &FlagDefinition, value: &Yaml) -> Result<Option<String>, Wron
             value,
         ) => Some(number_text(flag, value)?).filter(|text| !is_zero_cert_validity(flag, text)),
         (_, Yaml::Text(text)) if text.is_empty() && keeps_default => None,
-        // `v2-deprecation` is the only flag of this type, and etcd accepts any value for it in a
-        // file.
+        // `v2-deprecation` is the only flag of this type. etcd accepts any value for it in a file,
+        // so replace an invalid value with a valid one.
         (SettingType::SomeOf(words), Yaml::Text(text)) if flag.kind.parse(text).is_err() => {
             words.first().map(|word| (*word).to_owned())
         }

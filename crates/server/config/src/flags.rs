@@ -332,15 +332,15 @@ impl RawSettings {
         Ok(true)
     }
 
-    /// Reads the environment variables of the flags that are not set. It is an error to set both a
-    /// flag and its variable, even if the variable is empty, so that users need not know which
-    /// takes precedence.
+    /// Applies the environment variables of the flags that are not on the command line. It is an
+    /// error to set both a flag and its variable, even if the variable is empty, so that users need
+    /// not know which takes precedence.
     pub(crate) fn parse_env_vars(
         &mut self,
         mut variables: BTreeMap<String, String>,
     ) -> Result<(), FlagParseError> {
-        // This looks like the variable of `--version`, but etcd's container images set it to their
-        // version.
+        // `ETCD_VERSION` must not set `--version`, because etcd's container images store their
+        // version in it.
         if let Some((name, value)) = variables.remove_entry("ETCD_VERSION") {
             self.notices.push(StartupNotice::SpecialVariable { name, value });
         }
@@ -367,7 +367,8 @@ impl RawSettings {
             }
         }
         for legacy in LegacyFlag::all() {
-            // The current name takes precedence. The legacy variable is then reported as unknown.
+            // If the replacement flag is already set, it takes precedence. The legacy environment
+            // variable is then reported as unknown.
             if legacy.gate.is_none() && self.is_set_explicitly(legacy.flag) {
                 continue;
             }
@@ -388,6 +389,8 @@ impl RawSettings {
         last_error.map_or(Ok(()), |last_error| Err(FlagParseError::Invalid(last_error)))
     }
 
+    /// Parses and stores the value of a flag. Feature gates are added to those that are already
+    /// set.
     fn set(
         &mut self,
         flag: &FlagDefinition,
@@ -575,6 +578,7 @@ fn not_a_flag(argument: &str) -> FlagParseError {
     FlagParseError::Invalid(format!("{:?} is not a valid flag", redact_url_credentials(argument)))
 }
 
+/// The prefix of all environment variables that set flags.
 const PREFIX: &str = "ETCD_";
 
 const CONFIG_FILE_ENV_VAR: &str = "ETCD_CONFIG_FILE";

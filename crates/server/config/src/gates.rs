@@ -23,7 +23,7 @@ enum GateStage {
 enum GateSupport {
     /// The gate works as in etcd.
     Full,
-    /// The gate is accepted but has no effect, for this reason.
+    /// The gate is accepted but has no effect. Contains the reason.
     WithoutEffect(&'static str),
 }
 
@@ -105,8 +105,8 @@ impl FeatureGates {
         self
     }
 
-    /// Returns whether a gate is enabled. The last value that was set for the gate wins, then the
-    /// first value that was set for its whole stage, and then the default.
+    /// Returns whether a gate is enabled. The last value that was set for the gate wins. If there
+    /// is none, the first `AllAlpha` or `AllBeta` value for its stage applies, or else the default.
     pub(crate) fn is_on(&self, name: &str) -> bool {
         let gate = GATES.iter().find(|gate| gate.name == name);
         self.is_enabled(gate.unwrap_or_else(|| panic!("there is no gate {name}")))

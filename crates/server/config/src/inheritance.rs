@@ -1,5 +1,5 @@
-//! Decides which flags a machine inherits when it joins or restores a cluster that was created with
-//! `etcdd init`.
+//! Decides which flags a machine (a host) inherits from the cluster when it joins or restores a
+//! cluster that was created with `etcdd init`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -39,8 +39,8 @@ pub fn is_inherited(name: &str, value: &str) -> bool {
         && (!name.starts_with("listen-") || has_only_wildcard_urls())
 }
 
-/// Returns the correct environment variable for a name that resembles a flag but that a member
-/// would ignore, such as `ETCD_LOG_LEVEL` for `ETCDD_LOG_LEVEL`.
+/// Suggests the correct spelling of a misspelled environment variable, such as `ETCD_LOG_LEVEL` for
+/// `ETCDD_LOG_LEVEL`. Returns `None` if `name` is already correct, or resembles no flag.
 #[must_use]
 pub fn suggest_env_var(name: &str) -> Option<String> {
     let lower = name.to_lowercase().replace('_', "-");
@@ -50,8 +50,8 @@ pub fn suggest_env_var(name: &str) -> Option<String> {
     (variable != name).then_some(variable)
 }
 
-/// Returns the flags that a joining machine needs, in addition to its defaults, to run with these
-/// settings.
+/// Returns the flags that a joining machine must inherit to run with these settings. Flags are
+/// omitted if the machine would default to the same value.
 pub(crate) fn inherited_flags(settings: &RawSettings) -> BTreeMap<String, String> {
     // If one of the `INIT_DEFAULTS` is not set here, pass on the flag's ordinary default. Otherwise
     // `etcdd join` would apply its own default.

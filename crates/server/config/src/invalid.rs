@@ -85,7 +85,8 @@ pub enum BadConfig {
     /// The peer URL with this address needs TLS, but no certificate is configured.
     #[error("cannot listen on TLS for {0}: KeyFile and CertFile are not presented")]
     NoPeerCertificate(String),
-    /// A pluggable component is not compiled in, or does not support the other settings.
+    /// A pluggable component, such as a storage engine or a peer transport, is not compiled in, or
+    /// does not support the other settings.
     #[error("{0}")]
     Part(String),
     /// This server does not support the scheme of a URL.

@@ -16,7 +16,8 @@
 //!
 //! # Out of scope
 //!
-//! This crate knows nothing about a running member, or about which components are compiled in.
+//! This crate does not depend on a running member, or on which storage engines, Raft logs and
+//! transports are compiled in.
 //!
 //! # Where to start
 //!

@@ -1,4 +1,5 @@
-//! Live settings: the flags that `etcdctl config set` can change without restarting members.
+//! Live settings: the flags that `etcdctl config set` can change on all members without a restart.
+//! The manual and the error messages call them *shared settings*.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,10 +16,10 @@ use crate::invalid::BadConfig;
 /// Why the shared settings of a cluster cannot be changed as requested.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SharedSettingError {
-    /// The first field is not a shared setting. The second lists those that are.
+    /// A name is not a shared setting. Contains that name, and the list of valid names.
     #[error("{0:?} is not a shared setting; these are: {1}")]
     Unknown(String, String),
-    /// Compaction by revision lacks a number of revisions.
+    /// The compaction mode is `revision`, but the retention is not a number of revisions.
     #[error(
         "auto-compaction-mode=revision needs auto-compaction-retention with a number of \
          revisions, such as 10000"
@@ -100,7 +101,8 @@ impl Config {
         ))
     }
 
-    /// Returns the SANs that the member's server certificate needs.
+    /// Returns the SANs that the member's server certificate needs: the advertised client hosts,
+    /// `own_host` and `--tls-san`.
     #[must_use]
     pub fn server_names(&self, own_host: &str) -> BTreeSet<String> {
         let advertised = self.advertise_client_urls.iter().filter(|url| !url.is_unix());

@@ -141,7 +141,8 @@ impl LogConfig {
         }
         let outputs = outputs(&settings.list("log-outputs"))?;
         let rotation = if settings.bool("enable-log-rotation") {
-            // Rotation may be meant for the audit log alone.
+            // Rotation also applies to the audit log. If that is enabled, `--log-outputs` need not
+            // contain a file.
             let has_file = outputs.iter().any(|output| matches!(output, LogOutput::File(_)));
             if has_file || settings.text("audit-log-outputs").is_empty() {
                 check_rotation_outputs(&outputs)?;
@@ -257,6 +258,7 @@ fn unmarshal_error(value: &Json, target: &str) -> RotationConfigError {
 /// The name of the systemd journal in `--log-outputs`.
 const JOURNAL: &str = "systemd/journal";
 
+/// Parses the items of `--log-outputs`, and removes duplicates.
 fn outputs(words: &[&str]) -> Result<Vec<LogOutput>, BadConfig> {
     if words.len() > 1 && words.contains(&JOURNAL) {
         let words = go::quote_each(words);

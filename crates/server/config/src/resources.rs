@@ -5,7 +5,7 @@ use std::path::Path;
 
 use budget::{LIMIT_BYTES_MIN, Memory};
 
-/// Why `--memory-limit` is invalid. Each variant has its value.
+/// Why `--memory-limit` is invalid. Each variant contains the rejected value.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum MemoryLimitError {
     #[error("--memory-limit={}: a member needs at least {}MiB", .0, LIMIT_BYTES_MIN >> 20)]
@@ -28,14 +28,17 @@ pub(crate) fn memory_limit(text: &str) -> Result<Option<u64>, MemoryLimitError> 
 
 /// Creates the default memory budget: half of the machine's RAM, or three quarters of the cgroup
 /// limit if that is less. The other half of the RAM is left for the page cache, which holds the
-/// engine's files. There is no limit if the system does not report its memory. A single large read
-/// may also use the cgroup's last quarter, as it would in etcd.
+/// storage engine's files. There is no limit if the system does not report its memory.
+///
+/// A single large read may exceed the budget by a third, which is the remaining quarter of the
+/// cgroup limit. etcd would use that memory too.
 pub(crate) fn default_memory() -> Memory {
     detect_memory_budget(|path| fs::read_to_string(path).ok())
 }
 
-/// Computes the default budget from the `/proc` and `/sys` files that `read` returns. The caches
-/// scale only with a cgroup limit, because the machine's RAM is shared with other processes.
+/// Computes the default budget from the `/proc` and `/sys` files that `read` returns. The member's
+/// caches grow beyond their default sizes only under a cgroup limit, because the machine's RAM is
+/// shared with other processes.
 fn detect_memory_budget(read: impl Fn(&Path) -> Option<String>) -> Memory {
     let machine = machine_bytes(&read).map_or(u64::MAX, |bytes| bytes / 2);
     let cgroup = cgroup_bytes(&read).map_or(u64::MAX, |bytes| bytes / 4 * 3);

@@ -42,14 +42,14 @@ pub(crate) fn peer_tls(
         let common_names = list(settings, "peer-cert-allowed-cn");
         allowed(common_names, list(settings, "peer-cert-allowed-hostname"))
     };
-    // A forged SRV record can name any host that has a publicly trusted certificate. As in etcd,
-    // peer certificates must therefore be valid for the discovery domain, unless the cluster has
-    // its own CA.
+    // A forged SRV record could point to any host that has a publicly trusted certificate. As in
+    // etcd, peer certificates must therefore be valid for the discovery domain, unless the cluster
+    // has its own CA.
     let domain = settings.text("discovery-srv");
     Ok(tls::Settings {
         revoked: file(settings, "peer-crl-file"),
         server_name: (!domain.is_empty() && common.trusted.is_none()).then(|| domain.to_owned()),
-        // etcd ignores these flags if no certificate is configured.
+        // etcd ignores the `--peer-cert-allowed-*` flags if no certificate is configured.
         allowed: if common.own.is_some() { names()? } else { Allowed::All },
         checks_addresses: !settings.bool("peer-skip-client-san-verification"),
         protocol: protocol.clone(),

@@ -1,6 +1,6 @@
 //! Formats a member's settings for the `starting an etcd server` log line. The fields and their
-//! order match etcd's, because tools parse them. Some settings are also reported in metrics, or
-//! compared between members.
+//! order match etcd's, because tools parse them. This module also lists the feature gates for
+//! metrics, and the settings that are compared between members.
 
 use std::env::consts::OS;
 use std::thread;
@@ -36,7 +36,7 @@ impl Config {
     }
 
     /// Returns the fields of the startup log line. `is_initialized` is whether the member already
-    /// has a Raft log, and therefore knows its cluster.
+    /// has a Raft log, and therefore belongs to a cluster.
     #[doc(hidden)]
     pub fn startup_log_fields(&self, is_initialized: bool, release: &str) -> Vec<StartupLogField> {
         let mut fields = build_fields(release);
@@ -74,8 +74,8 @@ impl Config {
         if autopilot.machine_dir.is_some() {
             settings.push(("certificate-life", go::format_duration(autopilot.certificate_life)));
         }
-        // Only the journal is listed, because the other consensus implementations can be combined
-        // in one cluster.
+        // `--consensus` is listed only for `journal`, because members with the other consensus
+        // implementations can be mixed in one cluster.
         if let Some(journal) = &self.cluster.journal {
             settings.push(("consensus", "journal".to_owned()));
             settings.push(("journal-checkpoint-bytes", journal.checkpoint_bytes_min.to_string()));
@@ -104,7 +104,7 @@ impl Config {
 
     fn address_fields(&self, is_initialized: bool) -> [StartupLogField; 11] {
         let metrics = self.listen_metrics_urls.as_ref().map_or_else(Vec::new, Urls::to_strings);
-        // etcd ignores these flags once the member knows its cluster.
+        // etcd ignores `--initial-cluster` and its token once the member is initialized.
         let (cluster, token) = match is_initialized {
             true => (String::new(), ""),
             false => (format_initial_cluster(&self.initial_cluster), &*self.initial_cluster_token),

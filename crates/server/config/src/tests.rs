@@ -1,3 +1,5 @@
+//! Tests for building and validating a [`Config`], and helpers that the other tests share.
+
 use std::path::Path;
 use std::time::Duration;
 

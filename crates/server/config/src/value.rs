@@ -73,11 +73,11 @@ pub(crate) enum ValueError {
 }
 
 impl SettingType {
-    /// Parses a value of this type. The error is the reason as it appears in Go's error message.
+    /// Parses a value of this type. Errors have the same messages as in etcd.
     pub(crate) fn parse(self, text: &str) -> Result<SettingValue, ValueError> {
         match self {
             Self::Bool => go::parse_bool(text).map(SettingValue::Bool).map_err(ValueError::Number),
-            // Go's `flag` package does not say what is wrong with a duration.
+            // Go's `flag` package reports only "parse error" for an invalid duration.
             Self::Duration => go::parse_nanoseconds(text)
                 .map(|nanoseconds| SettingValue::Duration { nanoseconds })
                 .map_err(|_| ValueError::Duration),

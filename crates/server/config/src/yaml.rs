@@ -54,9 +54,11 @@ struct YamlTreeBuilder {
     open: Vec<(OpenYamlCollection, Option<String>)>,
     /// The anchored values, by anchor name.
     anchored: BTreeMap<String, Yaml>,
+    /// The number of values that aliases have copied so far.
     copies: usize,
 }
 
+/// A list or map whose end has not been parsed yet.
 enum OpenYamlCollection {
     List(Vec<Yaml>),
     /// The entries so far, and the key whose value comes next.

@@ -1,3 +1,5 @@
+//! Tests for reading configuration files.
+
 use super::super::table::FLAGS;
 use super::{
     ConfigFile, ETCD_LIST_FLAGS, ETCDD_LIST_FLAGS, FLAGS_WITHOUT_KEY, SECTIONS, top_level_flag,
@@ -112,10 +114,10 @@ fn common_encodings_and_line_endings_are_accepted() {
     for empty in ["", "\n", "# nothing\r\n", "{}"] {
         assert_eq!(read(empty), ConfigFile::default(), "{empty:?}");
     }
-    let latin = ConfigFile::parse(b"name: Gr\xf6\xdfe\n").expect_err("it is not UTF-8").to_string();
+    let latin = ConfigFile::parse(b"name: Gr\xf6\xdfe\n").expect_err("invalid UTF-8").to_string();
     assert_eq!(latin, "error converting YAML to JSON: yaml: invalid leading UTF-8 octet");
     let nul =
-        ConfigFile::parse(b"n\0a\0m\0e\0").expect_err("it is UTF-16 without a mark").to_string();
+        ConfigFile::parse(b"n\0a\0m\0e\0").expect_err("UTF-16 needs a byte-order mark").to_string();
     assert!(nul.ends_with("yaml: control characters are not allowed"), "{nul}");
 }
 

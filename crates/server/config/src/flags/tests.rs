@@ -1,3 +1,5 @@
+//! Tests for parsing flags and environment variables, and for their precedence.
+
 use std::collections::BTreeSet;
 
 use super::{FlagParseError, Invocation, RawSettings, StartupNotice, parse};
@@ -14,12 +16,12 @@ fn try_settings(
     let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     match parse(arguments, variables)? {
         Invocation::Run(settings) => Ok(settings),
-        other => panic!("asked for {other:?}"),
+        other => panic!("expected settings, got {other:?}"),
     }
 }
 
 fn parse_error(arguments: &[&str], variables: &[(&str, &str)]) -> FlagParseError {
-    try_settings(arguments, variables).expect_err("it is misused")
+    try_settings(arguments, variables).expect_err("the arguments are invalid")
 }
 
 #[test]
@@ -41,7 +43,7 @@ fn all_go_flag_syntaxes_are_accepted() {
     let is_on = |name| gates.gates().is_on(name);
     assert!(is_on("LeaseCheckpoint") && is_on("LeaseCheckpointPersist"));
     let value = settings(&["--initial-cluster", "a=b"]);
-    assert_eq!(value.text("initial-cluster"), "a=b", "only the first = counts");
+    assert_eq!(value.text("initial-cluster"), "a=b", "a value may contain =");
 }
 
 #[test]
@@ -91,7 +93,7 @@ fn the_log_flags_of_etcd_3_4_are_accepted() {
 
 #[test]
 fn legacy_file_keys_apply_unless_current_keys_override_them() {
-    let dir = tempfile::tempdir().expect("a folder can be made");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let path = dir.path().join("etcd.yaml");
     let text = "\
 experimental-initial-corrupt-check: true
@@ -206,7 +208,7 @@ fn environment_variables_set_flags() {
 fn settings_from_file(text: &str, arguments: &[&str]) -> Result<RawSettings, FlagParseError> {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let path = dir.path().join("etcd.yml");
-    std::fs::write(&path, text).expect("it can be written");
+    std::fs::write(&path, text).expect("the file is writable");
     let file = format!("--config-file={}", path.display());
     let variables = [("ETCD_NAME", "variable"), ("ETCD_NONSENSE", "1"), ("ETCD_CONFIG_FILE", "x")];
     try_settings(&[&[file.as_str()], arguments].concat(), &variables)
@@ -314,7 +316,7 @@ fn flags_are_unique_and_have_valid_defaults() {
 
 #[test]
 fn passwords_in_unknown_environment_variables_are_redacted() {
-    let settings = try_settings(&[], &[("ETCD_ROOT_PASSWORD", "secret")]).expect("it only warns");
+    let settings = try_settings(&[], &[("ETCD_ROOT_PASSWORD", "secret")]).expect("valid flags");
     assert_eq!(
         settings.notices,
         [StartupNotice::UnknownVariable("ETCD_ROOT_PASSWORD=(hidden)".into())]
@@ -325,7 +327,7 @@ fn passwords_in_unknown_environment_variables_are_redacted() {
 fn the_journal_url_is_redacted_in_notices_and_errors() {
     let url = "postgres://user:secret@localhost/database";
     let variables = ["ETCD_JOURNAL", "ETCD_JOURNAL_URL", "ETCD_DATABASE"].map(|name| (name, url));
-    let settings = try_settings(&[], &variables).expect("it only warns");
+    let settings = try_settings(&[], &variables).expect("valid flags");
     assert_eq!((settings.text("journal"), settings.notices.len()), (url, 3));
     assert!(!format!("{:?}", settings.notices).contains("secret"), "{:?}", settings.notices);
     for argument in [url.to_owned(), format!("---journal={url}"), format!("--jornal={url}")] {

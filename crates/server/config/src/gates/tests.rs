@@ -1,7 +1,9 @@
+//! Tests for parsing and merging feature gates.
+
 use super::FeatureGates;
 
 fn gates(texts: &[&str]) -> FeatureGates {
-    let parsed = texts.iter().map(|text| FeatureGates::parse(text).expect("it is a list of gates"));
+    let parsed = texts.iter().map(|text| FeatureGates::parse(text).expect("the gates are valid"));
     parsed.fold(FeatureGates::default(), FeatureGates::merge)
 }
 

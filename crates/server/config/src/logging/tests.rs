@@ -1,3 +1,5 @@
+//! Tests for the logging flags.
+
 use std::time::Duration;
 
 use super::super::tests::settings;
@@ -53,7 +55,7 @@ fn rotation_options_and_defaults_match_etcd() {
     let rotation = |json: &str| {
         let json = format!("--log-rotation-config-json={json}");
         log(&["--enable-log-rotation", "--log-outputs=a.log", &json])
-            .expect("the rules are valid")
+            .expect("the options are valid")
             .rotation
             .expect("rotation is enabled")
     };
@@ -78,9 +80,9 @@ fn rotation_options_and_defaults_match_etcd() {
             compresses: true,
         }
     );
-    assert_eq!(log(&["--log-outputs=a.log"]).expect("it is valid").rotation, None);
+    assert_eq!(log(&["--log-outputs=a.log"]).expect("the flags are valid").rotation, None);
     let several = ["--enable-log-rotation", "--log-outputs=a.log,stdout"];
-    assert!(log(&several).expect("standard output is no file").rotation.is_some());
+    assert!(log(&several).expect("only one output is a file").rotation.is_some());
 }
 
 #[test]
@@ -112,7 +114,7 @@ fn invalid_rotation_settings_produce_etcds_error_messages() {
 
 #[test]
 fn the_systemd_journal_cannot_be_combined_with_other_outputs() {
-    let journal = log(&["--log-outputs=systemd/journal"]).expect("it is valid");
+    let journal = log(&["--log-outputs=systemd/journal"]).expect("the flags are valid");
     assert_eq!(journal.outputs, [LogOutput::Journal]);
     assert_eq!(
         config_error(&["--log-outputs=stderr,systemd/journal"]),

@@ -1,3 +1,5 @@
+//! Tests for the TLS flags.
+
 use std::path::Path;
 
 use tls::{Allowed, Pair};
@@ -54,8 +56,8 @@ fn a_config_file_can_restrict_client_common_names() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let path = dir.path().join("etcd.yml");
     let section = "client-transport-security: {cert-file: c, key-file: k, allowed-cn: [a, b]}";
-    std::fs::write(&path, section).expect("it can be written");
-    let config = config(&["--config-file", path.to_str().expect("it is text")]);
+    std::fs::write(&path, section).expect("the file is writable");
+    let config = config(&["--config-file", path.to_str().expect("the path is UTF-8")]);
     assert_eq!(config.client_tls.allowed, Allowed::CommonNames(vec!["a".into(), "b".into()]));
 }
 

@@ -3,7 +3,7 @@
 use super::row::{FlagDefinition, no_effect};
 use crate::value::SettingType;
 
-/// Flags that etcd ignores with a warning.
+/// Obsolete flags that etcd itself ignores with a warning. They do not appear in `--help`.
 pub(crate) const IGNORED: [&str; 15] = [
     "cluster-active-size",
     "cluster-remove-delay",
@@ -22,6 +22,7 @@ pub(crate) const IGNORED: [&str; 15] = [
     "vv",
 ];
 
+/// Flags that work in etcd but have no effect in etcdd, each with the reason.
 pub(super) const WITHOUT_EFFECT: &[FlagDefinition] = &[
     no_effect(
         "backend-batch-limit",

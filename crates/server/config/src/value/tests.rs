@@ -1,3 +1,5 @@
+//! Tests that flag values are parsed as in Go.
+
 use super::{SettingType, SettingValue};
 
 #[test]

@@ -1,4 +1,4 @@
-//! Why a configuration file is not valid YAML.
+//! The errors that parsing a YAML configuration file can return.
 
 /// Why a file is not YAML that etcd accepts. The messages are etcd's.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

@@ -72,8 +72,8 @@ fn parse_with_libyaml(text: &str) -> Result<YamlEvents, YamlError> {
     }
 }
 
-/// Formats an error like etcd's Go parser, which counts lines from 0 and corrects that only for
-/// scanner errors.
+/// Converts an error, with the line number that etcd's Go parser would report. That parser counts
+/// lines from 0, and adds 1 only for scanner errors.
 fn format_error(error: &libyaml_safer::Error) -> YamlError {
     let line = error.problem_mark().map_or(0, |mark| mark.line);
     let line = line + u64::from(line == 0 || error.kind() == ErrorKind::Scanner);
@@ -84,7 +84,7 @@ fn parse_yaml_1_2(text: &str) -> Option<YamlEvents> {
     let mut events = Vec::new();
     for parsed in saphyr_parser::Parser::new_from_str(text) {
         let (event, span) = parsed.ok()?;
-        // This parser numbers the anchors from 1.
+        // This parser numbers the anchors from 1, and 0 means no anchor.
         let (event, anchor) = match event {
             Standard::DocumentEnd => break,
             Standard::Alias(anchor) => (YamlEvent::Alias(anchor.to_string()), 0),
@@ -104,8 +104,8 @@ fn parse_yaml_1_2(text: &str) -> Option<YamlEvents> {
     Some(events)
 }
 
-/// Applies an explicit tag: `!!str` makes any scalar a string, and any other tag has the type
-/// inferred even if the scalar is quoted.
+/// Applies an explicit tag. `!!str` makes any scalar a string. With any other tag, the type is
+/// inferred from the text, even if the scalar is quoted.
 fn apply_tag(form_from_style: ScalarForm, tag: Option<&str>) -> ScalarForm {
     match tag {
         None => form_from_style,

@@ -1,3 +1,5 @@
+//! Tests for the YAML parser.
+
 use super::{ALIAS_COPIES_MAX, DEPTH_MAX, Yaml, parse};
 
 fn map<const N: usize>(entries: [(&str, Yaml); N]) -> Yaml {
@@ -66,9 +68,9 @@ fn aliases_and_merge_keys_are_resolved() {
     let other = map([("cert", text("c")), ("key", text("other"))]);
     let read = parse("a: &tls\n  cert: c\n  key: k\nb: *tls\nc:\n  <<: *tls\n  key: other\n");
     assert_eq!(read, Ok(map([("a", tls.clone()), ("b", tls), ("c", other)])));
-    let error = parse("a: &a\n  b: *a\n").expect_err("it contains itself").to_string();
+    let error = parse("a: &a\n  b: *a\n").expect_err("the alias is recursive").to_string();
     assert!(error.contains("contains itself"), "{error}");
-    let error = parse("a: 1\n<<: 2\n").expect_err("a number is no map").to_string();
+    let error = parse("a: 1\n<<: 2\n").expect_err("only maps can be merged").to_string();
     assert!(error.contains("map merge requires map"), "{error}");
 }
 
@@ -121,7 +123,7 @@ fn errors_include_a_line_number() {
 #[test]
 fn nesting_depth_and_alias_expansion_are_limited() {
     let deep = "[".repeat(DEPTH_MAX + 1) + &"]".repeat(DEPTH_MAX + 1);
-    let error = parse(&deep).expect_err("it is too deep").to_string();
+    let error = parse(&deep).expect_err("the lists are nested too deeply").to_string();
     assert!(error.ends_with("exceeded max depth of 64"), "{error}");
     let mut lines = "a0: &a0 [1, 1]\n".to_owned();
     for line in 1..ALIAS_COPIES_MAX.ilog2() + 2 {
