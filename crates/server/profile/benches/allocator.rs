@@ -27,7 +27,7 @@ fn mean_ns(allocator: &impl GlobalAlloc) -> f64 {
         let layout = black_box(Layout::new::<[u8; 256]>());
         // SAFETY: The layout has a non-zero size.
         let memory = black_box(unsafe { allocator.alloc(layout) });
-        assert!(!memory.is_null(), "there is no memory");
+        assert!(!memory.is_null(), "the allocation failed");
         // SAFETY: `memory` was allocated by this allocator with this layout.
         unsafe { allocator.dealloc(memory, layout) };
     }

@@ -1,7 +1,7 @@
 //! The CPU profiler: samples the stacks of running threads on a `SIGPROF` timer.
 //!
 //! The `pprof` crate works in the same way. It is not used because it retains a table of more than
-//! 60 MB after the first profile, and cannot tell when the heap profiler is using the unwinder.
+//! 60 MB after the first profile, and cannot detect when the heap profiler is using the unwinder.
 
 #![expect(unsafe_code, reason = "sets a timer")]
 
@@ -124,8 +124,8 @@ mod tests {
 
     #[test]
     fn one_recording_at_a_time_finds_the_busy_function() {
-        let mut recording = CpuRecording::start().expect("it is the first one");
-        let error = CpuRecording::start().expect_err("it is the second one");
+        let mut recording = CpuRecording::start().expect("no recording is running");
+        let error = CpuRecording::start().expect_err("a recording is already running");
         assert_eq!(error.to_string(), "cpu profiling already in use");
         let deadline = Instant::now() + Duration::from_secs(60);
         let with_stack = |(stack, count): (&Stack, &i64)| count * i64::from(*stack != Stack::EMPTY);
@@ -136,7 +136,7 @@ mod tests {
         }
         let text = recording.finish().text();
         assert!(text.contains("::spin") && !text.contains("on_signal"), "{text}");
-        CpuRecording::start().expect("the first one has ended");
+        CpuRecording::start().expect("the first recording has finished");
     }
 
     #[inline(never)]

@@ -18,11 +18,13 @@ use crate::stack::{SourceLocation, Stack, clear_symbol_cache, resolve_address};
 pub struct Profile {
     /// The name and unit of each value in a sample.
     pub(crate) columns: &'static [(&'static str, &'static str)],
+    /// The index of the column that pprof displays by default.
     pub(crate) default_column: usize,
     /// The sampling period, in the unit of the default column.
     pub(crate) period: i64,
     pub(crate) duration: Duration,
-    /// Returns whether frames of this function are trimmed from the innermost end of a stack.
+    /// Returns whether a function is hidden. Hidden frames are trimmed from the innermost end of
+    /// each stack.
     pub(crate) is_hidden: fn(&str) -> bool,
     pub(crate) samples: Vec<(Stack, Vec<i64>)>,
     /// The thread name of each sample, if known. It appears as the outermost frame.
@@ -35,7 +37,8 @@ impl Profile {
     pub fn encode(&self) -> Vec<u8> {
         let (samples, sources) = self.symbolize();
         let mut strings = Interner::default();
-        // The string table is indexed from 0, and its first entry must be empty.
+        // pprof's string table is indexed from 0, whereas the interner starts at 1. The table's
+        // first entry must be empty.
         let mut string = |text: &str| strings.intern(text.to_owned()) - 1;
         string("");
         let columns = self.columns.iter();

@@ -26,7 +26,7 @@ const SLOTS: usize = 65_521;
 
 static IS_SAMPLING: AtomicBool = AtomicBool::new(false);
 
-/// The number of sampling intervals drawn so far. It seeds the next draw.
+/// The number of random sampling intervals drawn so far. It seeds the next draw.
 static DRAWS: AtomicU64 = AtomicU64::new(0);
 
 /// The number of live samples per slot, where an address's slot is `address % SLOTS`. Freeing
@@ -88,16 +88,17 @@ pub fn sample_heap() {
 /// Which allocations a heap profile displays by default. The profile always contains both kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Allocations {
-    /// All allocations since [`sample_heap`] was called.
+    /// All allocations since [`enable_heap_sampling`] was called.
     All,
     /// The allocations that have not been freed.
     Live,
 }
 
-/// Returns the heap profile, or `None` if [`sample_heap`] has not been called or the global
-/// allocator is not a [`ProfiledAllocator`].
+/// Returns the heap profile, or `None` if [`enable_heap_sampling`] has not been called or the
+/// global allocator is not a [`ProfiledAllocator`].
 #[must_use]
 pub fn heap_profile(default_view: Allocations) -> Option<Profile> {
+    // The first allocation after sampling is enabled draws an interval.
     if DRAWS.load(Relaxed) == 0 {
         return None;
     }
@@ -131,6 +132,7 @@ fn is_allocator_frame(function: &str) -> bool {
         || function.contains(" as alloc::")
 }
 
+/// The sampled allocations. An allocation site is a distinct call stack.
 struct HeapSamples {
     /// For each allocation site, its ID and its estimated total allocations.
     sites: BTreeMap<Stack, (usize, AllocationEstimate)>,
@@ -138,6 +140,7 @@ struct HeapSamples {
     live: BTreeMap<usize, (usize, usize)>,
 }
 
+/// The estimated number and total size of the allocations that a set of samples represents.
 #[derive(Clone, Copy, Default)]
 struct AllocationEstimate {
     objects: f64,
@@ -146,6 +149,7 @@ struct AllocationEstimate {
 
 impl AllocationEstimate {
     fn add_sample(&mut self, bytes: usize) {
+        // The probability that an allocation of this size is sampled is 1 - e^(-bytes / period).
         let probability = -(-(bytes as f64) / f64::from(PERIOD_BYTES)).exp_m1();
         self.objects += 1.0 / probability;
         self.bytes += bytes as f64 / probability;
@@ -164,6 +168,7 @@ impl HeapSamples {
         }
     }
 
+    /// Returns each allocation site with its values, in the column order of [`heap_profile`].
     fn rows(&self) -> Vec<(Stack, Vec<i64>)> {
         let mut live = vec![AllocationEstimate::default(); self.sites.len()];
         for (site_id, bytes) in self.live.values() {
@@ -177,8 +182,8 @@ impl HeapSamples {
     }
 }
 
-/// Locks the samples. Must be called inside [`unsampled`], because the maps allocate while the lock
-/// is held.
+/// Locks the samples. Must be called inside [`without_sampling`], because the maps allocate while
+/// the lock is held.
 fn lock_samples() -> MutexGuard<'static, HeapSamples> {
     SAMPLES.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -194,7 +199,8 @@ fn record_alloc(memory: *mut u8, bytes: usize) -> *mut u8 {
     memory
 }
 
-/// Must be called before the memory is freed, because another thread can then get the same address.
+/// Records that an allocation is freed. Call this before freeing the memory, because another thread
+/// can allocate the same address afterwards.
 #[inline]
 fn record_free(memory: *mut u8, bytes: usize) {
     HeapOperation::Freed.count(bytes);
@@ -203,6 +209,8 @@ fn record_free(memory: *mut u8, bytes: usize) {
     }
 }
 
+/// Counts an allocation against the thread's sampling interval, and samples it if the interval is
+/// used up.
 #[cold]
 #[inline(never)]
 fn sample_if_due(address: usize, bytes: usize) {
@@ -210,6 +218,7 @@ fn sample_if_due(address: usize, bytes: usize) {
     BYTES_UNTIL_SAMPLE.set(rest);
     if rest.is_none() {
         unsampled(|| {
+            // The address of a local variable identifies this stack frame.
             let stack = Stack::capture_above((&raw const rest).addr());
             lock_samples().add(&stack, address, bytes);
         });
@@ -246,7 +255,7 @@ mod tests {
     #[global_allocator]
     static ALLOCATOR: ProfiledAllocator<System> = ProfiledAllocator(System);
 
-    /// Allocates 128 MiB, and grows the allocations to 256 MiB.
+    /// Allocates 128 MiB, and then grows the allocations to 256 MiB.
     #[inline(never)]
     fn hoard() -> Vec<Vec<u8>> {
         let mut blocks: Vec<Vec<u8>> = (0..4_096).map(|_| Vec::with_capacity(32 << 10)).collect();
@@ -254,7 +263,7 @@ mod tests {
         std::hint::black_box(blocks)
     }
 
-    /// Returns the total and the live MiB that the profile attributes to `hoard`.
+    /// Returns the total and the live MiB that the profile attributes to `allocate_blocks`.
     fn hoarded() -> [i64; 2] {
         let mut rows = heap_profile(Allocations::Live).expect("sampling is on").samples;
         rows.retain(|(stack, _)| {

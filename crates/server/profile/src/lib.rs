@@ -10,14 +10,15 @@
 //!
 //! # Invariants
 //!
-//! - No timer runs unless a [`CpuRecording`] exists. Until [`sample_heap`] is called, the allocator
-//!   only counts.
+//! - No timer runs unless a [`CpuRecording`] exists. Until [`enable_heap_sampling`] is called, the
+//!   allocator only updates the allocation totals.
 //! - Signal handlers neither allocate nor wait for any of this crate's locks.
 //! - Sampling is not reentrant: a thread never takes a sample while it is taking another.
 //!
 //! # Out of scope
 //!
-//! This crate knows nothing about the application that it measures, or about HTTP.
+//! This crate does not depend on the application that it measures, and does not serve the profiles
+//! over HTTP.
 //!
 //! # Where to start
 //!

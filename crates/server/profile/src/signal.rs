@@ -1,4 +1,5 @@
-//! Signals that make a thread record its own stack.
+//! Installs signal handlers and sends signals, which the profilers use to make a thread record its
+//! own stack.
 
 #![expect(unsafe_code, reason = "installs signal handlers and sends signals")]
 
@@ -23,13 +24,13 @@ pub(crate) fn install(signal: c_int, on_signal: OnSignal) -> nix::Result<()> {
     action.sa_sigaction = on_signal as usize;
     action.sa_flags = libc::SA_SIGINFO | libc::SA_RESTART;
     // SAFETY: `on_signal` has the signature that `SA_SIGINFO` requires. Both handlers in this crate
-    // follow the rules of `OnSignal`.
+    // follow the rules of `SignalHandlerFn`.
     Errno::result(unsafe { libc::sigaction(signal, &action, ptr::null_mut()) }).map(drop)
 }
 
 /// Passes the interrupted stack to `record`, and preserves `errno`.
 pub(crate) fn with_stack(context: *mut c_void, record: impl FnOnce(Stack)) {
-    // A panicking thread is already using the unwinder.
+    // A panicking thread is already using the unwinder, which is not reentrant.
     if thread::panicking() {
         return;
     }

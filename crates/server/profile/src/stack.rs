@@ -9,8 +9,8 @@ use std::sync::atomic::{Ordering, compiler_fence};
 /// The maximum stack depth, as in Go. Only the innermost frames are kept.
 const FRAMES_MAX: usize = 128;
 
-/// The maximum number of distinct stacks in one profile, which use 16 MiB. Additional stacks are
-/// counted as [`Stack::EMPTY`].
+/// The maximum number of distinct stacks in one profile. That many stacks use 16 MiB. Additional
+/// stacks are counted as [`Stack::EMPTY`].
 pub(crate) const STACKS_MAX: usize = 1 << 14;
 
 /// The name for an address that cannot be resolved.
@@ -45,8 +45,8 @@ pub(crate) struct Stack([usize; FRAMES_MAX]);
 impl Stack {
     pub(crate) const EMPTY: Self = Self([0; FRAMES_MAX]);
 
-    /// Captures the callers of the stack frame that contains the address `marker`. Does not
-    /// allocate. Must be called inside [`unsampled`].
+    /// Captures the callers of the stack frame that contains `frame_address`. Does not allocate.
+    /// Must be called inside [`without_sampling`].
     pub(crate) fn capture_above(marker: usize) -> Self {
         let (mut stack, mut depth) = (Self::EMPTY, 0);
         let visit = |frame: &backtrace::Frame| {
@@ -63,11 +63,11 @@ impl Stack {
     }
 
     /// Captures the stack that a signal interrupted. The kernel stores the handler's `context` on
-    /// the stack, so its address serves as the marker.
+    /// the stack, so its address separates the handler's frames from the interrupted ones.
     pub(crate) fn capture_interrupted(context: usize) -> Self {
         let mut stack = Self::capture_above(context);
-        // Resolving subtracts one from a return address, but this address is the interrupted
-        // instruction itself, so compensate.
+        // `resolve_address` subtracts one from a return address to find the call instruction. This
+        // address is the interrupted instruction itself, so add one to compensate.
         stack.0[0] += 1;
         stack
     }
@@ -104,8 +104,8 @@ pub(crate) fn resolve_address(address: usize) -> Vec<SourceLocation> {
     locations
 }
 
-/// Returns each address that lies within a function, with that function's name. Reads the binary's
-/// debug information.
+/// Looks up the function that contains each address, and returns pairs of address and function
+/// name. Unknown addresses are omitted. Reads the binary's debug information.
 #[must_use]
 pub fn functions(addresses: &[usize]) -> Vec<(usize, String)> {
     let named = addresses.iter().filter_map(|address| {

@@ -39,8 +39,10 @@ const LOCK_FUNCTIONS: [&str; 7] = [
 /// Ensures that only one thread's stack is captured at a time.
 static CAPTURE_LOCK: Mutex<()> = Mutex::new(());
 
-/// The last captured stack, and the ID of its thread. The ID is set only while this lock is held.
+/// The most recently captured stack.
 static CAPTURED_STACK: Mutex<Stack> = Mutex::new(Stack::EMPTY);
+/// The ID of the thread that [`CAPTURED_STACK`] belongs to. The signal handler sets it while it
+/// holds the lock on that stack.
 static CAPTURED_THREAD: AtomicI32 = AtomicI32::new(0);
 
 /// Returns a profile with the name of each thread.
@@ -63,12 +65,12 @@ pub fn thread_stacks() -> io::Result<Profile> {
     profile_each_thread(&[("goroutine", "count")], ThreadInfo::capture_stack)
 }
 
-/// Which waits a profile includes.
+/// Which kinds of blocked threads a [`WaitRecording`] includes in its profile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waits {
-    /// All waits: for work, disk I/O and locks.
+    /// Threads that wait for anything, such as work, disk I/O or a lock.
     All,
-    /// Only waits for locks.
+    /// Only threads that wait for a lock.
     Locks,
 }
 
@@ -83,7 +85,7 @@ pub struct WaitRecording {
 }
 
 impl WaitRecording {
-    /// The pause between calls of [`collect`](Self::collect), each of which wakes all threads.
+    /// The pause between calls to [`collect`](Self::collect). Each call wakes all waiting threads.
     pub const INTERVAL: Duration = Duration::from_millis(10);
 
     /// Starts a recording. Replaces the `SIGURG` handler.
@@ -171,6 +173,7 @@ fn threads() -> io::Result<impl Iterator<Item = ThreadInfo>> {
         let status = String::from_utf8_lossy(&status);
         let (id, rest) = status.split_once(" (")?;
         let (name, state) = rest.rsplit_once(") ")?;
+        // `S` is an interruptible sleep, and `D` an uninterruptible one, as for disk I/O.
         let is_waiting = state.starts_with(['S', 'D']);
         Some(ThreadInfo { id: id.parse().ok()?, name: name.to_owned(), is_waiting })
     }))

@@ -8,17 +8,18 @@ use std::cell::Cell;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The batch size, which bounds how far the totals lag behind per thread. A batch covers a few
-/// hundred allocations.
+/// The number of bytes after which a batch is flushed. It bounds how far the totals lag behind each
+/// thread. A batch covers a few hundred allocations.
 const BATCH_BYTES: u64 = 64 << 10;
 
-/// A batch is packed into one integer, so that one addition counts both an object and its bytes.
-/// This many low bits hold the object count. They cannot overflow, because each object has at least
-/// one byte.
+/// The number of low bits of a batch that hold the object count. The bits above hold the byte
+/// count, so one addition updates both. The object count cannot overflow, because each object has
+/// at least one byte.
 const OBJECT_BITS: u32 = BATCH_BYTES.ilog2() + 1;
 
-/// A flag that makes a batch look full, which forces a flush. It is set while the thread has no
-/// destructor registered that would flush the batch.
+/// A flag that makes a batch look full, so that the next operation flushes it. It is set while the
+/// thread has no [`FlushOnExit`] destructor registered, because batched counts could otherwise be
+/// lost.
 const UNBATCHED: u64 = 1 << 63;
 
 /// For each [`HeapOperation`], the number of objects and of bytes.
@@ -95,6 +96,7 @@ impl HeapOperation {
     }
 }
 
+/// Flushes a thread's batches when the thread exits.
 struct FlushOnExit;
 
 impl Drop for FlushOnExit {

@@ -13,7 +13,7 @@ fn allocations_of_short_lived_threads_are_counted() {
     // Round to millions of bytes and tens of thousands of objects, to hide the unflushed batches of
     // live threads.
     let live = || {
-        let totals = heap_totals().expect("the allocator counts");
+        let totals = heap_totals().expect("the profiled allocator is installed");
         ((totals.live_bytes + 500_000) / 1_000_000, (totals.live_objects + 5_000) / 10_000)
     };
     let allocate = || {
@@ -21,7 +21,7 @@ fn allocations_of_short_lived_threads_are_counted() {
         blocks.iter_mut().for_each(|block| block.reserve_exact(276));
         Box::new(blocks)
     };
-    let on_a_thread = |_| thread::spawn(allocate).join().expect("it does not panic");
+    let on_a_thread = |_| thread::spawn(allocate).join().expect("the thread succeeds");
     let blocks: Vec<_> = (0..500).map(on_a_thread).collect();
     assert_eq!(live(), (20, 5));
     drop(blocks);

@@ -26,8 +26,8 @@ fn waits_for_locks_are_distinguished_from_other_waits() {
     let _held = LOCK.lock();
     let (_sender, receiver) = mpsc::channel::<()>();
     let named = |name: &str| Builder::new().name(name.to_owned());
-    named("idle").spawn(move || receiver.recv()).expect("it starts");
-    named("blocked").spawn(|| drop(LOCK.lock())).expect("it starts");
+    named("idle").spawn(move || receiver.recv()).expect("the thread starts");
+    named("blocked").spawn(|| drop(LOCK.lock())).expect("the thread starts");
     profile_with(Waits::All, "thread idle");
     let locks = profile_with(Waits::Locks, "thread blocked");
     assert!(!locks.contains("thread idle"), "{locks}");
