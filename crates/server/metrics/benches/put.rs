@@ -24,9 +24,10 @@ struct Metrics {
 }
 
 impl Metrics {
-    /// Does what `api::ApiMetrics` and `host::Metrics` do for each put. The Raft log and the
-    /// storage engine are omitted, because they update metrics once per batch. Reading `start` is
-    /// not counted, because timeouts need it anyway.
+    /// Makes the same metric updates as `api::ApiMetrics` and `host::Metrics` do for each put. The
+    /// Raft log and the storage engine are omitted, because they update metrics once per batch. The
+    /// cost of reading the clock for `start` is excluded, because request timeouts need that time
+    /// anyway.
     fn count_put(&self, start: Instant) {
         (0..4).for_each(|count| self.calls.local()[count].add(1));
         self.version.local().add(1);

@@ -35,7 +35,7 @@ fn sizes() -> Option<[(&'static str, u64); 8]> {
     let (in_use, stack, page_tables) =
         (heap_bytes()?, read_status("VmStk:")?, read_status("VmPTE:")?);
     // Go retains the address space of memory that it releases, so its heap size corresponds to the
-    // peak resident size.
+    // peak resident size (`VmHWM`). The difference from the current size counts as released.
     let released = read_status("VmHWM:")?.saturating_sub(read_status("VmRSS:")?);
     Some([
         ("go_memstats_heap_idle_bytes", released),

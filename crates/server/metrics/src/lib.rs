@@ -6,9 +6,9 @@
 //!             └──► Page ──► /metrics        families.txt: etcd's names, types and help texts
 //! ```
 //!
-//! There is no global registry. Each component keeps its metrics as struct fields. On a scrape, it
-//! adds them to a [`Page`], which builds the response, under their etcd names. So updating a metric
-//! never looks up a name or a label.
+//! There is no global registry. Each component keeps its metrics as struct fields, so updating a
+//! metric never looks up a name or a label. On a scrape, the component adds its metrics, under
+//! etcd's names, to a [`Page`], which builds the `/metrics` response.
 //!
 //! # Invariants
 //!
@@ -17,7 +17,7 @@
 //!
 //! # Out of scope
 //!
-//! This crate does not know what the metrics mean, or how they are served.
+//! Other crates define what the metrics mean, and serve them over HTTP.
 //!
 //! # Where to start
 //!

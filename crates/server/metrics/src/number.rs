@@ -88,7 +88,7 @@ impl<N: Number> Number for &N {
 /// Numbers with at least this decimal exponent use scientific notation.
 const PLAIN_EXPONENT_END: i32 = 6;
 
-/// Numbers with a decimal exponent below this also use scientific notation.
+/// Numbers with a decimal exponent below this one use scientific notation.
 const PLAIN_EXPONENT_MIN: i32 = -4;
 
 /// Formats a number like Go's `%g`. The exact text matters, because it appears in a histogram's

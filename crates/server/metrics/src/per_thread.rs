@@ -3,8 +3,8 @@
 use std::iter::Sum;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The number of shards. If there are more threads, they share shards. With eight, all metrics of a
-/// member use about 400 kB.
+/// The number of shards. If there are more threads, they share shards. With eight shards, all
+/// metrics of a member use about 400 kB.
 const SHARDS: usize = 8;
 
 static NEXT_SHARD: AtomicUsize = AtomicUsize::new(0);
@@ -29,7 +29,7 @@ impl<T> PerThread<T> {
         &self.0[SHARD_INDEX.with(|local| *local)].0
     }
 
-    /// Sums `number` over all shards.
+    /// Reads a value from each shard with `value_of`, and returns the sum.
     pub fn sum<N: Sum>(&self, number: impl Fn(&T) -> N) -> N {
         self.0.iter().map(|shard| number(&shard.0)).sum()
     }
@@ -46,7 +46,7 @@ mod tests {
         let mut threads = 0;
         // Other tests' threads are also assigned shards, so the number of threads needed varies.
         while counter.sum(|shard| usize::from(shard.get() == 0)) > 0 {
-            assert!(threads < 100 * SHARDS as u64, "a copy is not used: {counter:?}");
+            assert!(threads < 100 * SHARDS as u64, "a shard is unused: {counter:?}");
             std::thread::scope(|scope| drop(scope.spawn(|| counter.local().add(3))));
             threads += 1;
         }

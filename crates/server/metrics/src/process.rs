@@ -69,7 +69,8 @@ fn add_times(page: &mut Page) {
     // The second field is the executable's name in parentheses, which may contain spaces.
     let Some((_, fields)) = stat.rsplit_once(") ") else { return };
     let fields: Vec<&str> = fields.split(' ').collect();
-    // proc(5) numbers the fields from 1, and `fields` starts at the third.
+    // proc(5) numbers the fields from 1, and `fields` starts at the third. Fields 14, 15 and 22 are
+    // `utime`, `stime` and `starttime`.
     let field = |number: usize| fields.get(number - 3).and_then(|field| field.parse::<u64>().ok());
     if let (Some(user), Some(system)) = (field(14), field(15)) {
         page.add("process_cpu_seconds_total", &[], (user + system) as f64 / TICKS_PER_SECOND);
