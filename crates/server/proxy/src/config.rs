@@ -28,9 +28,9 @@ pub struct Config {
     pub sync_interval: Option<Duration>,
     /// `--namespace`: the prefix added to all keys. It may be empty.
     pub namespace: String,
-    /// `--experimental-leasing-prefix`: the prefix of leasing keys, inside the namespace. These
-    /// keys mark the keys that a proxy owns and serves from memory. If it is empty, leasing is
-    /// disabled.
+    /// `--experimental-leasing-prefix`: the prefix of leasing keys, inside the namespace. A leasing
+    /// key records that a proxy owns a key, and may serve reads of that key from memory. An empty
+    /// prefix disables leasing.
     pub leasing_prefix: String,
     /// `--advertise-client-url`. If it is set, `MemberList` returns proxies instead of members.
     pub advertised: Option<String>,
@@ -94,8 +94,9 @@ pub enum Error {
     /// An address cannot be bound.
     #[error(transparent)]
     Bind(#[from] BindError),
-    /// An endpoint is invalid, or the TLS files for the cluster cannot be used, for example because
-    /// the certificate has a common name.
+    /// An endpoint is invalid, or the TLS files for the cluster cannot be used. For example, a
+    /// client certificate with a common name is rejected, because the cluster would treat it as a
+    /// user.
     #[error(transparent)]
     Cluster(#[from] client::Error),
     /// The proxy would forward calls to itself.

@@ -1,5 +1,8 @@
-//! Sets up the proxy's leasing layer, which serves the keys that it owns from memory, and runs the
-//! layer's sessions.
+//! Sets up the proxy's leasing layer, the equivalent of etcd's `leasing` package.
+//!
+//! The layer takes ownership of the keys that clients read, and then serves them from memory. It
+//! records its ownership in *leasing keys*, and a writer must revoke that ownership first. A
+//! *session* is the period during which the layer keeps its lease alive and can own keys.
 
 use std::time::Duration;
 
@@ -20,7 +23,7 @@ pub(crate) fn with_leasing(services: Services, prefix: &str) -> (Services, Optio
     }
     let (services, owner) = layers::leasing(services, prefix.as_bytes());
     // Run locks and elections on top of this layer, because the cluster's own services would write
-    // owned keys without revoking them.
+    // owned keys without first revoking the ownership.
     (concurrency::with_locks_and_elections(services), Some(owner))
 }
 

@@ -11,10 +11,11 @@
 //!
 //! # The path of a call
 //!
-//! 1. `grpc` serves the `layers`, which call the cluster through `client`. Each call carries its
-//!    caller's token.
-//! 2. The cluster authorizes the caller, even for a cache hit or a new shared watcher. With a
-//!    leasing prefix, anonymous callers read the keys that the proxy owns from memory.
+//! 1. The `grpc` crate receives the call, and passes it through the middleware of the `layers`
+//!    crate. The `client` crate forwards it to the cluster, with the caller's auth token.
+//! 2. The cluster authorizes the caller, even if the response comes from the cache, or a new
+//!    watcher joins a shared one. The exception is leasing (`--experimental-leasing-prefix`): the
+//!    proxy serves the keys that it owns to anonymous callers from memory.
 //! 3. All watchers of a range share one upstream watcher. Its events are encoded once, into a ring
 //!    buffer that each stream reads at its own pace.
 //!
@@ -27,7 +28,8 @@
 //!
 //! # Out of scope
 //!
-//! This crate knows nothing about command-line parsing, or whether the cluster runs etcdd or etcd.
+//! This crate does not parse the command line, and works the same whether the cluster runs etcdd or
+//! etcd.
 //!
 //! # Where to start
 //!

@@ -62,6 +62,8 @@ impl ProxyDiscovery {
         }
     }
 
+    /// Registers this proxy, and registers it again whenever its lease is lost. Keeps the active
+    /// session in `current`, so that the caller can close it after cancelling this future.
     async fn register_loop(&self, registration: &ProxyRegistration, current: &mut Option<Session>) {
         loop {
             match self.register(registration).await {
@@ -134,6 +136,7 @@ fn member(address: &str, name: &str) -> pb::Member {
     pb::Member { name: name.to_owned(), client_urls, ..pb::Member::default() }
 }
 
+/// A `Cluster` service that returns the proxies from `MemberList`, and forwards all other calls.
 struct MemberListLayer {
     upstream: Arc<dyn Cluster>,
     proxies: Arc<ProxyDiscovery>,

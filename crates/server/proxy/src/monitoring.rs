@@ -21,7 +21,8 @@ use tokio::time::timeout;
 use tracing::warn;
 use urls::EndpointTarget;
 
-/// The key that health checks read and watch, and the timeouts for both. These are etcd's values.
+/// The key that health checks read and watch. The key and the two timeouts below are the same as in
+/// etcd.
 const HEALTH_KEY: &str = "a";
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 const WATCH_TIMEOUT: Duration = Duration::from_secs(3);

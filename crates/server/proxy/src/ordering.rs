@@ -41,7 +41,8 @@ impl Kv for OrderedKv {
         mut request: pb::RangeRequest,
     ) -> Result<pb::RangeResponse, Status> {
         let floor = self.newest.0.load(Ordering::Acquire);
-        // The first read is linearizable, so that the order also holds across a proxy restart.
+        // Until a revision has been seen, reads are linearizable, so that they also stay monotonic
+        // across a proxy restart.
         if request.serializable && floor > 0 {
             let serializable_response = self.upstream.range(caller, request.clone()).await?;
             if serializable_response.header.is_some_and(|header| header.revision >= floor) {

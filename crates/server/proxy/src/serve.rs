@@ -24,12 +24,13 @@ use crate::monitoring::MonitoringEndpoints;
 use crate::ordering::with_monotonic_reads;
 use crate::upstream;
 
-/// How long in-flight calls may continue after the proxy is told to stop. It is short, because
-/// watch streams always use all of it.
+/// How long in-flight calls may continue after shutdown begins. It is short, because watch streams
+/// never finish on their own, and so always delay the shutdown by the full timeout.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A boxed future, so that its code is generated in this crate. Otherwise it would be generated in
-/// the binary's crate, at the higher optimization level that only members need.
+/// A boxed future. Boxing makes the compiler generate the future's code in this crate. Otherwise it
+/// would be generated in the binary's crate, which is built at a higher optimization level that the
+/// proxy does not need.
 type BoxedFuture<T> = Pin<Box<dyn Future<Output = T>>>;
 
 /// Binds the listeners. The returned future serves clients until `stop` is true. The cluster need
@@ -115,8 +116,9 @@ async fn prepare(
     })
 }
 
-/// Stacks the layers on top of `cluster`. Returns the services that clients call, the proxy
-/// discovery if a client URL is advertised, and the key owner if there is a leasing prefix.
+/// Stacks the layers on top of `cluster`. Returns the services that clients call, the
+/// [`ProxyDiscovery`] if a client URL is advertised, and the leasing layer's [`KeyOwner`] if
+/// leasing is enabled.
 fn build_layers(
     config: &Config,
     cluster: &Client,

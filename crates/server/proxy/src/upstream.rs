@@ -1,4 +1,4 @@
-//! The proxy's connections to the cluster.
+//! Creates the proxy's connections to the cluster, and keeps their endpoints up to date.
 
 use std::future::pending;
 use std::net::SocketAddr;
@@ -12,19 +12,19 @@ use urls::{EndpointTarget, Urls};
 
 use crate::config::Error;
 
-/// How long a call keeps trying other members. This is enough for a leader election, and a client
-/// with etcd's usual five-second timeout still receives the error.
+/// How long a call keeps trying other members. It is long enough for a leader election, and short
+/// enough that a client with etcd's usual five-second timeout still receives the error.
 pub(crate) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Creates the cluster client, which connects on first use.
 pub(crate) fn client(mut options: Options) -> Result<Client, Error> {
-    // The front end already limits the request size, and a namespace then adds its prefix to every
-    // key. So apply no second limit.
+    // The front end already limits the request size. Apply no second limit here, because adding the
+    // namespace prefix to every key can make an accepted request larger.
     options.send_bytes_max = i32::MAX as usize;
     Ok(Client::for_proxy(options)?)
 }
 
-/// Fails if an endpoint resolves to the proxy's own listener at `own`.
+/// Fails if an endpoint resolves to the proxy's own listener at `own_address`.
 pub(crate) async fn reject_loops(options: &Options, own: SocketAddr) -> Result<(), Error> {
     for endpoint in &options.endpoints {
         // Skip Unix sockets, and invalid endpoints, which the client reports.
@@ -47,7 +47,8 @@ pub(crate) fn metrics_connector(options: &Options) -> Result<Connector, Error> {
     let connector = Connector::anonymous(&options.tls.clone().unwrap_or_default(), &[b"http/1.1"])
         .with_proxy_of_environment();
     if options.tls.is_some() {
-        // Load the TLS files now. These contents stay in use if a later reload is rejected.
+        // Load the TLS files now, so that a bad file fails startup. The loaded files also stay in
+        // use if a later reload is rejected.
         connector.config()?;
     }
     Ok(connector)
