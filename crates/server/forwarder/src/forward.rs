@@ -39,7 +39,8 @@ pub struct Config {
     pub listen: Urls,
     /// `--endpoints`, or the SRV records.
     pub endpoints: Vec<Endpoint>,
-    /// `--retry-delay`: the interval between attempts to reach an inactive endpoint.
+    /// `--retry-delay`: the interval between attempts to reach an inactive endpoint. An endpoint
+    /// becomes inactive when connecting to it fails.
     pub retry_delay: Duration,
 }
 
@@ -122,8 +123,8 @@ async fn reject_loops(endpoints: &[Endpoint], own: SocketAddr) -> Result<(), Err
     Ok(())
 }
 
-/// Resolves `endpoint`, and returns the address, if any, at which it would reach the listener at
-/// `own`. A host that cannot be resolved is only logged, because its name may exist later.
+/// Resolves `endpoint`, and returns its first address that leads to the listener at `own_address`,
+/// if any. A failed DNS lookup is only logged, because the name may exist later.
 pub async fn resolves_to(endpoint: &Url, own: SocketAddr) -> Option<SocketAddr> {
     match lookup_host((endpoint.host(), endpoint.port())).await {
         Ok(mut addresses) => addresses.find(|address| reaches_listener(*address, own)),
@@ -134,7 +135,7 @@ pub async fn resolves_to(endpoint: &Url, own: SocketAddr) -> Option<SocketAddr> 
     }
 }
 
-/// Returns whether a connection to `address` would reach the listener at `own`.
+/// Returns whether a connection to `address` would reach the listener at `own_address`.
 fn reaches_listener(address: SocketAddr, own: SocketAddr) -> bool {
     let ip = address.ip();
     // Binding succeeds only for an address of this machine.
@@ -178,6 +179,7 @@ impl EndpointPool {
         }
     }
 
+    /// Connects to the next active endpoint, and deactivates each one that fails on the way.
     async fn connect_any(&self) -> Option<TcpStream> {
         for _ in 0..self.endpoints.len() {
             let index = self.rotation.lock().choose()?;
@@ -192,6 +194,7 @@ impl EndpointPool {
         None
     }
 
+    /// Periodically tries the inactive endpoints, and reactivates those that accept a connection.
     async fn retry_inactive(&self) {
         loop {
             sleep(self.retry_delay).await;

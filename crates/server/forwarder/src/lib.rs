@@ -19,7 +19,7 @@
 //!
 //! # Where to start
 //!
-//! [`start`], then `rotation.rs`.
+//! [`start`], then `balancer.rs`.
 
 mod forward;
 mod rotation;

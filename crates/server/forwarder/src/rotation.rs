@@ -30,8 +30,9 @@ impl Endpoint {
     }
 }
 
-/// Smooth weighted round-robin. On each choice, every eligible endpoint gains its weight as credit.
-/// The one with the most credit is chosen, and the total weight is subtracted from its credit.
+/// A load balancer that uses smooth weighted round-robin. On each choice, every eligible endpoint
+/// gains its weight as credit. The endpoint with the most credit is chosen, and the total weight is
+/// subtracted from its credit.
 pub(crate) struct EndpointRotation(Vec<WeightedEndpoint>);
 
 struct WeightedEndpoint {
@@ -42,7 +43,7 @@ struct WeightedEndpoint {
 }
 
 impl EndpointRotation {
-    /// Creates a rotation with all endpoints active. The other methods identify an endpoint by its
+    /// Creates a balancer with all endpoints active. The other methods identify an endpoint by its
     /// index in `endpoints`.
     pub(crate) fn new(endpoints: &[Endpoint]) -> Self {
         let weighted = |endpoint: &Endpoint| WeightedEndpoint {
