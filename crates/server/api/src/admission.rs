@@ -1,4 +1,4 @@
-//! Admission control: whether a call runs on this member, and when.
+//! Admission control: decides whether a call runs on this member, and when.
 //!
 //! | module | decides |
 //! |---|---|

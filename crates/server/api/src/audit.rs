@@ -5,8 +5,9 @@
 //! application drains. A call never blocks on an output: if the buffer is full, the record is
 //! dropped and counted.
 //!
-//! `subject.rs` copies only selected fields from each request, so no value, password or token can
-//! reach a record. Error messages can quote a request, so only etcd's fixed messages are logged.
+//! `audit/subject.rs` copies only selected fields from each request, so no value, password or token
+//! can end up in a record. An error message may quote parts of the request, so it is logged only if
+//! it is one of etcd's fixed messages.
 
 pub(crate) mod line;
 pub(crate) mod subject;
@@ -25,11 +26,12 @@ use self::line::JsonLine;
 /// The size limit of each output's buffer, enough for about 20,000 puts.
 const BUFFER_BYTES_MAX: usize = 4 << 20;
 
-/// The per-user rate limit for records of rejected calls, which any client can cause. At this rate,
-/// one user needs three days to fill a gigabyte of rotated files.
+/// The per-user rate limit for records of rejected calls. It is needed because any client can cause
+/// such records. At this rate, one user needs three days to fill a gigabyte of log files.
 const REJECTION_BYTES_PER_SECOND: f64 = 4096.0;
 
-/// The burst allowance for that rate limit: 1 MiB, or about 5,000 records.
+/// The burst allowance for [`REJECTION_BYTES_PER_SECOND`], expressed as time at that rate. It
+/// amounts to 1 MiB, or about 5,000 records.
 const REJECTION_BURST: Duration = Duration::from_secs(256);
 
 /// Selects the calls to audit, in addition to logins, denied calls and administrative calls.
@@ -52,7 +54,7 @@ pub struct AuditLog {
     rejection_budgets: Mutex<BTreeMap<String, Instant>>,
 }
 
-/// Buffers the records for one output until the output takes them.
+/// Buffers the records for one audit output, such as a file, until its writer takes them.
 #[derive(Debug, Default)]
 pub struct AuditQueue {
     lines: Mutex<Vec<u8>>,

@@ -1,8 +1,32 @@
-//! The RPC table. For every gRPC method, it lists whether learners serve it, the permission that it
-//! requires, and its handler.
+//! The RPC table, which maps every gRPC method to its admission checks and its handler.
 //!
-//! This table is the member's only implementation of the [`Services`] traits, so no front end or
-//! embedded client can reach a handler without passing the checks in its row.
+//! [`RpcTable`] is the member's only implementation of the [`Services`] traits, so no client can
+//! reach a handler without passing these checks. The `calls!` macro generates the implementation
+//! from one row per method. For example, this is the row for `KV.Compact`:
+//!
+//! ```text
+//! KvCompact voter Root kv.compact class write:
+//!     compact(pb::CompactionRequest) -> pb::CompactionResponse;
+//! ```
+//!
+//! | part | meaning |
+//! |---|---|
+//! | `KvCompact` | the [`Method`] variant |
+//! | `voter` | only voters serve the method; with `any`, learners serve it too |
+//! | `Root` | the [`RequiredPermission`] variant |
+//! | `kv.compact` | the handler: a field of [`RpcTable`], and the method to call on it |
+//! | `class write` | optional: the function in [`classify`] that classifies the request |
+//! | `compact(..) -> ..` | the signature of the trait method to implement |
+//!
+//! The classification is used for client failover. An unhealthy member *diverts* the requests that
+//! it cannot serve: it rejects them so that the client retries on another member. A row without
+//! `class` is never diverted in this way. A row can also have `after <check>`, where `<check>` is a
+//! method of [`RpcTable`] that validates the request before all other checks.
+//!
+//! Some methods return a *spliced* response, into which key-value records are copied in their
+//! stored protobuf encoding, without being decoded. Each of these methods has a second trait method
+//! that returns the ordinary, decoded message. A service's `plain` block lists them, in the form
+//! `method(Request) -> Response = decode_function(spliced_method);`.
 
 use futures_util::StreamExt;
 use lifecycle::{Requirements, UnavailableReason};
@@ -37,25 +61,26 @@ use crate::shared::ApiContext;
 /// The permission that a caller needs while authentication is enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequiredPermission {
-    /// The state machine checks the permission when it applies the command. Queries about users and
-    /// roles are checked by the same rules.
+    /// The state machine checks the permission when it applies the command. For a query about users
+    /// or roles, the handler checks the permission by the same rules.
     Applied,
-    /// The caller must be authenticated. An alarm request that changes something needs
-    /// [`Root`](Self::Root), and lease calls also need permission for the attached keys.
+    /// The caller must be authenticated as any user. The handler may check more: raising or
+    /// clearing an alarm needs [`Root`](Self::Root), and a lease call needs permission for the keys
+    /// that are attached to the lease.
     Identity,
     /// The caller needs permission for the keys in the request.
     Keys,
     /// No permission is needed.
     Nothing,
-    /// The caller must be `root`.
+    /// The caller must have the `root` role.
     Root,
-    /// The caller must be `root`. In a cluster with its own CA, this holds even while
-    /// authentication is disabled.
+    /// The caller must have the `root` role. In a cluster whose CA was created by `etcdd init`, the
+    /// caller must present a root user's certificate even while authentication is disabled.
     VerifiedRoot,
 }
 
-/// Implements the service traits for this member, by running the checks for each call and
-/// dispatching it to a handler in one of these fields.
+/// Implements the service traits for this member. It runs the admission checks for each call, and
+/// then dispatches the call to the handler in one of its fields.
 pub(crate) struct RpcTable {
     pub(crate) origin: CallOrigin,
     pub(crate) shared: ApiContext,
@@ -66,7 +91,8 @@ pub(crate) struct RpcTable {
     pub(crate) inspect: InspectService,
     pub(crate) kv: KvService,
     pub(crate) lease: LeaseService,
-    /// The lock, election and autopilot services that the application has plugged in.
+    /// The optional services that other crates implement: locks, elections, and the autopilot
+    /// (automatic cluster management).
     pub(crate) extensions: Services,
     pub(crate) maintenance: MaintenanceService,
     pub(crate) repair: RepairService,
@@ -77,18 +103,19 @@ pub(crate) struct RpcTable {
     pub(crate) watch: WatchService,
 }
 
-/// Where the calls to an [`RpcTable`] come from. Permissions are checked in both cases.
+/// The source of the calls to an [`RpcTable`]. Permissions are checked for both sources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CallOrigin {
-    /// A front end or an embedded client.
+    /// A client, either over the network or embedded in this process.
     Client,
-    /// The lock or election service, on behalf of a call that was already admitted. Its requests
-    /// wait for a leader instead of failing, because a rejected delete would leave the caller's key
-    /// in place until its lease expires.
+    /// The lock or election service, which makes KV, lease and watch calls on behalf of a client
+    /// call that was already admitted. These calls wait for a leader instead of failing, because a
+    /// failed delete would leave the client's lock key in place until its lease expires.
     Locks,
 }
 
-/// Returns what a call requires of the member. Most methods need a voter.
+/// Returns the conditions that the member must meet to serve a call: it must be a voter unless
+/// learners serve the method, and it must have a leader if the client requires one.
 pub(crate) fn requirements(method: Method, caller: &Caller) -> Requirements {
     Requirements {
         voter: !is_for_learners(method),
@@ -97,14 +124,15 @@ pub(crate) fn requirements(method: Method, caller: &Caller) -> Requirements {
     }
 }
 
-/// Returns the condition that prevents the member from serving a client's call, if any.
+/// Returns the reason why the member cannot serve a client's call, or `None` if it can.
 pub(crate) fn obstacle(
     shared: &ApiContext,
     method: Method,
     caller: &Caller,
 ) -> Option<UnavailableReason> {
-    // The call may reopen a diverted stream that etcd would have kept open. So it must not fail
-    // with `no leader` earlier than that stream would have.
+    // With client failover, this call may be reopening a stream that another member has closed.
+    // etcd would have kept that stream open until the leader had been missing for three election
+    // timeouts. So the call must not fail with `no leader` any earlier than that.
     let may_have_moved = || {
         caller.moves_streams && shared.health_probe.is_some() && !shared.terminator.is_leader_lost()
     };
@@ -113,8 +141,8 @@ pub(crate) fn obstacle(
 }
 
 impl RpcTable {
-    /// Runs the checks that precede every handler: the member's state, diversion, the rate limit
-    /// and the permission.
+    /// Runs the admission checks, in this order: the member's availability, diversion, the user's
+    /// rate limit, and the permission.
     async fn admit(
         &self,
         method: Method,
@@ -126,8 +154,8 @@ impl RpcTable {
             CallOrigin::Locks => self.shared.unavailable_reason(Requirements::DATA),
         };
         match obstacle {
-            // Skip the permission check: no user can log in at an out-of-service member, and its
-            // status explains how to replace it.
+            // A member is out of service if its data is corrupt. Its `Status` response explains how
+            // to replace it, and no user can log in to it, so skip the permission check.
             Some(UnavailableReason::OutOfService) if method == Method::MaintenanceStatus => {
                 return Ok(());
             }
@@ -164,8 +192,8 @@ impl RpcTable {
         }
     }
 
-    /// Rejects a `Downgrade` action that learners do not serve. As in etcd, this happens before the
-    /// caller's permission is checked.
+    /// On a learner, rejects every `Downgrade` action except the read-only ones that etcdd adds. As
+    /// in etcd, this happens before the caller's permission is checked.
     fn reject_change_on_learner(&self, request: &pb::DowngradeRequest) -> Result<(), Status> {
         if compat::is_allowed_on_learner(request) {
             Ok(())
@@ -174,9 +202,11 @@ impl RpcTable {
         }
     }
 
-    /// Returns whether a call counts against its user's rate limit. The exemptions let a throttled
-    /// user keep its leases alive and release what others are waiting for, and let an administrator
-    /// change the limits through `Downgrade` actions.
+    /// Returns whether a call counts against its user's rate limit.
+    ///
+    /// The exemptions let a throttled user keep its leases alive, and release the locks and leases
+    /// that other clients are waiting for. `Downgrade` is exempt because older etcdd clients use it
+    /// to change the limits.
     fn is_rate_limited(&self, method: Method) -> bool {
         let is_exempt = matches!(
             method,
@@ -194,8 +224,8 @@ impl RpcTable {
     }
 }
 
-/// Defines the `needed` function from a list of methods and their permissions. The macro is
-/// exported only for these doc tests:
+/// Defines the `required_permission` function from a list of methods and their permissions. The
+/// macro is exported only for these doc tests:
 ///
 /// ```
 /// # use api::RequiredPermission;
@@ -245,8 +275,8 @@ macro_rules! calls {
     )*) => {
         permissions! { $($($method $permission;)*)* }
 
-        /// Returns whether every learner serves the method. A learner with `--learner-serves`
-        /// serves all methods.
+        /// Returns whether learners serve the method by default. A learner that is started with
+        /// `--learner-serves` serves all methods.
         fn is_for_learners(method: Method) -> bool {
             match method {
                 $($(Method::$method => learner!($learner),)*)*
@@ -288,6 +318,7 @@ macro_rules! calls {
     };
 }
 
+/// Converts the `any` or `voter` column of a row to whether learners serve the method.
 macro_rules! learner {
     (any) => {
         true
@@ -298,13 +329,7 @@ macro_rules! learner {
 }
 
 calls! {
-    // Each row has: method, members that serve it, required permission, handler, and trait method.
-    //
-    // - `needs` classifies the request, so that an unhealthy member can divert it; see
-    //   `diversion/demand.rs`.
-    // - `after` names a check that runs before the admission and permission checks.
-    // - `plain` lists the trait methods that decode a "spliced" response, which carries records in
-    //   their stored wire format.
+    // The module documentation explains the columns.
 
     Kv {
         KvRange any Keys kv.send_range needs range: range_spliced(pb::RangeRequest) -> SplicedRange;
@@ -461,8 +486,11 @@ calls! {
     };
 }
 
-/// Implements etcdd's own services, with rows as above. These calls do not count against a user's
-/// rate limit, so that an administrator can always change the limits.
+/// Like `calls!`, for the services that etcdd adds to etcd's API. Each row lists only the handler's
+/// field, because the handler has the same name as the trait method.
+///
+/// These calls are not diverted. They also skip the rate limit check, so that an administrator can
+/// always change the limits.
 macro_rules! own_calls {
     ($($service:ident {
         $($method:ident $learner:ident $permission:ident $($field:ident).+:

@@ -2,6 +2,12 @@
 //!
 //! Clients recognize errors by their messages, so the messages are part of the API. They match the
 //! `ErrGRPC…` values in etcd's client library.
+//!
+//! Some errors have no counterpart in etcd. They use these terms:
+//!
+//! - A *mixed cluster* can have both etcd and etcdd members, during a migration.
+//! - The *command level* is the set of replicated features that the cluster has enabled.
+//! - The *journal* is an external log, such as PostgreSQL, that a cluster can use instead of Raft.
 
 use host::{Handle, TimeoutCause};
 use lifecycle::UnavailableReason;
@@ -135,7 +141,7 @@ pub(crate) fn unsupported_peer_url(url: &Url, schemes: &[Scheme]) -> Status {
     Status::new(bad_urls.code(), format!("{} ({why})", bad_urls.message()))
 }
 
-/// The status for a write that was rejected before it was proposed.
+/// Returns the status for a write that was rejected before it was proposed.
 pub(crate) fn of_rejection(rejection: WriteRejection) -> Status {
     match rejection {
         WriteRejection::MixedCluster(why) => forbidden(why),
@@ -143,14 +149,13 @@ pub(crate) fn of_rejection(rejection: WriteRejection) -> Status {
     }
 }
 
-/// Returns the status for a request that is not allowed in a mixed cluster (one that etcd members
-/// can join).
+/// Returns the status for a request that is not allowed in a mixed cluster.
 pub(crate) fn forbidden(why: Forbidden) -> Status {
     Status::failed_precondition(format!("etcdd: {why}"))
 }
 
-/// Returns the status for an attempt to enable authentication while a member runs an etcd release
-/// that lacks `rule`.
+/// Returns the status for an attempt to enable authentication while a member runs an outdated etcd
+/// release. `rule` is the state machine behavior that the release lacks.
 pub(crate) fn outdated_etcd(member: NodeId, release: [u16; 3], rule: ApplyRule) -> Status {
     let dotted = |[major, minor, patch]: [u16; 3]| format!("{major}.{minor}.{patch}");
     let upgrade = rule.first_release(release).map_or("a newer version".to_owned(), dotted);
@@ -215,7 +220,7 @@ pub(crate) fn response_dropped() -> Status {
     exceeds_response_limit(RESPONSE_DROPPED)
 }
 
-/// Whether this status is from [`response_dropped`].
+/// Returns whether this status was created by [`response_dropped`].
 pub(crate) fn is_response_dropped(status: &Status) -> bool {
     status.message() == exceeds_response_limit(RESPONSE_DROPPED).message()
 }
@@ -269,9 +274,10 @@ pub(crate) fn of_invalid(invalid: InvalidRequest) -> Status {
 
 /// Converts a member's error to a gRPC status.
 ///
-/// A request that is rejected because too many are queued gets the `busy` status, whose code
-/// `Unavailable` makes clients retry. etcd would let such a request wait. The `too_many_requests`
-/// status would make the Go client cancel all its watches, and not retry a read.
+/// If too many requests are queued, the result is the `busy` status, whose `Unavailable` code makes
+/// clients retry. That is the closest match to etcd, which would let the request wait. etcd's
+/// `too many requests` error is unsuitable here: the Go client would cancel all its watches, and
+/// would not retry a read.
 pub fn of_host(error: host::Error) -> Status {
     match error {
         host::Error::BadTransferee => bad_leader_transferee(),
@@ -316,9 +322,8 @@ pub(crate) fn of_read(error: host::Error) -> Status {
     }
 }
 
-/// Returns the status for a write that failed because of a fault in the journal (the external log,
-/// such as PostgreSQL), or `None` if the cause is something else. A write that was proposed before
-/// the fault may still be applied.
+/// Returns the status for a write that failed because of a journal fault, or `None` if it failed
+/// for another reason. A write that was proposed before the fault may still be applied.
 pub(crate) fn of_journal(handle: &Handle, error: host::Error) -> Option<Status> {
     let fault = handle.journal_refusal()?;
     match error {
@@ -353,7 +358,8 @@ pub(crate) fn of_obstacle(obstacle: UnavailableReason) -> Status {
     }
 }
 
-/// Like [`of_proposal`], but also explains a journal fault or a command level that is too low.
+/// Like [`from_proposal_error`], but with a more specific message if the cause is a journal fault,
+/// or a command level that is too low.
 pub(crate) fn of_write(handle: &Handle, error: host::Error) -> Status {
     if error == host::Error::NotCapable && ApiPolicy::of(handle).has_command_levels {
         let is_bootstrapping = handle.peek(state::Published::is_undecided);
@@ -362,7 +368,7 @@ pub(crate) fn of_write(handle: &Handle, error: host::Error) -> Status {
     of_journal(handle, error).unwrap_or_else(|| of_proposal(error))
 }
 
-/// Like [`of_read`], but also explains a journal fault.
+/// Like [`from_read_error`], but with a more specific message if the cause is a journal fault.
 pub(crate) fn of_linearize(handle: &Handle, error: host::Error) -> Status {
     let is_timeout = matches!(error, host::Error::TimedOut(_));
     let cause = if is_timeout { host::Error::NoLeader } else { error };

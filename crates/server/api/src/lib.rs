@@ -7,23 +7,29 @@
 //!   responses, and errors with etcd's codes and messages ◄───────────────────────────┘
 //! ```
 //!
-//! The responses match etcd's, so that its clients notice no difference. This is the only crate
+//! A *front end* serves one client protocol, such as gRPC or JSON. An *embedded client* calls the
+//! member from inside the same process. The `host` crate runs the member, and `host::Handle` is the
+//! interface to it.
+//!
+//! The responses match etcd's, so that etcd clients notice no difference. This is the only crate
 //! that converts the member's errors to gRPC statuses with etcd's messages.
 //!
 //! # Permissions
 //!
-//! 1. `shared/identify.rs` identifies the user from the token or the client certificate, and puts
-//!    the user name into the command's header.
-//! 2. `state` checks a command's permissions when it applies the command. All members reach the
-//!    same result, because users and roles are replicated.
-//! 3. A read's permissions are checked against the same published state that it reads from.
+//! 1. `shared/identify.rs` identifies the user from the token or the client certificate. For a
+//!    write, the user name is stored in the header of the *command*, the payload of the Raft entry.
+//! 2. The state machine (the `state` crate) checks the user's permissions when it applies the
+//!    command. All members reach the same result, because users and roles are replicated.
+//! 3. For a read, the permission check and the read itself use the same view of the applied state.
 //!
 //! # Client failover
 //!
-//! 1. `host` probes the member with periodic linearizable reads, and queries the peers if a probe
-//!    is late. From the results, `lifecycle` decides whether the member is healthy.
-//! 2. If it is unhealthy, `admission/diversion.rs` rejects calls before their handlers run,
-//!    provided that the client will retry them. Streams are closed only for clients that opt in.
+//! 1. The `host` crate probes the member with periodic linearizable reads, and queries the peers if
+//!    a probe is slow. From the results, the `lifecycle` crate decides whether the member is
+//!    healthy.
+//! 2. While the member is unhealthy, `admission/diversion.rs` rejects calls before their handlers
+//!    run, provided that the client will retry them on another member. Streams are closed only for
+//!    clients that opt in.
 //!
 //! # Invariants
 //!
@@ -39,8 +45,8 @@
 //!
 //! # Out of scope
 //!
-//! This crate knows nothing about Raft, disks or sockets, or about which components and front ends
-//! the member uses.
+//! This crate does not deal with Raft, disks or sockets, and does not depend on the member's choice
+//! of storage engine, transport or front ends.
 //!
 //! # Where to start
 //!
@@ -51,7 +57,7 @@
 //! | `service` | the handlers of each service |
 //! | `admission` | admission control: rate limits, fair queues and client failover |
 //! | `http` | the health, metrics and peer endpoints |
-//! | `shared` | what all handlers use to identify the caller, to read and to propose |
+//! | `shared` | the context through which handlers identify the caller, read and propose |
 //! | `telemetry` | metrics, spans and logs of calls |
 //! | `error` | etcd's status codes and error texts |
 

@@ -1,5 +1,8 @@
-//! [`Api`], the crate's entry point. It builds a member's services, its HTTP routers, and the hooks
-//! for its front ends. A front end serves one client protocol, such as gRPC or JSON.
+//! Defines [`Api`], the crate's entry point. It builds a member's services, its HTTP routers, and
+//! the hooks for its front ends.
+//!
+//! A *front end* serves one client protocol, such as gRPC or JSON. It calls the [`Hooks`] to check
+//! a call before reading its request, and to report traffic.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -97,8 +100,8 @@ impl Api {
         self
     }
 
-    /// Makes failed health checks include `startup_status`, a message that says what the member is
-    /// still waiting for before it serves clients.
+    /// Adds `startup_status` to the output of failed health checks. While the member is starting,
+    /// that message describes the step that it is waiting for.
     #[must_use]
     pub fn with_wait(mut self, startup_status: watch::Receiver<Option<String>>) -> Self {
         self.http.startup_status = Some(startup_status);
@@ -129,9 +132,8 @@ impl Api {
         let metrics_source = Arc::clone(&diversion);
         task.spawn(async move {
             let own_id = handle.identity().node.0;
-            // An operator drains a member to move its clients away. The registry (replicated
-            // cluster-management state) lists the drained members. `peek` reads a field of the
-            // applied state.
+            // An operator drains a member to move its clients away before stopping it. The drained
+            // members are listed in the registry, the replicated cluster-management state.
             let is_drained = || handle.peek(|state| state.registry().drained.contains(&own_id));
             let report = |health| match health {
                 ServingHealth::Healthy | ServingHealth::LowOnSpace if is_drained() => {
@@ -145,7 +147,7 @@ impl Api {
         self.with_metrics(move |page| metrics_source.add_metrics(page))
     }
 
-    /// Sets the map from which the History service reports the times of revisions.
+    /// Sets the map from revisions to wall-clock times, which the `History` service reports.
     #[must_use]
     pub fn with_times(mut self, times: Arc<Mutex<TimeMap>>) -> Self {
         self.times = times;
@@ -214,7 +216,8 @@ impl Api {
         Arc::new(MemberV2Store::new(self.http.shared.clone()))
     }
 
-    /// Returns the hooks for the member's front ends. They count client traffic for `etcdctl top`.
+    /// Returns the hooks for the member's front ends. The hooks reject calls that the member cannot
+    /// serve, and count client traffic for `etcdctl top`.
     #[must_use]
     pub fn hooks(&self) -> Arc<dyn Hooks> {
         Arc::new(self.http.shared.clone())

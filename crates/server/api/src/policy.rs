@@ -1,6 +1,8 @@
-//! The API behavior that depends on the kind of cluster: whether it is mixed (etcd members can
-//! join), and whether it keeps its log in an external journal such as PostgreSQL. Other modules
-//! consult [`ApiPolicy`] instead of testing for these cases.
+//! Collects the API behavior that depends on the kind of cluster, so that other modules consult
+//! [`ApiPolicy`] instead of testing for each kind. Two properties matter:
+//!
+//! - A cluster is either *mixed* (etcd members can join, during a migration) or etcdd-only.
+//! - A cluster uses either Raft or a *journal*, an external log such as PostgreSQL.
 
 use host::Handle;
 use state::{Published, Version};
@@ -31,8 +33,7 @@ pub(crate) struct ApiPolicy {
 
 impl ApiPolicy {
     pub(crate) fn of(handle: &Handle) -> Self {
-        // `peek` reads a field of the applied state. `open_version` is `Some` only in a mixed
-        // cluster.
+        // `open_version` is the etcd version that may join. It is `Some` only in a mixed cluster.
         let admitted_etcd = handle.peek(Published::open_version);
         let is_etcdd_only = admitted_etcd.is_none();
         Self {

@@ -1,9 +1,14 @@
-//! [`ApiContext`], which gives all request handlers access to the member: proposals, reads and
-//! response headers.
+//! Defines [`ApiContext`], through which every request handler accesses the member.
 //!
-//! Reads run on [`Published`], an immutable view of the applied state, and `Handle::peek` reads a
-//! single field of it. A read can fail with a [`Refusal`] (the request is rejected) or a [`Fault`]
-//! (a disk or data error). A proposed command returns its result as a [`Verdict`].
+//! - To write, a handler proposes a [`Command`] through Raft. The state machine applies the
+//!   command, and returns its result as a [`Verdict`].
+//! - To read, a handler passes a closure that runs on [`Published`], an immutable view of the
+//!   applied state. The closure returns a nested `Result`. The outer error, [`Fault`], is a disk
+//!   error or corrupt data, and stops the member. The inner error, [`Refusal`], only rejects the
+//!   request, for example because its revision is compacted.
+//!
+//! This file also builds response headers. The submodules extend `ApiContext` with authentication,
+//! fair queueing and audit records.
 
 pub(crate) mod audit_record;
 pub(crate) mod fair_scheduling;
@@ -45,14 +50,15 @@ use crate::telemetry::api_metrics::ApiMetrics;
 /// The limits and timeouts of the API.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// The maximum number of operations in one list of a transaction: `--max-txn-ops`.
+    /// The maximum number of comparisons in a transaction, and of operations in each of its
+    /// branches: `--max-txn-ops`.
     pub txn_ops_max: usize,
     /// The maximum size of one command: `--max-request-bytes`.
     pub request_bytes_max: usize,
     /// The election timeout, which is also the interval at which streams check for a leader.
     pub election_timeout: Duration,
-    /// Reads that take longer than this are logged. The flag is `--warning-apply-duration`, because
-    /// etcd counts reads as applied requests.
+    /// Reads that take longer than this are logged as slow: `--warning-apply-duration`. The flag
+    /// has that name because etcd counts reads as applied requests.
     pub slow_read: Duration,
     /// The URL schemes that the peer transport supports.
     pub peer_schemes: &'static [Scheme],
@@ -76,34 +82,42 @@ impl Options {
 pub(crate) struct ApiContext {
     pub(crate) handle: Handle,
     pub(crate) options: Options,
-    /// Whether this member serves all calls while it is a learner.
+    /// Whether this member serves all methods even while it is a learner: `--learner-serves`.
     pub(crate) serves_as_learner: bool,
-    /// Whether the calls come from the member itself, and so run as `root`.
+    /// Whether this context serves the member's internal tasks, whose calls run as `root`.
     pub(crate) acts_as_root: bool,
     /// Whether the cluster has its own CA, created by `etcdd init`.
     pub(crate) has_own_ca: bool,
-    /// Closes streams when this member can no longer serve them.
+    /// Closes streams when this member stops, finds its data corrupt, or loses its leader.
     pub(crate) terminator: StreamTerminator,
-    /// Client failover, which sends clients to other members while this one is unhealthy.
+    /// Implements client failover: while this member is unhealthy, calls are *diverted*, that is,
+    /// rejected so that the client retries on another member.
     pub(crate) diversion: Arc<Diversion>,
     /// The task that reports the member's health to `diversion`, if client failover is enabled.
     pub(crate) health_probe: Option<Arc<JoinSet<()>>>,
+    /// The authentication settings.
     pub(crate) logins: Arc<Logins>,
+    /// The fair queues that limit concurrent reads, proposals and logins.
     pub(crate) queues: Arc<AdmissionQueues>,
     /// Enforces per-user limits, and counts the writes that prefix quotas reject.
     pub(crate) tenants: Arc<TenantLimiter>,
     pub(crate) metrics: Arc<ApiMetrics>,
+    /// Collects traffic statistics for `etcdctl top`.
     pub(crate) activity: Arc<ActivityTracker>,
     pub(crate) audit_log: Option<Arc<AuditLog>>,
 }
 
 impl ApiContext {
+    /// Creates a context with all optional features disabled. Streams are closed when `stopping`
+    /// becomes true.
     pub(crate) fn new(
         handle: Handle,
         options: Options,
         logins: Logins,
         stopping: watch::Receiver<bool>,
     ) -> Self {
+        // Fault-injection builds only: enable the deliberate bug that this environment variable
+        // selects, to verify that the test suite detects it.
         #[cfg(feature = "planted")]
         if let Ok(name) = std::env::var("ETCDD_PLANTED") {
             use units::planted::PlantedBug;
@@ -157,11 +171,12 @@ impl ApiContext {
         self.handle.peek(|state| state.conf_state.learners.contains(&id))
     }
 
+    /// Returns the API behavior for the current kind of cluster, such as one with etcd members.
     pub(crate) fn policy(&self) -> ApiPolicy {
         ApiPolicy::of(&self.handle)
     }
 
-    /// Returns the leader, if this member knows of one.
+    /// Returns the current leader, or `None` if this member has none.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         self.handle.leading().leadership.leader
     }
@@ -173,7 +188,8 @@ impl ApiContext {
         ResponseHeader { revision, ..self.header_of(&published) }
     }
 
-    /// Returns a response header with the term of `published`, and no revision.
+    /// Returns a response header with the Raft term of the last entry applied to `published`, and
+    /// no revision.
     fn header_of(&self, published: &Published) -> ResponseHeader {
         let identity = self.handle.identity();
         ResponseHeader {
@@ -195,14 +211,15 @@ impl ApiContext {
         *header = Some(ResponseHeader { revision, ..self.header_without_revision() });
     }
 
-    /// Proposes a command, and waits until it is applied. This bypasses the fair queue; client
-    /// commands use [`propose_for`](Self::propose_for).
+    /// Proposes a command, and waits until it is applied. This bypasses the fair queue, so client
+    /// writes use [`propose_fairly`](Self::propose_fairly) instead.
     #[inline]
     pub(crate) fn propose(
         &self,
         command: Command,
     ) -> impl Future<Output = Result<Verdict, Status>> + Send {
-        // An `async` block would store the proposal's future twice.
+        // This uses combinators, because an `async` block would store the proposal's future twice,
+        // and so enlarge the future of every write.
         self.handle.write(command).then(move |written| match written {
             Ok(Verdict::OverQuota(quota)) => {
                 Either::Left(ready(Err(self.tenants.reject_write(&quota))))
@@ -227,14 +244,14 @@ impl ApiContext {
         }
     }
 
-    /// Checks whether the cluster would accept a write, without proposing it. This lets a handler
-    /// report that error before those of its own checks.
+    /// Checks whether the cluster would accept a write, without proposing it. A handler calls this
+    /// first if such a rejection must take precedence over its own validation errors.
     pub(crate) fn check_admission(&self, write: ProposedWrite<'_>) -> Result<(), Status> {
         self.handle.peek(|state| admit(state, write)).map_err(error::of_rejection)
     }
 
-    /// Raises the NOSPACE alarm, so that all members know that this one is full. A failure is only
-    /// logged, because the client's request is rejected either way.
+    /// Raises the NOSPACE alarm, which tells all members that this member has exceeded its quota. A
+    /// failure is only logged, because the client's request is rejected either way.
     async fn raise_no_space_alarm(&self) {
         let alarm = AlarmRequest {
             member_id: self.handle.identity().node.0,
@@ -252,14 +269,15 @@ impl ApiContext {
         self.handle.linearize().await.map_err(|cause| error::of_linearize(&self.handle, cause))
     }
 
-    /// Like [`linearize`](Self::linearize), for a read-only call, which may be diverted to another
-    /// member while it waits.
+    /// Like [`linearize`](Self::linearize), but diverts the call if this member stops making
+    /// progress during the wait. Use this only in read-only calls, which are safe to retry.
     pub(crate) async fn linearize_for(&self, caller: &Caller) -> Result<(), Status> {
         self.diversion.unless_stuck(caller, self.linearize()).await
     }
 
-    /// Runs a read that may block on the disk, on the blocking thread pool. This bypasses the fair
-    /// queues; client reads use [`read_for`](Self::read_for) or [`read_with_growing_budget`](Self::read_with_growing_budget).
+    /// Runs a read on the blocking thread pool, because it may wait for the disk. This bypasses the
+    /// fair queues, so client reads use [`read_fairly`](Self::read_fairly) or
+    /// [`read_with_growing_budget`](Self::read_with_growing_budget) instead.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault> + Send + 'static,
@@ -268,7 +286,8 @@ impl ApiContext {
         result.map_err(error::of_read)?.map_err(error::of_refusal)
     }
 
-    /// Runs a read of a few records on the calling thread, which is what `Handle::glance` does.
+    /// Runs a read on the calling thread. Use this only to read a few records, for which switching
+    /// threads would cost more than the read itself.
     pub(crate) fn read_inline<T>(
         &self,
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault>,
@@ -277,9 +296,11 @@ impl ApiContext {
     }
 }
 
-/// Extracts the response of the given kind from a command's [`Verdict`]. Returns an error from the
-/// enclosing function if the response was dropped because it was too large. Panics if the result is
-/// of another kind, which is a bug.
+/// Extracts the response from a command's [`Verdict`], which must be the variant `$kind`.
+///
+/// The state machine returns `Verdict::Done` instead if it applied the command, but dropped the
+/// response because it was too large. The macro then returns an error from the enclosing function.
+/// Any other variant is a bug, and panics.
 macro_rules! expect_outcome {
     ($outcome:expr, $kind:ident) => {
         match $outcome {

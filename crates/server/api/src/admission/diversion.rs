@@ -1,15 +1,26 @@
-//! Client failover: diverts clients to other members while this member is unhealthy (see
+//! Client failover: moves clients to other members while this member is unhealthy (see
 //! [`ServingHealth`]).
 //!
-//! The member cannot know whether a client has another endpoint, so diversion must be harmless for
-//! a client that has none:
+//! To *divert* a call is to reject it with an `Unavailable` error that makes the client retry at
+//! its next endpoint. To divert a watch or keep-alive stream is to close it, so that the client
+//! reopens it at its next endpoint. [`Failover`] describes how a client reacts:
 //!
-//! - A call is rejected only if the [client retries](client_retries) it. **A write is rejected only
+//! - `NextEndpoint` is etcd's Go client. It retries in round-robin order, so a retry can reach this
+//!   member again.
+//! - `OtherEndpoint` is a client that has opted in to failover with the `etcdd-failover` header. It
+//!   retries on a different member, and it can resume its streams there (`Caller::moves_streams`).
+//! - `Unknown` is any other client. It may not retry, so its calls are never diverted.
+//!
+//! The member cannot tell whether a client has another endpoint, so diversion must be harmless for
+//! a client that has only one:
+//!
+//! - A call is diverted only if the [client retries](client_retries) it. **A write is diverted only
 //!   before its handler runs**, so the retry cannot apply it twice.
-//! - etcd's Go client gives up after 100 attempts. A call that [keeps coming back](retry_tracker)
-//!   is therefore admitted, and waits as it would in etcd.
-//! - Streams are closed only if the client has opted in. To reopen a stream, the Go client must log
-//!   in, which needs a quorum, and it resumes idle watchers at revisions that may be compacted.
+//! - The Go client gives up after 100 attempts. A call that is [retried here
+//!   repeatedly](retry_tracker) is therefore admitted, and waits as it would in etcd.
+//! - Streams are diverted only if the client has opted in, because reopening a stream can fail. The
+//!   Go client must first log in, which needs a quorum, and it resumes idle watchers at old
+//!   revisions that may have been compacted.
 
 pub(crate) mod demand;
 mod retry_tracker;
@@ -33,26 +44,29 @@ use self::demand::RequestDemand;
 use self::retry_tracker::{CallAttempt, RetryProgress, RetryTracker};
 use crate::error;
 
-/// A client that has retried here this much probably has no other endpoint. It is asked to
-/// reconnect, because a gateway or a load balancer in between may then choose another member.
+/// The retry threshold at which the member asks the client to reconnect. A client that retries this
+/// often on one member probably has a single endpoint. If that endpoint is a gateway or a load
+/// balancer, a new connection may reach another member.
 const RECONNECT_AFTER: RetryProgress =
     RetryProgress { age: Duration::from_millis(100), attempts: 6 };
 
-/// A call that has been retried here this much is admitted. With three endpoints, only one call in
-/// 40 million lands on this member that many times by chance. The duration leaves enough time to
-/// open a new connection.
+/// The retry threshold at which the member stops diverting a call, and admits it. If the client has
+/// three endpoints, only one call in 40 million reaches this member 16 times by chance. The 500 ms
+/// give the client time to open a new connection first.
 const ADMIT_AFTER: RetryProgress = RetryProgress { age: Duration::from_millis(500), attempts: 16 };
 
-/// During this period, reopened streams are closed immediately, so that they all get to another
-/// endpoint.
+/// After the member first closes a client's stream, it closes reopened streams immediately for this
+/// long. That gives each of the client's streams several chances to reach another endpoint.
 const STREAM_REJECTION_PERIOD: Duration = Duration::from_secs(1);
 
-/// The longest time for which a repeatedly reopened stream stays open. It is closed eventually,
-/// because streams from one host cannot be told apart, and this one may have another endpoint.
+/// The longest delay before the member closes a reopened stream again. The member never lets such a
+/// stream stay for good: streams from the same IP address are indistinguishable, so the stream may
+/// belong to a different client that does have another endpoint.
 const STREAM_LIFETIME_MAX: Duration = Duration::from_secs(5);
 
-/// A drained member does not ask connections younger than this to reconnect. They may have come
-/// back because there is no other member, and each handshake delays the client's calls.
+/// The minimum age of a connection before a drained member (one that an operator is about to stop)
+/// asks its client to reconnect. A younger connection may belong to a client that has just
+/// reconnected because it has no other endpoint, and each further handshake would delay its calls.
 const DRAINED_CONNECTION_AGE: Duration = Duration::from_secs(5);
 
 /// Returns whether the client retries this call after a [`proto::DIVERTED`] error.
@@ -64,18 +78,19 @@ pub(crate) fn client_retries(method: Method, caller: &Caller) -> bool {
     }
 }
 
-/// A future that completes when a stream should move to another member, with the status to close it
-/// with.
+/// A future that completes when a stream should be diverted. Its output is the status with which to
+/// close the stream.
 pub(crate) type DiversionFuture = Pin<Box<dyn Future<Output = Status> + Send + Sync>>;
 
-/// Tracks the member's health and the calls that it has diverted. The default state is healthy.
+/// Decides which calls and streams to divert, based on the member's health. By default, the member
+/// counts as healthy.
 #[derive(Default)]
 pub(crate) struct Diversion {
-    /// Whether the member is unhealthy. Every call reads this flag, so it is kept outside the
-    /// channel.
+    /// Whether the member is unhealthy. This duplicates `health`, so that every call can check it
+    /// without taking the channel's lock.
     is_active: AtomicBool,
     health: watch::Sender<ServingHealth>,
-    /// Wakes pending reads when the member stops making progress.
+    /// Notified when the member stops making progress, so that waiting reads can be diverted.
     became_stuck: Notify,
     retries: Mutex<RetryTracker>,
     diverted_count: AtomicU64,
@@ -94,7 +109,8 @@ impl Diversion {
             self.became_stuck.notify_waiters();
         }
         if let Some(problem) = health.problem() {
-            // Every partition ends with the member catching up, so that transition is not logged.
+            // A member always has to catch up after a partition, so the change from `Partitioned`
+            // to `Stalled` is not worth a warning.
             if (previous, health) != (ServingHealth::Partitioned, ServingHealth::Stalled)
                 && previous.problem() != Some(problem)
             {
@@ -119,13 +135,18 @@ impl Diversion {
         page.add("etcdd_diverted_total", &[], self.diverted_count.load(Ordering::Relaxed));
     }
 
-    /// Returns whether this caller's calls must go through [`admit`](Self::admit).
+    /// Returns whether this caller's calls may currently be diverted. If so, each call must pass
+    /// [`admit`](Self::admit).
     #[inline]
     pub(crate) fn applies_to(&self, caller: &Caller) -> bool {
         caller.failover != Failover::Unknown && self.is_active.load(Ordering::Relaxed)
     }
 
-    /// Rejects a call before it starts, if another member would serve it better.
+    /// Decides whether a call may run on this member.
+    ///
+    /// If the member is too unhealthy to serve the request, the call is diverted, unless its
+    /// retries show that the client has no other endpoint. In that case the call is admitted. On a
+    /// partitioned member, it first waits up to `request_timeout` for the partition to end.
     pub(crate) async fn admit(
         &self,
         method: Method,
@@ -138,8 +159,9 @@ impl Diversion {
         }
         let attempt = CallAttempt::of_call(method, caller, demand.digest);
         let streak = self.record_attempt(attempt, caller);
-        // Only the Go client can land here again by chance. Any other client has already tried all
-        // its endpoints.
+        // The Go client's round robin can return to this member by chance, so the number of
+        // attempts matters too. Any other client retries here only after it has tried all its
+        // endpoints.
         let has_no_alternative = match caller.failover {
             Failover::NextEndpoint => streak.reaches(ADMIT_AFTER),
             _ => streak.age >= ADMIT_AFTER.age,
@@ -148,8 +170,9 @@ impl Diversion {
             return Err(self.reject());
         }
         self.retries.lock().expect_retry(attempt, Instant::now() + request_timeout);
-        // Hold the call until the partition ends. Otherwise the node would forward a write as soon
-        // as it hears from the leader, and lose it if the outbound direction is still down.
+        // Delay the call until the partition has ended in both directions. Otherwise Raft would
+        // forward a write as soon as a message from the leader arrives, and the write would be lost
+        // if messages to the leader are still being dropped.
         let mut health = self.subscribe();
         let reconnected = health.wait_for(|health| *health != ServingHealth::Partitioned);
         timeout(request_timeout, reconnected).await.map(drop).map_err(|_| match method {
@@ -160,8 +183,8 @@ impl Diversion {
         })
     }
 
-    /// Awaits one step of a read-only call, but diverts the call if the member stops making
-    /// progress meanwhile.
+    /// Awaits `future`, but fails with the diversion error if the member stops making progress in
+    /// the meantime. Use this only in read-only calls, which are safe to retry.
     pub(crate) async fn unless_stuck(
         &self,
         caller: &Caller,
@@ -176,9 +199,10 @@ impl Diversion {
         }
     }
 
-    /// Returns a future that completes when this caller's stream should move to another member. A
-    /// caller that has not opted in keeps the stream at least as long as it would with etcd, which
-    /// exits when its disk is full.
+    /// Returns a future that completes when this caller's stream should be diverted.
+    ///
+    /// If the caller has not opted in, only a watch stream is diverted, and only when a full disk
+    /// has stalled the member. etcd exits in that situation, so it would close the stream too.
     pub(crate) fn divert_stream(
         self: &Arc<Self>,
         method: Method,
@@ -195,6 +219,8 @@ impl Diversion {
             };
             loop {
                 health.wait_for(must_end).await.map(drop).expect("this future holds the sender");
+                // Back off: the longer the client has been reopening streams here, the longer this
+                // stream stays open.
                 let age = this.record_attempt(attempt, &caller).age;
                 let lifetime = age.saturating_sub(STREAM_REJECTION_PERIOD).min(STREAM_LIFETIME_MAX);
                 this.retries.lock().expect_retry(attempt, Instant::now() + lifetime);
@@ -209,8 +235,8 @@ impl Diversion {
         })
     }
 
-    /// Asks the Go client to reconnect if this member is drained, or if it has no leader and the
-    /// client has opted in to stream failover. The client's application does not notice.
+    /// Asks the client to reconnect if this member is drained, or if it has no leader and the
+    /// client has opted in to stream failover. The reconnect is transparent to the application.
     pub(crate) fn redirect(&self, caller: &Caller, obstacle: Option<UnavailableReason>) {
         let is_drained = self.health() == ServingHealth::Drained
             && caller.connection.opened.elapsed() >= DRAINED_CONNECTION_AGE;
@@ -219,21 +245,26 @@ impl Diversion {
         }
     }
 
-    /// Asks the Go client to reconnect, so that a load balancer can choose another member. Open
-    /// calls and streams continue. Reconnecting restarts the client's round robin at a random
-    /// endpoint, so doing it after every failed call would bring more calls to this member.
+    /// Closes a Go client's connection gracefully, so that the client reconnects and a load
+    /// balancer can choose another member. Open calls and streams continue.
+    ///
+    /// This is not done after every diverted call. Reconnecting restarts the client's round robin
+    /// at a random endpoint, which would send more calls to this member.
     fn request_reconnect(&self, caller: &Caller) {
-        // If the cluster has lost its quorum, a load balancer has no healthy member for a new
-        // connection.
+        // A partition may mean that the whole cluster has lost its quorum. A load balancer then has
+        // no healthy member for a new connection, so only clients that have opted in take that
+        // risk.
         let is_safe = self.health() != ServingHealth::Partitioned || caller.moves_streams;
         if caller.failover == Failover::NextEndpoint && is_safe {
             caller.connection.dismiss();
         }
     }
 
+    /// Records an attempt, and returns how long and how often its call has been retried. Asks the
+    /// client to reconnect once the call reaches [`RECONNECT_THRESHOLD`].
     fn record_attempt(&self, attempt: CallAttempt, caller: &Caller) -> RetryProgress {
-        // If the tracker is full, treat the call as retried past all limits. Otherwise it could be
-        // rejected forever.
+        // If the tracker is full, treat the call as having reached every threshold. Otherwise the
+        // call could be diverted forever.
         let saturated = RetryProgress { age: Duration::MAX, attempts: u32::MAX };
         let streak = self.retries.lock().record(attempt, Instant::now()).unwrap_or(saturated);
         if streak.reaches(RECONNECT_AFTER) {
@@ -242,6 +273,7 @@ impl Diversion {
         streak
     }
 
+    /// Counts a diverted call, and returns the error that makes its client retry.
     fn reject(&self) -> Status {
         self.diverted_count.fetch_add(1, Ordering::Relaxed);
         error::diverted()

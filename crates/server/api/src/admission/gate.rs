@@ -1,8 +1,9 @@
 //! Rejects calls that this member currently cannot serve, for example because it is a learner or
 //! has no leader.
 //!
-//! A front end runs this check on a call's headers, before it reads the request message. The RPC
-//! table in `calls.rs` checks every call for the same conditions.
+//! A front end (the server for one client protocol, such as gRPC) runs this check on a call's
+//! headers, before it reads the request message. The RPC table in `calls.rs` repeats the check, so
+//! that it also covers in-process clients.
 
 use axum::http::HeaderMap;
 use lifecycle::UnavailableReason;
@@ -12,8 +13,8 @@ use tonic::Status;
 
 use crate::error;
 
-/// Rejects a call if `obstacle` prevents the member from serving it, or if its client version
-/// header is invalid.
+/// Rejects a call if the member is unavailable for it, or if its `client-api-version` header is not
+/// valid UTF-8.
 pub(crate) fn admit(
     method: Method,
     headers: &HeaderMap,
@@ -21,7 +22,9 @@ pub(crate) fn admit(
 ) -> Result<(), Status> {
     let version = metadata(headers, GO_CLIENT_HEADER);
     let is_malformed = version.is_some_and(|version| str::from_utf8(version.as_bytes()).is_err());
-    // The checks run in etcd's order, which decides the error when several of them fail.
+    // The checks run in etcd's order, which decides the error when several of them fail. Only
+    // etcd's Go client sends the version header. If the member is out of service because its data
+    // is corrupt, that client gets the error that makes it retry on another member.
     match obstacle {
         Some(UnavailableReason::OutOfService) if method == Method::MaintenanceStatus => Ok(()),
         Some(UnavailableReason::OutOfService) if version.is_some() => Err(error::diverted()),

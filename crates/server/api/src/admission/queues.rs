@@ -4,6 +4,9 @@
 //! Each kind of work has its own [`ConcurrencyLimiter`]. A request holds a [`QueuePermit`] while it
 //! runs, and waits in a fair queue if the limiter is at capacity. Keep-alives, health checks, Raft
 //! traffic and the member's own proposals bypass the limiters.
+//!
+//! Capacity is measured in *weight*. A read or a login weighs 1, and a proposal weighs its size in
+//! bytes. The capacity of the proposal limiter is called the *proposal window*.
 
 mod window;
 
@@ -21,13 +24,12 @@ use tokio::sync::{Semaphore, oneshot};
 
 use self::window::AdaptiveWindow;
 
-/// The minimum size of the proposal window, which limits the bytes of proposals in flight. It fits
-/// 1,000 small puts, and commits in about 10 ms, which is how long a quiet client's write or read
-/// may have to wait.
+/// The minimum size of the proposal window. It fits 1,000 small puts, which commit in about 10 ms.
+/// That is how long a busy client can delay the reads and writes of a mostly idle one.
 const WINDOW_BYTES_MIN: usize = 1 << 20;
 
-/// The leader's limit for uncommitted entries must fit this many windows. Each member has one
-/// window, and may exceed it by one proposal.
+/// A proposal window grows to at most 1/32 of the leader's limit on uncommitted bytes. That limit
+/// must cover the windows of all members, and each member may exceed its window by one proposal.
 const WINDOWS_PER_LEADER: usize = 32;
 
 /// Extra window capacity for clients that have no proposal in flight. Their writes skip the queue,
@@ -37,8 +39,8 @@ const WINDOW_SPARE_BYTES: usize = WINDOW_BYTES_MIN / 4;
 /// The weight added to each proposal's size, for the cost of ordering and applying it.
 pub(crate) const PROPOSAL_OVERHEAD_BYTES: usize = 512;
 
-/// Once this many requests wait for a limiter, it queues only one request per connection.
-/// Committing this many proposals takes about a second.
+/// The queue length at which a limiter starts to reject requests. A connection with no queued
+/// request may still add one. Committing this many proposals takes about a second.
 const WAITING_MAX: usize = if cfg!(test) { 4 } else { 65_536 };
 
 /// The provisional cost of a read or a login until its duration is known, in microseconds.
@@ -46,17 +48,19 @@ const COST_ESTIMATE_US: u64 = 1_000;
 
 /// A member's concurrency limiters, one for each kind of work.
 pub(crate) struct AdmissionQueues {
-    /// Reads that finish or give up within a few milliseconds.
+    /// Limits reads that either finish within a few milliseconds, or are restarted as long reads.
     pub(crate) short_reads: Arc<ConcurrencyLimiter>,
-    /// All other reads. A single client's reads leave one CPU free.
+    /// Limits all other reads. A single client cannot occupy all CPUs: one stays free for other
+    /// clients.
     pub(crate) long_reads: Arc<ConcurrencyLimiter>,
     pub(crate) proposals: Arc<ConcurrencyLimiter>,
-    /// Password hashing, limited to the number of CPUs that `identity` uses for it.
+    /// Limits password hashing to the number of CPUs that the `identity` crate uses for it.
     pub(crate) logins: Arc<ConcurrencyLimiter>,
-    /// Store hashes run one at a time, so that the read threads stay available for other requests.
+    /// Allows one hash of the keyspace at a time, so that the read threads stay available for other
+    /// requests.
     pub(crate) hashes: Arc<Semaphore>,
-    /// The worst-case total response size of the in-flight writes whose responses were not measured
-    /// in advance.
+    /// The total worst-case response size of the in-flight writes that have reserved no memory for
+    /// their responses; see `service/write_responses.rs`.
     pub(crate) unmeasured_bytes: AtomicU64,
     hasher: RandomState,
 }
@@ -85,9 +89,9 @@ impl AdmissionQueues {
         }
     }
 
-    /// Returns the fair-queue flow of a call. The client is identified by its user name, or else by
-    /// its certificate's common name, or else by its IP address. `user` is empty if there is no
-    /// user.
+    /// Returns the flow of a call: the key that identifies its client and its connection in a fair
+    /// queue. The client is identified by its user name, or else by its certificate's common name,
+    /// or else by its IP address. `user` is empty if there is no user.
     pub(crate) fn flow(&self, caller: &Caller, user: &str) -> ClientFlow {
         let name = Some(user).filter(|user| !user.is_empty()).or_else(|| caller.certified_user());
         let address = caller.connection.address.filter(|_| name.is_none());
@@ -117,9 +121,9 @@ pub(crate) struct ConcurrencyLimiter {
     cost_model: CostModel,
     /// The total weight of the outstanding permits.
     load: AtomicUsize,
-    /// The queue length. A new request stores this field and then reads `load`; a released permit
-    /// lowers `load` and then reads this field. So at least one sees the other, and no wakeup is
-    /// lost.
+    /// The queue length. A new request updates this field and then reads `load`, while a released
+    /// permit lowers `load` and then reads this field. At least one of the two threads therefore
+    /// sees the other's update, and no wakeup is lost.
     waiting: AtomicUsize,
     queue: Mutex<FairQueue<PermitWaiter>>,
 }
@@ -282,7 +286,7 @@ mod tests {
     }
 
     fn permit(pending: impl Future<Output = Option<QueuePermit>>) -> QueuePermit {
-        pending.now_or_never().expect("it does not wait").expect("it is not refused")
+        pending.now_or_never().expect("the request should not wait").expect("the queue has room")
     }
 
     #[test]

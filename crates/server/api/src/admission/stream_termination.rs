@@ -1,5 +1,8 @@
-//! Decides when the server closes a client's stream: when the member stops or goes out of service,
-//! or when the cluster has no leader and the client requires one.
+//! Decides when the server closes a client's stream. There are three reasons:
+//!
+//! - The member is stopping.
+//! - The member is *out of service*, because its data is corrupt.
+//! - The member has lost its leader, and the client requires one (etcd's `hasleader` header).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +21,8 @@ use crate::error;
 /// election timeout. etcd uses the same number.
 const LEADERLESS_CHECKS: u32 = 3;
 
-/// Signals streams when they must close. It polls for a leader until its last clone is dropped.
+/// Notifies streams when they must close. A background task checks for a leader until the last
+/// clone of this value is dropped.
 #[derive(Clone)]
 pub(crate) struct StreamTerminator {
     /// How long watch streams stay open after the member is asked to stop.
@@ -29,7 +33,7 @@ pub(crate) struct StreamTerminator {
     _task: Arc<LeaderCheckTask>,
 }
 
-/// Tells one stream when it must close.
+/// The receiver through which one stream learns that it must close.
 pub(crate) struct StreamEndSignal {
     stopping: watch::Receiver<bool>,
     out_of_service: watch::Receiver<bool>,

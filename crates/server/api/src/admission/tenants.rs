@@ -1,5 +1,8 @@
-//! Enforces per-user rate limits and watcher limits on this member, and counts rejections,
-//! including those by prefix quotas, for the metrics.
+//! Enforces per-user rate limits and watcher limits on this member, and counts the rejections for
+//! the metrics.
+//!
+//! The state machine enforces prefix quotas (limits on the storage under a key prefix). This module
+//! only counts and reports the writes that they reject.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -12,7 +15,7 @@ use proto::limits::{LimitList, PrefixQuota};
 use tokio::time::Instant;
 use tonic::Status;
 
-/// An idle user can spend this much time's worth of its rate limit in one burst.
+/// The burst allowance: a user that has been idle can make one second's worth of calls at once.
 const BURST: Duration = Duration::from_secs(1);
 
 /// This member's usage and rejection counters. [`retain`](Self::retain) drops the counters of

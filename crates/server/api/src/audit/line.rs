@@ -44,8 +44,8 @@ impl JsonLine {
         line
     }
 
-    /// Adds a field with untrusted text from a client. Bytes that are not UTF-8 go into a
-    /// `<name>_base64` field instead, as in an export.
+    /// Adds a field with untrusted text from a client. If the text is not valid UTF-8, it is
+    /// written in base64 to a field called `<name>_base64` instead.
     pub(crate) fn text(&mut self, name: &str, bytes: &[u8]) {
         self.text_with_limit(name, bytes, TEXT_BYTES_MAX);
     }
@@ -146,6 +146,7 @@ impl JsonLine {
         self.raw(value);
     }
 
+    /// Replaces the comma after the last field, if there is one, with `end`.
     fn close(&mut self, end: &str) {
         self.0.pop_if(|last| *last == b',');
         self.raw(end);
@@ -188,7 +189,7 @@ mod tests {
         line.objects("keys", (&[key], usize::MAX), |line, key| line.text("key", key));
         let line = line.end();
         assert!(line[..line.len() - 1].iter().all(|byte| (b' '..=b'~').contains(byte)), "{key:?}");
-        serde_json::from_slice::<Value>(&line).expect("it is JSON")["keys"][0].take()
+        serde_json::from_slice::<Value>(&line).expect("the line should be JSON")["keys"][0].take()
     }
 
     #[test]

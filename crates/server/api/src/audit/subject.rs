@@ -1,5 +1,6 @@
-//! Selects the fields of each request that go into its audit record. An RPC whose request type is
-//! missing here does not compile.
+//! Selects the fields of each request that are written to its audit record. Together, these fields
+//! are the record's *subject*. Every RPC's request type must be listed here, or the RPC table does
+//! not compile.
 
 use bytes::Bytes;
 use proto::etcdserverpb::alarm_request::AlarmAction;
@@ -15,8 +16,9 @@ use services::Messages;
 use self::KeyOperation::{Compare, Delete, Get, Lock, Put, Watch};
 use super::line::{JsonLine, TEXT_BYTES_MAX};
 
-/// The longest common name, serial number or token ID. A longer name is not logged, because it may
-/// be a complete join token.
+/// The maximum logged length of the name in a revocation request, which should be a certificate's
+/// common name or serial number, or a token ID. A longer name is omitted, because it may be a
+/// complete join token, including its secret.
 const REVOKED_BYTES_MAX: usize = 64;
 
 /// Decides when a call is logged. Denied calls are always logged.

@@ -27,7 +27,7 @@ pub(crate) struct HttpState {
     pub(crate) shared: ApiContext,
     /// Whether the metrics omit user names and key prefixes.
     pub(crate) hides_tenants: bool,
-    /// Describes what the member is still waiting for before it serves clients.
+    /// While the member is starting, a description of the step that it is waiting for.
     pub(crate) startup_status: Option<watch::Receiver<Option<String>>>,
     pub(crate) build_info: Arc<BuildInfo>,
     /// Sources of additional metrics, such as the front ends.

@@ -62,8 +62,8 @@ async fn version(State(state): State<HttpState>) -> Response {
 }
 
 /// Serves `/version` to peers. An etcd leader raises the cluster version to the lowest version that
-/// the members report here. So in a mixed cluster, this member reports the etcd version that the
-/// cluster admits, instead of its own.
+/// any member reports here. So while the cluster can contain etcd members, this member reports the
+/// etcd version that is allowed to join, instead of its own version.
 async fn peer_version(State(shared): State<ApiContext>) -> Response {
     let server = shared.policy().admitted_etcd.map_or(VERSION.to_owned(), |open| open.to_string());
     version_response(&shared, &server)
@@ -144,7 +144,7 @@ enum HealthCheck {
     SerializableRead,
 }
 
-/// Why a check of `/livez` or `/readyz` fails.
+/// The reason why a `/livez` or `/readyz` check failed.
 #[derive(Debug, thiserror::Error)]
 enum HealthCheckFailure {
     #[error("alarm activated: CORRUPT")]
@@ -249,8 +249,9 @@ impl HttpState {
     /// Returns the reason that `/health` reports for an unhealthy member, or `None` if the member
     /// is healthy.
     async fn health_problem(&self, query: &QueryString) -> Option<String> {
-        // Older kubelets use the serializable check as a liveness probe. An out-of-service member
-        // passes it, because a restart would cost the cluster a vote.
+        // Older kubelets use the serializable check as a liveness probe. A member that is out of
+        // service (its data is corrupt) passes this check, because it still votes, and a restart
+        // would take that vote away from the cluster.
         let is_serializable = query.values("serializable").next() == Some("true");
         let obstacle = self.shared.unavailable_reason(if is_serializable {
             Requirements::DATA
@@ -274,7 +275,8 @@ impl HttpState {
             ReadConsistency::Linearizable
         };
         match obstacle {
-            // The endpoint is unauthenticated, so it reports only the kind of fault.
+            // The journal is an external log, such as PostgreSQL. This endpoint is unauthenticated,
+            // so it reports only the kind of fault.
             Some(UnavailableReason::Journal(fault)) => Some(format!("JOURNAL ERROR:{fault}")),
             Some(UnavailableReason::NoLeader) => Some("RAFT NO LEADER".to_owned()),
             _ => self.read_one(consistency).await.err().map(|why| format!("RANGE ERROR:{why}")),

@@ -100,20 +100,21 @@ impl ClusterService {
         Ok(MemberPromoteResponse { header, members: members_to_proto(&members) })
     }
 
-    /// Prevents an automatic rejoin, if `id` appears in the registry. The registry is the
-    /// replicated state of the autopilot, which manages the membership automatically. It knows two
-    /// kinds of IDs:
+    /// Ensures that a removed member cannot rejoin the cluster automatically.
     ///
-    /// - The ID of a member that the autopilot has replaced. That member is otherwise allowed to
-    ///   rejoin.
-    /// - The start of the credential hash of a machine (a host that has joined the cluster) that
-    ///   currently runs no member. The machine's credential is revoked.
+    /// The autopilot (automatic cluster management) keeps a replicated *registry*. `id` can match
+    /// the registry in two ways:
     ///
-    /// Returns the current members if `id` was handled here, and otherwise `None`.
+    /// - It is the ID of a member that the autopilot has replaced, and that would be allowed to
+    ///   rejoin. That permission is withdrawn.
+    /// - It is the prefix of a machine's credential hash, where a *machine* is a host that has
+    ///   joined the cluster. If the machine currently runs no member, its credential is revoked.
+    ///
+    /// Returns the current members in both cases, and `None` if `id` must be handled as an ordinary
+    /// removal.
     async fn forbid_rejoin(&self, id: NodeId) -> Result<Option<Arc<Members>>, Status> {
         let handle = &self.shared.handle;
         let hex_id = format!("{:016x}", id.0);
-        // `peek` reads a field of the applied state.
         let registry = handle.peek(|state| Arc::clone(state.registry()));
         if !registry.replaced.contains(&id.0)
             && !registry.machines.iter().any(|machine| machine.hash.starts_with(&hex_id))

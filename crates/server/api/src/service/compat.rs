@@ -2,8 +2,8 @@
 //! migration from etcd through extra actions of `Maintenance.Downgrade`. This module converts each
 //! such action to a call of the `Limits` or `Migrate` service.
 //!
-//! The `version` field of the request carries the action's argument, and that of the response
-//! carries its result.
+//! These actions reuse the `version` field: in the request it contains the action's argument, and
+//! in the response it contains the result.
 
 use proto::etcdserverpb::{DowngradeRequest, DowngradeResponse};
 use proto::limits::{LimitAction, LimitChange};
@@ -70,8 +70,8 @@ impl DowngradeDispatcher {
                 let status = migrate.migrate_status(caller, StatusRequest::default()).await?;
                 let to_json = |member: &migratepb::MemberProgram| json!({ "id": member.id, "program": member.name() });
                 let members: Vec<Value> = status.members.iter().map(to_json).collect();
-                // `open` is the etcd version that may join the cluster, and `program` is the server
-                // that a member runs.
+                // In the JSON, `open` is the etcd version that may join the cluster, and `program`
+                // is the server binary (etcd or etcdd) that a member runs.
                 (status.header, json!({ "open": status.open_for, "members": members }).to_string())
             }
             MigrationAction::Hash => {

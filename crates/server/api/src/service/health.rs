@@ -1,5 +1,6 @@
-//! The `grpc.health.v1.Health` service. It reports a single status for the whole member: serving,
-//! unless the member is diverting clients to other members.
+//! The `grpc.health.v1.Health` service. It reports a single status for the whole member. The status
+//! is `NOT_SERVING` while client failover is sending clients to other members, and `SERVING`
+//! otherwise.
 
 use std::collections::BTreeMap;
 

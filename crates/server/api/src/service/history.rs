@@ -35,8 +35,8 @@ impl HistoryService {
         map.record(TimeSample::new(now_seconds + 1, header.revision));
         map.flush();
         let time_map = map.as_bytes().to_vec().into();
-        // The timeline identifies this history of the cluster; a restore starts a new one. `peek`
-        // reads a field of the applied state.
+        // The timeline ID distinguishes histories of the same cluster: restoring a backup starts a
+        // new timeline.
         Ok(proto::message!(TimesResponse {
             header: Some(header),
             time_map: time_map,

@@ -4,9 +4,9 @@
 //! in which a [`ClientFlow`] identifies the client. Writes are proposed through Raft, and the state
 //! machine returns each result as a [`Verdict`].
 //!
-//! A large response first reserves memory from the member's budget, and holds the reservation as a
-//! [`Grant`]. For a write, this means measuring the response in advance, unless it is expected to
-//! be small (see `write_responses.rs`).
+//! Before a large response is built, its memory is reserved from the member's budget as a
+//! [`Grant`]. For a write, this requires measuring the response in advance, unless it is expected
+//! to be small (see `write_responses.rs`).
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -166,6 +166,7 @@ impl KvService {
             .shared
             .propose_for(caller, Command { header, put: Some(request), ..Command::default() });
         let mut response = expect_outcome!(proposed.await?, Put);
+        // A deliberate bug for fault-injection builds: make the client retry an applied write.
         if injected_bug!(ApiRepeatsWrite) && self.shared.header().revision % 16 == 0 {
             return Err(error::diverted());
         }
@@ -376,7 +377,7 @@ impl KvService {
         response.ok_or_else(error::response_too_large)
     }
 
-    /// Evaluates [`writes_despite_failed_ranges`] for the applied state, which `peek` reads.
+    /// Evaluates [`writes_despite_failed_ranges`] for the cluster's current state.
     fn applies_txn_despite_failed_range(&self) -> bool {
         self.shared
             .handle
@@ -463,9 +464,10 @@ fn check_range_permission(
 /// Returns whether a transaction's writes are applied even if one of its ranges fails, as in etcd
 /// 3.4 to 3.6.
 ///
-/// This applies only at the first command level (the set of replicated features that a cluster has
-/// enabled), which every cluster with etcd members uses. The result depends on the current cluster
-/// version. It does not depend on the etcd version that is allowed to join, which can be higher.
+/// etcdd copies this behavior only at the first command level, which every cluster with etcd
+/// members uses. (A command level is the set of replicated features that a cluster has enabled.)
+/// The result depends on the current cluster version, not on the possibly higher etcd version that
+/// is allowed to join.
 fn writes_despite_failed_ranges(level: Level, cluster_version: Option<Version>) -> bool {
     level == Level::FIRST && matches!(cluster_version, Some(Version { major: 3, minor: 4..=6, .. }))
 }

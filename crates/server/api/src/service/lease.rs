@@ -70,7 +70,8 @@ impl LeaseService {
         let _step = caller.traces.step("lease_revoke", || LeaseId(request.id).attributes());
         let header = self.shared.identify(caller).await?.header();
         let command = Command { header, lease_revoke: Some(request), ..Command::default() };
-        // An urgent revocation bypasses the fair queue in which client writes wait under load.
+        // With `urgent_revocations`, a revocation bypasses the fair queue in which client writes
+        // wait under load.
         let outcome = if self.shared.handle.config().urgent_revocations {
             self.shared.propose(command).await?
         } else {
@@ -137,8 +138,8 @@ impl LeaseService {
         let mut response = LeaseTimeToLiveResponse { id, ttl: NO_TTL, ..Default::default() };
         if let Some(lease_info) = lease_info {
             let auth = &self.shared.handle.published().auth;
-            // Check the keys that the leader returned, because this member may not know yet that
-            // they are attached to the lease.
+            // Check the permission for the keys that the leader returned. This member may be
+            // lagging, so its own list of the lease's keys may be incomplete.
             let readable = lease_info
                 .keys
                 .iter()

@@ -69,8 +69,8 @@ impl LimitsService {
         };
         Err(match failure {
             host::Error::NotCapable => error::limits_need_upgrade(),
-            // The default status for this refusal would tell the client that this member is too
-            // old.
+            // `Unsupported` normally maps to `unknown method`, from which the client would conclude
+            // that this member is too old.
             host::Error::Refused(Refusal::Unsupported) => error::cluster_changed(),
             // For limit commands, `KeyNotFound` means that the limit does not exist, and
             // `KeyLength` that there are too many limits.

@@ -57,8 +57,8 @@ impl MaintenanceService {
         let (size, in_use) = self.db_sizes(&published);
         let mut errors = errors(status.leader, &published);
         errors.extend(published.out_of_service_notice(self.shared.handle.identity().node));
-        // The journal is an external log, such as PostgreSQL, that a cluster can use instead of
-        // Raft.
+        // Also report a fault of the journal, the external log (such as PostgreSQL) that a cluster
+        // can use instead of Raft.
         errors.extend(self.shared.handle.journal_fault().map(|fault| fault.to_string()));
         Ok(StatusResponse {
             header: Some(self.shared.header()),
@@ -151,7 +151,7 @@ impl MaintenanceService {
         let hashed = self.shared.read(move |published| {
             let _permit = permit;
             let revision = published.snapshot.revision().0;
-            // `awaited_state` returns a copy of the state whose scans are throttled.
+            // The pacer throttles the scan, so that hashing does not slow down other requests.
             Ok(read::hash_all(&pacer.awaited_state(published))?.map(|hash| (hash, revision)))
         });
         // Report the revision that was hashed, because newer ones may have been published

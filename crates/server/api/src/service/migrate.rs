@@ -38,7 +38,7 @@ impl MigrateService {
         if !matches!(linearized, Ok(Ok(()))) {
             debug!("the status of the migration may be out of date");
         }
-        // Query each member for the server that it runs, such as `etcdd` or `etcd 3.5.33`.
+        // Query each member for the server binary that it runs, such as `etcdd` or `etcd 3.5.33`.
         let binaries = self.shared.handle.programs().await.into_iter();
         let mut response = StatusResponse::default();
         response.members = binaries.map(|(id, name)| MemberProgram::named(id.0, &name)).collect();
@@ -53,7 +53,6 @@ impl MigrateService {
         request: HashRequest,
     ) -> Result<HashResponse, Status> {
         let (id, revision) = (NodeId(request.member_id), Revision(request.revision));
-        // `peek` reads a field of the applied state.
         if !self.shared.handle.peek(|state| state.members.current.contains_key(&id)) {
             return Err(error::member_not_found());
         }
@@ -105,7 +104,8 @@ impl MigrateService {
         match self.shared.handle.migrate(transition).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(reasons)) => Err(Status::failed_precondition(reasons.join("; "))),
-            // The default status for this refusal would tell the client that this member runs etcd.
+            // `Unsupported` normally maps to `unknown method`, from which the client would conclude
+            // that this member runs etcd.
             Err(host::Error::Refused(Refusal::Unsupported)) => Err(error::cluster_changed()),
             Err(cause) => Err(error::of_host(cause)),
         }

@@ -1,6 +1,8 @@
 //! Redacts secrets, such as join tokens and backup targets, from the responses of the autopilot
-//! (the service that manages members, certificates and backups), unless the caller is verified as
-//! root.
+//! (the service that manages members, certificates and backups).
+//!
+//! While authentication is disabled, any client may call these RPCs. In a cluster with its own CA,
+//! the secrets are then returned only to a caller that presents a root user's certificate.
 
 use std::sync::Arc;
 
@@ -51,7 +53,7 @@ impl SecretFilter {
         caller: &Caller,
         request: pb::BackupFactsRequest,
     ) -> Result<pb::BackupFactsResponse, Status> {
-        // `wants_authorities` requests the private keys of the CAs.
+        // Only a verified root user may request the private keys of the CAs.
         if request.wants_authorities {
             self.shared.require_verified_root(caller).await?;
         }

@@ -36,7 +36,7 @@ impl UpgradeService {
     ) -> Result<FinishResponse, Status> {
         let status =
             self.shared.handle.upgrade(UpgradeAction::Finish).await.map_err(error::of_host)?;
-        // `reasons` lists the reasons why the upgrade cannot be finished.
+        // The status lists every problem that prevents the upgrade from finishing.
         if !status.obstacles.is_empty() {
             let reasons = status.obstacles.join("; ");
             return Err(Status::failed_precondition(format!("cannot finish: {reasons}")));

@@ -31,8 +31,8 @@ use crate::error;
 use crate::shared::ApiContext;
 use crate::shared::identify;
 
-/// The server name that [`host::Handle::programs`] reports for a member that does not respond. For
-/// other members, it reports a name such as `etcdd` or `etcd 3.5.33`.
+/// The placeholder that is reported as the server binary of a member that does not respond. Other
+/// members report a name such as `etcdd` or `etcd 3.5.33`.
 const UNREACHABLE: &str = "unreachable";
 
 /// Handles the RPCs of the `Auth` service.
@@ -155,9 +155,10 @@ impl AuthService {
         let name = request.name.clone();
         let command = Command { auth_user_delete: Some(request), ..Command::default() };
         let deleted = self.propose_auth_change(caller, command).await;
-        // If etcdd issues the cluster's certificates, also revoke those of this user that are
-        // missing from its list of issued certificates. Do so even if the user is already deleted,
-        // because an earlier attempt may have failed between the deletion and the revocation.
+        // If etcdd issues the cluster's certificates, the user may have certificates that are not
+        // in the cluster's list of issued ones. Revoke those too. Do so even if the user is already
+        // deleted, because an earlier attempt may have failed between the deletion and the
+        // revocation.
         if deleted
             .as_ref()
             .err()
@@ -266,13 +267,12 @@ impl AuthService {
     async fn check_member_versions(&self) -> Result<(), Status> {
         // A member may have just been added through another member.
         self.shared.linearize().await?;
-        // `peek` reads a field of the applied state.
         if self.shared.handle.peek(|state| state.auth.is_enabled()) {
             return Ok(());
         }
         let (binaries, rule) =
             (self.shared.handle.programs().await, ApplyRule::PermissionsInTransactions);
-        // Look for a member whose etcd release does not implement `rule`.
+        // Look for a member whose etcd release lacks some of the permission checks in transactions.
         if let Some((member, release)) = self.shared.handle.etcd_without(rule) {
             return Err(error::outdated_etcd(member, release, rule));
         }

@@ -1,8 +1,8 @@
 //! Implements the store behind the v2 API for a member. Each v2 request logs in, which creates a
 //! [`V2Session`] that executes the request. All permission checks are in `permissions.rs`.
 //!
-//! Reads run on [`Published`], an immutable view of the applied state, and `Handle::peek` reads a
-//! single field of it. Writes are proposed through Raft, and return their result as a [`Verdict`].
+//! Reads run on [`Published`], an immutable view of the applied state. Writes are proposed through
+//! Raft, and the state machine returns each result as a [`Verdict`].
 
 mod audited;
 mod permissions;
@@ -109,8 +109,8 @@ impl Store for MemberV2Store {
 #[async_trait]
 impl Session for V2Session {
     async fn apply(&self, request: &Request, suffix: Suffix) -> Result<Event, Failure> {
-        // The state machine checks no permissions for TTL expiry (`Sync`) or imported requests, so
-        // a client must not be able to send them.
+        // The state machine checks no permissions for requests that expire TTLs (`Sync`) or that
+        // are marked as imported, so a client must not be able to send them.
         let is_from_client = request.method() != Method::Sync && request.imported_after.is_none();
         let mut query =
             Query::new(request.path().filter(|_| is_from_client).ok_or(Failure::Denied)?);

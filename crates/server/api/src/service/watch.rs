@@ -52,7 +52,7 @@ const READS_INLINE_MAX: usize = 32;
 /// holds one chunk. Nearly all responses for watchers that are catching up fit into a single chunk.
 const CHUNK_BYTES: usize = 2 << 20;
 
-/// After this many requests, a stream requests a receipt from the hub.
+/// A stream asks the hub for a receipt each time it has forwarded this many requests.
 const REQUESTS_PER_RECEIPT: usize = 32;
 
 /// The maximum number of requests per stream that the hub has not confirmed with a receipt. At the
@@ -142,7 +142,7 @@ async fn authorize_watcher(
     caller: &Caller,
     request: &WatchCreateRequest,
 ) -> Result<UserIdentity, Status> {
-    // A negative start revision is rejected later anyway, with a different error.
+    // Skip the check for a negative start revision, which the hub rejects with a different error.
     if request.start_revision < 0 || !shared.handle.published().auth.is_enabled() {
         return Ok(UserIdentity::default());
     }
@@ -379,7 +379,7 @@ impl WatchSession {
             });
             task.join_next().await.and_then(Result::ok).ok_or_else(error::stopped)?
         } else {
-            // `glance` runs the read on the current thread.
+            // Few engine lookups are needed, so read on the current thread.
             handle.glance(read).map_err(error::of_host)
         };
         let (chunk, rest) = encoded?.ok_or_else(|| {

@@ -33,7 +33,8 @@ const UNMEASURED_READS_MAX: usize = 4;
 /// grant.
 const UNMEASURED_SHARE_DIVISOR: usize = 2;
 
-/// Counts the worst-case response size of an unmeasured write until it is dropped.
+/// A guard that adds the worst-case response size of an unmeasured write to the total, until the
+/// guard is dropped.
 pub(crate) struct UnmeasuredWrite<'a> {
     total: &'a AtomicU64,
     bytes: u64,
@@ -48,15 +49,15 @@ impl Drop for UnmeasuredWrite<'_> {
 }
 
 impl KvService {
-    /// Admits a writing transaction without measuring its response. Returns `None` if the caller
-    /// must [reserve](Self::reserve_response) memory instead.
+    /// Admits a write transaction without measuring its response. Returns `None` if the caller must
+    /// [reserve](Self::reserve_response) memory instead.
     pub(crate) fn try_unmeasured_txn(&self, request: &TxnRequest) -> Option<UnmeasuredWrite<'_>> {
         let reads = count_reads(request);
         if reads == 0 {
             return self.try_unmeasured(0);
         }
-        // Compute upper bounds for the multi-key and the single-key operations. `peek` reads from
-        // the applied state, without accessing the disk.
+        // Compute upper bounds for the multi-key and the single-key operations, without accessing
+        // the disk.
         let range_bytes = self.shared.handle.peek(|state| read::response_bytes_max(state, request));
         let single_key_bytes = self.record_bytes_max() * reads as u64;
         let estimate = if reads > UNMEASURED_READS_MAX {

@@ -1,7 +1,8 @@
-//! Builds the audit record of one call. The record starts with a description of the request
-//! ([`AuditSubject`]), gains the result, and is written as one JSON line.
+//! Builds the audit record of one call.
 //!
-//! Some fields depend on the member's applied state, which `Handle::peek` reads.
+//! When the call starts, the record stores a description of the request ([`AuditSubject`]). The
+//! result is added when the call finishes, and the record is then written to the audit log as one
+//! line of JSON.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -20,12 +21,12 @@ use crate::audit::line::{JsonLine, TEXT_BYTES_MAX};
 use crate::audit::subject::{AuditClass, AuditSubject, Audited, KeyAccess, KeyOperation};
 use crate::shared::ApiContext;
 
-/// The size limit of a record up to the end of its key list. The fields after that add at most four
-/// text values.
+/// The maximum size of a record, measured up to the end of its list of keys. The fields that follow
+/// the list add at most four text values.
 const KEYS_BYTES_MAX: usize = 47 << 10;
 
-/// The same limit for a rejected call. It is lower, because any client that can connect can cause
-/// such records.
+/// Like [`KEYS_BYTES_MAX`], for a rejected call. This limit is lower, because any client that can
+/// connect can cause such records.
 const REJECTED_KEYS_BYTES_MAX: usize = 3 << 10;
 
 /// Keys are truncated so that they all fit into a record, but never below this length. Typical keys
@@ -100,11 +101,12 @@ impl<'a> AuditRecord<'a> {
         })
     }
 
-    /// Sets the user, for v2 calls, which identify it themselves.
+    /// Sets the user of a v2 call. The v2 API authenticates its users separately.
     pub(crate) fn set_user(&mut self, user: &str) {
         self.user = Some(user.into());
     }
 
+    /// Records the result of a v3 call.
     pub(crate) fn finish<T: Any>(&mut self, result: &Result<T, Status>) {
         match result {
             Ok(response) => self.record_success(response),
@@ -145,8 +147,8 @@ impl<'a> AuditRecord<'a> {
         {
             subject.member(added.id);
         }
-        // Mark the record as `changed` if this call created the revision that it reports. Any other
-        // call reports a revision that an earlier call created.
+        // Set the `changed` field if this call created the revision in its record. Without that
+        // field, the revision is only the one that was current at the time of the call.
         let changes_keys = |key_access: &KeyAccess| {
             key_access.operation == KeyOperation::Put || key_access.deleted > Some(0)
         };
@@ -161,7 +163,8 @@ impl<'a> AuditRecord<'a> {
     }
 
     /// Returns whether revoking the lease created this revision. Revoking a lease without keys
-    /// creates none, and its response carries the revision of another call or of an expiry.
+    /// creates no revision, so its response contains one that another write or a lease expiry
+    /// created.
     fn revocation_created_revision(&self, lease: i64, revision: i64) -> bool {
         let state = self.shared.handle.published();
         // If the engine read fails, the member stops. In that case, do not attribute the revision
@@ -215,8 +218,9 @@ impl<'a> AuditRecord<'a> {
                 && self.shared.handle.peek(|state| state.auth.roles().any(|state| state == name))
     }
 
-    /// Returns whether the call had no effect. A canceled call counts as rejected if its caller
-    /// lacks permission, because any client can cancel a call before it is denied.
+    /// Returns whether the call was rejected, and so had no effect. A canceled call counts as
+    /// rejected if its caller lacks permission. Otherwise any client could evade the limits on
+    /// records of rejected calls, by canceling each call before it is denied.
     fn is_rejected(&self) -> bool {
         match self.result {
             CallResult::Ok => false,
@@ -237,7 +241,8 @@ impl<'a> AuditRecord<'a> {
         !auth.is_enabled() || !user.is_empty() && may_write && writes.all(can_write)
     }
 
-    /// Returns the user name, or an empty string if it is only the name claimed in a login request.
+    /// Returns the name of the authenticated user. Returns an empty string for a login request,
+    /// whose user name is unverified.
     fn verified_user(&self) -> &str {
         self.user.as_deref().filter(|_| self.subject.claimed_user.is_none()).unwrap_or_default()
     }
@@ -311,8 +316,8 @@ impl Drop for AuditRecord<'_> {
             if self.subject.keys.len() > KEYS_BYTES_MAX / (3 * KEY_BYTES_MIN) {
                 self.subject.keys.sort_by_key(|access| !access.operation.is_write());
             }
-            // A lagging member may not have known the token when the call started, so look up its
-            // user again.
+            // A lagging member may not have applied the token's login when the call started, so
+            // look up the user again.
             if self.user.is_none() && self.caller.token.is_some() {
                 self.user = self.shared.known_user(self.caller);
             }

@@ -1,18 +1,20 @@
-//! Runs client reads, proposals and logins through the fair queues, and within the member's memory
-//! budget. A [`ClientFlow`] identifies a client in a queue, and a [`Grant`] is a memory reservation
-//! that is released on drop.
+//! Schedules client reads, proposals and logins fairly, and keeps them within the member's memory
+//! budget.
+//!
+//! A request needs a [`QueuePermit`] to run, for which it may have to wait in a fair queue. A
+//! [`ClientFlow`] identifies the client in that queue. A read also needs a [`Grant`], a memory
+//! reservation that is released on drop.
 //!
 //! A response's size is unknown until it has been read. So a read first runs as a *short read*,
-//! with a [`ReadBudget`] of few keys and little memory. If that is not enough, it restarts as a
+//! whose [`ReadBudget`] allows few keys and little memory. If that is not enough, it restarts as a
 //! *long read*, with no key limit, and with more memory on each further attempt.
 //!
-//! A read acquires its queue permit before its memory, so that queued reads hold no memory. The
-//! exception is a long read that had to wait for memory: it keeps that memory, and queues again for
-//! a permit.
+//! A read acquires its permit before its memory, so that queued reads hold no memory. The exception
+//! is a long read that had to wait for memory: it keeps that memory, and queues again for a permit.
 //!
-//! Each read is a closure over [`Published`], an immutable view of the applied state. It can fail
-//! with a [`Refusal`] (the request is rejected) or a [`Fault`] (a disk or data error). A proposal
-//! returns the command's result as a [`Verdict`].
+//! Each read is a closure that runs on [`Published`], an immutable view of the applied state. It
+//! can fail with a [`Refusal`] (the request is rejected) or a [`Fault`] (a disk or data error). A
+//! proposal returns the command's result as a [`Verdict`].
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -40,7 +42,8 @@ const SHORT_READ_KEYS_MAX: u64 = 4_096;
 const SHORT_READ_BYTES_MAX: usize = 4 << 20;
 
 /// The size of a short read when memory is scarce. The memory budget keeps a reserve for small
-/// grants, and two copies of such a read still count as a small grant.
+/// grants. This size is half of the largest small grant, so that a read that needs two copies of
+/// its records can still use the reserve.
 pub(crate) const LOW_MEMORY_READ_BYTES: usize = budget::SMALL_BYTES_MAX / 2;
 
 /// While its response size is unknown, a request is assumed to need at most 1/64 of the largest
@@ -53,8 +56,8 @@ pub(crate) const INITIAL_GRANT_DIVISOR: usize = 64;
 /// That costs a second lookup of each remaining key's latest version.
 const LONG_READ_BYTES: usize = 32 << 20;
 
-/// Each retry of a long read gets this many times as much memory. So all failed attempts together
-/// take at most about as long as the last one.
+/// The factor by which the memory of a long read grows with each attempt. Because the growth is
+/// geometric, all failed attempts together take at most about as long as the last attempt.
 const GROWTH_FACTOR: usize = 4;
 
 /// A read leaves 1/8 of the largest possible grant unused, because other work always needs some
@@ -78,7 +81,9 @@ impl ReadMemoryProfile {
     /// Records in key order, which are sent without being copied.
     pub(crate) const RANGE: Self =
         Self { purpose: Purpose::Answer, copies: 1, bytes_max: usize::MAX };
+    /// Records that must be sorted by a field other than the key.
     pub(crate) const SORTED: Self = Self { purpose: Purpose::Sorting, copies: 2, ..Self::RANGE };
+    /// The records that a read-only transaction returns.
     pub(crate) const TRANSACTION: Self =
         Self { purpose: Purpose::Transaction, copies: 2, bytes_max: RESPONSE_BYTES_MAX };
     /// Nodes of the v2 store, and their JSON encoding.
@@ -128,7 +133,7 @@ impl ApiContext {
         .await
     }
 
-    /// Like [`read_for`](Self::read_for), for a short read whose memory is already reserved.
+    /// Like [`read_fairly`](Self::read_fairly), for a short read whose memory is already reserved.
     pub(crate) async fn read_chunk_for<T: Send + 'static>(
         &self,
         flow: ClientFlow,
@@ -142,8 +147,9 @@ impl ApiContext {
         .await
     }
 
-    /// Runs `read` repeatedly, with a larger budget each time, until it returns `Some`. Keep the
-    /// returned grant until the response is charged to the connection.
+    /// Runs `read` repeatedly, with a larger budget each time, until it returns `Some`. The caller
+    /// should keep the returned grant until the response is counted against the connection's limit
+    /// on unsent bytes.
     pub(crate) async fn read_with_growing_budget<T, F>(
         &self,
         flow: ClientFlow,
@@ -253,6 +259,7 @@ impl ApiContext {
         }
     }
 
+    /// Acquires the permit and the memory for a short read.
     async fn admit_short(
         &self,
         flow: ClientFlow,
@@ -282,12 +289,13 @@ impl ApiContext {
         let unavailable = memory.lasting_bytes() + memory.largest_grant() / HEADROOM_DIVISOR;
         let usable_bytes = (memory.largest_grant().saturating_sub(unavailable) / copies)
             .max(LOW_MEMORY_READ_BYTES);
-        // Only a short read has a key limit, so the first branch starts the first long attempt.
+        // Only a short read has a key limit. If the previous attempt had one, this is the first
+        // attempt as a long read.
         let (preferred, minimum) = if previous_budget.keys.is_some() {
             (LONG_READ_BYTES.min(usable_bytes), SHORT_READ_BYTES_MAX.min(usable_bytes))
         } else {
             let grown_bytes = previous_budget.bytes.saturating_mul(GROWTH_FACTOR).min(bytes_max);
-            // `log_budget_bytes` varies with the number of connections, so it may have grown slightly
+            // `usable_bytes` varies with the number of connections, so it may have grown slightly
             // since the last attempt. Such a small increase is not worth another attempt.
             if grown_bytes > usable_bytes
                 && previous_budget.bytes + previous_budget.bytes / HEADROOM_DIVISOR > usable_bytes
@@ -307,9 +315,9 @@ impl ApiContext {
         Ok(ReadAdmission { permit, grant, read_budget: ReadBudget::new(None, bytes) })
     }
 
-    /// Admits a read that needs more than `log_budget_bytes`, by lending it the memory that the caches
-    /// currently leave unused. The read first reserves all of `log_budget_bytes`, so that only one such
-    /// read runs at a time.
+    /// Admits a read that needs more than `usable_bytes`, the most that the budget normally grants
+    /// to a read. The read borrows the memory that the caches are not using at the moment. It first
+    /// reserves all of `usable_bytes`, so that only one such read runs at a time.
     async fn admit_oversized(
         &self,
         flow: ClientFlow,
@@ -381,8 +389,9 @@ impl ApiContext {
     }
 }
 
-/// Makes the allocator return freed memory, which still counts as resident, to the operating
-/// system. The allocator does so at its first large allocation after a delay.
+/// Makes the allocator return freed memory to the operating system. Until then, that memory still
+/// counts as in use. The allocator purges it only at the first large allocation after a delay, so
+/// this function sleeps and then allocates.
 async fn return_freed_memory() {
     sleep(ALLOCATOR_PURGE_DELAY).await;
     drop(black_box(Vec::<u8>::with_capacity(SHORT_READ_BYTES_MAX)));

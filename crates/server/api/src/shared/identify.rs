@@ -1,7 +1,8 @@
-//! Authenticates the user behind a call, and checks that user's role and limits.
+//! Authenticates the user of a call, and checks the user's role, rate limit and watcher limit.
 //!
-//! Users, roles and limits come from the member's applied state ([`Published`]), of which
-//! `Handle::peek` reads a single field.
+//! Users, roles and limits are read from [`Published`], an immutable view of the member's applied
+//! state. As in etcd, the *auth revision* is a counter that increases with every change to users or
+//! roles.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -32,9 +33,9 @@ impl UserIdentity {
         auth::Caller { user: self.user(), revision: self.revision }
     }
 
-    /// Rejects a read if the user authenticated at an auth revision that `state` has not reached.
-    /// Such a token can predate a restore, after which its user name may belong to a different
-    /// user. As in etcd, writes have no such check.
+    /// Rejects a read if the user's token has a higher auth revision than `state`. Such a token may
+    /// have been issued before the cluster was restored from a backup, and its user name may now
+    /// belong to a different user. As in etcd, writes have no such check.
     pub(crate) fn check_read(&self, state: &Published) -> Result<(), Refusal> {
         let is_ahead = self.revision > state.auth.revision();
         if is_ahead { Err(auth::AuthRefusal::OldRevision.into()) } else { Ok(()) }
@@ -117,7 +118,8 @@ impl ApiContext {
         Ok(UserIdentity { user: Some(user), revision })
     }
 
-    /// Returns the authenticated user of a call, as far as this member can tell without waiting.
+    /// Returns the authenticated user of a call without waiting. Returns `None` if the caller has
+    /// no valid credentials, or if this member has not applied the token's login yet.
     pub(crate) fn known_user(&self, caller: &Caller) -> Option<Arc<str>> {
         match (&caller.token, &self.logins.tokens) {
             (Some(token), AuthToken::Simple) => self.handle.user_of(token),
@@ -138,8 +140,8 @@ impl ApiContext {
     /// Returns the user that a simple token belongs to.
     async fn simple_token_user(&self, token: &str) -> Result<Arc<str>, Status> {
         let mut user = self.handle.user_of(token);
-        // A token in etcd's format carries the index of the entry before its login, so the login
-        // itself may not be applied yet.
+        // A simple token in etcd's format contains the index of the entry that precedes its login
+        // entry. The login itself may therefore not be applied yet, so catch up and look again.
         if user.is_none() && !self.policy().has_exact_token_index {
             self.linearize().await?;
             user = self.handle.user_of(token);
@@ -147,8 +149,8 @@ impl ApiContext {
         user.ok_or_else(error::invalid_auth_token)
     }
 
-    /// Waits until this member has applied the login that created a simple token. The token ends
-    /// with the Raft index of that entry.
+    /// Waits until this member has applied the login entry that created a simple token. The token
+    /// has the form `<random prefix>.<Raft index>`.
     async fn wait_for_login(&self, token: &str) -> Result<(), Status> {
         let index = token.split_once('.').and_then(|(_, index)| index.parse().ok());
         let index: u64 = index.ok_or_else(error::invalid_auth_token)?;

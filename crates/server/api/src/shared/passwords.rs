@@ -14,6 +14,7 @@ use crate::shared::identify;
 use crate::shared::{ApiContext, expect_outcome};
 
 impl ApiContext {
+    /// Verifies a user's password. An unknown user gets the same error as a wrong password.
     pub(crate) async fn check_password(
         &self,
         caller: &Caller,
@@ -43,7 +44,8 @@ impl ApiContext {
         if matches { Ok(()) } else { Err(error::auth_failed()) }
     }
 
-    /// Creates a token for a user whose password was checked at this auth revision.
+    /// Creates an auth token for a user whose password has been verified. `revision` is the auth
+    /// revision at the time of that check.
     pub(crate) async fn create_token(
         &self,
         caller: &Caller,

@@ -40,7 +40,7 @@ pub(crate) struct ActivityTracker {
     next_id: AtomicU64,
 }
 
-/// Defines how keys are grouped into prefixes, and connections into clients.
+/// Defines how keys are grouped into prefixes, and how connections are grouped into clients.
 #[derive(Clone, Copy)]
 pub(crate) struct TrafficGrouping {
     pub(crate) separator: u8,

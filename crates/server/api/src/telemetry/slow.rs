@@ -1,5 +1,5 @@
-//! Times reads for the metrics, and logs slow ones. The log message is etcd's, which counts reads
-//! as applied requests.
+//! Measures read latency for the metrics, and logs slow reads. The log message is etcd's
+//! `apply request took too long`, because etcd counts reads as applied requests.
 
 use std::time::{Duration, Instant};
 

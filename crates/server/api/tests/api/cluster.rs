@@ -20,11 +20,11 @@ async fn members_can_be_listed_added_and_removed() {
     let server = TestMember::new().await;
     let mut cluster = server.cluster();
     let listed = cluster.member_list(MemberListRequest { linearizable: true }).await;
-    let listed = listed.expect("it is known").into_inner();
+    let listed = listed.expect("the call failed").into_inner();
     let member = &listed.members[0];
     assert_eq!((member.id, member.name.as_str()), (MEMBER.0, "one"));
     assert_eq!(member.client_urls, ["http://127.0.0.1:2379"]);
-    let header = listed.header.expect("every answer has one");
+    let header = listed.header.expect("missing header");
     assert_eq!((header.member_id, header.revision), (MEMBER.0, 0));
 
     let add = |url: &str| MemberAddRequest { peer_urls: vec![url.to_owned()], is_learner: true };
@@ -42,9 +42,9 @@ async fn members_can_be_listed_added_and_removed() {
     let message = "etcdserver: Peer URLs already exists";
     let duplicate = add("http://127.0.0.1:2380");
     assert_refused(cluster.member_add(duplicate).await, Code::FailedPrecondition, message);
-    let added = cluster.member_add(add("http://127.0.0.1:9")).await.expect("it is added");
+    let added = cluster.member_add(add("http://127.0.0.1:9")).await.expect("member add failed");
     let added = added.into_inner();
-    let learner = added.member.expect("the answer contains it");
+    let learner = added.member.expect("missing member");
     assert!(learner.is_learner && added.members.len() == 2);
     let message = "etcdserver: too many learner members in cluster";
     let second = add("http://127.0.0.1:8");
@@ -56,7 +56,7 @@ async fn members_can_be_listed_added_and_removed() {
     );
     let remove = MemberRemoveRequest { id: learner.id };
     let removed = cluster.member_remove(remove).await;
-    assert_eq!(removed.expect("it is removed").into_inner().members.len(), 1);
+    assert_eq!(removed.expect("member remove failed").into_inner().members.len(), 1);
     let message = "etcdserver: member not found";
     assert_refused(cluster.member_remove(remove).await, Code::NotFound, message);
 }
@@ -71,11 +71,11 @@ async fn a_member_reports_its_status() {
     assert_eq!((status.errors.len(), status.is_learner), (0, false));
     assert_eq!(status.db_size_quota, QUOTA_BYTES.cast_signed());
     assert!(status.downgrade_info.is_some());
-    let hashed = maintenance.hash_kv(HashKvRequest { revision: 0 }).await.expect("it is hashed");
+    let hashed = maintenance.hash_kv(HashKvRequest { revision: 0 }).await.expect("hash failed");
     // These are the values that etcd returns for an empty store.
     let hashed = hashed.into_inner();
     assert_eq!((hashed.hash, hashed.compact_revision), (1_084_519_789, -1));
-    let defragmented = maintenance.defragment(DefragmentRequest {}).await.expect("it is done");
+    let defragmented = maintenance.defragment(DefragmentRequest {}).await.expect("the call failed");
     assert_eq!(defragmented.into_inner().header, None);
     assert_refused(
         maintenance.move_leader(MoveLeaderRequest { target_id: 5 }).await,
@@ -86,7 +86,7 @@ async fn a_member_reports_its_status() {
     let mut check = async |service: &str| {
         health.check(HealthCheckRequest { service: service.to_owned() }).await
     };
-    assert_eq!(check("").await.expect("it is known").into_inner().status, 1);
+    assert_eq!(check("").await.expect("the call failed").into_inner().status, 1);
     assert_refused(check("x").await, Code::NotFound, "unknown service");
 }
 
@@ -94,7 +94,7 @@ async fn a_member_reports_its_status() {
 /// changes, responds with `NoSpace`, and only then raises the alarm.
 async fn first_alarm(maintenance: &mut MaintenanceClient<InProcessChannel>) -> AlarmMember {
     loop {
-        let alarms = maintenance.alarm(AlarmRequest::default()).await.expect("they are known");
+        let alarms = maintenance.alarm(AlarmRequest::default()).await.expect("the call failed");
         if let Some(alarm) = alarms.into_inner().alarms.first() {
             return *alarm;
         }
@@ -121,5 +121,5 @@ async fn a_member_over_its_quota_raises_nospace_and_rejects_writes() {
         AlarmRequest { action: AlarmAction::Activate.into(), member_id: 0, alarm: 9 };
     maintenance.alarm(unknown_alarm).await.expect("any kind of alarm is accepted");
     let status = server.status().await;
-    assert_eq!(status.errors[0], "alarm:9", "a member of 0 is left out");
+    assert_eq!(status.errors[0], "alarm:9", "a member ID of 0 should be omitted");
 }

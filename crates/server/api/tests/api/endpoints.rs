@@ -17,7 +17,7 @@ use crate::test_member::{CLUSTER, MEMBER, TestMember, assert_refused, within};
 
 fn request(method: Method, path: &str) -> Request<Body> {
     let request = Request::builder().method(method).uri(path);
-    request.body(Body::empty()).expect("it is a request")
+    request.body(Body::empty()).expect("invalid request")
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -71,7 +71,7 @@ async fn alarms_make_a_member_unhealthy() {
     let mut maintenance = server.maintenance();
     let mut raise = async |alarm| {
         let request = AlarmRequest { action: 1, member_id: MEMBER.0, alarm };
-        maintenance.alarm(request).await.expect("it is raised");
+        maintenance.alarm(request).await.expect("failed to raise the alarm");
     };
     raise(1).await;
     let (head, body) = server.http_request(request(Method::GET, "/health")).await;
@@ -80,7 +80,7 @@ async fn alarms_make_a_member_unhealthy() {
     let (head, _) = server.http_request(request(Method::GET, "/health?exclude=NOSPACE")).await;
     assert_eq!(head.status(), StatusCode::OK);
     let (head, _) = server.http_request(request(Method::GET, "/readyz")).await;
-    assert_eq!(head.status(), StatusCode::OK, "a full member still reads");
+    assert_eq!(head.status(), StatusCode::OK, "a member with a NOSPACE alarm is ready");
     raise(2).await;
     let (head, body) =
         server.http_request(request(Method::GET, "/readyz?exclude=linearizable_read")).await;
@@ -91,10 +91,11 @@ async fn alarms_make_a_member_unhealthy() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_peer_port_lists_members_and_has_no_health_endpoints() {
     let mut server = TestMember::new().await;
-    let response = server.peers.call(request(Method::GET, "/members")).await.expect("it is a page");
+    let response =
+        server.peers.call(request(Method::GET, "/members")).await.expect("HTTP call failed");
     assert_eq!(response.headers()["x-etcd-cluster-id"], CLUSTER.to_string());
-    let body = response.into_body().collect().await.expect("it ends").to_bytes();
-    let text = String::from_utf8(body.to_vec()).expect("it is text");
+    let body = response.into_body().collect().await.expect("failed to read body").to_bytes();
+    let text = String::from_utf8(body.to_vec()).expect("invalid UTF-8");
     assert_eq!(
         text,
         format!(
@@ -104,11 +105,11 @@ async fn the_peer_port_lists_members_and_has_no_health_endpoints() {
         )
     );
     let response =
-        server.peers.call(request(Method::POST, "/members")).await.expect("it is a page");
+        server.peers.call(request(Method::POST, "/members")).await.expect("HTTP call failed");
     assert_eq!(response.status(), StatusCode::METHOD_NOT_ALLOWED);
     for path in ["/members/x", "/health", "/livez", "/readyz"] {
-        let other = server.peers.call(request(Method::GET, path)).await.expect("it is answered");
-        assert_eq!(other.status(), StatusCode::NOT_FOUND, "{path} is not for other members");
+        let other = server.peers.call(request(Method::GET, path)).await.expect("the call failed");
+        assert_eq!(other.status(), StatusCode::NOT_FOUND, "the peer port must not serve {path}");
     }
 }
 
@@ -117,11 +118,11 @@ async fn a_health_watch_ends_when_the_member_stops() {
     let server = TestMember::new().await;
     let request = HealthCheckRequest::default();
     let responses = HealthClient::new(server.channel()).watch(request).await;
-    let mut responses = responses.expect("it is opened").into_inner();
-    let serving = within("an answer", responses.message()).await.expect("it goes on");
-    assert_eq!(serving.expect("it does not end").status(), ServingStatus::Serving);
+    let mut responses = responses.expect("failed to open stream").into_inner();
+    let serving = within("a response", responses.message()).await.expect("the stream failed");
+    assert_eq!(serving.expect("the stream ended").status(), ServingStatus::Serving);
     server.stopping.send_replace(true);
-    let end = within("the end", responses.message()).await;
+    let end = within("the end of the stream", responses.message()).await;
     assert_refused(end, Code::Unavailable, "etcdserver: server stopped");
 }
 
@@ -144,7 +145,7 @@ async fn unclean_paths_are_redirected() {
         assert_eq!(head.headers()["location"], location);
         assert_eq!(body, if method == Method::GET { &link } else { "" });
     }
-    let peer = server.peers.call(request(Method::GET, "//members")).await.expect("it is answered");
+    let peer = server.peers.call(request(Method::GET, "//members")).await.expect("the call failed");
     assert_eq!(peer.headers()["location"], "/members");
 }
 
@@ -160,14 +161,17 @@ async fn metrics_are_compressed_if_the_client_prefers_gzip() {
         ("", false),
     ] {
         let mut scrape = request(Method::GET, "/metrics");
-        scrape.headers_mut().insert("accept-encoding", accepted.parse().expect("it is a value"));
-        let (head, body) = server.clients.call(scrape).await.expect("it is a page").into_parts();
-        let bytes = body.collect().await.expect("it ends").to_bytes();
+        scrape
+            .headers_mut()
+            .insert("accept-encoding", accepted.parse().expect("invalid header value"));
+        let (head, body) =
+            server.clients.call(scrape).await.expect("HTTP call failed").into_parts();
+        let bytes = body.collect().await.expect("failed to read body").to_bytes();
         assert_eq!(head.headers.contains_key("content-encoding"), is_compressed, "{accepted}");
         let text = match is_compressed {
             true => read_to_string(GzDecoder::new(&*bytes)),
             false => read_to_string(&*bytes),
         };
-        assert!(text.expect("it is text").contains("\netcd_server_has_leader "), "{accepted}");
+        assert!(text.expect("invalid UTF-8").contains("\netcd_server_has_leader "), "{accepted}");
     }
 }

@@ -14,7 +14,7 @@ use crate::test_member::{APPLY_TIMEOUT, ClientPort, TestMember, within};
 const EXCHANGES: &str = include_str!("gateway.txt");
 
 fn post(path: &str, text: impl Into<Body>) -> Request<Body> {
-    Request::post(path).body(text.into()).expect("it is a request")
+    Request::post(path).body(text.into()).expect("invalid request")
 }
 
 /// An HTTP response from the gateway, whose body is read incrementally.
@@ -26,7 +26,7 @@ struct GatewayResponse {
 
 impl GatewayResponse {
     async fn fetch(clients: &ClientPort, request: Request<Body>) -> Self {
-        let response = within("an answer", clients.clone().call(request)).await;
+        let response = within("a response", clients.clone().call(request)).await;
         let (head, body) = response.expect("services do not fail").into_parts();
         Self { code: head.status.as_u16(), headers: head.headers, body }
     }
@@ -34,11 +34,12 @@ impl GatewayResponse {
     /// Reads the next chunk of the body: one line of a stream, or a whole unary response. Returns
     /// an empty string at the end.
     async fn next_chunk(&mut self) -> String {
-        let frame = within("the next part", self.body.frame()).await;
+        let frame = within("the next chunk", self.body.frame()).await;
         let Some(frame) = frame else { return String::new() };
-        let mut data = frame.expect("it arrives").into_data().expect("there are no trailers");
+        let mut data =
+            frame.expect("failed to read body").into_data().expect("there are no trailers");
         let bytes = data.copy_to_bytes(data.remaining());
-        String::from_utf8(bytes.to_vec()).expect("it is text")
+        String::from_utf8(bytes.to_vec()).expect("invalid UTF-8")
     }
 }
 
@@ -58,8 +59,8 @@ async fn send(server: &TestMember, path: &str, text: &str) -> (u16, String) {
     .await
 }
 
-/// Waits until the cluster is at the newest command level, so that all members support the commands
-/// that add users.
+/// Waits until the cluster has enabled all replicated features (the newest *command level*). Users
+/// cannot be added before that.
 async fn wait_for_newest_level(server: &TestMember) {
     server.wait_until("the newest level", |state| state.level == Level::NEWEST).await;
 }
@@ -73,7 +74,8 @@ async fn every_gateway_path_returns_the_expected_response() {
     let mut untried: Vec<_> = Method::gateway_paths().map(|(path, _)| path).collect();
     for exchange in lines.chunks(2) {
         let (path, text) = exchange[0].split_once(' ').unwrap_or((exchange[0], ""));
-        let (code, expected_text) = exchange[1].trim().split_once(' ').expect("a code and a text");
+        let (code, expected_text) =
+            exchange[1].trim().split_once(' ').expect("expected a code and a body");
         let (found, response) = send(&server, path, text).await;
         let is_expected = found.to_string() == code && response.contains(expected_text);
         assert!(
@@ -130,7 +132,7 @@ async fn errors_map_to_http_status_codes() {
     let not_found = (404, r#"{"code":5,"message":"Not Found"}"#.to_owned());
     assert_eq!(send(&server, "/v3/kv/nonsense", "{}").await, not_found);
     assert_eq!(send(&server, "/v3/", "{}").await, not_found);
-    let get = Request::get("/v3/kv/range").body(Body::empty()).expect("it is a request");
+    let get = Request::get("/v3/kv/range").body(Body::empty()).expect("invalid request");
     let mut refused = GatewayResponse::fetch(&server.clients, get).await;
     assert_eq!(refused.code, 501);
     assert_eq!(refused.next_chunk().await, r#"{"code":12,"message":"Method Not Allowed"}"#);
@@ -203,8 +205,8 @@ async fn auth_tokens_are_accepted_in_http_headers() {
     }
     let login = r#"{"name":"root","password":"p"}"#;
     let (_, response) = send(&server, "/v3/auth/authenticate", login).await;
-    let response: serde_json::Value = serde_json::from_str(&response).expect("it is JSON");
-    let token = response["token"].as_str().expect("it has a token");
+    let response: serde_json::Value = serde_json::from_str(&response).expect("invalid JSON");
+    let token = response["token"].as_str().expect("missing token");
     let put = r#"{"key":"YQ=="}"#;
     for (name, value, code) in [
         ("authorization", token, 200),
@@ -215,11 +217,12 @@ async fn auth_tokens_are_accepted_in_http_headers() {
         ("token", token, 400),
     ] {
         let mut request = post("/v3/kv/put", put);
-        request.headers_mut().insert(name, value.parse().expect("it is a value"));
+        request.headers_mut().insert(name, value.parse().expect("invalid header value"));
         let response = GatewayResponse::fetch(&server.clients, request).await;
         assert_eq!(response.code, code, "{name}: {value}");
     }
-    // The gateway does not authenticate by client certificate, and the response says so.
+    // The gateway does not authenticate by client certificate, and returns an error that explains
+    // this.
     let mut connection = services::Connection::default();
     (connection.certificate, connection.is_secure) = (Some("root".to_owned()), true);
     let mut response =
@@ -234,7 +237,9 @@ async fn the_grpc_timeout_header_limits_a_call() {
     let server = TestMember::new().await;
     let post_with_timeout = async |path: &str, text: &'static str, timeout: &str| {
         let mut request = post(path, text);
-        request.headers_mut().insert("grpc-timeout", timeout.parse().expect("it is a value"));
+        request
+            .headers_mut()
+            .insert("grpc-timeout", timeout.parse().expect("invalid header value"));
         GatewayResponse::fetch(&server.clients, request).await
     };
     let exceeded = r#"{"code":4,"message":"context deadline exceeded"}"#;
@@ -266,5 +271,5 @@ async fn the_grpc_timeout_header_limits_a_call() {
         assert_eq!(response.code, code, "{timeout}");
     }
     let (_, text) = send(&server, "/v3/kv/range", r#"{"key":"Yg=="}"#).await;
-    assert!(text.contains(r#""version":"2""#), "refused puts are not made: {text}");
+    assert!(text.contains(r#""version":"2""#), "rejected puts must not be applied: {text}");
 }

@@ -21,23 +21,23 @@ fn op(op: Op) -> RequestOp {
 async fn a_put_key_can_be_read() {
     let server = TestMember::new().await;
     let mut kv = server.kv();
-    let response = kv.put(put("a", "1")).await.expect("it is put").into_inner();
-    let header = response.header.expect("every answer has one");
+    let response = kv.put(put("a", "1")).await.expect("put failed").into_inner();
+    let header = response.header.expect("missing header");
     assert_eq!((header.cluster_id, header.member_id), (CLUSTER.0, MEMBER.0));
     assert_eq!(header.revision, 2);
     assert!(header.raft_term > 0 && response.prev_kv.is_none());
     let again = PutRequest { prev_kv: true, ..put("a", "2") };
-    let previous = kv.put(again).await.expect("it is put").into_inner().prev_kv;
-    assert_eq!(previous.expect("there was one").value, "1");
+    let previous = kv.put(again).await.expect("put failed").into_inner().prev_kv;
+    assert_eq!(previous.expect("missing previous value").value, "1");
     for serializable in [false, true] {
         let range = RangeRequest { serializable, ..get("a", "") };
-        let found = kv.range(range).await.expect("it is read").into_inner();
+        let found = kv.range(range).await.expect("range failed").into_inner();
         assert_eq!((found.count, found.kvs[0].version), (1, 2));
         assert_eq!(found.kvs[0].value, "2");
-        assert_eq!(found.header.expect("every answer has one").raft_term, header.raft_term);
+        assert_eq!(found.header.expect("missing header").raft_term, header.raft_term);
     }
     let delete = DeleteRangeRequest { key: "a".into(), prev_kv: true, ..Default::default() };
-    let deleted = kv.delete_range(delete).await.expect("it is deleted").into_inner();
+    let deleted = kv.delete_range(delete).await.expect("delete failed").into_inner();
     assert_eq!((deleted.deleted, &deleted.prev_kvs[0].value[..]), (1, &b"2"[..]));
 }
 
@@ -45,7 +45,7 @@ async fn a_put_key_can_be_read() {
 async fn invalid_requests_get_etcds_errors() {
     let server = TestMember::new().await;
     let mut kv = server.kv();
-    kv.put(put("a", "1")).await.expect("it is put");
+    kv.put(put("a", "1")).await.expect("put failed");
     let invalid = Code::InvalidArgument;
     for (request, message) in [
         (put("", ""), "etcdserver: key is not provided"),
@@ -95,14 +95,14 @@ async fn large_range_and_txn_responses_arrive_complete() {
     let mut kv = server.kv();
     let value = "v".repeat(3000);
     for number in 0..KEYS {
-        kv.put(put(&format!("k{number:03}"), &value)).await.expect("it is put");
+        kv.put(put(&format!("k{number:03}"), &value)).await.expect("put failed");
     }
     let range = get("k", "l");
-    let found = kv.range(range.clone()).await.expect("it is read").into_inner();
+    let found = kv.range(range.clone()).await.expect("range failed").into_inner();
     assert!(found.encoded_len() > 512 << 10, "{}", found.encoded_len());
     assert!(found.kvs.len() == KEYS && found.kvs.iter().all(|kv| kv.value == value));
     let txn = TxnRequest { success: vec![op(Op::RequestRange(range))], ..TxnRequest::default() };
-    let txn_response = kv.txn(txn).await.expect("it is done").into_inner();
+    let txn_response = kv.txn(txn).await.expect("the call failed").into_inner();
     assert!(txn_response.succeeded && txn_response.encoded_len() > found.encoded_len());
 }
 
@@ -111,17 +111,17 @@ async fn range_stream_chunks_merge_into_the_whole_range() {
     let server = TestMember::new().await;
     let mut kv = server.kv();
     for number in 0..100 {
-        kv.put(put(&format!("k{number:03}"), &"v".repeat(3000))).await.expect("it is put");
+        kv.put(put(&format!("k{number:03}"), &"v".repeat(3000))).await.expect("put failed");
     }
     let range = RangeRequest { limit: 90, ..get("k", "l") };
-    let whole = kv.range(range.clone()).await.expect("it is read").into_inner();
-    let mut chunks = kv.range_stream(range).await.expect("it is read").into_inner();
+    let whole = kv.range(range.clone()).await.expect("range failed").into_inner();
+    let mut chunks = kv.range_stream(range).await.expect("range failed").into_inner();
     let (mut merged, mut count) = (RangeResponse::default(), 0);
-    while let Some(chunk) = chunks.message().await.expect("it goes on") {
+    while let Some(chunk) = chunks.message().await.expect("the stream failed") {
         let chunk = chunk.range_response.expect("a chunk contains a range");
-        assert!(merged.header.is_none(), "only the last one has a header");
+        assert!(merged.header.is_none(), "only the last chunk should have a header");
         let bytes = chunk.encode_to_vec();
-        merged.merge(&bytes[..]).expect("it is what it was");
+        merged.merge(&bytes[..]).expect("failed to merge the chunk");
         count += 1;
     }
     assert!(count > 2 && merged == whole, "{count} chunks with {} keys", merged.kvs.len());
@@ -139,11 +139,11 @@ async fn a_physical_compaction_finishes_before_its_response() {
     let server = TestMember::new().await;
     let mut kv = server.kv();
     for value in ["1", "2", "3"] {
-        kv.put(put("a", value)).await.expect("it is put");
+        kv.put(put("a", value)).await.expect("put failed");
     }
     let compact = |revision| CompactionRequest { revision, physical: true };
-    let header = kv.compact(compact(3)).await.expect("it is compacted").into_inner().header;
-    assert_eq!(header.expect("every answer has one").revision, 4);
+    let header = kv.compact(compact(3)).await.expect("compaction failed").into_inner().header;
+    assert_eq!(header.expect("missing header").revision, 4);
     let finished = server.handle.published().snapshot.store().finished;
     assert_eq!(finished.0, 3);
     assert_refused(kv.compact(compact(3)).await, Code::OutOfRange, COMPACTED_ERROR);
@@ -156,7 +156,7 @@ async fn a_physical_compaction_finishes_before_its_response() {
 async fn a_call_that_requires_a_leader_succeeds_on_the_leader() {
     let server = TestMember::new().await;
     let mut request = Request::new(put("a", "1"));
-    let required = "true".parse().expect("it is a value");
+    let required = "true".parse().expect("invalid header value");
     request.metadata_mut().insert("hasleader", required);
-    server.kv().put(request).await.expect("the member leads itself");
+    server.kv().put(request).await.expect("the only member should be the leader");
 }

@@ -14,13 +14,13 @@ async fn a_lease_can_be_granted_renewed_and_revoked() {
     let server = TestMember::new().await;
     let mut lease = server.lease();
     let granted = lease.lease_grant(LeaseGrantRequest { ttl: TTL, id: 0 }).await;
-    let granted = granted.expect("it is granted").into_inner();
+    let granted = granted.expect("lease grant failed").into_inner();
     assert!(granted.id > 0 && granted.ttl == TTL);
     let put = PutRequest { key: "a".into(), lease: granted.id, ..PutRequest::default() };
-    server.kv().put(put).await.expect("it is put");
+    server.kv().put(put).await.expect("put failed");
     let request = LeaseTimeToLiveRequest { id: granted.id, keys: true };
     let remaining = retry_on_apply_timeout(async || lease.lease_time_to_live(request).await).await;
-    let remaining = remaining.expect("it is known").into_inner();
+    let remaining = remaining.expect("the call failed").into_inner();
     assert!(remaining.ttl > TTL / 2 && remaining.granted_ttl == TTL && remaining.keys == ["a"]);
     // A keep-alive for an unknown lease returns a TTL of 0.
     let ttls = retry_on_apply_timeout(async || {
@@ -28,12 +28,12 @@ async fn a_lease_can_be_granted_renewed_and_revoked() {
         let responses = lease.lease_keep_alive(stream::iter(requests)).await?.into_inner();
         responses.map_ok(|response| response.ttl).try_collect::<Vec<_>>().await
     });
-    assert_eq!(ttls.await.expect("the stream ends well"), [TTL, 0]);
-    let all = lease.lease_leases(LeaseLeasesRequest {}).await.expect("they are known");
+    assert_eq!(ttls.await.expect("the keep-alive stream failed"), [TTL, 0]);
+    let all = lease.lease_leases(LeaseLeasesRequest {}).await.expect("the call failed");
     assert_eq!(all.into_inner().leases.len(), 1);
     let revoked = lease.lease_revoke(LeaseRevokeRequest { id: granted.id }).await;
-    let header = revoked.expect("it is revoked").into_inner().header;
-    assert_eq!(header.map(|header| header.revision), Some(3), "its key went with it");
+    let header = revoked.expect("lease revoke failed").into_inner().header;
+    assert_eq!(header.map(|header| header.revision), Some(3), "the key should be deleted");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -41,9 +41,9 @@ async fn invalid_lease_requests_get_etcds_errors() {
     let server = TestMember::new().await;
     let mut lease = server.lease();
     let mut grant = async |id, ttl| lease.lease_grant(LeaseGrantRequest { ttl, id }).await;
-    let granted = grant(-3, 0).await.expect("ids may be negative").into_inner();
+    let granted = grant(-3, 0).await.expect("a lease ID may be negative").into_inner();
     assert_eq!((granted.id, granted.ttl), (-3, 2), "a short TTL is raised");
-    grant(3, TTL).await.expect("the id is free");
+    grant(3, TTL).await.expect("the lease ID is unused");
     let message = "etcdserver: lease already exists";
     assert_refused(grant(3, 10).await, Code::FailedPrecondition, message);
     let message = "etcdserver: too large lease TTL";
@@ -53,6 +53,6 @@ async fn invalid_lease_requests_get_etcds_errors() {
     assert_refused(lease.lease_revoke(unknown).await, Code::NotFound, message);
     let request = LeaseTimeToLiveRequest { id: 99, keys: false };
     let remaining = retry_on_apply_timeout(async || lease.lease_time_to_live(request).await).await;
-    let remaining = remaining.expect("it is no error").into_inner();
+    let remaining = remaining.expect("an unknown lease is not an error").into_inner();
     assert_eq!((remaining.id, remaining.ttl, remaining.granted_ttl), (99, -1, 0));
 }

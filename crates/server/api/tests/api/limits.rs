@@ -1,4 +1,5 @@
-//! Tests for prefix quotas.
+//! Tests for prefix quotas, which limit the storage under a key prefix. The tests manage the quotas
+//! through the extra actions of the `Downgrade` RPC, as older etcdd clients do.
 
 use axum::body::Body;
 use axum::http::Request;
@@ -11,7 +12,7 @@ use crate::test_member::{TestMember, assert_refused, put};
 
 async fn call_limits(server: &TestMember, request: DowngradeRequest) -> Result<LimitList, Status> {
     let response = server.maintenance().downgrade(request).await?.into_inner();
-    Ok(LimitList::from_answer(&response.version).expect("it is a list"))
+    Ok(LimitList::from_answer(&response.version).expect("invalid list of limits"))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -20,22 +21,23 @@ async fn a_full_prefix_is_named_in_the_error_and_in_the_metrics() {
     server.wait_until("the newest level", |state| state.level == Level::NEWEST).await;
     server.kv().put(put("a/1", "v")).await.expect("there is no quota");
     let set = LimitChange::SetQuota(PrefixQuota::new("a/", None, Some(1)));
-    let list = call_limits(&server, set.request()).await.expect("it is set");
+    let list = call_limits(&server, set.request()).await.expect("failed to set the quota");
     assert_eq!((list.quotas[0].keys, list.quotas[0].bytes), (1, 4));
 
     let message = "etcdserver: quota of prefix \"a/\" exceeded: it would have 2 of 1 keys";
     assert_refused(server.kv().put(put("a/2", "v")).await, Code::ResourceExhausted, message);
-    server.kv().put(put("b", "v")).await.expect("it has another prefix");
-    let alarms = server.maintenance().alarm(AlarmRequest::default()).await.expect("it is answered");
+    server.kv().put(put("b", "v")).await.expect("the key is outside the quota's prefix");
+    let alarms =
+        server.maintenance().alarm(AlarmRequest::default()).await.expect("the call failed");
     assert!(alarms.into_inner().alarms.is_empty());
-    assert_eq!(call_limits(&server, LimitList::request()).await.expect("it is answered"), list);
-    let request = Request::get("/metrics").body(Body::empty()).expect("it is a request");
+    assert_eq!(call_limits(&server, LimitList::request()).await.expect("the call failed"), list);
+    let request = Request::get("/metrics").body(Body::empty()).expect("invalid request");
     let (_, metrics) = server.http_request(request).await;
     assert!(metrics.contains("etcdd_quota_refusals_total{prefix=\"a/\"} 1\n"), "{metrics}");
     assert!(metrics.contains("etcdd_quota_used_bytes{prefix=\"a/\"} 4\n"), "{metrics}");
 
     let delete = LimitChange::DeleteQuota("a/".into());
-    assert!(call_limits(&server, delete.request()).await.expect("it exists").is_empty());
+    assert!(call_limits(&server, delete.request()).await.expect("the call failed").is_empty());
     let message = "etcdd: prefix \"a/\" has no quota";
     assert_refused(call_limits(&server, delete.request()).await, Code::NotFound, message);
     server.kv().put(put("a/2", "v")).await.expect("there is no quota");

@@ -10,7 +10,7 @@ use crate::test_member::{InProcessChannel, TTL, TestMember, assert_refused, get,
 
 async fn lease(server: &TestMember, id: i64) -> i64 {
     let granted = server.lease().lease_grant(LeaseGrantRequest { ttl: TTL, id }).await;
-    granted.expect("the id is free").into_inner().id
+    granted.expect("the lease ID is unused").into_inner().id
 }
 
 async fn lock(
@@ -37,11 +37,11 @@ async fn unlocking_passes_the_lock_to_the_next_waiter() {
     server.wait_until("the second key", |state| state.snapshot.revision().0 == 3).await;
     tokio::select! {
         biased;
-        early = &mut waiting => panic!("the lock is held, but {early:?}"),
+        early = &mut waiting => panic!("the second caller should wait, but got {early:?}"),
         () = std::future::ready(()) => {}
     }
-    server.lock().unlock(UnlockRequest { key: locked.key }).await.expect("each key can be deleted");
-    let locked = waiting.await.expect("it does not panic");
+    server.lock().unlock(UnlockRequest { key: locked.key }).await.expect("unlock failed");
+    let locked = waiting.await.expect("the task panicked");
     assert_eq!(locked.expect("the lock is free").key, "l/2f");
 }
 
@@ -54,9 +54,9 @@ async fn a_canceled_lock_call_leaves_no_key() {
     let waiting = tokio::spawn(lock(server.lock(), second));
     server.wait_until("the second key", |state| state.snapshot.revision().0 == 3).await;
     waiting.abort();
-    server.wait_until("its deletion", |state| state.snapshot.revision().0 == 4).await;
+    server.wait_until("the key's deletion", |state| state.snapshot.revision().0 == 4).await;
     let remaining =
-        server.kv().range(get("l/", "l0")).await.expect("it is readable").into_inner().kvs;
+        server.kv().range(get("l/", "l0")).await.expect("range failed").into_inner().kvs;
     assert_eq!(remaining.iter().map(|kv| &kv.key[..]).collect::<Vec<_>>(), [b"l/1"]);
 }
 
@@ -66,21 +66,25 @@ async fn an_election_has_one_leader() {
     let mut election = server.election();
     let leader_request = || LeaderRequest { name: "e".into() };
     assert_refused(election.leader(leader_request()).await, Code::Unknown, "election: no leader");
-    let mut observed = election.observe(leader_request()).await.expect("it is opened").into_inner();
+    let mut observed =
+        election.observe(leader_request()).await.expect("failed to open stream").into_inner();
     let campaign = CampaignRequest { name: "e".into(), lease: 0, value: "one".into() };
     let won = election.campaign(campaign).await.expect("there is no other candidate");
     let leader = won.into_inner().leader;
-    let seen = within("the leader", observed.message()).await.expect("the stream goes on");
+    let seen = within("the leader", observed.message()).await.expect("the stream failed");
     assert_eq!(seen.and_then(|seen| seen.kv).map(|kv| kv.value), Some("one".into()));
 
     let proclaim = ProclaimRequest { leader: leader.clone(), value: "two".into() };
-    election.proclaim(proclaim).await.expect("it leads");
-    let seen = within("the value", observed.message()).await.expect("the stream goes on");
+    election.proclaim(proclaim).await.expect("the caller is the leader");
+    let seen = within("the value", observed.message()).await.expect("the stream failed");
     assert_eq!(seen.and_then(|seen| seen.kv).map(|kv| kv.value), Some("two".into()));
-    let known = election.leader(leader_request()).await.expect("there is one").into_inner();
+    let known = election.leader(leader_request()).await.expect("a leader is elected").into_inner();
     assert_eq!(known.kv.map(|kv| kv.value), Some("two".into()));
 
-    election.resign(ResignRequest { leader: leader.clone() }).await.expect("it leads");
+    election
+        .resign(ResignRequest { leader: leader.clone() })
+        .await
+        .expect("the caller is the leader");
     let late = ProclaimRequest { leader, value: "three".into() };
     assert_refused(election.proclaim(late).await, Code::Unknown, "election: not leader");
     let message = "\"leader\" field must be provided";
@@ -93,8 +97,8 @@ async fn a_lock_needs_an_existing_lease() {
     let message = "etcdserver: requested lease not found";
     assert_refused(lock(server.lock(), 99).await, Code::Unknown, message);
     let id = lease(&server, 5).await;
-    lock(server.lock(), id).await.expect("it is free");
+    lock(server.lock(), id).await.expect("the lock is free");
     // Revoking the lease releases the lock.
     server.lease().lease_revoke(LeaseRevokeRequest { id }).await.expect("the lease exists");
-    lock(server.lock(), 0).await.expect("it is free");
+    lock(server.lock(), 0).await.expect("the lock is free");
 }

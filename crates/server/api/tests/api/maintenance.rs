@@ -20,7 +20,9 @@ async fn compact_defrag_and_disarm_make_a_full_member_accept_writes() {
     let mut revision = 1;
     let refused = loop {
         match kv.put(put(&format!("k{}", revision % 5), &"x".repeat(50_000))).await {
-            Ok(response) => revision = response.into_inner().header.expect("it has one").revision,
+            Ok(response) => {
+                revision = response.into_inner().header.expect("missing header").revision
+            }
             Err(status) => break status,
         }
     };
@@ -28,16 +30,17 @@ async fn compact_defrag_and_disarm_make_a_full_member_accept_writes() {
     let status = server.status().await;
     assert!(status.db_size_in_use > QUOTA_BYTES.cast_signed() * 9 / 10, "{status:?}");
 
-    kv.compact(CompactionRequest { revision, physical: false }).await.expect("it is compacted");
-    maintenance.defragment(DefragmentRequest {}).await.expect("it is done");
+    kv.compact(CompactionRequest { revision, physical: false }).await.expect("compaction failed");
+    maintenance.defragment(DefragmentRequest {}).await.expect("the call failed");
     let disarm = AlarmRequest {
         member_id: MEMBER.0,
         action: AlarmAction::Deactivate.into(),
         alarm: AlarmType::Nospace.into(),
     };
     // When the put was rejected, the alarm may have been proposed but not yet applied.
-    while maintenance.alarm(disarm).await.expect("it is known").into_inner().alarms.is_empty() {}
-    kv.put(put("after", "ok")).await.expect("there is room again");
+    while maintenance.alarm(disarm).await.expect("the call failed").into_inner().alarms.is_empty() {
+    }
+    kv.put(put("after", "ok")).await.expect("writes should succeed after the alarm is cleared");
     let status = server.status().await;
     assert!(status.db_size_in_use < 300_000, "five values are left: {status:?}");
     assert!(status.db_size >= status.db_size_in_use);
@@ -48,16 +51,18 @@ async fn compaction_preserves_the_hash_at_the_compacted_revision() {
     let server = TestMember::new().await;
     let (mut kv, mut maintenance) = (server.kv(), server.maintenance());
     for number in 0..20 {
-        kv.put(put("k", &format!("{number}"))).await.expect("it is put");
+        kv.put(put("k", &format!("{number}"))).await.expect("put failed");
     }
     let mut hash = async |revision| {
         let hashed = maintenance.hash_kv(HashKvRequest { revision }).await?.into_inner();
         Ok::<_, tonic::Status>((hashed.hash, hashed.hash_revision, hashed.compact_revision))
     };
-    let before = hash(15).await.expect("it is there");
-    kv.compact(CompactionRequest { revision: 15, physical: true }).await.expect("it is compacted");
-    assert_eq!(hash(15).await.expect("it is kept"), before);
-    assert_ne!(hash(16).await.expect("it is there").2, before.2);
+    let before = hash(15).await.expect("the revision exists");
+    kv.compact(CompactionRequest { revision: 15, physical: true })
+        .await
+        .expect("compaction failed");
+    assert_eq!(hash(15).await.expect("the compacted revision can be hashed"), before);
+    assert_ne!(hash(16).await.expect("the revision exists").2, before.2);
     assert_refused(hash(14).await, Code::OutOfRange, COMPACTED_ERROR);
     assert_refused(hash(99).await, Code::OutOfRange, FUTURE_REVISION_ERROR);
 }
@@ -67,19 +72,19 @@ async fn the_member_hash_covers_leases_and_compaction() {
     let server = TestMember::new().await;
     let (mut lease, mut maintenance) = (server.lease(), server.maintenance());
     let mut hash = async || {
-        let hashed = maintenance.hash(HashRequest {}).await.expect("it is hashed");
+        let hashed = maintenance.hash(HashRequest {}).await.expect("hash failed");
         hashed.into_inner().hash
     };
     // The member sets the cluster version shortly after it starts, which changes the hash.
     while server.status().await.storage_version.is_empty() {}
     let before = hash().await;
     assert_eq!(hash().await, before);
-    lease.lease_grant(LeaseGrantRequest { ttl: TTL, id: 7 }).await.expect("it is granted");
+    lease.lease_grant(LeaseGrantRequest { ttl: TTL, id: 7 }).await.expect("lease grant failed");
     assert_ne!(hash().await, before);
-    let put = server.kv().put(put("a", "")).await.expect("it is put").into_inner();
+    let put = server.kv().put(put("a", "")).await.expect("put failed").into_inner();
     let before = hash().await;
-    let revision = put.header.expect("there is one").revision;
+    let revision = put.header.expect("missing header").revision;
     let compaction = CompactionRequest { revision, physical: true };
-    server.kv().compact(compaction).await.expect("it is compacted");
-    assert_ne!(hash().await, before, "what was compacted counts");
+    server.kv().compact(compaction).await.expect("compaction failed");
+    assert_ne!(hash().await, before, "a compaction should change the hash");
 }

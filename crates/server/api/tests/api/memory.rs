@@ -14,9 +14,9 @@ use crate::test_member::{TestMember, get, put, within};
 async fn with_small_values() -> TestMember {
     let server = TestMember::with_memory(512 << 20).await;
     for number in 0..8 {
-        server.kv().put(put(&format!("k{number}"), &"v".repeat(50_000))).await.expect("it is put");
+        server.kv().put(put(&format!("k{number}"), &"v".repeat(50_000))).await.expect("put failed");
     }
-    server.kv().put(put("s", "small")).await.expect("it is put");
+    server.kv().put(put("s", "small")).await.expect("put failed");
     server
 }
 
@@ -25,14 +25,14 @@ async fn with_large_values(count: usize) -> TestMember {
     let server = TestMember::with_memory(256 << 20).await;
     let value = "v".repeat(80_000);
     for number in 0..count {
-        server.kv().put(put(&format!("k{number}"), &value)).await.expect("it is put");
+        server.kv().put(put(&format!("k{number}"), &value)).await.expect("put failed");
     }
     server
 }
 
 async fn count_sorted_keys(server: &TestMember) -> usize {
     let sorted = server.kv().max_decoding_message_size(usize::MAX).range(newest_first()).await;
-    sorted.expect("it fits").into_inner().kvs.len()
+    sorted.expect("the range should fit in the budget").into_inner().kvs.len()
 }
 
 fn newest_first() -> RangeRequest {
@@ -45,7 +45,10 @@ async fn without_free_memory_large_reads_fail_and_small_ones_succeed() {
     let server = with_small_values().await;
     let memory = server.handle.memory();
     let taken = memory.charge(Purpose::Watch, memory.shares().work);
-    assert_eq!(server.kv().range(get("s", "t")).await.expect("it is small").into_inner().count, 1);
+    assert_eq!(
+        server.kv().range(get("s", "t")).await.expect("small read failed").into_inner().count,
+        1
+    );
     let success = [
         Request::RequestRange(get("k", "l")),
         Request::RequestPut(PutRequest { key: "new".into(), ..PutRequest::default() }),
@@ -61,8 +64,9 @@ async fn without_free_memory_large_reads_fail_and_small_ones_succeed() {
         assert!(status.message().contains("--memory-limit"), "{status}");
     }
     drop(taken);
-    assert_eq!(one.range(get("new", "")).await.expect("it is read").into_inner().count, 0);
-    let sorted = within("the range", one.range(newest_first())).await.expect("it has memory");
+    assert_eq!(one.range(get("new", "")).await.expect("range failed").into_inner().count, 0);
+    let sorted =
+        within("the range", one.range(newest_first())).await.expect("memory is free again");
     assert_eq!(sorted.into_inner().kvs[0].key, "k7");
     assert_eq!(memory.used(Purpose::Sorting), 0);
 }
@@ -80,13 +84,13 @@ async fn a_lease_is_refused_while_leases_fill_their_share() {
     let memory = server.handle.memory();
     let _others = memory.charge(Purpose::Lease, memory.lease_bytes_max() - 1);
     let grant = async |id| server.lease().lease_grant(LeaseGrantRequest { id, ttl: 600 }).await;
-    grant(1).await.expect("the share has room");
+    grant(1).await.expect("leases are below their memory limit");
     let status = grant(2).await.unwrap_err();
     assert_eq!((status.code(), memory.refusals(Purpose::Lease)), (Code::ResourceExhausted, 1));
     assert!(status.message().contains("--memory-limit"), "{status}");
-    server.kv().put(PutRequest { lease: 1, ..put("k", "v") }).await.expect("it is put");
-    server.lease().lease_revoke(LeaseRevokeRequest { id: 1 }).await.expect("it exists");
-    grant(2).await.expect("the share has room again");
+    server.kv().put(PutRequest { lease: 1, ..put("k", "v") }).await.expect("put failed");
+    server.lease().lease_revoke(LeaseRevokeRequest { id: 1 }).await.expect("the call failed");
+    grant(2).await.expect("the revocation should free memory");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -95,7 +99,7 @@ async fn a_large_put_is_served_while_leases_watchers_and_connections_fill_their_
     let memory = server.handle.memory();
     let _long_lived = [(Purpose::Lease, 4), (Purpose::Watcher, 2), (Purpose::Connection, 3)]
         .map(|(purpose, divisor)| memory.charge(purpose, memory.shares().work / divisor));
-    server.kv().put(put("k", &"v".repeat(80_000))).await.expect("it is put");
+    server.kv().put(put("k", &"v".repeat(80_000))).await.expect("put failed");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -104,6 +108,6 @@ async fn a_sorted_range_asks_only_for_the_memory_that_leases_and_watchers_leave(
     let memory = server.handle.memory();
     for purpose in [Purpose::Lease, Purpose::Watcher] {
         let _long_lived = memory.charge(purpose, memory.lease_bytes_max());
-        assert_eq!(count_sorted_keys(&server).await, 80, "beside {purpose:?}");
+        assert_eq!(count_sorted_keys(&server).await, 80, "with memory used for {purpose:?}");
     }
 }

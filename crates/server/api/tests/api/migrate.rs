@@ -21,8 +21,11 @@ use units::NodeId;
 
 use crate::test_member::{MEMBER, TestMember, assert_refused, put, within};
 
+/// The command that error messages suggest when a mixed cluster rejects a request.
 const REMEDY: &str = "etcdctl migrate finish";
 
+/// Runs a migration action through the `Downgrade` RPC, whose `version` field contains the action's
+/// argument and its result.
 async fn migrate(
     server: &TestMember,
     action: MigrationAction,
@@ -33,8 +36,8 @@ async fn migrate(
 }
 
 async fn migrate_json(server: &TestMember, action: MigrationAction, argument: &str) -> Value {
-    let response = migrate(server, action, argument).await.expect("it is answered");
-    serde_json::from_str(&response).expect("it is JSON")
+    let response = migrate(server, action, argument).await.expect("the call failed");
+    serde_json::from_str(&response).expect("invalid JSON")
 }
 
 /// Starts a member of a mixed cluster that admits etcd 3.5.
@@ -42,16 +45,17 @@ async fn mixed_cluster() -> TestMember {
     reopen(TestMember::new().await).await
 }
 
+/// Turns the member's cluster into a mixed cluster that etcd 3.5 can join.
 async fn reopen(server: TestMember) -> TestMember {
     server.wait_until("the newest level", |state| state.level == Level::NEWEST).await;
-    assert_eq!(migrate(&server, Reopen, "3.5.33").await.expect("nothing prevents it"), "3.5");
+    assert_eq!(migrate(&server, Reopen, "3.5.33").await.expect("reopen failed"), "3.5");
     server
 }
 
 async fn add_learner(server: &TestMember) -> u64 {
     let peer_urls = vec!["http://127.0.0.1:2381".to_owned()];
     let added = server.cluster().member_add(MemberAddRequest { peer_urls, is_learner: true }).await;
-    added.expect("it is the first learner").into_inner().member.expect("it is listed").id
+    added.expect("member add failed").into_inner().member.expect("missing member").id
 }
 
 /// Adds the user `root` with the `root` role, and returns its login request.
@@ -60,9 +64,9 @@ async fn add_root(server: &TestMember) -> AuthenticateRequest {
     let (name, password) = ("root".to_owned(), "secret".to_owned());
     let login = AuthenticateRequest { name: name.clone(), password: password.clone() };
     let user = AuthUserAddRequest { name, password, ..AuthUserAddRequest::default() };
-    auth.user_add(user).await.expect("the name is free");
+    auth.user_add(user).await.expect("the name is unused");
     let grant = AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
-    auth.user_grant_role(grant).await.expect("both exist");
+    auth.user_grant_role(grant).await.expect("failed to grant the role");
     login
 }
 
@@ -77,9 +81,9 @@ async fn peer_request(
         request = request.header("authorization", token);
     }
     let (mut peers, request) = (server.peers.clone(), request.body(Body::empty()));
-    let response = within("a page", peers.call(request.expect("it is a request"))).await;
+    let response = within("a response", peers.call(request.expect("invalid request"))).await;
     let (head, body) = response.expect("routers do not fail").into_parts();
-    let body = body.collect().await.expect("it ends").to_bytes();
+    let body = body.collect().await.expect("failed to read body").to_bytes();
     (head.status.as_u16(), String::from_utf8_lossy(&body).into_owned())
 }
 
@@ -100,10 +104,10 @@ async fn a_mixed_cluster_reports_etcds_version_only_to_peers() {
     assert_eq!(status, json!({ "open": "3.5", "members": members }));
     let (_, body) = peer_request(&server, Method::GET, "/version", "").await;
     assert!(body.starts_with("{\"etcdserver\":\"3.5.0\",\"etcdcluster\":\"3.5.0\""), "{body}");
-    let request = Request::get("/version").body(Body::empty()).expect("it is a request");
+    let request = Request::get("/version").body(Body::empty()).expect("invalid request");
     assert!(server.http_request(request).await.1.starts_with("{\"etcdserver\":\"3.7.5\""));
 
-    migrate(&server, Finish, "").await.expect("no etcd is left");
+    migrate(&server, Finish, "").await.expect("no member runs etcd");
     assert!(migrate_json(&server, MigrationAction::Status, "").await["open"].is_null());
     let (_, body) = peer_request(&server, Method::GET, "/version", "").await;
     assert!(body.starts_with("{\"etcdserver\":\"3.7.5\""), "{body}");
@@ -114,14 +118,14 @@ async fn a_mixed_cluster_reports_etcds_version_only_to_peers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn migration_actions_return_hashes_and_reject_invalid_arguments() {
     let server = TestMember::new().await;
-    server.kv().put(put("k", "v")).await.expect("it is written");
+    server.kv().put(put("k", "v")).await.expect("put failed");
     let own = server.maintenance().hash_kv(HashKvRequest { revision: 2 }).await;
     let hashed = migrate_json(&server, Hash, &format!("{} 2", MEMBER.0)).await;
     assert_eq!(hashed["hash"], own.expect("the revision exists").into_inner().hash);
     let unknown = migrate(&server, Hash, "5 2").await;
     assert_refused(unknown, Code::NotFound, "etcdserver: member not found");
     for (action, argument) in [(Hash, "5"), (Reopen, "x"), (Reopen, "3.99999")] {
-        let status = migrate(&server, action, argument).await.expect_err("it is invalid");
+        let status = migrate(&server, action, argument).await.expect_err("invalid argument");
         assert_eq!(status.code(), Code::InvalidArgument, "{argument}");
     }
     assert_failed_precondition(migrate(&server, Reopen, "3.3").await, "3.");
@@ -130,7 +134,7 @@ async fn migration_actions_return_hashes_and_reject_invalid_arguments() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mixed_cluster_rejects_commands_that_etcd_would_apply_differently() {
     let server = mixed_cluster().await;
-    server.kv().put(put("k", "v")).await.expect("etcd knows puts");
+    server.kv().put(put("k", "v")).await.expect("a mixed cluster should accept puts");
     let downgrade = DowngradeRequest { action: 1, version: "3.4".to_owned() };
     assert_failed_precondition(server.maintenance().downgrade(downgrade).await, REMEDY);
     let session = server.api.v2_store().log_in(&Caller::default(), None).await;
@@ -162,9 +166,9 @@ async fn promotion_over_http_needs_a_root_token_and_returns_etcds_errors() {
     let behind = "etcdserver: can only promote a learner member which is in sync with leader\n";
     assert_eq!(promote(learner, "").await, (412, behind.to_owned()));
     let removal = MemberRemoveRequest { id: learner };
-    server.cluster().member_remove(removal).await.expect("it has no vote");
+    server.cluster().member_remove(removal).await.expect("failed to remove the learner");
 
-    auth.auth_enable(AuthEnableRequest {}).await.expect("no etcd is a member");
+    auth.auth_enable(AuthEnableRequest {}).await.expect("no member runs etcd");
     let token = auth.authenticate(login).await.expect("the password is right").into_inner().token;
     assert_eq!(promote(5, "").await.0, 401);
     assert_eq!(promote(5, "wrong.1").await.0, 401);
@@ -173,7 +177,7 @@ async fn promotion_over_http_needs_a_root_token_and_returns_etcds_errors() {
     assert_eq!(promote(MEMBER.0, &token).await, (412, voter.to_owned()));
     assert_eq!(peer_request(&server, Method::GET, "/members/promote/5", &token).await.0, 405);
     assert_eq!(peer_request(&server, Method::POST, "/members/promote/x", &token).await.0, 404);
-    let status = migrate(&server, Finish, "").await.expect_err("only root can do that");
+    let status = migrate(&server, Finish, "").await.expect_err("finishing requires root");
     assert_eq!(status.message(), "etcdserver: user name is empty");
 }
 
@@ -185,14 +189,18 @@ async fn auth_cannot_be_enabled_while_a_members_version_is_unknown() {
     let message = format!("member {} does not answer", NodeId(id));
     assert_failed_precondition(server.auth().auth_enable(AuthEnableRequest {}).await, &message);
     assert!(!server.handle.published().auth.is_enabled());
-    server.cluster().member_remove(MemberRemoveRequest { id }).await.expect("it has no vote");
-    server.auth().auth_enable(AuthEnableRequest {}).await.expect("all members answer");
+    server
+        .cluster()
+        .member_remove(MemberRemoveRequest { id })
+        .await
+        .expect("failed to remove the learner");
+    server.auth().auth_enable(AuthEnableRequest {}).await.expect("all members are reachable");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mixed_cluster_rejects_a_grant_that_is_order_dependent_in_etcd() {
     let server = mixed_cluster().await;
-    server.auth().role_add(AuthRoleAddRequest { name: "r".into() }).await.expect("it is new");
+    server.auth().role_add(AuthRoleAddRequest { name: "r".into() }).await.expect("creation failed");
     let grant = async |kind: Type, key: char, range_end: &'static str| {
         let (key, range_end) = (key.to_string().into(), range_end.into());
         let perm = Some(Permission { perm_type: kind.into(), key, range_end });
@@ -209,11 +217,11 @@ async fn a_mixed_cluster_rejects_a_grant_that_is_order_dependent_in_etcd() {
         key: "g".into(),
         range_end: "z".into(),
     };
-    server.auth().role_revoke_permission(revoke).await.expect("the role has it");
-    grant(Type::Read, 'g', "z").await.expect("the range is new again");
+    server.auth().role_revoke_permission(revoke).await.expect("revoke failed");
+    grant(Type::Read, 'g', "z").await.expect("the conflicting permission is revoked");
     assert_failed_precondition(grant(Type::Read, 'g', "").await, REMEDY);
-    migrate(&server, Finish, "").await.expect("no etcd is left");
-    grant(Type::Read, 'g', "").await.expect("the cluster is closed");
+    migrate(&server, Finish, "").await.expect("no member runs etcd");
+    grant(Type::Read, 'g', "").await.expect("an etcdd-only cluster should accept the grant");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -228,6 +236,7 @@ async fn a_learner_refuses_a_downgrade_before_it_checks_the_caller() {
     let downgrade = DowngradeRequest { action: 0, version: "3.6".to_owned() };
     assert_failed_precondition(learner.maintenance().downgrade(downgrade).await, message);
     assert_failed_precondition(migrate(&learner, Finish, "").await, message);
-    let status = migrate(&learner, MigrationAction::Status, "").await.expect_err("it needs root");
+    let status =
+        migrate(&learner, MigrationAction::Status, "").await.expect_err("root is required");
     assert_eq!(status.message(), "etcdserver: user name is empty");
 }

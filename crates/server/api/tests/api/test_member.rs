@@ -83,7 +83,8 @@ impl TestMember {
         Self::with_peers_running(Some(PeerProgram::Etcd([3, 5, 1]))).await
     }
 
-    /// Starts a member that believes every peer last ran `peer_binary`.
+    /// Starts a member whose mock transport reports `peer_binary` as the server that each peer last
+    /// ran.
     pub(crate) async fn with_peers_running(peer_binary: Option<PeerProgram>) -> Self {
         Self::start(
             Network::default(),
@@ -115,14 +116,15 @@ impl TestMember {
         resources: MemberResources,
         quota_bytes: Option<u64>,
     ) -> Self {
-        let dir = TempDir::new().expect("there is room for a folder");
+        let dir = TempDir::new().expect("failed to create a temporary directory");
         let log = Disk::new();
-        let mut opened = log.create(Identity { node: id, cluster: CLUSTER }).expect("it is new");
+        let mut opened =
+            log.create(Identity { node: id, cluster: CLUSTER }).expect("creation failed");
         let (urls, mut peers) = (vec!["http://127.0.0.1:2380".to_owned()], Vec::new());
         if id == MEMBER {
             let (name, client_urls) = Default::default();
             let member = Member { id: id.0, peer_urls: urls, is_learner: false, name, client_urls };
-            bootstrap(&mut opened, &[member]).expect("the disk is sound");
+            bootstrap(&mut opened, &[member]).expect("bootstrap failed");
         } else {
             peers.push(Peer { id: MEMBER, urls });
         }
@@ -133,7 +135,7 @@ impl TestMember {
         });
         let components = MemberComponents {
             log: opened,
-            backend: Arc::new(MemBackend::open(&MemDisk::new()).expect("it is new")),
+            backend: Arc::new(MemBackend::open(&MemDisk::new()).expect("creation failed")),
             consensus: Box::new(|now, config, start| Box::new(Raft::new(now, config, start))),
             transport: binaries.transport(id, network.join(CLUSTER, id, inbox.clone()), &inbox),
             inbox,
@@ -141,8 +143,8 @@ impl TestMember {
             runtime: Runtime::current(),
         };
         let config = config(id, dir.path().join("snapshots"), quota_bytes);
-        let handle = start_with(components, config, peers, resources).expect("it can start");
-        within("the member", handle.ready()).await.expect("it does not stop");
+        let handle = start_with(components, config, peers, resources).expect("failed to start");
+        within("the member", handle.ready()).await.expect("the member stopped");
         let stopping = watch::Sender::new(false);
         let options = Options {
             txn_ops_max: TXN_OPS_MAX,
@@ -219,21 +221,23 @@ impl TestMember {
         drop(
             within(what, published.wait_for(|state| condition(state)))
                 .await
-                .expect("the member runs"),
+                .expect("the member stopped"),
         );
     }
 
     pub(crate) async fn status(&self) -> StatusResponse {
-        self.maintenance().status(StatusRequest {}).await.expect("it is known").into_inner()
+        self.maintenance().status(StatusRequest {}).await.expect("the call failed").into_inner()
     }
 
     /// Sends an HTTP request to the client port, and returns the response head and body.
     pub(crate) async fn http_request(&self, request: Request<Body>) -> (Response<()>, String) {
         let mut router = self.clients.clone();
-        let response = within("a page", router.call(request)).await.expect("routers do not fail");
+        let response =
+            within("a response", router.call(request)).await.expect("routers do not fail");
         let (head, body) = response.into_parts();
-        let body = within("its end", body.collect()).await.expect("it ends").to_bytes();
-        let text = String::from_utf8(body.to_vec()).expect("it is text");
+        let body =
+            within("the body", body.collect()).await.expect("failed to read body").to_bytes();
+        let text = String::from_utf8(body.to_vec()).expect("invalid UTF-8");
         (Response::from_parts(head, ()), text)
     }
 }
@@ -286,12 +290,12 @@ pub(crate) fn get(key: &'static str, range_end: &'static str) -> RangeRequest {
     RangeRequest { key: key.into(), range_end: range_end.into(), ..RangeRequest::default() }
 }
 
-/// Retries a lease query for as long as it times out. The member waits only one second for its
-/// state machine.
+/// Retries a lease query until it does not time out. The member waits only one second for its state
+/// machine to catch up, which may be too short on a busy machine.
 pub(crate) async fn retry_on_apply_timeout<T>(
     mut call: impl AsyncFnMut() -> Result<T, Status>,
 ) -> Result<T, Status> {
-    within("an answer", async {
+    within("a response", async {
         loop {
             match call().await {
                 Err(status) if status.message().contains(APPLY_TIMEOUT) => {}

@@ -43,15 +43,16 @@ async fn renew(server: &TestMember, token: &str, id: i64) -> Result<i64, Code> {
     let requests = futures_util::stream::iter([LeaseKeepAliveRequest { id }]);
     let responses = server.lease().lease_keep_alive(with_token(token, requests)).await;
     let response =
-        within("an answer", responses.expect("it is opened").into_inner().message()).await;
-    response.map(|response| response.expect("there is one").ttl).map_err(|status| status.code())
+        within("a response", responses.expect("failed to open stream").into_inner().message())
+            .await;
+    response.map(|response| response.expect("the stream ended").ttl).map_err(|status| status.code())
 }
 
 /// Revokes `ann`'s permission for the keys from `a` to `b`.
 async fn revoke_writing(server: &TestMember, root: &str) {
     let (role, key, range_end) = ("some".into(), "a".into(), "b".into());
     let revoke = AuthRoleRevokePermissionRequest { role, key, range_end };
-    server.auth().role_revoke_permission(with_token(root, revoke)).await.expect("the role has it");
+    server.auth().role_revoke_permission(with_token(root, revoke)).await.expect("revoke failed");
 }
 
 async fn log_in(server: &TestMember, name: &str, password: &str) -> Result<String, tonic::Status> {
@@ -63,18 +64,19 @@ async fn log_in(server: &TestMember, name: &str, password: &str) -> Result<Strin
 /// The user `ann` can read and write the keys from `a` to `b`, and read those from `b` to `c`.
 async fn with_auth_enabled() -> (TestMember, String, String) {
     let server = TestMember::new().await;
-    // Users can be added only at a command level at which all members support auth commands.
+    // Users can be added only after the cluster has enabled all replicated features, which is
+    // called the newest command level.
     server.wait_until("the newest level", |state| state.level == Level::NEWEST).await;
     let mut auth = server.auth();
     for name in ["root", "ann"] {
         let (name, password) = (name.to_owned(), format!("{name}-password"));
         let request = AuthUserAddRequest { name, password, ..AuthUserAddRequest::default() };
-        auth.user_add(request).await.expect("the name is free");
+        auth.user_add(request).await.expect("the name is unused");
     }
-    auth.role_add(AuthRoleAddRequest { name: "some".into() }).await.expect("the name is free");
+    auth.role_add(AuthRoleAddRequest { name: "some".into() }).await.expect("the name is unused");
     for (user, role) in [("root", "root"), ("ann", "some")] {
         let request = AuthUserGrantRoleRequest { user: user.into(), role: role.into() };
-        auth.user_grant_role(request).await.expect("both exist");
+        auth.user_grant_role(request).await.expect("failed to grant the role");
     }
     for (perm_type, key, end) in [(Type::Readwrite, "a", "b"), (Type::Read, "b", "c")] {
         let perm_type = perm_type.into();
@@ -82,7 +84,7 @@ async fn with_auth_enabled() -> (TestMember, String, String) {
         let request = AuthRoleGrantPermissionRequest { name: "some".into(), perm };
         auth.role_grant_permission(request).await.expect("the role exists");
     }
-    auth.auth_enable(AuthEnableRequest {}).await.expect("there is an administrator");
+    auth.auth_enable(AuthEnableRequest {}).await.expect("failed to enable authentication");
     let root = log_in(&server, "root", "root-password").await.expect("the password is right");
     let ann = log_in(&server, "ann", "ann-password").await.expect("the password is right");
     (server, root, ann)
@@ -103,9 +105,9 @@ async fn keys_are_read_and_written_with_permission() {
         Code::Unauthenticated,
         INVALID_TOKEN,
     );
-    kv.put(with_token(&ann, put("a", "v"))).await.expect("it is permitted");
+    kv.put(with_token(&ann, put("a", "v"))).await.expect("permission denied");
     assert_denied(kv.put(with_token(&ann, put("b", "v"))).await);
-    kv.put(with_token(&root, put("z", "v"))).await.expect("the administrator can write all keys");
+    kv.put(with_token(&root, put("z", "v"))).await.expect("root may write any key");
 
     let found =
         kv.range(with_token(&ann, get("a", "c"))).await.expect("adjacent ranges are joined");
@@ -127,11 +129,11 @@ async fn keys_are_read_and_written_with_permission() {
     let writes = txn(request_op::Request::RequestPut(put("b", "v")));
     assert_denied(kv.txn(with_token(&ann, writes)).await);
     let permitted = txn(request_op::Request::RequestPut(put("ab", "v")));
-    kv.txn(with_token(&ann, permitted)).await.expect("it is permitted");
+    kv.txn(with_token(&ann, permitted)).await.expect("permission denied");
     kv.txn(TxnRequest::default()).await.expect("an empty transaction needs no user");
     let compaction = CompactionRequest { revision: 1, physical: false };
     assert_denied(kv.compact(with_token(&ann, compaction)).await);
-    kv.compact(with_token(&root, compaction)).await.expect("the administrator can compact");
+    kv.compact(with_token(&root, compaction)).await.expect("root may compact");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -140,9 +142,9 @@ async fn lease_calls_need_permission_for_the_attached_keys() {
     let mut lease = server.lease();
     let grant = LeaseGrantRequest { ttl: TTL, id: 7 };
     assert_refused(lease.lease_grant(grant).await, Code::InvalidArgument, NO_USER);
-    lease.lease_grant(with_token(&ann, grant)).await.expect("each user can have leases");
+    lease.lease_grant(with_token(&ann, grant)).await.expect("any user may grant leases");
     let attached = PutRequest { lease: 7, ..put("z", "v") };
-    server.kv().put(with_token(&root, attached)).await.expect("the administrator can write it");
+    server.kv().put(with_token(&root, attached)).await.expect("root may write any key");
 
     let attached = PutRequest { lease: 7, ..put("a", "v") };
     assert_denied(server.kv().put(with_token(&ann, attached)).await);
@@ -158,11 +160,11 @@ async fn lease_calls_need_permission_for_the_attached_keys() {
     let left =
         retry_on_apply_timeout(async || lease.lease_time_to_live(with_token(&ann, request)).await)
             .await;
-    left.expect("the keys are not shown");
+    left.expect("a request without keys needs no key permission");
     assert_denied(lease.lease_leases(with_token(&ann, LeaseLeasesRequest {})).await);
     assert_eq!(renew(&server, &ann, 7).await, Err(Code::PermissionDenied));
     assert_eq!(renew(&server, &root, 7).await, Ok(TTL));
-    lease.lease_revoke(with_token(&root, revoke)).await.expect("the administrator can revoke it");
+    lease.lease_revoke(with_token(&root, revoke)).await.expect("root may revoke any lease");
 }
 
 /// The permission for keep-alives is cached. Every change to the lease's keys or to the user's
@@ -173,22 +175,14 @@ async fn leases_are_renewed_as_long_as_their_keys_can_be_written() {
     let renewed = || renew(&server, &ann, 8);
     let denied = Err(Code::PermissionDenied);
     let grant = LeaseGrantRequest { ttl: TTL, id: 8 };
-    server.lease().lease_grant(with_token(&ann, grant)).await.expect("each user can have leases");
+    server.lease().lease_grant(with_token(&ann, grant)).await.expect("any user may grant leases");
     let attached = |key| PutRequest { lease: 8, ..put(key, "v") };
-    server.kv().put(with_token(&ann, attached("a"))).await.expect("it is permitted");
+    server.kv().put(with_token(&ann, attached("a"))).await.expect("permission denied");
     assert_eq!([renewed().await, renewed().await], [Ok(TTL), Ok(TTL)]);
 
-    server
-        .kv()
-        .put(with_token(&root, attached("z")))
-        .await
-        .expect("the administrator can write it");
+    server.kv().put(with_token(&root, attached("z"))).await.expect("root may write any key");
     assert_eq!([renewed().await, renewed().await], [denied, denied]);
-    server
-        .kv()
-        .put(with_token(&root, put("z", "v")))
-        .await
-        .expect("the administrator can write it");
+    server.kv().put(with_token(&root, put("z", "v"))).await.expect("root may write any key");
     assert_eq!([renewed().await, renewed().await], [Ok(TTL), Ok(TTL)]);
 
     revoke_writing(&server, &root).await;
@@ -205,18 +199,19 @@ async fn denied_watchers_are_canceled_in_request_order() {
         })),
     };
     let requests = futures_util::stream::iter(["z", "a"].repeat(20).into_iter().map(create));
-    let responses = server.watch().watch(with_token(&ann, requests)).await.expect("it is opened");
+    let responses =
+        server.watch().watch(with_token(&ann, requests)).await.expect("failed to open stream");
     let mut responses = responses.into_inner();
-    let refused = within("an answer", responses.message()).await.expect("the stream goes on");
-    let refused = refused.expect("the stream goes on");
+    let refused = within("a response", responses.message()).await.expect("the stream failed");
+    let refused = refused.expect("the stream ended");
     assert!(refused.created && refused.canceled && refused.watch_id == -1);
     let reason = format!("rpc error: code = PermissionDenied desc = {DENIED}");
     assert_eq!(refused.cancel_reason, reason);
-    let created = within("an answer", responses.message()).await.expect("the stream goes on");
+    let created = within("a response", responses.message()).await.expect("the stream failed");
     assert!(created.is_some_and(|created| created.created && !created.canceled));
     for is_denied in [true, false].repeat(19) {
-        let response = within("an answer", responses.message()).await.expect("the stream goes on");
-        assert_eq!(response.map(|response| response.canceled), Some(is_denied), "in their order");
+        let response = within("a response", responses.message()).await.expect("the stream failed");
+        assert_eq!(response.map(|response| response.canceled), Some(is_denied), "wrong order");
     }
 }
 
@@ -224,14 +219,10 @@ async fn denied_watchers_are_canceled_in_request_order() {
 async fn a_delayed_call_is_authorized_when_it_runs() {
     let (server, root, ann) = with_auth_enabled().await;
     let chunks =
-        server.kv().range_stream(with_token(&ann, get("a", "b"))).await.expect("it is permitted");
+        server.kv().range_stream(with_token(&ann, get("a", "b"))).await.expect("permission denied");
     revoke_writing(&server, &root).await;
-    server
-        .kv()
-        .put(with_token(&root, put("a", "secret")))
-        .await
-        .expect("the administrator can write it");
-    let chunk = chunks.into_inner().message().await.expect("it was read before the revocation");
+    server.kv().put(with_token(&root, put("a", "secret"))).await.expect("root may write any key");
+    let chunk = chunks.into_inner().message().await.expect("the read preceded the revocation");
     assert_eq!(chunk.and_then(|chunk| chunk.range_response).map(|range| range.kvs), Some(vec![]));
 
     for method in ["Snapshot", "Hash"] {
@@ -240,7 +231,7 @@ async fn a_delayed_call_is_authorized_when_it_runs() {
             .auth()
             .auth_disable(with_token(&root, AuthDisableRequest {}))
             .await
-            .expect("root may");
+            .expect("root may disable authentication");
         let mut auth = server.auth();
         let message = futures_util::stream::once(async move {
             auth.auth_enable(AuthEnableRequest {}).await.map(|_| vec![0_u8; 5])
@@ -248,8 +239,9 @@ async fn a_delayed_call_is_authorized_when_it_runs() {
         let request = axum::http::Request::post(format!("/etcdserverpb.Maintenance/{method}"))
             .header("content-type", "application/grpc")
             .body(axum::body::Body::from_stream(message));
-        let (response, _) = server.http_request(request.expect("it is valid")).await;
-        let status = tonic::Status::from_header_map(response.headers()).expect("it is refused");
+        let (response, _) = server.http_request(request.expect("invalid request")).await;
+        let status =
+            tonic::Status::from_header_map(response.headers()).expect("missing gRPC status");
         assert_eq!(status.message(), NO_USER);
     }
 }
@@ -267,7 +259,7 @@ async fn users_log_in_with_their_password() {
         ..AuthUserAddRequest::default()
     };
     assert_denied(auth.user_add(with_token(&ann, certified.clone())).await);
-    auth.user_add(with_token(&root, certified)).await.expect("the name is free");
+    auth.user_add(with_token(&root, certified)).await.expect("the name is unused");
     let message = "auth: authentication failed, password was given for no password user";
     assert_refused(log_in(&server, "certified", "").await, Code::Unknown, message);
 
@@ -275,12 +267,12 @@ async fn users_log_in_with_their_password() {
     let roles = auth
         .user_get(with_token(&ann, user_request.clone()))
         .await
-        .expect("users know their roles");
+        .expect("a user may read its own roles");
     assert_eq!(roles.into_inner().roles, ["some"]);
     user_request.name = "root".into();
     assert_denied(auth.user_get(with_token(&ann, user_request)).await);
     let users =
-        auth.user_list(with_token(&root, AuthUserListRequest {})).await.expect("it is permitted");
+        auth.user_list(with_token(&root, AuthUserListRequest {})).await.expect("permission denied");
     assert_eq!(users.into_inner().users, ["ann", "certified", "root"]);
 
     // Changing the password invalidates the user's existing tokens.
@@ -294,9 +286,9 @@ async fn users_log_in_with_their_password() {
     assert_refused(refused, Code::Unauthenticated, INVALID_TOKEN);
     log_in(&server, "ann", "new").await.expect("the password is right");
 
-    auth.auth_disable(with_token(&root, AuthDisableRequest {})).await.expect("it is permitted");
+    auth.auth_disable(with_token(&root, AuthDisableRequest {})).await.expect("permission denied");
     server.kv().range(with_token("wrong", get("a", ""))).await.expect("tokens are ignored");
-    let status = auth.auth_status(AuthStatusRequest {}).await.expect("it is always permitted");
+    let status = auth.auth_status(AuthStatusRequest {}).await.expect("no permission is needed");
     let status = status.into_inner();
     // The auth revision starts at 1. Seven changes preceded enabling authentication, and three
     // followed.
@@ -310,11 +302,11 @@ async fn status_needs_a_user_and_changing_alarms_needs_root() {
     let (server, root, ann) = with_auth_enabled().await;
     let mut maintenance = server.maintenance();
     assert_refused(maintenance.status(StatusRequest {}).await, Code::InvalidArgument, NO_USER);
-    maintenance.status(with_token(&ann, StatusRequest {})).await.expect("each user can ask");
+    maintenance.status(with_token(&ann, StatusRequest {})).await.expect("any user may query");
     let alarm =
         |action: AlarmAction| AlarmRequest { action: action.into(), ..AlarmRequest::default() };
-    maintenance.alarm(with_token(&ann, alarm(AlarmAction::Get))).await.expect("each user can ask");
+    maintenance.alarm(with_token(&ann, alarm(AlarmAction::Get))).await.expect("any user may query");
     assert_denied(maintenance.alarm(with_token(&ann, alarm(AlarmAction::Deactivate))).await);
     let disarmed = maintenance.alarm(with_token(&root, alarm(AlarmAction::Deactivate))).await;
-    disarmed.expect("the administrator can disarm");
+    disarmed.expect("root may disarm alarms");
 }

@@ -7,10 +7,11 @@ use services::v2::{Method, Path, Query, Request, Suffix};
 
 use crate::test_member::{TestMember, within};
 
-/// More watches than a member allows long reads to be queued.
+/// The number of watches. It exceeds the number of long reads that a member can queue.
 const WATCHES: usize = 4_200;
 
-/// More events than a watch reads inline, on the connection's thread.
+/// The number of events that each watch must skip. It is large enough that the watch reads them on
+/// the blocking thread pool.
 const BURST: usize = 20;
 
 #[tokio::test]

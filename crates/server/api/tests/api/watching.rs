@@ -23,7 +23,12 @@ impl WatchClientStream {
         let outgoing = stream::unfold(outgoing, |mut outgoing| async {
             outgoing.recv().await.map(|request| (request, outgoing))
         });
-        let recv = server.watch().watch(outgoing.boxed()).await.expect("it is opened").into_inner();
+        let recv = server
+            .watch()
+            .watch(outgoing.boxed())
+            .await
+            .expect("failed to open stream")
+            .into_inner();
         Self { send, recv }
     }
 
@@ -38,12 +43,12 @@ impl WatchClientStream {
 
     async fn recv(&mut self) -> WatchResponse {
         let response = within("a response", self.recv.message()).await;
-        response.expect("it goes on").expect("it does not end")
+        response.expect("the stream failed").expect("the stream ended")
     }
 }
 
 async fn write(server: &TestMember, key: &str, value: &str) {
-    server.kv().put(put(key, value)).await.expect("it is put");
+    server.kv().put(put(key, value)).await.expect("put failed");
 }
 
 fn key(key: &str) -> WatchCreateRequest {
@@ -76,7 +81,7 @@ async fn a_watcher_receives_past_and_future_changes() {
     }
     assert!(stream.recv().await.canceled);
     stream.create(key("b"));
-    assert!(stream.recv().await.created, "the second cancellation was answered");
+    assert!(stream.recv().await.created, "the second cancellation should get no response");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -109,10 +114,10 @@ async fn a_stream_continues_after_the_last_request_and_ends_with_the_member() {
     let WatchClientStream { send, mut recv } = stream;
     drop(send);
     write(&server, "a", "1").await;
-    let response = within("an event", recv.message()).await.expect("it goes on");
-    assert_eq!(response.expect("it does not end").events.len(), 1);
+    let response = within("an event", recv.message()).await.expect("the stream failed");
+    assert_eq!(response.expect("the stream ended").events.len(), 1);
     server.stopping.send_replace(true);
-    let end = within("the end", recv.message()).await;
+    let end = within("the end of the stream", recv.message()).await;
     assert_refused(end, Code::Unavailable, "etcdserver: server stopped");
 }
 
@@ -124,7 +129,7 @@ async fn a_stream_ends_with_an_error_when_the_member_stops() {
     assert!(stream.recv().await.created);
     // Stop the member without telling the API first, as happens when the member fails.
     server.handle.stop().await;
-    let end = within("the end", stream.recv.message()).await;
+    let end = within("the end of the stream", stream.recv.message()).await;
     assert_refused(end, Code::Unavailable, "etcdserver: server stopped");
 }
 

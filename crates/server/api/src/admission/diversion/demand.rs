@@ -1,8 +1,13 @@
-//! Classifies requests by what a member needs in order to serve them, so that an unhealthy member
-//! diverts only the requests that it cannot serve.
+//! Classifies each request by what a member needs in order to serve it, such as a leader or free
+//! disk space.
 //!
-//! The RPC table in `calls.rs` names one of these functions after `needs`. They return `None` for a
-//! request that a member can serve without the rest of the cluster.
+//! An unhealthy member *diverts* requests: it rejects them so that the client retries on another
+//! member. The classification lets it divert only the requests that it cannot serve. For example, a
+//! member that is low on disk space diverts puts, but still serves reads and deletes.
+//!
+//! The RPC table in `calls.rs` selects one of this module's functions for each method that can be
+//! diverted. A function returns `None` if any member can serve the request from its local state, as
+//! with a serializable read.
 
 use std::hash::{DefaultHasher, Hasher};
 
@@ -12,7 +17,7 @@ use proto::etcdserverpb::{LeaseTimeToLiveRequest, MemberListRequest, RangeReques
 use services::Failover;
 use state::Command;
 
-/// What a request requires of the member, with a hash that identifies retries of the request.
+/// A request's requirement, and a hash by which retries of the request are recognized.
 #[derive(Clone, Copy)]
 pub(crate) struct RequestDemand {
     requirement: ServingRequirement,
@@ -20,12 +25,17 @@ pub(crate) struct RequestDemand {
     pub(super) digest: u64,
 }
 
-/// What the member must have to serve a request. Each variant implies the ones before it.
+/// The condition that a member must meet to serve a request. The variants are ordered from weakest
+/// to strongest, and each includes the ones before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum ServingRequirement {
+    /// The member can reach the leader.
     Leader,
+    /// The member has applied the committed entries, so it can serve linearizable reads.
     CurrentState,
+    /// The member can append to its Raft log.
     WritableLog,
+    /// The member has enough disk space to store more data.
     FreeSpace,
 }
 
@@ -36,11 +46,13 @@ impl RequestDemand {
         Self { requirement, digest: hasher.finish() }
     }
 
-    /// Returns whether a member in this state of health should serve the request itself.
+    /// Returns whether a member with this health should serve the request instead of diverting it.
+    /// `failover` describes how the client would retry.
     pub(super) fn is_met_by(self, health: ServingHealth, failover: Failover) -> bool {
         let missing = match health {
             ServingHealth::Healthy | ServingHealth::Drained => return true,
-            // Rejections would only add latency for a client that has a single endpoint.
+            // A slow member still serves requests, so it diverts only clients that are known to
+            // have another endpoint. For the others, diversion might only add latency.
             ServingHealth::Slow if failover != Failover::OtherEndpoint => return true,
             ServingHealth::Partitioned => ServingRequirement::Leader,
             ServingHealth::Slow | ServingHealth::Stalled | ServingHealth::StalledOutOfSpace => {
@@ -68,6 +80,8 @@ pub(crate) fn space(request: &impl Message) -> Option<RequestDemand> {
     Some(RequestDemand::new(ServingRequirement::FreeSpace, request))
 }
 
+/// Classifies a `LeaseTimeToLive` request. Fetching the TTL needs only the leader, but a request
+/// for the attached keys counts as a linearizable read.
 pub(crate) fn time_to_live(request: &LeaseTimeToLiveRequest) -> Option<RequestDemand> {
     if request.keys {
         read(request)
@@ -76,10 +90,12 @@ pub(crate) fn time_to_live(request: &LeaseTimeToLiveRequest) -> Option<RequestDe
     }
 }
 
+/// Classifies a range request. A serializable range is never diverted.
 pub(crate) fn range(request: &RangeRequest) -> Option<RequestDemand> {
     read(request).filter(|_| !request.serializable)
 }
 
+/// Classifies a transaction as a read, a write, or a write that needs additional storage space.
 pub(crate) fn txn(request: &TxnRequest) -> Option<RequestDemand> {
     if state::is_read_only(request) {
         read(request).filter(|_| !state::is_serializable(request))
@@ -90,6 +106,7 @@ pub(crate) fn txn(request: &TxnRequest) -> Option<RequestDemand> {
     }
 }
 
+/// Classifies a `MemberList` request, which is diverted only if it is linearizable.
 pub(crate) fn members(request: &MemberListRequest) -> Option<RequestDemand> {
     read(request).filter(|_| request.linearizable)
 }

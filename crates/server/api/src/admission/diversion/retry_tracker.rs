@@ -1,9 +1,13 @@
-//! Estimates how long a client has been retrying the same call against this member.
+//! Estimates how long a client has been retrying the same call on this member.
 //!
-//! Attempts carry no call ID, so this is a heuristic: the attempts of one call come from one IP
-//! address, carry the same request, follow each other closely, and have decreasing timeouts.
-//! Identical calls without timeouts therefore look like retries of one call. That mistake is
-//! harmless: such calls are admitted, and treated as etcd would treat them.
+//! An unhealthy member *diverts* calls: it rejects them so that the client retries on another
+//! member. If the same call keeps arriving, the client probably has no other endpoint, and the
+//! member admits the call instead.
+//!
+//! Requests carry no call ID, so retries are recognized by a heuristic. The attempts of one call
+//! come from the same IP address, contain the same request, follow each other closely, and have
+//! decreasing timeouts. Separate but identical calls without timeouts therefore look like retries.
+//! That mistake is harmless: such calls are admitted, and wait as they would in etcd.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -16,14 +20,14 @@ use services::Caller;
 /// connection over a high-latency link.
 const CALL_GAP_MAX: Duration = Duration::from_millis(750);
 
-/// The longest gap between closing a stream and its reopening. The Go client resumes keep-alives
-/// after 500 ms.
+/// The longest expected delay before a client reopens a closed stream, or retries an admitted call
+/// that has timed out. The Go client reopens a keep-alive stream after 500 ms.
 const STREAM_GAP_MAX: Duration = Duration::from_secs(1);
 
-/// The maximum number of tracked calls, which take about 12 MB.
+/// The maximum number of tracked calls. A full tracker uses about 12 MB.
 const TRACKED_CALLS_MAX: usize = 100_000;
 
-/// The client's IP address, the method's path, and the hash of the request.
+/// Identifies a call by the client's IP address, the gRPC method path, and the hash of the request.
 type CallKey = (Option<IpAddr>, &'static str, u64);
 
 /// One attempt to make a call or to open a stream.
@@ -45,19 +49,23 @@ pub(super) struct RetryProgress {
 #[derive(Default)]
 pub(super) struct RetryTracker {
     streaks: HashMap<CallKey, RetryStreak>,
+    /// When expired streaks are next removed.
     next_sweep: Option<Instant>,
 }
 
-/// Consecutive attempts with the same key and no long gap between them.
+/// A series of attempts with the same key and no long gap between them.
 #[derive(Clone, Copy)]
 struct RetryStreak {
     started: Instant,
+    /// An attempt after this time starts a new streak.
     expires: Instant,
+    /// The longest timeout of any attempt, which approximates the call's original timeout.
     longest_timeout: Duration,
     attempts: u32,
 }
 
 impl RetryProgress {
+    /// Returns whether both the age and the number of attempts have reached the threshold.
     pub(super) fn reaches(self, limit: Self) -> bool {
         self.age >= limit.age && self.attempts >= limit.attempts
     }
@@ -69,6 +77,8 @@ impl CallAttempt {
         Self { key: (client_ip, method.path(), digest), timeout: caller.timeout }
     }
 
+    /// Describes an attempt to open a stream. There is no request to hash, so a client's streams
+    /// differ only in their method and in whether they require a leader.
     pub(super) fn of_stream(method: Method, caller: &Caller) -> Self {
         Self { timeout: None, ..Self::of_call(method, caller, caller.requires_leader.into()) }
     }
@@ -93,15 +103,16 @@ impl RetryTracker {
         streak.attempts = streak.attempts.saturating_add(1);
         let mut age = now - streak.started;
         if let Some(timeout) = attempt.timeout {
-            // A retry carries what is left of the call's timeout, which bounds the call's age.
+            // Each retry is sent with the remaining part of the call's timeout. The call therefore
+            // cannot be older than the amount by which its timeout has decreased.
             streak.longest_timeout = streak.longest_timeout.max(timeout);
             age = age.min(streak.longest_timeout - timeout);
         }
         Some(RetryProgress { age, attempts: streak.attempts })
     }
 
-    /// Keeps the streak of an admitted attempt alive until the client has had time to retry after
-    /// `end`.
+    /// Extends the streak of an attempt that was admitted and may run until `end`. A retry shortly
+    /// after `end` then continues the streak instead of starting a new one.
     pub(super) fn expect_retry(&mut self, attempt: CallAttempt, end: Instant) {
         if let Some(streak) = self.streaks.get_mut(&attempt.key) {
             streak.expires = streak.expires.max(end + STREAM_GAP_MAX);
@@ -117,8 +128,8 @@ impl RetryTracker {
 mod tests {
     use super::*;
 
-    /// Records attempts given as `(time, digest, timeout)`, and returns their ages. All times are
-    /// in milliseconds.
+    /// Records attempts given as `(time, request hash, timeout)`, and returns the estimated age of
+    /// the call at each attempt. All times are in milliseconds.
     fn ages<const N: usize>(attempts: [(u64, u64, Option<u64>); N]) -> [u128; N] {
         let (mut tracker, start) = (RetryTracker::default(), Instant::now());
         attempts.map(|(at, digest, timeout)| {

@@ -1,3 +1,5 @@
+//! Tests for the checks that run on a call's headers, before its request is read.
+
 use std::sync::Arc;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
@@ -21,7 +23,7 @@ fn admit(method: Method, headers: &HeaderMap, condition: ServingStatus) -> Resul
 }
 
 fn headers(name: &'static str, value: &[u8]) -> HeaderMap {
-    let value = HeaderValue::from_bytes(value).expect("it is a header's value");
+    let value = HeaderValue::from_bytes(value).expect("the header value should be valid");
     HeaderMap::from_iter([(HeaderName::from_static(name), value)])
 }
 
@@ -40,7 +42,8 @@ fn a_learner_serves_only_a_few_methods() {
         Method::InspectTop,
     ];
     assert_eq!(admitted.collect::<Vec<_>>(), expected);
-    let status = admit(Method::KvPut, &no_headers, learner).expect_err("it is a learner");
+    let status =
+        admit(Method::KvPut, &no_headers, learner).expect_err("a learner should reject puts");
     assert_eq!(status.code(), Code::FailedPrecondition);
     assert_eq!(status.message(), "etcdserver: rpc not supported for learner");
     assert!(Method::all().all(|method| admit(method, &no_headers, HEALTHY).is_ok()));
@@ -61,7 +64,8 @@ fn the_hasleader_header_rejects_calls_without_a_leader() {
 #[test]
 fn the_client_api_version_header_must_be_utf8() {
     let version = |value| headers("client-api-version", value);
-    let status = admit(Method::KvPut, &version(b"\xff"), HEALTHY).expect_err("it is none");
+    let status =
+        admit(Method::KvPut, &version(b"\xff"), HEALTHY).expect_err("the version is not UTF-8");
     assert_eq!(status.code(), Code::InvalidArgument);
     assert!(admit(Method::KvPut, &version(b"3.7"), HEALTHY).is_ok());
 }

@@ -1,9 +1,10 @@
 //! Sizes the proposal window (the limit on the bytes of in-flight proposals) by the commit latency
 //! of an unloaded member.
 //!
-//! Slow disks and high-latency links keep proposals in flight without costing this member any work.
-//! So the window grows by the bytes that could have been committed in that time, like a
-//! bandwidth-delay product.
+//! With a slow disk or a high-latency link, proposals stay in flight for a long time while the
+//! member is idle. A fixed window would then limit the throughput. So the window grows by the
+//! number of bytes that the member could have processed during one commit, like a bandwidth-delay
+//! product.
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -30,8 +31,9 @@ impl AdaptiveWindow {
     /// Adapts the window to the latency of a committed proposal. `load_ahead` is the weight that
     /// was already in flight when the proposal started.
     ///
-    /// Any fast proposal shrinks the window. Only a proposal with nothing ahead of it can grow the
-    /// window, because queueing delay would otherwise make the queue longer still.
+    /// Any fast proposal shrinks the window, but only a proposal with nothing ahead of it can grow
+    /// the window. The latency of other proposals includes queueing delay, and a larger window
+    /// would increase that delay further.
     pub(super) fn record_commit(&self, weight: usize, load_ahead: usize, latency: Duration) {
         let micros = usize::try_from(latency.as_micros()).unwrap_or(usize::MAX);
         let idle_bytes = micros.saturating_mul(BYTES_PER_MICROSECOND).saturating_sub(weight);
@@ -52,7 +54,7 @@ mod tests {
             window.record_commit(weight, load_ahead, Duration::from_millis(millis));
             window.bytes()
         };
-        assert_eq!(after(1_000_000, 0, 10), 0, "its size explains the delay");
+        assert_eq!(after(1_000_000, 0, 10), 0, "a delay due to size is ignored");
         assert_eq!(after(1_000, 1_000_000, 500), 0);
         assert_eq!(after(1_000, 0, 30), 2_999_000);
         assert_eq!(after(1_000, 0, 5_000), 7_000_000);

@@ -38,8 +38,7 @@ pub(super) enum V2Permissions {
 /// The outcome of a v2 login, for the audit log.
 #[derive(Default)]
 pub(super) struct V2Login {
-    /// The user name, if such a user exists. If the login failed, the caller has only claimed this
-    /// name.
+    /// The user name, if such a user exists. If the login failed, the name is unverified.
     pub(super) user: String,
     pub(super) has_failed: bool,
 }
@@ -123,7 +122,6 @@ impl V2Permissions {
         shared: &ApiContext,
         caller: &Caller,
     ) -> Result<Caller, Failure> {
-        // `peek` reads a field of the applied state.
         let (is_enabled, revision) =
             shared.handle.peek(|state| (state.auth.is_enabled(), state.auth.revision()));
         let mut caller = caller.clone();

@@ -1,9 +1,8 @@
 //! Watches of the v2 API. A watch has no event queue: it is a cursor into the v2 store's event
 //! history.
 //!
-//! The history is read from [`Published`], an immutable view of the applied state, and
-//! `Handle::peek` reads a single field of that view. A read can fail with a [`Refusal`] (the
-//! request is rejected) or a [`Fault`] (a disk or data error).
+//! The history is read from [`Published`], an immutable view of the applied state. A read can fail
+//! with a [`Refusal`] (the request is rejected) or a [`Fault`] (a disk or data error).
 
 use std::mem;
 use std::sync::Arc;

@@ -40,8 +40,8 @@ pub(super) struct EncodeLimits {
 pub(super) struct WatchEncoder {
     /// The fields other than the events, which every message repeats.
     envelope: WatchResponse,
-    /// The events that are in memory, grouped by revision in `picked`, and the watcher's `prev_kv`
-    /// and `fragment` options.
+    /// The events that are in memory, grouped by revision, and the watcher's `prev_kv` and
+    /// `fragment` options.
     delivery: Delivery,
     /// The events that must be read from the storage engine, if there are any.
     stored: Option<Arc<StoredEvents>>,
@@ -124,7 +124,7 @@ impl WatchEncoder {
         published: &Published,
     ) -> Result<EncodedChunk, Fault> {
         let latest_snapshot = &published.snapshot;
-        // Stored events provide the snapshot to read them from, unless they were compacted.
+        // Stored events may need an older snapshot. `Some(None)` means that they were compacted.
         let retained = match self.stored.as_ref().map(|stored| stored.source(latest_snapshot)) {
             Some(None) => return Ok(None),
             retained => retained.flatten(),

@@ -1,4 +1,5 @@
-//! Sums traffic by name (a key prefix or a client) in bounded memory.
+//! Sums traffic by name (a key prefix or a client) for `etcdctl top`. To bound its memory, a full
+//! ranking evicts the names with the least traffic.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;

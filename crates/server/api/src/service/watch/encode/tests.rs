@@ -1,3 +1,5 @@
+//! Tests for the encoding of watch responses, including fragments and previous values.
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -71,13 +73,13 @@ fn decode_all_in(
             (WatchPiece { fields, begins, .. }, rest) = encoded.expect("nothing is compacted");
             assert!(fields.events.len() <= chunk_bytes);
             messages.extend(begins.map(|length| (length, Vec::new())));
-            messages.last_mut().expect("a message has begun").1.extend(fields.encode_to_vec());
+            messages.last_mut().expect("a message was started").1.extend(fields.encode_to_vec());
         }
         assert!(messages.iter().all(|(length, bytes)| *length == bytes.len()));
         messages
     });
     assert_eq!(whole, chunked);
-    let decode = |bytes: &[u8]| WatchResponse::decode(bytes).expect("the encodings are equal");
+    let decode = |bytes: &[u8]| WatchResponse::decode(bytes).expect("valid protobuf");
     whole.iter().map(|(_, bytes)| decode(bytes)).collect()
 }
 
@@ -104,7 +106,7 @@ fn events(events: Vec<Event>, previous: bool, fragment: bool) -> Body {
 fn responses_without_events_are_encoded() {
     let one = |body| decode_all(body, usize::MAX).remove(0);
     let created = one(Body::Created);
-    let header = created.header.expect("every response has one");
+    let header = created.header.expect("a response should have a header");
     assert_eq!((header.cluster_id, header.member_id, header.revision), (1, 2, 9));
     assert_eq!((header.raft_term, created.watch_id), (3, 7));
     assert!(created.created && !created.canceled);
@@ -151,7 +153,7 @@ fn large_responses_are_fragmented_if_the_client_allows_it() {
     let fragments = decode_all(events(large(), false, true), 300);
     assert!(fragments.len() > 1);
     assert_eq!(fragments.iter().map(|one| one.events.len()).sum::<usize>(), 10);
-    let (last, others) = fragments.split_last().expect("there are several");
+    let (last, others) = fragments.split_last().expect("there should be fragments");
     assert!(!last.fragment && others.iter().all(|one| one.fragment));
     assert!(fragments.iter().all(|one| one.watch_id == 7 && one.encoded_len() < 300));
     // A large event is sent alone, and a single event is not split.
