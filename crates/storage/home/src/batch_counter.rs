@@ -8,7 +8,7 @@ use backend::flat::Flat;
 
 use crate::{ContentDir, Fault, Watermark};
 
-/// The file that holds the number of the last synced batch.
+/// The file that stores the number of the last synced batch.
 const SYNCED_FILE: &str = "synced";
 
 /// Numbers the batches written to a database. The database stores the number of its last batch, and
@@ -21,10 +21,12 @@ pub struct BatchCounter {
 }
 
 impl BatchCounter {
-    /// The database key for the number of the last batch. It sorts before all records.
+    /// The database key under which the number of the last batch is stored. It sorts before the
+    /// keys of all records.
     pub const COUNT_KEY: &'static [u8] = b"c";
 
-    /// The mapping from tables and record keys to database keys.
+    /// The mapping from tables and record keys to database keys. Its prefix keeps records apart
+    /// from [`COUNT_KEY`](Self::COUNT_KEY).
     pub const RECORD_KEYS: Flat = Flat::behind(b"r");
 
     /// The number of the batch that creates the database.
@@ -41,7 +43,7 @@ impl BatchCounter {
     }
 
     /// Opens the counter of an existing database. Call this before opening the database itself,
-    /// which may overwrite damaged data.
+    /// because opening a damaged database may overwrite some of its data.
     ///
     /// # Errors
     ///
@@ -52,7 +54,8 @@ impl BatchCounter {
     }
 
     /// Initializes the counter from `count`, the database's value for
-    /// [`COUNT_KEY`](Self::COUNT_KEY), and checks it against the last synced batch.
+    /// [`COUNT_KEY`](Self::COUNT_KEY), and checks it against the last synced batch. `database_path`
+    /// is only used in the error.
     ///
     /// # Errors
     ///

@@ -1,6 +1,7 @@
 //! Support for copying an engine's database while writes continue, which is how
-//! [`Engine`](crate::Engine) defragments. The copy reads a view, and then catches up on the batches
-//! written since that view.
+//! [`Engine`](crate::Engine) defragments. The copy first reads all records from a *view*, which is
+//! a consistent snapshot of the database. It then applies the *backlog*: the batches that were
+//! written after the view was taken.
 //!
 //! ```text
 //!   view ──► ViewRecords ──► new database ◄── WriteBacklog ◄── batches written in the meantime
@@ -15,13 +16,14 @@ use backend::{Batch, Direction, Fault, Projection, Records, Step, Table, View};
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 
-/// The size of the records that are read from the view at once, in bytes.
+/// How many bytes of records are read from the view at a time.
 const CHUNK_BYTES: usize = 1 << 20;
-/// The maximum size of the backlog, which bounds memory use. Under typical load, half a minute of
-/// writes reaches it.
+/// The maximum size of the backlog, which bounds memory use. It corresponds to about half a minute
+/// of writes under typical load.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
 
-/// The backlog size from which a copy hardly pauses any more, so that it finishes before the limit.
+/// Once the backlog is this large, the copy is barely throttled, so that it can finish before the
+/// backlog reaches [`BACKLOG_BYTES_MAX`].
 const URGENT_BYTES: usize = BACKLOG_BYTES_MAX / 8;
 
 /// What to do when the backlog reaches [`BACKLOG_BYTES_MAX`].
@@ -34,7 +36,7 @@ pub(crate) enum OverflowPolicy {
     BlockWriter,
 }
 
-/// The batches that were written since the running copy started, and that it has not applied yet.
+/// The batches that were written during the running copy, and are not in the new database yet.
 #[derive(Default)]
 pub(crate) struct WriteBacklog {
     state: Mutex<BacklogState>,
@@ -57,7 +59,7 @@ impl WriteBacklog {
     }
 
     /// Stops buffering, and returns the remaining batches. Returns `None` if the copy was
-    /// cancelled, in which case batches have been dropped.
+    /// cancelled, in which case the backlog has been discarded.
     pub(crate) fn finish(&self) -> Option<Vec<Batch>> {
         let state = mem::take(&mut *self.state.lock());
         self.drained.notify_all();
@@ -98,7 +100,7 @@ impl WriteBacklog {
             batches.push(batch);
             state.bytes += bytes;
             if state.bytes >= BACKLOG_BYTES_MAX && state.on_overflow == OverflowPolicy::CancelCopy {
-                // Free the memory right away. The copy then finds no backlog, and stops.
+                // Free the memory right away. The copy stops when it sees that the backlog is gone.
                 *state = BacklogState::default();
             }
         }
@@ -201,7 +203,7 @@ mod tests {
         backlog.push(batch);
         backlog.wait_for_copy();
         assert!(!backlog.is_copy_running(), "the copy is cancelled at the limit");
-        assert!(backlog.take().is_none(), "batches are missing");
-        assert!(backlog.finish().is_none(), "batches are missing");
+        assert!(backlog.take().is_none(), "the backlog was discarded");
+        assert!(backlog.finish().is_none(), "the backlog was discarded");
     }
 }

@@ -1,5 +1,6 @@
-//! An engine's background defragmentation thread. On request, it measures the live records, and
-//! rewrites the database if that would reclaim enough space.
+//! An engine's background defragmentation thread. On request, it adds up the size of the live
+//! records (those that are not deleted or overwritten), and rewrites the database if that would
+//! reclaim enough space.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -17,14 +18,14 @@ use crate::fault::catch_damage;
 /// After each run, the thread pauses for this multiple of the run's duration. A run reads all
 /// records to measure them, and requests can arrive every few seconds.
 const PAUSE_FACTOR: u32 = 10;
-/// A database is rewritten if it exceeds the size of a fresh copy by more than that size divided by
-/// this number.
+/// A database is rewritten once its wasted space exceeds `1 / WASTE_DIVISOR` of the estimated size
+/// of a fresh copy.
 const WASTE_DIVISOR: u64 = 2;
-/// A database with fewer live bytes is treated as having this many, because the size of a small
-/// database is mostly fixed overhead.
+/// The lower bound on the live data size in these estimates. The disk usage of a smaller database
+/// is mostly fixed overhead, which a rewrite cannot reclaim.
 const LIVE_BYTES_MIN: u64 = 256 << 10;
 
-/// The engine's handle to the thread.
+/// The engine's handle to the defragmentation thread.
 pub(crate) struct BackgroundDefragmenter {
     signal: Arc<DefragSignal>,
     thread: Option<JoinHandle<()>>,
@@ -91,6 +92,7 @@ impl DefragSignal {
         !flags.is_stopped
     }
 
+    /// Sleeps in proportion to the duration of the last run, or until the thread is stopped.
     fn pause(&self, started: Instant) {
         let pause = started.elapsed() * PAUSE_FACTOR;
         self.changed.wait_while_for(&mut self.flags.lock(), |flags| !flags.is_stopped, pause);
@@ -106,7 +108,7 @@ pub(crate) struct SizeBaseline {
 }
 
 impl SizeBaseline {
-    /// The assumption before the first copy: records take exactly their own size on disk.
+    /// The baseline before the first copy, which assumes that records have no overhead on disk.
     pub(crate) const UNKNOWN: Self = Self { disk_bytes: 1, live_bytes: 1 };
 
     /// Returns whether a database uses much more space than a fresh copy of its live records would.
@@ -149,7 +151,8 @@ impl<C: ContentStore> EngineState<C> {
             view.scan(table, all, Direction::Ascending, Projection::Records, &mut |key, value| {
                 bytes += (key.len() + value.len()) as u64;
                 self.throttle(&mut slice, key.len() + value.len());
-                // Remember a cancellation, because the condition can clear again during the scan.
+                // Latch the cancellation, because `is_copy_cancelled` can become false again before
+                // the scan ends.
                 is_cancelled |= self.is_copy_cancelled();
                 if is_cancelled { Step::Stop } else { Step::Next }
             })?;
@@ -170,7 +173,7 @@ mod tests {
         let baseline = SizeBaseline { disk_bytes: 30 * MB, live_bytes: 10 * MB };
         assert!(
             !baseline.is_fragmented(45 * MB, 10 * MB),
-            "a new copy also takes three times as much"
+            "a fresh copy also takes three times the size of its records"
         );
         assert!(baseline.is_fragmented(45 * MB, 5 * MB));
     }

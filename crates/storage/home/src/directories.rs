@@ -1,5 +1,5 @@
-//! Content directories, which each hold one database of a storage component, and functions that
-//! sync and measure directories.
+//! [`ContentDir`], the directory for one database of a storage engine or Raft log, and functions
+//! that fsync directories and measure their disk usage.
 
 use std::fs::{self, File};
 use std::io;
@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::fault::Fault;
 
-/// The directory that holds one database. Once it is retired, dropping this value deletes it.
+/// The directory that contains one database. After a call to [`retire`](Self::retire), dropping
+/// this value deletes the directory.
 #[derive(Debug)]
 pub struct ContentDir {
     path: PathBuf,
@@ -92,7 +93,7 @@ pub fn allocated_bytes(file: &fs::Metadata) -> u64 {
 }
 
 /// Fsyncs all files and directories under `directory`. Ignores files that are deleted concurrently,
-/// because their owner does not need them.
+/// because a deleted file does not need to be durable.
 ///
 /// # Errors
 ///
@@ -136,7 +137,7 @@ pub fn sync_ancestors(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Like [`fsync_dir`], but returns a [`Fault`] that names the directory.
+/// Like [`fsync_dir`], but returns a [`Fault`] that includes the directory's path.
 ///
 /// # Errors
 ///

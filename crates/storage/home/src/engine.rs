@@ -1,8 +1,12 @@
 //! A generic storage engine, built on a database that implements [`ContentStore`].
 //!
-//! The engine has a single writer, and rejects all writes after a fault. To replace or defragment
-//! its data, it creates a new database in the next content directory, and switches to it
-//! atomically.
+//! The engine has a single writer, and rejects all writes after a *fault*, which is a disk or data
+//! error. Its database is in a *content directory*, a numbered subdirectory of its [`StorageDir`].
+//! To replace or defragment its data, the engine creates a new database in the next content
+//! directory, and switches to it atomically by updating the *marker file*.
+//!
+//! A defragmentation copies the live records while writes continue. The batches written in the
+//! meantime form the *backlog*, which the copy applies before the switch.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -18,20 +22,21 @@ use crate::defragmenter::{BackgroundDefragmenter, SizeBaseline};
 use crate::directories::ContentDir;
 use crate::home::{Home, HomeKind};
 
-/// The backlog size at which a copy stops catching up, and applies the rest with the writer
-/// blocked. Writing this much takes a few milliseconds.
+/// Once the backlog has shrunk to this size, a copy blocks the writer and applies the rest. Writing
+/// this much takes a few milliseconds.
 const FINAL_BACKLOG_BYTES: usize = 256 << 10;
-/// The maximum number of attempts to shrink the backlog to that size. If the writer is faster than
-/// the copy, it is then blocked for longer.
+/// The maximum number of attempts to shrink the backlog to [`FINAL_BACKLOG_BYTES`]. If the writer
+/// outpaces the copy in all of them, the copy blocks it anyway, for a longer time.
 const CATCH_UP_ROUNDS_MAX: usize = 16;
 
-/// A database that holds all records of an engine, in a content directory of its own. Views keep
-/// the database alive, and with it the directory.
+/// A database that stores all records of an engine, in its own content directory. The database and
+/// its directory exist for as long as any [`View`] reads from them.
 pub trait ContentStore: Send + Sync + Sized + 'static {
     /// The options for creating and opening the database.
     type Options: Send + Sync;
 
-    /// Identifies the component that owns the home directory, and the file names in it.
+    /// Identifies the component that owns the storage directory, and the file names in that
+    /// directory.
     const KIND: HomeKind;
 
     /// Creates a database from `records`, which must be in ascending order. Its files are synced,
@@ -87,12 +92,12 @@ pub trait ContentStore: Send + Sync + Sized + 'static {
     fn stats(&self) -> Stats;
 }
 
-/// A storage engine with its own home directory, built on a [`ContentStore`].
+/// A storage engine with its own storage directory, built on a [`ContentStore`].
 ///
 /// # Invariants
 ///
 /// - After a fault, nothing is written or synced. Reads still work.
-/// - The marker file names the content directory in use, except during a replacement.
+/// - The marker file points to the content directory in use, except during a replacement.
 pub struct Engine<C: ContentStore> {
     shared: Arc<EngineState<C>>,
     defragmenter: BackgroundDefragmenter,
@@ -102,13 +107,14 @@ pub struct Engine<C: ContentStore> {
 pub(crate) struct EngineState<C: ContentStore> {
     options: C::Options,
     content: Mutex<Arc<C>>,
-    /// Also serves as the writer lock, so that a replacement loses no batch. The directory stays
-    /// locked until both the engine and its background thread are gone.
+    /// This mutex also serves as the writer lock, so that no batch is lost while the database is
+    /// switched. The directory stays locked until the engine is dropped and its background thread
+    /// has exited.
     home: Mutex<Home>,
     /// The fault that stopped the engine, if any.
     fault: Mutex<Option<Fault>>,
-    /// Held while the next database is created, because there is only one directory name for it.
-    /// Must be locked before `home`.
+    /// Held while the next database is created, because two concurrent rewrites would use the same
+    /// directory name. Must be locked before `storage_dir`.
     rewrite_lock: Mutex<()>,
     /// The batches that a running copy has yet to apply.
     backlog: WriteBacklog,
@@ -119,8 +125,8 @@ pub(crate) struct EngineState<C: ContentStore> {
     is_closing: AtomicBool,
     /// Throttles copies in favor of client requests. Without a pacer, they run at full speed.
     pacer: OnceLock<Arc<dyn Pacer>>,
-    /// The number of `defragment` calls in progress. They may be waiting for a background copy,
-    /// which then gets a higher priority.
+    /// The number of `defragment` calls in progress. While it is not zero, a background copy gets a
+    /// higher priority, because these calls may be waiting for it.
     running_defragments: AtomicUsize,
 }
 
@@ -138,7 +144,7 @@ impl<C: ContentStore> Engine<C> {
     ///
     /// # Errors
     ///
-    /// - [`Fault::Foreign`] if the directory contains something else. It is not modified then.
+    /// - [`Fault::Foreign`] if the directory does not belong to this engine. It is left unchanged.
     /// - [`Fault::Locked`] if the directory is in use, even if only by a view.
     /// - [`Fault::Corrupt`] if the data is damaged, or synced batches are missing.
     /// - [`Fault::Full`] or [`Fault::Io`] on a disk error.
@@ -197,7 +203,7 @@ impl<C: ContentStore> EngineState<C> {
         fault
     }
 
-    /// Makes later writes and syncs return this fault, unless there was an earlier one.
+    /// Makes later writes and syncs return this fault, unless an earlier fault is already recorded.
     pub(crate) fn set_fault(&self, fault: Fault) {
         self.fault.lock().get_or_insert(fault);
     }
@@ -243,6 +249,8 @@ impl<C: ContentStore> EngineState<C> {
         copied
     }
 
+    /// Builds a new database in `dir` from `view` and the backlog, and switches to it. Returns
+    /// `false` if the copy was cancelled.
     fn copy_into(&self, dir: ContentDir, view: Arc<dyn View>) -> Result<bool, Fault> {
         let is_cancelled = || self.is_copy_cancelled() || !self.backlog.is_copy_running();
         let mut slice = TimeSlicer::default();
@@ -274,8 +282,8 @@ impl<C: ContentStore> EngineState<C> {
 
     /// Makes `next` the current database. It must be complete and durable.
     fn switch_to(&self, home: &mut Home, next: C) -> Result<(), Fault> {
-        // Cancel the deletion before the marker can name the directory. If a crash comes before the
-        // marker changes, the next open removes the directory.
+        // Cancel the deletion before the marker points to the directory. If the process crashes
+        // before the marker is updated, the next open removes the directory.
         next.dir().keep();
         home.advance().map_err(|fault| self.fail_permanently(fault))?;
         let previous = std::mem::replace(&mut *self.content.lock(), Arc::new(next));

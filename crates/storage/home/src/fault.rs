@@ -1,4 +1,5 @@
-//! The errors of the storage crates, which name the affected file or directory.
+//! [`Fault`], the error type of the storage crates. Each fault includes the path of the affected
+//! file or directory.
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
@@ -14,10 +15,11 @@ pub enum Fault {
     Corrupt {
         /// The damaged file, or the directory if the file is unknown.
         file: String,
-        /// What is wrong with it.
+        /// A description of the damage.
         what: String,
     },
-    /// The directory contains something else, or a format that this build does not know.
+    /// The directory does not belong to this component, or has a format that this build does not
+    /// support.
     #[error("{directory} belongs to something else: {what}")]
     Foreign {
         /// The directory.
@@ -53,7 +55,7 @@ impl Fault {
         Self::Corrupt { file: file.display().to_string(), what: what.to_string() }
     }
 
-    /// Creates a fault from an I/O error. `doing` names the operation, such as "reading".
+    /// Creates a fault from an I/O error. `operation` describes what failed, such as "reading".
     #[must_use]
     pub fn io(doing: &str, path: &Path, error: &io::Error) -> Self {
         let doing = format!("{doing} {}", path.display());
@@ -110,7 +112,8 @@ pub fn is_damage(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::NotFound | ErrorKind::UnexpectedEof)
 }
 
-/// Runs a function that may panic on damaged files, and converts such a panic into a fault.
+/// Runs a function that may panic on damaged files, and converts such a panic into a fault that
+/// reports `path` as damaged.
 ///
 /// # Errors
 ///

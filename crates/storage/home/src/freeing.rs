@@ -1,8 +1,11 @@
 //! Frees the space of deleted files gradually, by truncating them in small steps.
 //!
 //! A file system frees a deleted file when its last handle is closed. If it also sends discard
-//! (TRIM) commands to the disk, fsyncs of the Raft log wait for them: about a millisecond per
-//! megabyte.
+//! (TRIM) commands to the disk, fsyncs of the Raft log have to wait for those commands, which take
+//! about a millisecond per megabyte. Small steps keep each such delay short.
+//!
+//! The steps are throttled by *pacers*. Each member has a [`Pacer`], which slows down background
+//! work in favor of client requests.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -16,8 +19,8 @@ use scheduler::{Pacer, Priority};
 
 /// The number of bytes freed per step. A disk discards that much in about the time of one fsync.
 const STEP_BYTES: u64 = 128 << 10;
-/// The time charged for one step. It cannot be measured, because the disk discards the blocks only
-/// during the next sync.
+/// The assumed duration of one step, as reported to the pacers. The real duration cannot be
+/// measured, because the disk discards the blocks only during the next sync.
 const STEP_COST: Duration = Duration::from_micros(250);
 /// The maximum number of queued files. Each one holds a file descriptor.
 const QUEUED_FILES_MAX: usize = 32;
@@ -30,8 +33,7 @@ const FREE_BYTES_MIN: u64 = 2 << 30;
 /// The queued files, with their lengths. `None` while the background thread is not running.
 static QUEUE: Mutex<Option<VecDeque<(File, u64)>>> = Mutex::new(None);
 
-/// The pacers, which throttle background work, of all members in this process. One thread frees the
-/// files of all members.
+/// The pacers of all members in this process. One thread frees the files of all members.
 static PACERS: Mutex<Vec<Weak<dyn Pacer>>> = Mutex::new(Vec::new());
 
 /// Proof that a file had exactly one hard link just before its owner deleted it.
@@ -41,8 +43,8 @@ static PACERS: Mutex<Vec<Weak<dyn Pacer>>> = Mutex::new(Vec::new());
 pub struct SoleLink(());
 
 impl SoleLink {
-    /// Returns `None` if the file has another hard link, which may belong to a backup, or if the
-    /// file system does not count links.
+    /// Checks the link count of a file that is about to be deleted. Returns `None` if the file has
+    /// another hard link, which may belong to a backup, or if the file system does not count links.
     #[must_use]
     pub fn of(file: &File) -> Option<Self> {
         file.metadata().is_ok_and(|file| file.nlink() == 1).then_some(Self(()))
@@ -72,8 +74,8 @@ pub fn free_gradually(file: &File, _: SoleLink) {
     }
 }
 
-/// Makes the freeing of all files in this process yield to a member's client requests, for as long
-/// as that member's pacer exists.
+/// Registers a member's pacer. For as long as it exists, it throttles the freeing of all files in
+/// this process, in favor of that member's client requests.
 pub fn register_freeing_pacer(pacer: &Arc<dyn Pacer>) {
     let mut pacers = PACERS.lock();
     pacers.retain(|pacer| pacer.strong_count() > 0);
@@ -130,7 +132,7 @@ mod tests {
         let names = files.each_ref().map(SoleLink::of);
         fs::remove_file(linked)?;
         fs::remove_file(removed)?;
-        assert!(SoleLink::of(&files[2]).is_none(), "a link count of 0 is no proof");
+        assert!(SoleLink::of(&files[2]).is_none(), "a link count of 0 must not be trusted");
         for (file, name) in files.iter().zip(names) {
             file.set_len(BYTES)?;
             if let Some(name) = name {

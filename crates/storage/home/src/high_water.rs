@@ -7,8 +7,11 @@ use crate::directories::fsync_dir;
 use crate::fault::Fault;
 use crate::watermark::Watermark;
 
-/// The index of a committed entry that the member's Raft log has synced. The file is stored next to
-/// the engine, so it survives if only the log's disk is lost or rolled back.
+/// A file that stores the index of a committed entry that the member has synced to its Raft log. A
+/// log that ends before this index has lost entries.
+///
+/// The file is stored next to the storage engine, so it survives if only the log's disk is lost or
+/// rolled back.
 #[derive(Clone, Debug)]
 pub struct HighWaterMark {
     directory: PathBuf,
@@ -18,7 +21,7 @@ impl HighWaterMark {
     /// The name of the file.
     pub const FILE: &str = "high-water-mark";
 
-    /// Locates the mark in a member's directory. The file need not exist.
+    /// Returns a handle to the mark in a member's directory. The file need not exist.
     #[must_use]
     pub fn at(directory: &Path) -> Self {
         Self { directory: directory.into() }

@@ -1,8 +1,9 @@
-//! The home directory of a storage engine or a Raft log.
+//! [`StorageDir`], the directory in which a storage engine or a Raft log (a *component*) keeps its
+//! files.
 //!
-//! It contains a lock file, numbered content directories that each hold one database, and a marker
-//! file. The marker names the owning component, the format version, and the current content
-//! directory.
+//! It contains a lock file, numbered *content directories* with one database each, and a *marker
+//! file*. The marker records the owning component, the format version, and the number of the
+//! current content directory.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{ErrorKind, Write};
@@ -16,7 +17,7 @@ use crate::lock::LockableFile;
 
 const LOCK_FILE: &str = "lock";
 
-/// Identifies the component that owns a home directory, and the file names that it uses there.
+/// Identifies the component that owns a storage directory, and the file names that it uses there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HomeKind {
     /// The name of the owning component, as written in the marker's first line.
@@ -25,49 +26,51 @@ pub struct HomeKind {
     pub format: u64,
     /// The name of the marker file.
     pub marker: &'static str,
-    /// The prefix of the content directories, which are named `PREFIX-NUMBER`. It also labels that
-    /// number in the marker.
+    /// The prefix of the content directories, which are named `PREFIX-NUMBER`. The marker stores
+    /// the current number in a line `PREFIX NUMBER`.
     pub content: &'static str,
 }
 
-/// The home directory of a storage component. It is locked until this value is dropped.
+/// The directory of a storage engine or a Raft log. It is locked until this value is dropped.
 ///
 /// # Invariants
 ///
-/// - The marker is created before any content directory. So a directory that has content but no
-///   marker belongs to something else.
-/// - The marker is replaced by a rename, and only names content that is complete and durable. The
-///   number 0 means that there is no content yet.
+/// - The marker is created before any content directory. So a directory that has data but no marker
+///   was not created by this type.
+/// - The marker is replaced by a rename, and only ever points to a complete, durable content
+///   directory. The number 0 means that there is no content directory yet.
 #[derive(Debug)]
 pub struct Home {
     kind: HomeKind,
     path: PathBuf,
+    /// The number of the current content directory, or 0 if there is none.
     current: u64,
-    /// The number of the most recent [candidate](Self::create_candidate).
+    /// The number that [`create_candidate`](Self::create_candidate) last returned.
     candidate: u64,
     _lock: LockableFile,
 }
 
 impl Home {
-    /// Returns whether `path` is a home directory of this kind that has content. Modifies nothing.
+    /// Returns whether `path` is a storage directory of this kind with a current content directory.
+    /// Modifies nothing.
     ///
     /// # Errors
     ///
-    /// Returns [`Fault::Foreign`] if the directory belongs to something else, [`Fault::Corrupt`] if
-    /// its marker is damaged, and [`Fault::Io`] on an I/O error.
+    /// Returns [`Fault::Foreign`] if the directory does not belong to this component,
+    /// [`Fault::Corrupt`] if its marker is damaged, and [`Fault::Io`] on an I/O error.
     pub fn has_content(path: &Path, kind: HomeKind) -> Result<bool, Fault> {
         let exists = path.try_exists().map_err(|error| Fault::io("looking for", path, &error))?;
         Ok(exists && kind.read_marker(path)?.is_some_and(|content| content > 0))
     }
 
-    /// Opens and locks the directory, and creates it if necessary. A directory that belongs to
-    /// something else is not modified.
+    /// Opens and locks the directory, and creates it if necessary. A directory that does not belong
+    /// to this component is not modified.
     ///
     /// # Errors
     ///
-    /// Returns [`Fault::Foreign`] if the directory belongs to something else, [`Fault::Locked`] if
-    /// it is in use, [`Fault::Corrupt`] if its marker is damaged, and [`Fault::Full`] or
-    /// [`Fault::Io`] on a disk error.
+    /// Returns [`Fault::Foreign`] if the directory does not belong to this component,
+    /// [`Fault::Locked`] if it is in use, [`Fault::Corrupt`] if its marker is damaged, and
+    /// [`Fault::Full`] or [`Fault::Io`] on a disk error.
     pub fn open(path: &Path, kind: HomeKind) -> Result<Self, Fault> {
         fs::create_dir_all(path).map_err(|error| Fault::io("creating", path, &error))?;
         // Check the owner before anything is changed. The marker is read again under the lock,
@@ -95,7 +98,7 @@ impl Home {
             this.write_marker(0)?;
         } else {
             // The previous process may have exited before its marker was durable. Without this
-            // sync, a power failure could bring back the previous content.
+            // sync, a power failure could revert the marker to the previous content directory.
             sync_directory(path)?;
         }
         this.remove_leftovers()?;
@@ -149,7 +152,8 @@ impl Home {
         self.advance_to(self.current + 1)
     }
 
-    /// Like [`advance`](Self::advance), for a candidate.
+    /// Like [`advance`](Self::advance), for a directory from
+    /// [`create_candidate`](Self::create_candidate).
     ///
     /// # Errors
     ///
@@ -200,18 +204,19 @@ impl HomeKind {
         format!("{}.next", self.marker)
     }
 
+    /// Returns the marker's first line, which identifies the owning component.
     fn magic(&self) -> String {
         format!("etcdd {}\n", self.owner)
     }
 
-    /// Returns the text of a marker that names this content directory.
+    /// Returns the text of a marker that points to the content directory with this number.
     fn marker_text(&self, content: u64) -> String {
         let Self { format, content: name, .. } = self;
         with_checksum(&format!("{}format {format}\n{name} {content}\n", self.magic()))
     }
 
     /// Returns the number of the current content directory, or `None` if there is no marker and the
-    /// directory contains no foreign files.
+    /// directory contains no unrelated files.
     fn read_marker(&self, directory: &Path) -> Result<Option<u64>, Fault> {
         let foreign =
             |what: String| Fault::Foreign { directory: directory.display().to_string(), what };

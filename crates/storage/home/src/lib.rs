@@ -1,8 +1,9 @@
-//! The on-disk directory handling that the storage engines and Raft logs share.
+//! Directory management shared by the storage engines and the Raft log implementations.
 //!
-//! Each such component has a *home directory* to itself. Its database is in a numbered *content
-//! directory* inside that, and a *marker file* names the current one. To replace all data
-//! atomically, a component writes the next content directory, and then switches the marker.
+//! Each engine or log, called a *component* here, owns one *storage directory*. It keeps its
+//! database in a numbered subdirectory, a *content directory*. A *marker file* records which
+//! content directory is current. To replace all data atomically, a component writes the next
+//! content directory, and then updates the marker.
 //!
 //! This crate also tracks how much of a database is durable, frees deleted files
 //! [gradually](free_gradually), and provides [file locks](LockableFile) that are released on drop.
@@ -11,35 +12,37 @@
 //!   member/fjall/ engine       the marker: owning component, format version, current content
 //!                 lock         locked for as long as the directory is open
 //!                 content-7/   the current content directory; the component defines its files
-//!                   synced     the number of batches that the last sync covered
-//!                 content-8/   the next one, while it is being written or after a crash
+//!                   synced     the number of write batches that have been synced
+//!                 content-8/   the next database, while it is written or after a crash
 //! ```
 //!
-//! [`Home::open`] locks the home directory that a path and a [`HomeKind`] describe, and provides a
-//! [`ContentDir`] for each content directory.
+//! [`StorageDir::open`] opens and locks a storage directory, and checks that it belongs to the
+//! component described by a [`StorageDirKind`]. A [`ContentDir`] represents one content directory.
 //!
 //! A storage engine implements [`ContentStore`], which creates, opens and writes the database in
-//! one content directory. [`Engine`] builds a single-writer [`Backend`](backend::Backend) on that.
-//! It rejects writes after a fault, and replaces its data by creating the next content directory.
-//! It reclaims the space of deleted records the same way, by copying the live records while writes
-//! continue.
+//! one content directory. [`Engine`] builds a single-writer [`Backend`](backend::Backend) on top of
+//! that trait. It rejects writes after a disk or data error (a [`Fault`]), and replaces its data by
+//! creating the next content directory. It reclaims the space of deleted records the same way, by
+//! copying the live records while writes continue.
 //!
 //! # Invariants
 //!
-//! - The marker is created before any content directory. So a directory that has content but no
-//!   marker belongs to something else, and is never modified.
-//! - The marker is replaced by a rename, and only names content that is complete and durable. So a
-//!   crash leaves either the old or the new content, and the next open removes all others.
+//! - The marker is created before any content directory. So a directory that has data but no marker
+//!   was not created by this crate, and is never modified.
+//! - The marker is replaced by a rename, and only ever points to a complete, durable database. So
+//!   after a crash, either the old or the new database is current, and the next open removes all
+//!   other content directories.
 //! - New directories, including their parents, are synced before anything inside them is used.
 //! - A [`Watermark`] never records more batches than were synced.
 //!
 //! # What it does not know
 //!
-//! The files inside a content directory, and which components exist.
+//! This crate does not interpret the database files in a content directory, and does not depend on
+//! any particular engine or log.
 //!
 //! # Where to start
 //!
-//! [`Home`], then [`Engine`]. The `testing` module (feature `testing`) has tests that engines
+//! [`StorageDir`], then [`Engine`]. The `testing` module (feature `testing`) has tests that engines
 //! share.
 
 mod batch_counter;

@@ -1,4 +1,4 @@
-//! The scheduling priority of background threads.
+//! Lowers the CPU scheduling priority of background threads.
 
 /// Adds `nice` to the niceness of the calling thread. Does nothing except on Linux.
 pub fn lower_priority(nice: i32) {

@@ -2,20 +2,25 @@
 //! them again, and how large its reserve is.
 //!
 //! The *reserve* is a ballast file. A member deletes it when the disk is nearly full, so that it
-//! can still log and apply the requests that free up space. A *merge* is an LSM compaction.
+//! can still log and apply the requests that free up space. A *merge* is an LSM compaction, which
+//! is unrelated to the compaction of etcd revisions.
 
-/// The space for the Raft log: the rest of its current segment and the next one, at 8 MB each.
+/// The space set aside for the Raft log: the rest of its current segment and the next one, at 8 MB
+/// each.
 const LOG_BYTES: u64 = 16 << 20;
 
-/// The bounds on the space for applying the entries that are in the log when the disk fills up. The
-/// minimum covers the log's next segment and a few requests of the maximum size.
+/// The bounds on the space set aside for the *backlog*: the entries that are logged, but not
+/// applied yet, when the disk fills up. The minimum covers the log's next segment and a few
+/// requests of the maximum size.
 const BACKLOG_BYTES_MIN: u64 = 16 << 20;
 const BACKLOG_BYTES_MAX: u64 = 64 << 20;
 
-/// The maximum space for merges. Each rewrites a few files, and frees space only when it finishes.
+/// The maximum space set aside for merges. Each merge rewrites a few files, and frees space only
+/// when it finishes.
 const MERGE_BYTES_MAX: u64 = 256 << 20;
 
-/// The maximum space for writes in flight. The engine throttles writes before they need more.
+/// The maximum space set aside for writes in flight. The engine throttles writes before they need
+/// more.
 const WRITES_BYTES_MAX: u64 = 176 << 20;
 
 /// Recent writes take space twice: in the log and in the engine.
@@ -40,8 +45,8 @@ pub struct SpaceDemand {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SpaceLimits {
-    /// Below this, requests that consume space are rejected. The remaining space is for work that
-    /// continues: flushes, merges and deletions.
+    /// Below this, requests that consume space are rejected. The remaining space is for the work
+    /// that must continue: flushes, merges and deletions.
     pub low: u64,
     /// At or above this, a member that was rejecting those requests accepts them again.
     pub resume: u64,

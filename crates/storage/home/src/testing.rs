@@ -77,8 +77,9 @@ macro_rules! full_disks {
     };
 }
 
-/// Defines a test that simulates a power cut at the engine's syncs. `may_refuse` says whether the
-/// engine may report damage afterwards. The calling crate must depend on `powercut`.
+/// Defines a test that simulates a power cut at the engine's syncs. If `may_refuse` is true, the
+/// engine may afterwards report corruption instead of opening. The calling crate must depend on
+/// `powercut`.
 #[macro_export]
 macro_rules! power_cuts {
     ($open:expr, may_refuse: $may_refuse:expr) => {
@@ -101,8 +102,8 @@ macro_rules! power_cuts {
     };
 }
 
-/// Defines tests for views that outlive a replacement or the engine. They are for engines whose
-/// views keep the files locked.
+/// Defines tests for views (read snapshots) that are still in use after the database is replaced or
+/// the engine is closed. The tests are for engines whose views keep the files locked.
 #[macro_export]
 macro_rules! contents {
     ($open:expr) => {

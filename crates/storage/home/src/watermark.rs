@@ -22,7 +22,7 @@ const CHECKSUM_BYTES: usize = 8;
 ///
 /// # Invariants
 ///
-/// - The greater number is never overwritten.
+/// - The slot with the greater number is never overwritten.
 /// - A number is written only after that many batches are durable, so it is never too high.
 #[derive(Debug)]
 pub struct Watermark {
@@ -96,13 +96,14 @@ impl Watermark {
         self.newest.lock().number
     }
 
-    /// Checks a database against the watermark, and returns its number of batches. `last` is the
-    /// number of its last batch, as eight big-endian bytes.
+    /// Checks a database against the watermark, and returns its number of batches. `last_batch` is
+    /// the number of the database's last batch, as eight big-endian bytes. `database_path` is only
+    /// used in the error.
     ///
     /// # Errors
     ///
     /// Returns [`Fault::Corrupt`] if the database has fewer batches than were synced. A missing or
-    /// malformed `last` counts as 0.
+    /// malformed `last_batch` counts as 0.
     pub fn check(&self, files: &Path, last: Option<&[u8]>) -> Result<u64, Fault> {
         let last = match last.map(<[u8; NUMBER_BYTES]>::try_from) {
             Some(Ok(last)) => u64::from_be_bytes(last),

@@ -1,3 +1,5 @@
+//! Tests how the engine handles a sync that fails during a defragmentation.
+
 use std::sync::atomic::AtomicU32;
 
 use backend::{MemBackend, MemDisk};
@@ -16,7 +18,7 @@ struct MemoryContentStore {
     faults: FaultInjector,
 }
 
-/// The fault that a new database returns from the last sync of a copy.
+/// Makes the last sync of a copy fail with the configured fault, if there is one.
 #[derive(Clone, Default)]
 struct FaultInjector {
     fault: Arc<Mutex<Option<crate::Fault>>>,
@@ -41,7 +43,7 @@ impl ContentStore for MemoryContentStore {
     }
 
     fn open(_: ContentDir, _: &FaultInjector) -> Result<Self, crate::Fault> {
-        unreachable!("no test opens an existing content")
+        unreachable!("no test opens an existing database")
     }
 
     fn dir(&self) -> &ContentDir {
@@ -53,7 +55,7 @@ impl ContentStore for MemoryContentStore {
     }
 
     fn write(&self, batch: Batch) -> Result<(), crate::Fault> {
-        self.engine.write(batch).expect("memory has no faults");
+        self.engine.write(batch).expect("an in-memory write cannot fail");
         Ok(())
     }
 
@@ -75,18 +77,18 @@ fn batch(key: &'static str) -> Batch {
 }
 
 fn has_key(engine: &Engine<MemoryContentStore>, key: &str) -> bool {
-    engine.view().get(TABLE, key.as_bytes()).expect("memory is readable").is_some()
+    engine.view().get(TABLE, key.as_bytes()).expect("an in-memory read cannot fail").is_some()
 }
 
 /// Creates an engine whose copies fail in their last sync, when they are otherwise complete.
 fn engine_with_failing_copies(
     fault: crate::Fault,
 ) -> (tempfile::TempDir, Engine<MemoryContentStore>, FaultInjector) {
-    let directory = tempfile::tempdir().expect("there is room for a directory");
+    let directory = tempfile::tempdir().expect("a temp directory is created");
     let faults = FaultInjector::default();
     let engine = Engine::open(&directory.path().join("engine"), faults.clone());
     let engine = engine.expect("the engine opens");
-    engine.write(batch("before")).expect("it is written");
+    engine.write(batch("before")).expect("the write succeeds");
     *faults.fault.lock() = Some(fault);
     (directory, engine, faults)
 }
@@ -98,8 +100,8 @@ fn a_copy_that_cannot_be_synced_reports_a_full_disk_and_changes_nothing() {
     assert_eq!(engine.defragment(), Err(Fault::Full { doing: "syncing".to_string() }));
     assert!(has_key(&engine, "before"));
     faults.fault.lock().take();
-    engine.write(batch("after")).expect("the fault concerned only the copy");
-    engine.defragment().expect("there is room again");
+    engine.write(batch("after")).expect("the fault affected only the copy");
+    engine.defragment().expect("the disk is no longer full");
     assert!(has_key(&engine, "before") && has_key(&engine, "after"));
 }
 

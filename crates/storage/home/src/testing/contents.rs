@@ -1,5 +1,5 @@
-//! Tests for replacing an engine's database while views read it, and fixtures for testing that a
-//! fault names the damaged file.
+//! Tests for replacing an engine's database while views (read snapshots) still use it, and fixtures
+//! for testing that an engine reports which file is damaged.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,15 +16,15 @@ pub const RECORDS: u32 = 500;
 
 /// Creates an engine directory with [`RECORDS`] records, and closes the engine cleanly.
 pub fn populated_directory(open: OpenEngineFn<'_>) -> (TempDir, PathBuf) {
-    let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+    let temp_dir = tempfile::tempdir().expect("a temp directory is created");
     let directory = temp_dir.path().join("engine");
     let engine = open(&directory).expect("the engine opens");
     for number in 0..RECORDS {
         let mut batch = Batch::new();
         batch.put(TABLE, number.to_be_bytes().to_vec(), vec![5; 100]);
-        engine.write(batch).expect("it is written");
+        engine.write(batch).expect("the write succeeds");
     }
-    engine.sync().expect("it is synced");
+    engine.sync().expect("the sync succeeds");
     drop(engine);
     (temp_dir, directory)
 }
@@ -64,7 +64,7 @@ impl Records for Empty {
 }
 
 fn count_content_dirs(directory: &Path) -> usize {
-    let entries = fs::read_dir(directory).expect("the directory is the test's");
+    let entries = fs::read_dir(directory).expect("the test directory is accessible");
     entries.filter_map(Result::ok).filter(|entry| entry.path().is_dir()).count()
 }
 
@@ -73,11 +73,11 @@ pub fn a_replaced_content_stays_for_its_views_and_goes_with_them(open: OpenEngin
     let (_temp_dir, directory) = populated_directory(open);
     let engine = open(&directory).expect("the engine opens");
     let view = engine.view();
-    engine.replace(&mut Empty).expect("it is replaced");
+    engine.replace(&mut Empty).expect("the replacement succeeds");
     assert_eq!(count_content_dirs(&directory), 2);
-    assert!(view.get(TABLE, &7_u32.to_be_bytes()).expect("it is readable").is_some());
+    assert!(view.get(TABLE, &7_u32.to_be_bytes()).expect("the read succeeds").is_some());
     drop(view);
-    assert_eq!(count_content_dirs(&directory), 1, "the unused content is removed");
+    assert_eq!(count_content_dirs(&directory), 1, "the replaced database is removed");
     drop(engine);
     assert_eq!(count_records(&*open(&directory).expect("the engine opens")), Ok(0));
 }
@@ -89,7 +89,7 @@ pub fn a_view_keeps_the_lock_of_its_files(open: OpenEngineFn<'_>) {
     let view = engine.view();
     drop(engine);
     assert!(matches!(open(&directory), Err(Fault::Locked { .. })));
-    assert!(view.get(TABLE, &7_u32.to_be_bytes()).expect("it is readable").is_some());
+    assert!(view.get(TABLE, &7_u32.to_be_bytes()).expect("the read succeeds").is_some());
     drop(view);
     assert_eq!(count_records(&*open(&directory).expect("the engine opens")), Ok(RECORDS));
 }

@@ -5,8 +5,8 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Copies a directory, calls `shut_down` to close its users, and then restores the copy. This
-/// discards everything that they wrote while shutting down.
+/// Copies a directory, calls `shut_down` to close the engine or log that uses it, and then restores
+/// the copy. This discards everything that was written during the shutdown.
 pub fn crash(directory: &Path, shut_down: impl FnOnce()) {
     // Background threads may still be writing, so read the files until two passes agree.
     let files = loop {
@@ -17,18 +17,18 @@ pub fn crash(directory: &Path, shut_down: impl FnOnce()) {
         }
     };
     shut_down();
-    fs::remove_dir_all(directory).expect("the directory is the test's");
-    fs::create_dir(directory).expect("the directory is the test's");
+    fs::remove_dir_all(directory).expect("the test directory is accessible");
+    fs::create_dir(directory).expect("the test directory is accessible");
     for (path, content) in files {
         match content {
-            None => fs::create_dir_all(&path).expect("the directory is the test's"),
-            Some(content) => write(&path, &content).expect("there is room for a copy"),
+            None => fs::create_dir_all(&path).expect("the test directory is accessible"),
+            Some(content) => write(&path, &content).expect("the copy is written"),
         }
     }
 }
 
-/// Returns all files and directories under a directory, sorted. Fails if one of them is deleted
-/// concurrently.
+/// Returns all files and directories under a directory, sorted by path, with the content of each
+/// file. Fails if one of them is deleted concurrently.
 fn files(directory: &Path) -> io::Result<Vec<(PathBuf, Option<Vec<u8>>)>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory)? {

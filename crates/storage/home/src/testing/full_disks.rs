@@ -1,4 +1,5 @@
-//! Tests on a file system that is actually full. They mount a small tmpfs, which requires root.
+//! Tests how a storage engine behaves on a file system that is actually full. The tests mount a
+//! small tmpfs, which requires root.
 
 use std::ffi::CStr;
 use std::fs::{self, File};
@@ -20,8 +21,9 @@ const STORED_RECORDS: u32 = 3000;
 /// Amounts of free space in KiB, chosen so that the disk fills up at different stages of a copy.
 const FREE_KIB: [u64; 5] = [0, 700, 1500, 5000, 16_000];
 
-/// The maximum number of attempts to make a defragmentation fail on a full disk. It can succeed if
-/// a background flush or merge frees space, but afterwards those have nothing left to free.
+/// The maximum number of attempts to make a defragmentation fail on a full disk. An attempt can
+/// succeed if a background flush or compaction happens to free some space, but that can only happen
+/// a few times.
 const ATTEMPTS_MAX: usize = 5;
 
 /// A small in-memory file system.
@@ -31,7 +33,7 @@ impl TmpfsDisk {
     /// Mounts the file system. Panics without root.
     #[must_use]
     pub fn mount() -> Self {
-        let this = Self(tempfile::tempdir().expect("there is room for a directory"));
+        let this = Self(tempfile::tempdir().expect("a temp directory is created"));
         let mounted = mount("tmpfs", this.0.path(), "tmpfs", MountFlags::empty(), MOUNT_OPTIONS);
         mounted.expect("mounting a disk needs root");
         this
@@ -56,24 +58,24 @@ impl TmpfsDisk {
     /// Fills the disk completely.
     pub fn fill(&self) {
         use std::io::Write;
-        let mut filler = File::create(self.filler_path()).expect("there is room for a name");
+        let mut filler = File::create(self.filler_path()).expect("the filler file is created");
         while filler.write_all(&[1; BLOCK_BYTES]).is_ok() {}
     }
 
     /// Fills the disk, except for `free_bytes`.
     fn fill_except(&self, free_bytes: u64) {
         self.fill();
-        let filler = File::options().write(true).open(self.filler_path()).expect("it is there");
-        let bytes = filler.metadata().expect("it is there").len();
-        filler.set_len(bytes - free_bytes).expect("it can be shortened");
+        let filler = File::options().write(true).open(self.filler_path()).expect("open filler");
+        let bytes = filler.metadata().expect("the filler file exists").len();
+        filler.set_len(bytes - free_bytes).expect("the filler file is truncated");
     }
 
     /// Frees the space that [`fill`](Self::fill) took.
     pub fn free_space(&self) {
         // Truncate first: a child process of another test may have inherited the descriptor, which
         // would keep the space allocated.
-        File::create(self.filler_path()).expect("it can be emptied");
-        fs::remove_file(self.filler_path()).expect("it is there");
+        File::create(self.filler_path()).expect("the filler file is truncated");
+        fs::remove_file(self.filler_path()).expect("the filler file exists");
     }
 }
 
@@ -89,7 +91,7 @@ pub fn put(engine: &dyn Backend, numbers: std::ops::Range<u32>) {
     for number in numbers {
         let mut batch = Batch::new();
         batch.put(TABLE, number.to_be_bytes().to_vec(), vec![7; 1000]);
-        engine.write(batch).expect("it is written");
+        engine.write(batch).expect("the write succeeds");
     }
 }
 
@@ -97,7 +99,7 @@ pub fn put(engine: &dyn Backend, numbers: std::ops::Range<u32>) {
 pub fn assert_records_exist(engine: &dyn Backend, count: u32) {
     let view = engine.view();
     for number in 0..count {
-        let found = view.get(TABLE, &number.to_be_bytes()).expect("it is readable");
+        let found = view.get(TABLE, &number.to_be_bytes()).expect("the read succeeds");
         assert!(found.is_some(), "record {number} is missing");
     }
 }
@@ -107,17 +109,17 @@ pub fn assert_records_exist(engine: &dyn Backend, count: u32) {
 pub fn a_write_without_room_ends_the_engine(disk: &TmpfsDisk, open: OpenEngineFn<'_>) {
     let engine = disk.open(open);
     put(&*engine, 0..1000);
-    engine.sync().expect("there is room");
+    engine.sync().expect("the disk has space");
     disk.fill();
     let fault = (1000..).find_map(|number| {
         let mut batch = Batch::new();
         batch.put(TABLE, u32::to_be_bytes(number).to_vec(), vec![7; 1000]);
         engine.write(batch).and_then(|()| engine.sync()).err()
     });
-    let fault = fault.expect("there is no room for all of them");
+    let fault = fault.expect("the disk fills up");
     assert!(matches!(fault, Fault::Io { .. }), "{fault}");
     disk.free_space();
-    assert!(engine.sync().is_err(), "the engine does not try again");
+    assert!(engine.sync().is_err(), "the engine stays failed");
     drop(engine);
     assert_records_exist(&*disk.open(open), 1000);
 }
@@ -126,7 +128,7 @@ pub fn a_write_without_room_ends_the_engine(disk: &TmpfsDisk, open: OpenEngineFn
 pub fn a_replacement_without_room_leaves_the_old_content(disk: &TmpfsDisk, open: OpenEngineFn<'_>) {
     let engine = disk.open(open);
     put(&*engine, 0..STORED_RECORDS);
-    engine.sync().expect("there is room");
+    engine.sync().expect("the disk has space");
     for free_kib in FREE_KIB {
         disk.fill_except(free_kib << 10);
         let replaced = engine.replace(&mut IncompressibleRecords::new());
@@ -134,7 +136,7 @@ pub fn a_replacement_without_room_leaves_the_old_content(disk: &TmpfsDisk, open:
         assert_records_exist(&*engine, STORED_RECORDS);
     }
     disk.free_space();
-    engine.replace(&mut RecordSource { next: 0, count: 100 }).expect("there is room");
+    engine.replace(&mut RecordSource { next: 0, count: 100 }).expect("the disk has space");
     assert_records_exist(&*engine, 100);
     assert_eq!(engine.view().get(TABLE, &200_u32.to_be_bytes()), Ok(None));
 }
@@ -144,18 +146,18 @@ pub fn a_replacement_without_room_leaves_the_old_content(disk: &TmpfsDisk, open:
 pub fn a_defragmentation_without_room_changes_nothing(disk: &TmpfsDisk, open: OpenEngineFn<'_>) {
     let engine = disk.open(open);
     put(&*engine, 0..STORED_RECORDS + 1);
-    engine.sync().expect("there is room");
+    engine.sync().expect("the disk has space");
     let fault = (0..ATTEMPTS_MAX).find_map(|_| {
         let mut batch = Batch::new();
         batch.delete(TABLE, STORED_RECORDS.to_be_bytes().to_vec());
-        engine.write(batch).expect("it is written");
+        engine.write(batch).expect("the write succeeds");
         disk.fill();
         engine.defragment().inspect(|()| disk.free_space()).err()
     });
     assert!(matches!(fault, Some(Fault::Full { .. })), "{fault:?}");
     assert_records_exist(&*engine, STORED_RECORDS);
     disk.free_space();
-    engine.defragment().expect("there is room");
+    engine.defragment().expect("the disk has space");
     put(&*engine, STORED_RECORDS..STORED_RECORDS + 100);
     engine.sync().expect("the engine still accepts writes");
     drop(engine);

@@ -1,4 +1,7 @@
-//! Crash tests that kill a process while its engine writes, syncs, merges or replaces data.
+//! Crash tests that kill a process while its engine writes, syncs, compacts or replaces data.
+//!
+//! Each test reruns itself as a child process, which uses the engine and prints its progress. The
+//! parent kills the child, reopens the engine, and checks the data.
 
 use std::io::{BufRead, BufReader};
 use std::ops::Bound;
@@ -13,10 +16,10 @@ use super::OpenEngineFn;
 const COUNT: Table = Table { id: 1, name: "count" };
 const HISTORY: Table = Table { id: 2, name: "traces" };
 
-/// Each test reruns itself as a child process. This environment variable passes the engine's
-/// directory to the child.
+/// The environment variable that passes the engine's directory to the child process.
 const DIRECTORY_ENV: &str = "ETCDD_CRASH_DIRECTORY";
-/// The number of times that a writing process is killed. Each round completes one more sync first.
+/// The number of times that a writing process is killed. In each round, it completes one more sync
+/// than in the previous round before it is killed.
 const KILLS: usize = 12;
 /// The number of kills for a process that also defragments, which takes longer.
 const DEFRAGMENTING_KILLS: usize = 6;
@@ -32,7 +35,7 @@ fn open_after_crash(open: OpenEngineFn<'_>, directory: &Path) -> Box<dyn Backend
 }
 
 fn read_number(view: &dyn View, key: &'static str) -> u32 {
-    let found = view.get(COUNT, key.as_bytes()).expect("it is readable");
+    let found = view.get(COUNT, key.as_bytes()).expect("the read succeeds");
     found.map_or(0, |bytes| u32::from_be_bytes((*bytes).try_into().expect("four bytes")))
 }
 
@@ -48,7 +51,7 @@ fn read_history(view: &dyn View) -> Vec<(u32, Bytes)> {
         found.push((key, Bytes::copy_from_slice(value)));
         Step::Next
     })
-    .expect("it is readable");
+    .expect("the read succeeds");
     found
 }
 
@@ -57,20 +60,20 @@ fn read_history(view: &dyn View) -> Vec<(u32, Bytes)> {
 fn kill_after(lines: usize, test: &str, directory: &Path) -> u32 {
     // The test harness names tests by their path without the crate name.
     let (_binary, test) = test.split_once("::").expect("the path begins with the crate");
-    let mut child = Command::new(std::env::current_exe().expect("a test knows its binary"))
+    let mut child = Command::new(std::env::current_exe().expect("the test binary exists"))
         .args(["--exact", test, "--nocapture", "--test-threads=1"])
         .env(DIRECTORY_ENV, directory)
         .stdout(Stdio::piped())
         .spawn()
-        .expect("the binary runs again");
-    let output = BufReader::new(child.stdout.take().expect("it is piped")).lines();
+        .expect("the child process starts");
+    let output = BufReader::new(child.stdout.take().expect("stdout is piped")).lines();
     let numbers = output.map_while(Result::ok).filter_map(|line| {
         let (_, number) = line.split_once("synced ")?;
         number.trim().parse::<u32>().ok()
     });
     let last = numbers.take(lines).last().expect("the child reports a sync");
-    child.kill().expect("it still runs");
-    child.wait().expect("a killed child ends");
+    child.kill().expect("the child is still running");
+    child.wait().expect("the killed child exits");
     last
 }
 
@@ -88,12 +91,12 @@ fn write_forever(engine: &dyn Backend) -> ! {
             let mut batch = Batch::new();
             put_number(&mut batch, "count", number);
             batch.put(HISTORY, number.to_be_bytes().to_vec(), value(number));
-            // Records that are repeatedly overwritten and deleted keep the merges busy.
+            // Records that are repeatedly overwritten and deleted keep the compactions busy.
             batch.put(COUNT, format!("hot {}", number % 50), value(number));
             batch.delete_range(COUNT, "hot 2", Some(Bytes::from("hot 3")));
-            engine.write(batch).expect("it is written");
+            engine.write(batch).expect("the write succeeds");
         }
-        engine.sync().expect("it is synced");
+        engine.sync().expect("the sync succeeds");
         println!("\nsynced {number}");
     }
 }
@@ -112,7 +115,7 @@ pub fn a_killed_defragmentation_loses_nothing(test: &str, open: OpenEngineFn<'_>
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 loop {
-                    engine.defragment().expect("there is room");
+                    engine.defragment().expect("the disk has space");
                 }
             });
             write_forever(&*engine);
@@ -122,21 +125,21 @@ pub fn a_killed_defragmentation_loses_nothing(test: &str, open: OpenEngineFn<'_>
 }
 
 fn kill_and_check_prefix(test: &str, kills: usize, open: OpenEngineFn<'_>) {
-    let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+    let temp_dir = tempfile::tempdir().expect("a temp directory is created");
     let directory = temp_dir.path().join("engine");
     for round in 1..=kills {
         let synced = kill_after(round, test, &directory);
         let engine = open_after_crash(open, &directory);
         let view = engine.view();
         let count = read_number(&*view, "count");
-        assert!(count >= synced, "{synced} were synced, {count} are left");
+        assert!(count >= synced, "{synced} batches were synced, but only {count} remain");
         let expected: Vec<_> = (1..=count).map(|number| (number, value(number))).collect();
         assert!(read_history(&*view) == expected, "the first {count} batches are not complete");
     }
 }
 
-/// The records of a replacement. The fields are the replacement's number, and the number of records
-/// returned so far.
+/// The record source for one call to `replace`. The first field is the generation, which counts the
+/// replacements. The second is the number of records returned so far.
 struct Replacement(u32, u32);
 
 impl Records for Replacement {
@@ -162,11 +165,11 @@ fn replace_forever(engine: &dyn Backend) -> ! {
     let mut content = read_number(&*engine.view(), "content");
     loop {
         content += 1;
-        engine.replace(&mut Replacement(content, 0)).expect("it is replaced");
+        engine.replace(&mut Replacement(content, 0)).expect("the replacement succeeds");
         println!("\nsynced {content}");
         let mut batch = Batch::new();
         put_number(&mut batch, "added", content);
-        engine.write(batch).expect("it is written");
+        engine.write(batch).expect("the write succeeds");
     }
 }
 
@@ -175,21 +178,21 @@ pub fn a_killed_process_leaves_the_old_content_or_the_new(test: &str, open: Open
     if let Some(engine) = child_engine(open) {
         replace_forever(&*engine);
     }
-    let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+    let temp_dir = tempfile::tempdir().expect("a temp directory is created");
     let directory = temp_dir.path().join("engine");
     for round in 1..=12 {
         let replaced = kill_after(round, test, &directory);
         let engine = open_after_crash(open, &directory);
         let view = engine.view();
         let content = read_number(&*view, "content");
-        assert!(content >= replaced, "{replaced} was durable, {content} is left");
+        assert!(content >= replaced, "generation {replaced} was durable, but found {content}");
         let expected: Vec<_> =
             (1..=REPLACEMENT_RECORDS).map(|number| (number, value(content))).collect();
-        assert!(read_history(&*view) == expected, "content {content} is not complete");
+        assert!(read_history(&*view) == expected, "generation {content} is incomplete");
         let added = read_number(&*view, "added");
-        assert!(added == 0 || added == content, "{added} was added to another content");
-        let contents = std::fs::read_dir(&directory).expect("the directory is the test's");
+        assert!(added == 0 || added == content, "found a batch from generation {added}");
+        let contents = std::fs::read_dir(&directory).expect("the test directory is accessible");
         let contents = contents.filter_map(Result::ok).filter(|entry| entry.path().is_dir());
-        assert_eq!(contents.count(), 1, "incomplete contents are removed");
+        assert_eq!(contents.count(), 1, "incomplete databases are removed");
     }
 }

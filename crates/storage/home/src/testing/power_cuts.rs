@@ -15,11 +15,13 @@ const TABLE: Table = Table { id: 3, name: "power-cuts" };
 /// The number of distinct keys. Each is overwritten a few times, but rarely enough that a lost
 /// batch stays detectable for a long time.
 const KEYS: u64 = 400;
-/// The number of batches between most syncs. They fill several small memtables.
+/// The number of batches between two syncs in a normal round, enough to fill several small
+/// memtables.
 const SMALL_ROUND_BATCHES: u64 = 20;
-/// The number of batches before one larger sync. They fill several `sled` segments.
+/// The number of batches in the one large round, enough to fill several `sled` segments.
 const LARGE_ROUND_BATCHES: u64 = 200;
 
+/// The keys and values that the engine is expected to contain.
 type ModelState = BTreeMap<Bytes, Bytes>;
 
 /// Every state that an engine went through during the workload, and which of them were synced.
@@ -30,7 +32,7 @@ pub struct EngineHistory {
 }
 
 impl EngineHistory {
-    /// Creates an engine, and makes it write, sync, merge, defragment and replace its data.
+    /// Creates an engine, and makes it write, sync, compact, defragment and replace its data.
     /// `disk_syncs` returns the number of syncs that the disk has completed.
     pub fn record(open: OpenEngineFn<'_>, directory: &Path, disk_syncs: &dyn Fn() -> u64) -> Self {
         let mut this = Self { states: vec![ModelState::new()], acknowledged: vec![(0, 0)] };
@@ -40,11 +42,11 @@ impl EngineHistory {
         {
             this.write_and_sync(&*engine, batches, disk_syncs);
         }
-        engine.defragment().expect("there is room");
+        engine.defragment().expect("the disk has space");
         this.write_and_sync(&*engine, SMALL_ROUND_BATCHES, disk_syncs);
         let replacement: ModelState =
             (0..KEYS / 8).map(|number| (key(number), incompressible_value(number))).collect();
-        engine.replace(&mut Replacement(replacement.clone())).expect("there is room");
+        engine.replace(&mut Replacement(replacement.clone())).expect("the disk has space");
         this.acknowledged.push((disk_syncs(), this.states.len()));
         this.states.push(replacement);
         this.write_and_sync(&*engine, SMALL_ROUND_BATCHES, disk_syncs);
@@ -68,28 +70,29 @@ impl EngineHistory {
         let engine = open(directory)?;
         let mut found = read(&*engine);
         let position = self.states.iter().rposition(|state| *state == found);
-        let position = position.expect("the content is a prefix of the batches");
+        let position = position.expect("the data matches the state after some batch");
         let acknowledged = self.acknowledged.iter().rfind(|(syncs, _)| *syncs <= disk_syncs);
-        let (_, synced) = acknowledged.expect("the empty content needs no sync");
-        assert!(position >= *synced, "{synced} batches were synced, {position} are left");
+        let (_, synced) = acknowledged.expect("the initial state needs no sync");
+        assert!(position >= *synced, "{synced} batches were synced, but only {position} remain");
         write(&*engine, &mut found, self.states.len() as u64);
-        engine.sync().expect("it is synced");
+        engine.sync().expect("the sync succeeds");
         crash(engine);
-        assert!(read(&*open(directory)?) == found, "the second power cut has changed the content");
+        assert!(read(&*open(directory)?) == found, "the second power cut changed the data");
         Ok(())
     }
 
     fn write_and_sync(&mut self, engine: &dyn Backend, batches: u64, disk_syncs: &dyn Fn() -> u64) {
         for number in 0..batches {
+            // Sync the first two batches separately, to cover incremental syncs too.
             if (1..=2).contains(&number) {
-                engine.sync_incrementally().expect("it is synced");
+                engine.sync_incrementally().expect("the sync succeeds");
                 self.acknowledged.push((disk_syncs(), self.states.len() - 1));
             }
-            let mut state = self.states.last().expect("there is a first content").clone();
+            let mut state = self.states.last().expect("there is an initial state").clone();
             write(engine, &mut state, self.states.len() as u64);
             self.states.push(state);
         }
-        engine.sync().expect("it is synced");
+        engine.sync().expect("the sync succeeds");
         self.acknowledged.push((disk_syncs(), self.states.len() - 1));
     }
 }
@@ -116,7 +119,7 @@ fn write(engine: &dyn Backend, state: &mut ModelState, number: u64) {
         batch.put(TABLE, key.clone(), value.clone());
         state.insert(key, value);
     }
-    engine.write(batch).expect("it is written");
+    engine.write(batch).expect("the write succeeds");
 }
 
 fn read(engine: &dyn Backend) -> ModelState {

@@ -21,7 +21,7 @@ impl Subject {
     /// Creates a subject whose directory does not exist yet. `open` opens an engine in it.
     #[must_use]
     pub fn new(open: fn(&Path) -> Result<Box<dyn Backend>, Fault>) -> Self {
-        let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+        let temp_dir = tempfile::tempdir().expect("a temp directory is created");
         let directory = temp_dir.path().join("engine");
         Self { _temp_dir: temp_dir, directory, open }
     }
