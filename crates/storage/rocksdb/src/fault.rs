@@ -1,4 +1,5 @@
-//! Converts RocksDB errors into faults, by matching on their kind and their message.
+//! Converts RocksDB errors into [`Fault`], the error type of the storage crates, by matching on
+//! their kind and their message.
 
 use std::path::Path;
 
@@ -12,11 +13,13 @@ const NOT_FOUND: &str = "No such file or directory";
 const FULL: [&str; 2] = ["No space left on device", "Disk quota exceeded"];
 /// The message for a database that is already open in this process.
 const LOCKED_HERE: &str = "lock hold by current process";
-/// The message for a failed lock, followed by the causes which mean that another process holds it.
+/// The message for a failure to lock the database.
 const LOCK_FAILED: &str = "While lock file";
+/// The causes of [`LOCK_FAILED`] that indicate that another process holds the lock.
 const LOCKED_ELSEWHERE: [&str; 2] = ["Resource temporarily unavailable", "Permission denied"];
 
-/// Converts a RocksDB error. `doing` names the operation, and `directory` is the database.
+/// Converts a RocksDB error. `operation` describes what failed, such as "reading", and `directory`
+/// is the path of the database.
 #[must_use]
 pub fn fault(doing: &str, directory: &Path, error: &Error) -> Fault {
     let (kind, text) = (error.kind(), error.to_string());
@@ -51,9 +54,9 @@ mod tests {
 
     #[test]
     fn a_second_open_reports_the_lock() {
-        let temp_dir = tempfile::tempdir().expect("there is room for a directory");
-        let database = create(temp_dir.path(), options()).expect("there is room");
-        let fault_found = open(temp_dir.path(), &options()).expect_err("it is in use");
+        let temp_dir = tempfile::tempdir().expect("a temp directory is created");
+        let database = create(temp_dir.path(), options()).expect("the disk has space");
+        let fault_found = open(temp_dir.path(), &options()).expect_err("the database is in use");
         assert_eq!(fault_found, Fault::Locked { directory: temp_dir.path().display().to_string() });
         drop(database);
         open(temp_dir.path(), &options()).expect("the database is closed");
@@ -61,7 +64,7 @@ mod tests {
 
     #[test]
     fn a_missing_database_is_reported_as_corruption() {
-        let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+        let temp_dir = tempfile::tempdir().expect("a temp directory is created");
         let database: Result<DB, Fault> = open(temp_dir.path(), &options());
         let fault_found = database.expect_err("the directory is empty");
         assert!(matches!(fault_found, Fault::Corrupt { .. }), "{fault_found}");

@@ -1,5 +1,6 @@
-//! A RocksDB database in a directory, for `backend-rocksdb` and `raftlog-rocksdb`. This crate opens
-//! the database with the options that both need, and converts RocksDB's errors into faults.
+//! The RocksDB code that the `backend-rocksdb` storage engine and the `raftlog-rocksdb` Raft log
+//! share. This crate opens the database with the options that both need, and converts RocksDB's
+//! errors into [`Fault`](home::Fault), the error type of the storage crates.
 //!
 //! # Invariants
 //!
@@ -8,7 +9,8 @@
 //! - Every file has checksums, and every read verifies them.
 //! - After a crash, RocksDB replays its write-ahead log (WAL) up to the first incomplete record, so
 //!   a prefix of the writes survives. It also stops at a damaged record. A crate that must detect
-//!   missing records keeps a [`Watermark`](home::Watermark).
+//!   missing records counts its synced writes in a separate file, with a
+//!   [`Watermark`](home::Watermark).
 //!
 //! # Known limits
 //!
@@ -21,7 +23,7 @@
 //!
 //! # What it does not know
 //!
-//! What the database contains.
+//! This crate does not interpret the keys and values in the database.
 //!
 //! # Where to start
 //!

@@ -17,7 +17,8 @@ const INFO_LOG_FILES: usize = 2;
 const MANIFEST_BYTES_MAX: usize = 4 << 20;
 /// The number of threads for flushes and compactions.
 const BACKGROUND_JOBS: i32 = 2;
-/// RocksDB starts writeback after every this many bytes, so that an fsync has little left to write.
+/// RocksDB starts writeback each time it has written this many bytes, so that an fsync has little
+/// left to write.
 const BYTES_PER_SYNC: u64 = 1 << 20;
 
 /// Returns the options that the Raft log and the engine share.

@@ -16,8 +16,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(1);
 /// Writes a batch to `database`. `directory` is its path, for error messages.
 ///
 /// RocksDB stalls writers while its flushes or compactions are behind. If one of those has failed
-/// on a full disk, writers stay blocked until there is space again, which may never happen. This
-/// function waits out the stall itself, and fails in that case.
+/// on a full disk, writers stay blocked until there is space again, which may never happen. So this
+/// function polls for the end of the stall instead of blocking inside RocksDB, and fails if it sees
+/// a background error.
 ///
 /// # Errors
 ///
@@ -30,6 +31,8 @@ pub fn write(
     mut options: WriteOptions,
 ) -> Result<(), Fault> {
     let failed = |error| fault("writing", directory, &error);
+    // With this option, RocksDB returns `Incomplete` instead of stalling. The write consumes its
+    // batch, so the first attempt uses a copy.
     options.set_no_slowdown(true);
     match database.write_opt(WriteBatch::from_data(batch.data()), &options) {
         Err(error) if error.kind() == ErrorKind::Incomplete => {}
