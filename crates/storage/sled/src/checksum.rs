@@ -6,8 +6,8 @@ use std::path::Path;
 use home::Fault;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// The key that stores the checksum. It sorts before the records of engines and logs, so scans skip
-/// it.
+/// The key that stores the checksum. It sorts before all record keys of the storage engine and the
+/// Raft log, so their scans skip it.
 pub(crate) const KEY: &[u8] = b"checksum";
 
 /// The sum of the hashes of all records. An update needs only the old and the new value of a key.

@@ -1,5 +1,6 @@
-//! A `sled` database in a directory, for `backend-sled` and `raftlog-sled`. This crate opens and
-//! closes the database, writes batches and makes them durable. Records have `sled`'s own types.
+//! The `sled` code that the `backend-sled` storage engine and the `raftlog-sled` Raft log share.
+//! This crate opens and closes the database, writes batches and makes them durable. Callers read
+//! records directly through `sled`'s API.
 //!
 //! # Invariants
 //!
@@ -19,7 +20,7 @@
 //!
 //! # What it does not know
 //!
-//! What the database contains.
+//! This crate does not interpret the keys and values in the database.
 //!
 //! # Where to start
 //!

@@ -1,5 +1,6 @@
-//! A `sled` database with a complete sync and a checksum over all records, and the conversion of
-//! `sled` errors into faults.
+//! [`SledDatabase`], a wrapper that adds two things to `sled`: a sync that makes all data durable,
+//! and a checksum over all records. This module also converts `sled` errors into [`Fault`], the
+//! error type of the storage crates.
 
 use std::collections::{BTreeMap, HashSet};
 use std::ffi::OsString;
@@ -14,7 +15,7 @@ use sled::{Batch, Config, Db, Error, Tree};
 
 use crate::checksum::{self, RecordsChecksum};
 
-/// The file that holds `sled`'s log. `sled` also locks it.
+/// The file that contains `sled`'s log. `sled` also locks it.
 const LOG: &str = "db";
 /// The directory for values that are too large for the log.
 const BLOBS: &str = "blobs";
@@ -122,6 +123,7 @@ impl SledDatabase {
         synced.map_err(|error| Fault::io("syncing", &log, &error))
     }
 
+    /// Recomputes the checksum from all records, and compares it with the stored one.
     fn verify(&self) -> Result<(), Fault> {
         let (mut checksum, mut stored) = (self.checksum.lock(), None);
         for record in self.tree() {
@@ -135,6 +137,7 @@ impl SledDatabase {
         stored.map_or(Ok(()), |stored| checksum.check(&self.path, &stored))
     }
 
+    /// Fsyncs the blob files that were created since the last call, and their directory.
     fn sync_blobs(&self) -> Result<(), Fault> {
         let blobs = self.path.join(BLOBS);
         let failed = |error: std::io::Error| Fault::io("syncing", &blobs, &error);
@@ -185,7 +188,8 @@ fn wait_until_closed(directory: &Path) {
     }
 }
 
-/// Converts a `sled` error. `doing` names the operation, and `directory` is the database.
+/// Converts a `sled` error. `operation` describes what failed, such as "reading", and `directory`
+/// is the path of the database.
 #[must_use]
 pub fn fault(doing: &str, directory: &Path, error: &Error) -> Fault {
     match error {
