@@ -1,6 +1,7 @@
 //! The interface between a member and the network: [`Transport`] sends to peers, and [`Sink`]
 //! receives from them. A *frame* is one encoded message, and a [`Lane`] is an ordered channel of
-//! frames to one peer.
+//! frames to one peer. A *call* is an RPC between members. A *mixed cluster* is one in which some
+//! members may run etcd instead of etcdd.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -44,8 +45,8 @@ pub trait Transport: Send + Sync {
     /// Returns how long the peer has been continuously connected, or `None` if it is disconnected.
     fn connected(&self, peer: NodeId) -> Option<Duration>;
 
-    /// Returns whether the peer has connected to this member, but cannot be dialed. Frames may
-    /// still reach such a peer, but RPCs and snapshots do not.
+    /// Returns whether the peer has connected to this member, but this member cannot dial it.
+    /// Frames may still reach such a peer, but RPCs and snapshots do not.
     fn is_inbound_only(&self, _peer: NodeId) -> bool {
         false
     }
@@ -71,7 +72,7 @@ pub trait Transport: Send + Sync {
         false
     }
 
-    /// Tells the transport this member's mixed-cluster status. Called before the first
+    /// Sets this member's mixed-cluster status. Called before the first
     /// [`set_peers`](Self::set_peers), and after every change. The transport uses etcd's protocol
     /// only while the cluster is mixed.
     fn set_standing(&self, _standing: Standing) {}
@@ -153,15 +154,15 @@ pub trait Sink: Send + Sync {
     /// reflects the change.
     fn connection_changed(&self, _peer: NodeId) {}
 
-    /// Returns whether the transport should keep dialing the peer. There is no need to while
-    /// another transport reaches that peer.
+    /// Returns whether the transport should keep dialing the peer. Dialing is unnecessary while
+    /// another transport serves that peer.
     fn wants_connection(&self, _peer: NodeId) -> bool {
         true
     }
 
     /// Reports that the peer's process has probably exited: the connections in both directions have
     /// closed, and its URLs refuse new ones. Called after the peer's last frame, and at most once
-    /// per disconnection. A transport that cannot detect this never calls it.
+    /// per disconnection. A transport that cannot detect an exit never calls this method.
     fn peer_down(&self, _peer: NodeId) {}
 }
 

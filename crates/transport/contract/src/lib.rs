@@ -23,7 +23,8 @@
 //!
 //! # What it does not know
 //!
-//! The contents of frames, requests and snapshots, and which crates implement the trait.
+//! This crate treats frames, requests and snapshots as opaque bytes, and does not depend on any
+//! crate that implements the trait.
 //!
 //! # Where to start
 //!
@@ -49,6 +50,6 @@ pub use contract::{
 };
 pub use mixed_cluster::{ETCD_SNAPSHOT, PeerProgram, Standing};
 
-// A released name, which programs may still use.
+// An alias that is part of the released API, so other crates may depend on it.
 #[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::Responder as Answer;

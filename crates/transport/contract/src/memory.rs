@@ -1,6 +1,7 @@
-//! An in-process network for tests, which can partition members and drop frames.
+//! An in-process network for tests, which can partition members and drop frames (encoded messages).
+//! [`Network`] connects the members, and [`Memory`] is the [`Transport`] of one member.
 //!
-//! It only connects members within one process. Nothing is durable or encrypted.
+//! All members must run in the same process. Nothing is persisted or encrypted.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -41,13 +42,14 @@ pub struct Memory {
 }
 
 /// Distinguishes successive joins with the same member ID, so that the [`Memory`] of a member that
-/// has left cannot act for its successor.
+/// has left cannot be mistaken for that of a member that joined later with the same ID.
 type JoinId = u64;
 
 #[derive(Default)]
 struct NetworkState {
     members: BTreeMap<NodeId, NetworkMember>,
     last_join_id: JoinId,
+    /// The `(sender, receiver)` pairs whose traffic is blocked.
     cut_routes: BTreeSet<(NodeId, NodeId)>,
     frames_to_drop: BTreeMap<(NodeId, NodeId), usize>,
     snapshots_in_flight: BTreeSet<(NodeId, NodeId)>,
@@ -62,8 +64,8 @@ struct NetworkMember {
     sink: Arc<dyn Sink>,
     /// The peers passed to the last [`Transport::set_peers`].
     listed: BTreeSet<NodeId>,
-    /// Members that have sent something, but are not in `listed`. They are reachable too, because a
-    /// new member may learn about its peers only later.
+    /// Members that have sent something to this member, but are not in `listed_peers`. They are
+    /// reachable too, because this member's peer list may be out of date.
     unlisted: BTreeSet<NodeId>,
     removed: BTreeSet<NodeId>,
 }
@@ -117,7 +119,7 @@ impl Network {
         self.lock().members.remove(&id);
     }
 
-    /// Tells the member `to` that `peer` is [down](Sink::peer_down), whether or not it is. The
+    /// Reports to the member `to` that `peer` is [down](Sink::peer_down), whether or not it is. The
     /// report can overtake queued frames.
     pub fn report_down(&self, peer: NodeId, to: NodeId) {
         let sink = self.lock().members.get(&to).map(|member| Arc::clone(&member.sink));
@@ -319,7 +321,7 @@ impl Responder for ChannelResponder {
     }
 }
 
-/// A snapshot source that fails as soon as its route is cut.
+/// A snapshot source that fails as soon as the sender is partitioned from the receiver.
 struct PartitionableSource<'a> {
     network: &'a Network,
     route: (NodeId, NodeId),

@@ -1,5 +1,6 @@
 //! The types that a transport needs in a mixed cluster, where some members may run etcd instead of
-//! etcdd. The released names call a mixed cluster "open", and an etcdd-only cluster "closed".
+//! etcdd. In the names and messages of this module, an "open" cluster is a mixed one, and a
+//! "closed" cluster is etcdd-only.
 
 use core::fmt;
 
@@ -18,22 +19,23 @@ pub struct Standing {
     /// In a mixed cluster, the `[major, minor, patch]` version that the member reports to etcd.
     /// `None` in an etcdd-only cluster.
     pub open_at: Option<[u16; 3]>,
-    /// The command level that the member has applied, which selects the enabled replicated
-    /// features.
+    /// The command level that the member has applied. This cluster-wide version number determines
+    /// which commands may appear in the Raft log.
     pub level: u16,
     /// Whether that level includes the commands that switch a cluster between mixed and etcdd-only.
     pub can_reopen: bool,
-    /// Entries up to this index must not be sent to etcd. A peer that lacks them needs a snapshot.
+    /// Entries up to this index must not be sent to etcd, for example because they date from before
+    /// the cluster became mixed. A peer that lacks them needs a snapshot.
     pub floor: Index,
 }
 
 impl Standing {
-    /// Returns whether a member of a mixed cluster may exchange entries with a member that has this
-    /// status.
+    /// Returns whether a member with this status is compatible with a mixed cluster, so that log
+    /// entries may be exchanged with it.
     ///
-    /// It may if that member also considers the cluster mixed, or if it has `can_reopen` set: then
-    /// it became etcdd-only through an entry of the log that both share. Any other member would
-    /// apply etcd's entries by different rules.
+    /// A member is compatible if it considers the cluster mixed. It is also compatible if
+    /// `can_reopen` is set, because it then became etcdd-only by applying an entry of the shared
+    /// log. Any other member would apply etcd's entries differently from the rest of the cluster.
     #[must_use]
     pub fn suits_open_cluster(self) -> bool {
         self.open_at.is_some() || self.can_reopen

@@ -1,7 +1,8 @@
 //! The conformance tests that every [`Transport`] must pass.
 //!
 //! To run them, implement [`World`], which assigns addresses to members and starts and stops them,
-//! and call [`run`] from a test.
+//! and call [`run`] from a test. Each member's [`Sink`] is a [`Recorder`], which stores the events
+//! that it receives in a [`Heard`] for the test to check.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -40,9 +41,9 @@ pub trait World {
     /// Stops everything that belongs to the member, as if its process had exited.
     fn stop(&mut self, id: NodeId);
 
-    /// Gives members that start after this call a call timeout and a connect timeout of a few
-    /// seconds. Only test cases that wait for a timeout call this. All other members can have
-    /// effectively infinite timeouts, so that the tests pass on a machine of any speed.
+    /// Sets the RPC and connect timeouts to a few seconds for all members that are started
+    /// afterwards. Only test cases that wait for a timeout use this method. All other members can
+    /// have effectively infinite timeouts, so that the tests pass on a machine of any speed.
     fn shorten_timeouts(&mut self) {}
 }
 
@@ -62,23 +63,23 @@ type Case = fn(&mut dyn World);
 
 const CASES: [(&str, Case); 18] = [
     ("frames arrive in order", frames_arrive_in_order),
-    ("large frames arrive whole", large_frames_arrive_intact),
-    ("a lane does not wait for another", a_blocked_lane_does_not_delay_other_lanes),
+    ("large frames arrive intact", large_frames_arrive_intact),
+    ("a blocked lane does not delay others", a_blocked_lane_does_not_delay_other_lanes),
     ("a full lane drops frames and reports it", a_full_lane_drops_frames_and_reports_it),
     ("an absent peer is unreachable", an_absent_peer_is_unreachable),
-    ("a returning peer is reached again", a_restarted_peer_is_reconnected),
-    ("changes of connections are reported", connection_changes_are_reported),
-    ("an unknown member is answered", an_unlisted_sender_is_reachable),
-    ("frames of another cluster are rejected", frames_from_another_cluster_are_rejected),
+    ("a restarted peer is reconnected", a_restarted_peer_is_reconnected),
+    ("connection changes are reported", connection_changes_are_reported),
+    ("an unlisted sender is reachable", an_unlisted_sender_is_reachable),
+    ("frames from another cluster are rejected", frames_from_another_cluster_are_rejected),
     ("frames for another member are rejected", frames_for_another_member_are_rejected),
-    ("a removed member is told", a_peer_dropped_from_the_list_is_notified),
-    ("a member known as removed is told", a_peer_marked_as_removed_is_notified),
-    ("calls are answered", calls_get_their_responses),
-    ("a call whose answer is dropped ends", a_call_fails_if_its_responder_is_dropped),
-    ("a call without an answer times out", a_call_without_a_response_times_out),
-    ("a snapshot arrives whole", a_snapshot_arrives_intact),
-    ("a broken snapshot does not arrive", a_snapshot_with_a_read_error_fails),
-    ("a second snapshot ends at once", a_concurrent_snapshot_fails_immediately),
+    ("a peer dropped from the list is notified", a_peer_dropped_from_the_list_is_notified),
+    ("a peer marked as removed is notified", a_peer_marked_as_removed_is_notified),
+    ("calls get their responses", calls_get_their_responses),
+    ("a call fails if its responder is dropped", a_call_fails_if_its_responder_is_dropped),
+    ("a call without a response times out", a_call_without_a_response_times_out),
+    ("a snapshot arrives intact", a_snapshot_arrives_intact),
+    ("a snapshot with a read error fails", a_snapshot_with_a_read_error_fails),
+    ("a concurrent snapshot fails immediately", a_concurrent_snapshot_fails_immediately),
 ];
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
@@ -162,8 +163,8 @@ impl Recorder {
         self.peers_down.lock().clone()
     }
 
-    /// Waits until the received events satisfy `condition`. `what` describes the condition in the
-    /// panic message.
+    /// Waits until the received events satisfy `condition`. `description` identifies the condition
+    /// in the panic message.
     ///
     /// # Panics
     ///
@@ -323,7 +324,7 @@ fn frames_arrive_in_order(world: &mut dyn World) {
             one.transport.send(TWO, lane, Bytes::from(vec![number]));
         }
     }
-    two.recorder.wait_until("all arrive", |events| events.frames.len() == 300);
+    two.recorder.wait_until("all frames arrive", |events| events.frames.len() == 300);
     for lane in Lane::ALL {
         let events = two.recorder.events();
         let numbers: Vec<u8> = events
@@ -336,7 +337,7 @@ fn frames_arrive_in_order(world: &mut dyn World) {
     }
     // Frames can arrive before the sender knows that the peer is connected.
     let is_connected = |_: &Heard| one.transport.connected(TWO).is_some();
-    send_until(&one, TWO, &one.recorder, "it is connected", &is_connected);
+    send_until(&one, TWO, &one.recorder, "TWO connects", &is_connected);
     assert!(one.recorder.events().unreachable.is_empty());
 }
 
@@ -348,7 +349,7 @@ fn large_frames_arrive_intact(world: &mut dyn World) {
     for frame in [large.clone(), Bytes::new(), large.clone()] {
         one.transport.send(TWO, Lane::Append, frame);
     }
-    two.recorder.wait_until("all arrive", |events| events.frames.len() == 3);
+    two.recorder.wait_until("all frames arrive", |events| events.frames.len() == 3);
     let events = two.recorder.events();
     assert!(events.frames[0].2 == large && events.frames[2].2 == large, "contents differ");
     assert!(events.frames[1].2.is_empty());
@@ -362,9 +363,9 @@ fn a_blocked_lane_does_not_delay_other_lanes(world: &mut dyn World) {
     }
     one.transport.send(TWO, Lane::Heartbeat, Bytes::from_static(b"beat"));
     one.transport.send(TWO, Lane::Bulk, Bytes::from_static(b"bulk"));
-    two.recorder.wait_until("the others arrive", |events| events.frames.len() == 2);
+    two.recorder.wait_until("the other lanes deliver", |events| events.frames.len() == 2);
     two.recorder.block_lane(None);
-    two.recorder.wait_until("the held ones arrive", |events| events.frames.len() == 18);
+    two.recorder.wait_until("the blocked frames arrive", |events| events.frames.len() == 18);
 }
 
 fn a_full_lane_drops_frames_and_reports_it(world: &mut dyn World) {
@@ -385,7 +386,7 @@ fn an_absent_peer_is_unreachable(world: &mut dyn World) {
     one.transport.send(TWO, Lane::Append, Bytes::from_static(b"unknown"));
     one.transport.call(TWO, CallTicket(1), Bytes::new());
     one.transport.send_snapshot(TWO, Bytes::new(), Box::new(ChunkSource::new(&["x"])));
-    one.recorder.wait_until("an unknown peer is reported", |events| {
+    one.recorder.wait_until("sending to an unknown peer fails", |events| {
         events.unreachable == [TWO] && events.sent == [(TWO, false)] && events.called.len() == 1
     });
     // From here on the peer is in the list, but it is not running.
@@ -393,7 +394,7 @@ fn an_absent_peer_is_unreachable(world: &mut dyn World) {
     one.transport.send(TWO, Lane::Append, Bytes::from_static(b"away"));
     one.transport.call(TWO, CallTicket(2), Bytes::new());
     one.transport.send_snapshot(TWO, Bytes::new(), Box::new(ChunkSource::new(&["x"])));
-    one.recorder.wait_until("an absent peer is reported", |events| {
+    one.recorder.wait_until("sending to a stopped peer fails", |events| {
         events.unreachable.len() > 1 && events.sent.len() == 2 && events.called.len() == 2
     });
     let events = one.recorder.events();
@@ -411,7 +412,7 @@ fn a_restarted_peer_is_reconnected(world: &mut dyn World) {
     send_until(&one, TWO, &two.recorder, "a frame arrives", &|events| !events.frames.is_empty());
     world.stop(TWO);
     drop(two);
-    send_until(&one, TWO, &one.recorder, "it is unreachable", &|events| {
+    send_until(&one, TWO, &one.recorder, "TWO is unreachable", &|events| {
         !events.unreachable.is_empty()
     });
     let two = start(world, CLUSTER, TWO);
@@ -420,7 +421,7 @@ fn a_restarted_peer_is_reconnected(world: &mut dyn World) {
         !events.frames.is_empty()
     });
     two.recorder.wait_until("ONE is the sender", |events| events.frames[0].0 == ONE);
-    send_until(&two, ONE, &one.recorder, "an answer arrives", &|events| !events.frames.is_empty());
+    send_until(&two, ONE, &one.recorder, "a reply arrives", &|events| !events.frames.is_empty());
 }
 
 fn connection_changes_are_reported(world: &mut dyn World) {
@@ -431,10 +432,10 @@ fn connection_changes_are_reported(world: &mut dyn World) {
             || one.recorder.connection_changes.load(Ordering::Relaxed) >= changes
     };
     let is_connected = || one.transport.connected(TWO).is_some();
-    send_until(&one, TWO, &one.recorder, "it is connected", &|_| is_connected() && has_reported(1));
+    send_until(&one, TWO, &one.recorder, "TWO connects", &|_| is_connected() && has_reported(1));
     world.stop(TWO);
     drop(two);
-    send_until(&one, TWO, &one.recorder, "it is away", &|_| !is_connected() && has_reported(2));
+    send_until(&one, TWO, &one.recorder, "TWO is down", &|_| !is_connected() && has_reported(2));
 }
 
 fn an_unlisted_sender_is_reachable(world: &mut dyn World) {
@@ -442,9 +443,9 @@ fn an_unlisted_sender_is_reachable(world: &mut dyn World) {
     let two = start(world, CLUSTER, TWO);
     one.transport.set_peers(&[world.peer(TWO)]);
     send_until(&one, TWO, &two.recorder, "a frame arrives", &|events| !events.frames.is_empty());
-    // Omitting the sender from this list does not remove it, because it was never listed.
+    // Omitting the sender from this list does not mark it as removed, because it was never listed.
     two.transport.set_peers(&[]);
-    send_until(&two, ONE, &one.recorder, "an answer arrives", &|events| !events.frames.is_empty());
+    send_until(&two, ONE, &one.recorder, "a reply arrives", &|events| !events.frames.is_empty());
     assert!(one.recorder.events().removed.is_empty());
 }
 
@@ -456,7 +457,7 @@ fn frames_from_another_cluster_are_rejected(world: &mut dyn World) {
     one.transport.call(TWO, CallTicket(1), Bytes::new());
     one.transport.send_snapshot(TWO, Bytes::new(), Box::new(ChunkSource::new(&["x"])));
     one.recorder.wait_until("both fail", |events| events.called.len() + events.sent.len() == 2);
-    send_until(&one, TWO, &one.recorder, "it is refused", &|events| !events.unreachable.is_empty());
+    send_until(&one, TWO, &one.recorder, "a send fails", &|events| !events.unreachable.is_empty());
     assert!(two.recorder.events().frames.is_empty() && two.recorder.events().snapshots.is_empty());
     assert_eq!(one.recorder.events().called, [(CallTicket(1), Err(CallError::Unreachable))]);
     assert_eq!(one.recorder.events().sent, [(TWO, false)]);
@@ -470,7 +471,7 @@ fn frames_for_another_member_are_rejected(world: &mut dyn World) {
     // Pair the second member's address with the ID of a member that is not running.
     let absent = NodeId(0x303);
     one.transport.set_peers(&[Peer { id: absent, urls: world.peer(TWO).urls }]);
-    send_until(&one, absent, &one.recorder, "it is refused", &|events| {
+    send_until(&one, absent, &one.recorder, "a send fails", &|events| {
         !events.unreachable.is_empty()
     });
     assert!(two.recorder.events().frames.is_empty());
@@ -480,18 +481,18 @@ fn a_peer_dropped_from_the_list_is_notified(world: &mut dyn World) {
     let (one, two) = pair(world);
     send_until(&one, TWO, &two.recorder, "a frame arrives", &|events| !events.frames.is_empty());
     two.transport.set_peers(&[]);
-    send_until(&one, TWO, &one.recorder, "ONE is told", &|events| !events.removed.is_empty());
+    send_until(&one, TWO, &one.recorder, "ONE is notified", &|events| !events.removed.is_empty());
     assert_eq!(one.recorder.events().removed[0], TWO);
     // Frames accepted before the removal may still arrive, so give later ones a distinct payload.
     let late = Bytes::from_static(b"late");
     let unreachable = one.recorder.events().unreachable.len();
-    retry_until("it is refused", || {
+    retry_until("a send fails", || {
         one.transport.send(TWO, Lane::Append, late.clone());
         one.recorder
             .wait_for(RESEND_INTERVAL, &|events: &Heard| events.unreachable.len() > unreachable)
     });
     let is_delivered = two.recorder.events().frames.iter().any(|(_, _, frame)| *frame == late);
-    assert!(!is_delivered, "a frame of a removed member is delivered");
+    assert!(!is_delivered, "a frame from a removed member was delivered");
 }
 
 fn a_peer_marked_as_removed_is_notified(world: &mut dyn World) {
@@ -499,7 +500,7 @@ fn a_peer_marked_as_removed_is_notified(world: &mut dyn World) {
     let two = start(world, CLUSTER, TWO);
     one.transport.set_peers(&[world.peer(TWO)]);
     two.transport.set_removed(&[ONE]);
-    send_until(&one, TWO, &one.recorder, "ONE is told", &|events| !events.removed.is_empty());
+    send_until(&one, TWO, &one.recorder, "ONE is notified", &|events| !events.removed.is_empty());
     assert!(two.recorder.events().frames.is_empty());
 }
 
@@ -509,8 +510,8 @@ fn calls_get_their_responses(world: &mut dyn World) {
         one.transport.call(TWO, CallTicket(number), Bytes::from(format!("question {number}")));
     }
     two.transport.call(ONE, CallTicket(0), Bytes::from_static(b"back"));
-    one.recorder.wait_until("all are answered", |events| events.called.len() == 20);
-    two.recorder.wait_until("the other way too", |events| events.called.len() == 1);
+    one.recorder.wait_until("all calls complete", |events| events.called.len() == 20);
+    two.recorder.wait_until("the reverse call completes", |events| events.called.len() == 1);
     let mut results = one.recorder.events().called.clone();
     results.sort_by_key(|(ticket, _)| *ticket);
     for (number, (ticket, response)) in results.into_iter().enumerate() {
@@ -523,7 +524,7 @@ fn a_call_fails_if_its_responder_is_dropped(world: &mut dyn World) {
     let (one, two) = pair(world);
     two.recorder.answer_with(|_| None);
     one.transport.call(TWO, CallTicket(1), Bytes::from_static(b"dropped"));
-    one.recorder.wait_until("the call ends", |events| !events.called.is_empty());
+    one.recorder.wait_until("the call completes", |events| !events.called.is_empty());
     assert_eq!(one.recorder.events().called, [(CallTicket(1), Err(CallError::NoAnswer))]);
 }
 
@@ -539,7 +540,7 @@ fn a_call_without_a_response_times_out(world: &mut dyn World) {
     retry_until("a call reaches the peer", || {
         calls += 1;
         one.transport.call(TWO, CallTicket(calls as u64), Bytes::from_static(b"kept"));
-        one.recorder.wait_until("the call ends", |events| events.called.len() == calls);
+        one.recorder.wait_until("the call completes", |events| events.called.len() == calls);
         one.recorder.events().called[calls - 1].1 != Err(CallError::Unreachable)
     });
     let last = one.recorder.events().called.pop();
@@ -554,7 +555,7 @@ fn a_snapshot_arrives_intact(world: &mut dyn World) {
     one.recorder.wait_until("the snapshot arrives", |events| events.sent == [(TWO, true)]);
     let events = two.recorder.events();
     let [(from, header, Ok(content))] = &events.snapshots[..] else {
-        panic!("{} snapshots, or a broken one", events.snapshots.len());
+        panic!("expected one intact snapshot, found {} in total", events.snapshots.len());
     };
     assert_eq!((*from, &header[..]), (ONE, &b"header"[..]));
     assert!(*content == format!("one {large} three"), "contents differ");
@@ -570,9 +571,9 @@ fn a_snapshot_with_a_read_error_fails(world: &mut dyn World) {
     let mut failing = ChunkSource::new(&["half"]);
     failing.fails_at_end = true;
     one.transport.send_snapshot(TWO, Bytes::from_static(b"header"), Box::new(failing));
-    one.recorder.wait_until("the sender is told", |events| events.sent == [(TWO, false)]);
-    two.recorder.wait_until("the receiver knows", |events| events.snapshots.len() == 1);
-    assert!(two.recorder.events().snapshots[0].2.is_err(), "half a snapshot was accepted as whole");
+    one.recorder.wait_until("the send fails", |events| events.sent == [(TWO, false)]);
+    two.recorder.wait_until("the receiver sees the error", |events| events.snapshots.len() == 1);
+    assert!(two.recorder.events().snapshots[0].2.is_err(), "a partial snapshot was accepted");
 }
 
 fn a_concurrent_snapshot_fails_immediately(world: &mut dyn World) {
@@ -581,10 +582,10 @@ fn a_concurrent_snapshot_fails_immediately(world: &mut dyn World) {
     slow.gate = Some(gate.clone());
     one.transport.send_snapshot(TWO, Bytes::new(), Box::new(slow));
     one.transport.send_snapshot(TWO, Bytes::new(), Box::new(ChunkSource::new(&["second"])));
-    one.recorder.wait_until("the second ends", |events| events.sent == [(TWO, false)]);
+    one.recorder.wait_until("snapshot 2 fails", |events| events.sent == [(TWO, false)]);
     gate.call_once(|| {});
     one.recorder
-        .wait_until("the first arrives", |events| events.sent == [(TWO, false), (TWO, true)]);
+        .wait_until("snapshot 1 arrives", |events| events.sent == [(TWO, false), (TWO, true)]);
 }
 
 /// A snapshot source that yields fixed chunks.

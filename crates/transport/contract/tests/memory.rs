@@ -1,4 +1,4 @@
-//! Tests of the in-process network.
+//! Runs the conformance suite on the in-process network, and tests its fault injection.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +49,7 @@ fn injected_faults_take_effect() {
     sender.send(two, transport::Lane::Append, "lost".into());
     sender.send(two, transport::Lane::Append, "kept".into());
     events.wait_until("the second frame arrives", |events| !events.frames.is_empty());
-    events.wait_until("and it alone", |events| events.frames[0].2 == "kept");
+    events.wait_until("the first frame was dropped", |events| events.frames[0].2 == "kept");
 
     network.cut(one, two);
     assert_eq!(sender.connected(two), None);
