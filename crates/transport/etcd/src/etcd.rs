@@ -1,4 +1,7 @@
 //! [`EtcdTransport`], the [`Transport`] that talks to peers in etcd's HTTP protocol.
+//!
+//! It is used in a *mixed cluster*, where some members may run etcd. An *unlisted* peer is a member
+//! that has connected, but is not in this member's peer list, which may be out of date.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -55,7 +58,7 @@ impl EtcdTransport {
     }
 
     /// Sets which peers run etcd. This member opens streams to those peers and to unlisted ones. It
-    /// does not dial other peers' streams, but still accepts their requests.
+    /// opens no streams to the other peers, but still accepts their requests.
     pub fn set_etcd_peers(&self, peers: &[NodeId]) {
         self.routing().send_modify(|routing| routing.etcd_peers = peers.iter().copied().collect());
     }
@@ -77,9 +80,12 @@ impl EtcdTransport {
         self.peers.call(to, ticket, request, send);
     }
 
-    /// Identifies a peer's implementation from its incoming connections, if their source is
-    /// trusted: either etcd that is reading this member's message stream, or etcdd that has sent a
-    /// probe since the last call of this method.
+    /// Infers from a peer's incoming requests whether it runs etcd or etcdd. This is the fallback
+    /// when the peer cannot be probed.
+    ///
+    /// The peer runs etcdd if it has sent a probe since the last call of this method, and etcd if
+    /// it is reading this member's message stream. Returns `None` if neither is true, or if the
+    /// request had no verified certificate and did not come from the peer's host.
     pub(crate) async fn inbound_server_kind(&self, id: NodeId) -> Option<PeerProgram> {
         let link = Arc::clone(&self.peers.get(id)?.link);
         let is_reading = link.connection_state().writer(StreamKind::Messages).is_some();

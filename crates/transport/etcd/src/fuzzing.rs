@@ -9,7 +9,8 @@ use crate::connection::HttpReply;
 use crate::stream::{StreamDecoder, StreamKind};
 use crate::{message, rpc};
 
-/// Decodes the chunks once as each kind of stream, and returns the frames up to the first error.
+/// Decodes `chunks` in the format of each of etcd's two Raft streams. Returns, for each format, the
+/// frames that were decoded before the first error.
 pub fn decode_frames(
     chunks: &[&[u8]],
     from: NodeId,

@@ -7,8 +7,13 @@
 //!   send_snapshot ──► POST /raft/snapshot ──► Sink::snapshot
 //! ```
 //!
-//! [`EtcdTransport`] implements the protocol over HTTP/1.1. A [`Prober`] detects whether a peer
-//! runs etcd or etcdd. [`MixedTransport`] uses both to choose the protocol for each peer.
+//! The terms are those of the `transport` crate: a *frame* is one encoded Raft message, a *lane* is
+//! an ordered channel of frames to one peer, and the *sink* receives incoming traffic. The *native*
+//! transport is the one that etcdd members use among themselves.
+//!
+//! [`EtcdTransport`] implements etcd's protocol over HTTP/1.1. A [`Prober`] detects whether a peer
+//! runs etcd or etcdd. [`MixedTransport`] uses the probe results to choose between etcd's protocol
+//! and the native one for each peer.
 //!
 //! Unlike the other transports, this one decodes frames and peer RPCs, because it has to translate
 //! them. As in etcd, all messages except appends share one stream, so a large proposal can delay a
@@ -17,30 +22,33 @@
 //! # The lifecycle of a mixed cluster
 //!
 //! 1. At startup, `lifecycle::peer_versions` checks whether any peer runs etcd. If so, either the
-//!    member marks its empty storage engine as part of a mixed cluster, or `datadir` converts
-//!    etcd's data directory without changing any entry. If no peer responds, the conversion waits.
+//!    member marks its empty storage engine as part of a mixed cluster, or the `datadir` crate
+//!    converts etcd's data directory without changing any entry. If no peer responds, the
+//!    conversion waits.
 //! 2. `MixedTransport` probes each peer, and chooses the protocol for it (`mixed.rs`).
-//! 3. `state` applies entries as etcd does, and rejects commands that etcd could not apply. `host`
-//!    converts snapshots in both directions. `xtask/src/tidy/policies.rs` lists the modules that
-//!    may depend on this mode.
-//! 4. `upkeep` switches the cluster to etcdd-only, or back to mixed, with a single entry. Peers
-//!    that need earlier entries get a snapshot instead.
-//! 5. For a rollback, `datadir` writes etcd's files, and swaps them in.
+//! 3. The `state` crate applies entries as etcd does, and rejects commands that etcd could not
+//!    apply. The `host` crate converts snapshots to and from etcd's format.
+//!    `xtask/src/tidy/policies.rs` lists the modules that may depend on this mode.
+//! 4. The `upkeep` crate switches the cluster to etcdd-only, or back to mixed, with a single log
+//!    entry. Peers that need earlier entries get a snapshot instead.
+//! 5. For a rollback to etcd, the `datadir` crate writes the data in etcd's file formats, and
+//!    replaces etcdd's files with the result.
 //!
 //! # Invariants
 //!
 //! - In an etcdd-only cluster, nothing is sent or accepted in etcd's protocol.
 //! - A message that would crash etcd is never sent. Neither is an append that starts below
 //!   [`Standing::floor`](transport::Standing::floor).
-//! - Only version 1 frames are sent. A leader's offer to accept version 2 proposals is stripped
-//!   from received messages, so that no follower relies on it.
+//! - Only version 1 frames, which contain a plain `raftpb.Message`, are sent. An etcdd leader
+//!   advertises that it also accepts proposals in version 2 frames. That flag is cleared in
+//!   received messages, so that no follower tries to send such a frame in etcd's protocol.
 //! - Only a removed member gets HTTP status 403 or 410, because etcd exits on those.
 //! - Every length and count from a peer is validated before memory is allocated for it.
 //! - A snapshot that cannot be read to the end never looks complete to its receiver.
 //!
 //! # What it does not know
 //!
-//! The contents of entries and of snapshots.
+//! This crate treats the payloads of entries and the contents of snapshots as opaque bytes.
 //!
 //! # Where to start
 //!

@@ -1,5 +1,9 @@
 //! State shared by the sending and receiving sides of the etcd transport: which peers use etcd's
 //! protocol, and the HTTP connections to each of them.
+//!
+//! A *link* is this member's state for one peer. A *stream* is a long-lived HTTP response that
+//! carries Raft messages: the receiver sends a `GET` request, and the sender writes the response
+//! body. The protocol is only used in a *mixed cluster*, where some members may run etcd.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,7 +39,8 @@ pub(crate) type EtcdLocal = links::LocalMember<EtcdDialer>;
 pub(crate) type EtcdLink = links::PeerLink<EtcdDialer>;
 pub(crate) type EtcdPeers = links::PeerTable<EtcdDialer>;
 
-/// The connector for outgoing connections, and the routing state that says which peers to dial.
+/// The connector for outgoing connections, and the routing state that determines which peers to
+/// dial.
 pub(crate) struct EtcdDialer {
     pub(crate) connector: Connector,
     pub(crate) routing: watch::Sender<EtcdRouting>,
@@ -64,7 +69,7 @@ impl EtcdDialer {
     }
 }
 
-/// Determines with which members this member uses etcd's protocol.
+/// The state that determines which peers are reached with etcd's protocol.
 #[derive(Default)]
 pub(crate) struct EtcdRouting {
     pub(crate) status: Option<Standing>,
@@ -94,10 +99,10 @@ impl EtcdRouting {
 
 /// The connections on which this member writes to one peer.
 pub(crate) struct PeerConnections {
-    /// The streams that the peer has opened, indexed by `StreamKind as usize`.
+    /// The writers for the streams that the peer has opened, indexed by `StreamKind as usize`.
     writers: Mutex<[Option<mpsc::Sender<Bytes>>; StreamKind::ALL.len()]>,
-    /// The source of the peer's latest stream request or probe, and the implementation that the
-    /// peer reported in it.
+    /// Where the peer's latest stream request or probe came from, and the implementation (etcd or
+    /// etcdd) that the peer reported in that request.
     pub(crate) last_inbound: Mutex<Option<(links::ConnectionSource, transport::PeerProgram)>>,
     /// The pool of idle connections, each with the time at which it became idle.
     idle: Mutex<Vec<(Instant, Http1Connection)>>,
@@ -118,12 +123,12 @@ impl Default for PeerConnections {
 }
 
 impl PeerConnections {
-    /// Registers a new stream, which ends the previous stream of the same kind.
+    /// Registers a new stream, and closes the previous stream of the same kind.
     pub(crate) fn attach(&self, kind: StreamKind, writer: mpsc::Sender<Bytes>) {
         self.writers.lock()[kind as usize] = Some(writer);
     }
 
-    /// Ends this stream, unless another one has replaced it.
+    /// Closes the stream of `writer`, unless a newer stream has already replaced it.
     pub(crate) fn detach(&self, kind: StreamKind, writer: &mpsc::Sender<Bytes>) {
         self.writers.lock()[kind as usize].take_if(|current| current.same_channel(writer));
     }

@@ -13,7 +13,8 @@ use units::Index;
 const FRAME_VERSION: u8 = 1;
 
 /// The maximum number of entries in a message. etcd sends up to 1 MiB of entries, each at least six
-/// bytes long. A decoded entry takes far more memory than that.
+/// bytes long. The count needs its own limit, because a decoded entry takes far more than six bytes
+/// of memory.
 pub(crate) const ENTRIES_MAX: usize = 1 << 18;
 
 /// The size limit for the `snapshot` field of an ordinary message. Up to version 3.5, etcd writes
@@ -61,7 +62,8 @@ pub(crate) fn to_frame(mut message: Message) -> Result<(Lane, Bytes), &'static s
 }
 
 /// Returns the type and encoding of the message in a frame. Fails if etcd must not receive that
-/// message.
+/// message. `floor` is the index up to which entries must not be sent to etcd, for example because
+/// they date from before etcd members were allowed.
 pub(crate) fn from_frame(
     frame: &Bytes,
     floor: Index,
@@ -102,6 +104,8 @@ fn strip_v2_offer(message: &mut Message) {
     }
 }
 
+/// Returns the lane for a message type, or `None` for snapshots and for types that are never sent
+/// to a peer.
 fn lane_of(kind: MessageType) -> Option<Lane> {
     match kind {
         MessageType::MsgApp | MessageType::MsgAppResp => Some(Lane::Append),
@@ -120,8 +124,8 @@ fn lane_of(kind: MessageType) -> Option<Lane> {
     }
 }
 
-/// Limits the nested messages before they are decoded, because they can take far more memory than
-/// their encoding.
+/// Checks the number and size of the nested messages before they are decoded, because they can take
+/// far more memory than their encoding.
 fn check_nested_sizes(mut rest: &[u8]) -> Result<(), &'static str> {
     let (mut entries, mut snapshot_bytes) = (0, 0);
     while !rest.is_empty() {

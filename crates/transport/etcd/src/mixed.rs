@@ -1,8 +1,9 @@
 //! [`MixedTransport`], which chooses for each peer between etcd's protocol and etcdd's native one.
 //!
 //! In an etcdd-only cluster, all traffic uses the native transport. In a mixed cluster, where peers
-//! may run etcd, a task probes each peer (`probing.rs`) and records its route (`routes.rs`). The
-//! routes determine which transport sends, and which incoming events reach the sink (`filter.rs`).
+//! may run etcd, a task probes each peer (`probing.rs`) and records its *route*, which is the
+//! protocol to use for that peer (`routes.rs`). The routes determine which transport sends, and
+//! which incoming events reach the sink (`filter.rs`).
 
 mod filter;
 mod probing;
@@ -30,7 +31,7 @@ use self::routes::{PeerRoute, RouteKind, RouteTable};
 use crate::{EtcdTransport, ExpectedCluster, Prober};
 
 /// A transport that uses etcd's protocol for peers that run etcd, and a native transport for all
-/// others. It treats the cluster as etcdd-only until [`Transport::set_standing`] says otherwise.
+/// others. It treats the cluster as etcdd-only until [`Transport::set_standing`] marks it as mixed.
 /// Its tasks stop when it is dropped.
 pub struct MixedTransport {
     id: NodeId,
@@ -80,7 +81,7 @@ impl MixedTransport {
     }
 
     /// In a mixed cluster, ensures that every peer has a route and a probe task. Removes all other
-    /// routes and tasks. A peer that had no route starts with `initial`.
+    /// routes and tasks. A peer that had no route starts with `initial_route`.
     fn update_routes(&self, state: &mut MixedState, initial: RouteKind) {
         let MixedState { status, peers, probes } = state;
         let routes = &self.transports.routes;
@@ -194,7 +195,7 @@ impl Transport for MixedTransport {
         if previous.open_at.is_some() == status.open_at.is_some() {
             return;
         }
-        // If the cluster could be switched back to mixed, all its members support mixed clusters.
+        // `can_reopen` implies that all members run an etcdd release that supports mixed clusters.
         // Their native connections therefore stay in use while they are probed.
         let initial = if previous.can_reopen { RouteKind::Native } else { RouteKind::Unknown };
         self.update_routes(&mut state, initial);

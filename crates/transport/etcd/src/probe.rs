@@ -69,7 +69,8 @@ impl Prober {
         Self { connector, timeout, expected: ExpectedCluster::Any }
     }
 
-    /// Makes the prober treat a peer as absent if it reports a cluster other than `expected`.
+    /// Makes a probe fail with [`ProbeError::Absent`] if the peer reports a cluster other than
+    /// `expected`.
     #[must_use]
     pub fn expecting(self, expected: ExpectedCluster) -> Self {
         Self { expected, ..self }
@@ -85,8 +86,8 @@ impl Prober {
         self.probe_with_headers(urls, &HeaderMap::new()).await
     }
 
-    /// Like [`probe`](Self::probe), but sends `headers` that identify this member, in case the peer
-    /// cannot dial it.
+    /// Like [`probe`](Self::probe), but sends `headers` that identify this member. A peer that
+    /// cannot dial this member learns from them that this member runs etcdd.
     pub(crate) async fn probe_with_headers(
         &self,
         urls: &[String],
@@ -122,8 +123,8 @@ impl Prober {
 /// Identifies the server on a connection. All requests share that connection, so that all responses
 /// come from the same process.
 ///
-/// Only etcdd serves the status endpoint. Among servers that lack it, only etcd serves
-/// `/raft/probing`.
+/// A server with the status endpoint is etcdd. Otherwise, a server with `/raft/probing` is etcd,
+/// and a server with neither is an etcdd without support for mixed clusters.
 async fn identify(
     mut connection: Http1Connection,
     expected: &ExpectedCluster,

@@ -21,8 +21,8 @@ use crate::wire::{RAFT_TO, STREAM_PREFIX};
 /// etcd's error message for a Raft message that is addressed to another member.
 pub(crate) const TO_MISMATCH: &str = "to field mismatch";
 
-/// Keeps one of the peer's streams open whenever the routing says to dial that peer. Runs until the
-/// task is dropped.
+/// Keeps one of the peer's streams open for as long as that peer is reached with etcd's protocol.
+/// Runs until the task is dropped.
 pub(crate) async fn run(link: &EtcdLink, kind: StreamKind) {
     let (dialer, id) = (&link.local.dialer, link.peer.id);
     loop {
@@ -45,7 +45,8 @@ pub(crate) fn deliver(
     if message.to() != local.options.id.0 {
         return Err(TO_MISMATCH);
     }
-    // A follower forwards these messages with their original sender, which must get the response.
+    // A follower forwards proposals and read requests without changing their `from` field. The
+    // response must go to that original sender, not to the follower.
     let is_forwarded = matches!(message.r#type(), MessageType::MsgProp | MessageType::MsgReadIndex);
     let from = if is_forwarded { NodeId(message.from()) } else { peer };
     if from != peer && !local.dialer.routing.borrow().is_known(from) {

@@ -1,6 +1,7 @@
 //! The HTTP endpoints of etcd's peer protocol: Raft streams, single posted messages (which etcd
-//! calls the pipeline), snapshots, leases and probes. They return 404 in an etcdd-only cluster,
-//! except for the status endpoint that etcdd adds.
+//! calls the pipeline), snapshots, leases and probes. They are only served in a *mixed cluster*,
+//! where some members may run etcd, and return 404 in an etcdd-only cluster. The exception is the
+//! status endpoint that etcdd adds, which reports whether the cluster is mixed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,11 +33,11 @@ use crate::wire::{
 };
 use crate::{message, rpc, sending, snapshot};
 
-/// The size limit for a lease request. It holds an ID and a flag, which take 15 bytes.
+/// The size limit for a lease request. It contains an ID and a flag, which take 15 bytes.
 const LEASE_REQUEST_BYTES_MAX: usize = 1 << 10;
 
-/// How many distinct callers are logged as rejected because the cluster is etcdd-only. This exceeds
-/// the size of any cluster.
+/// An etcdd-only cluster logs one warning for each etcd peer that it rejects. This is the maximum
+/// number of such peers to remember, and exceeds the size of any cluster.
 const LOGGED_CALLERS_MAX: usize = 64;
 
 /// The sender ID for lease requests, in which etcd does not identify itself.
@@ -46,7 +47,7 @@ const ANONYMOUS: NodeId = NodeId(0);
 pub(crate) struct EtcdEndpoints {
     peers: Arc<EtcdPeers>,
     snapshots: IncomingSnapshots<EtcdDialer>,
-    /// The members already logged for connecting while the cluster was etcdd-only.
+    /// The rejected etcd peers for which a warning has already been logged.
     logged_callers: Mutex<BTreeSet<NodeId>>,
 }
 
@@ -245,14 +246,15 @@ async fn handle_raft(
     Ok((headers, outcome).into_response())
 }
 
+/// Serves the lease keep-alive and time-to-live requests that etcd forwards to the leader.
 async fn handle_lease(
     State(endpoints): State<Arc<EtcdEndpoints>>,
     request: Request,
 ) -> Result<Response, HttpRejection> {
     let (head, body) = request.into_parts();
     let local = endpoints.peers.local();
-    // Do not return 404 yet: etcd would take it to mean that the lease has expired, and the cluster
-    // may turn out to be mixed.
+    // Until the member has started, it is unknown whether the cluster is mixed. Do not return 404,
+    // because etcd would conclude that the lease has expired.
     if local.dialer.status().is_none() {
         return Err(HttpRejection::not_started());
     }
@@ -270,6 +272,7 @@ async fn handle_lease(
     Ok(([(header::CONTENT_TYPE, PROTOBUF)], body).into_response())
 }
 
+/// Serves etcd's peer health check.
 async fn handle_probing(
     State(endpoints): State<Arc<EtcdEndpoints>>,
     headers: HeaderMap,
@@ -279,6 +282,8 @@ async fn handle_probing(
     Ok(([(header::CONTENT_TYPE, JSON)], json).into_response())
 }
 
+/// Reports this member's mixed-cluster status. Also records the status that an etcdd caller sends,
+/// which identifies that caller if this member cannot probe it.
 async fn handle_status(
     State(endpoints): State<Arc<EtcdEndpoints>>,
     head: Parts,

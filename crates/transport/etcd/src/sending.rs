@@ -1,6 +1,6 @@
 //! The sending side of etcd's peer protocol. A Raft message is written to one of the HTTP streams
-//! that the peer has opened. If there is none, it is sent with `POST /raft`, which etcd calls the
-//! pipeline.
+//! that the peer has opened. If no stream is open, the message is sent with `POST /raft`, which
+//! etcd calls the pipeline.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -24,8 +24,9 @@ use crate::message;
 use crate::stream::{STREAM_TIMEOUT, StreamKind};
 use crate::wire::{PIPELINE_PATH, PROTOBUF};
 
-/// How many records are buffered for a stream's connection: enough to fill one write with small
-/// messages. Further messages wait in the lane queues, which also limit the total bytes.
+/// How many records (length-prefixed messages) are buffered for a stream's connection: enough to
+/// fill one write with small messages. Further messages wait in the lane queues, which also limit
+/// the total bytes.
 const BUFFERED_RECORDS_MAX: usize = 16;
 
 /// How long a stream may be idle before a keep-alive is sent: a third of [`STREAM_TIMEOUT`], as in
@@ -74,6 +75,8 @@ fn report_loss(link: &EtcdLink, lane: Lane, reason: &str, last_error: &mut Strin
     }
 }
 
+/// Sends a message on the best available path: the append stream if it is an append, otherwise the
+/// message stream, and the pipeline as a last resort.
 async fn transmit(link: &EtcdLink, kind: MessageType, message: Bytes) -> Result<(), LinkError> {
     if link.local.dialer.mixed_version().is_none() {
         return Err(LinkError::Protocol(NOT_MIXED));

@@ -43,8 +43,8 @@ pub(crate) async fn transmit(
     snapshot.send_with(&link.local, |messages| try_upload(&link, messages)).await
 }
 
-/// Runs [`upload`], and reports every failure as a rejection, so that a read error of the snapshot
-/// source takes precedence.
+/// Runs [`upload`], and reports every failure as [`TransferError::Rejected`]. If reading the
+/// snapshot failed too, `send_with` then returns that read error instead, which is the root cause.
 async fn try_upload(
     link: &EtcdLink,
     messages: mpsc::Receiver<SnapshotMessage>,
@@ -88,7 +88,8 @@ async fn upload(
     }
 }
 
-/// The remaining messages of an upload, and a signal that fires whenever the connection takes one.
+/// The channel with the remaining chunks of an upload, and a signal that is notified whenever the
+/// connection reads a chunk.
 type UploadState = (mpsc::Receiver<SnapshotMessage>, Arc<Notify>);
 
 async fn next_chunk(

@@ -1,8 +1,9 @@
-//! The wire formats of etcd's two Raft streams. All lengths and other integers are big-endian
-//! `u64`s.
+//! The wire formats of etcd's two Raft streams, which are long-lived HTTP response bodies. All
+//! lengths and other integers are big-endian `u64`s.
 //!
 //! The `message` stream is a sequence of length-prefixed messages. In the `msgapp` stream, each
-//! record starts with a type byte.
+//! record starts with a type byte. One type is the *continuation*, a short form of an append that
+//! directly follows the previous one: it contains only the entries and the commit index.
 
 use std::time::Duration;
 
@@ -87,7 +88,7 @@ pub(crate) struct StreamDecoder {
     to: NodeId,
     bytes_max: usize,
     buffer: BytesMut,
-    /// The term and the last index of the latest append, from which a continuation record proceeds.
+    /// The term and the last index of the latest append, which a continuation record omits.
     term: u64,
     index: u64,
     continuation: Option<PartialAppend>,
@@ -124,6 +125,7 @@ impl StreamDecoder {
     fn poll_message(&mut self) -> Result<Option<Message>, &'static str> {
         while let Some(bytes) = self.take_prefixed(0, self.bytes_max)? {
             let message = message::decode(bytes)?;
+            // A heartbeat without a sender and a receiver is a keep-alive.
             let is_anonymous = message.from() == 0 && message.to() == 0;
             if !(is_anonymous && message.r#type() == MessageType::MsgHeartbeat) {
                 return Ok(Some(message));

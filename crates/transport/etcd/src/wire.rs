@@ -1,5 +1,6 @@
 //! The HTTP paths and headers of etcd's peer protocol, and the JSON bodies that report a member's
-//! version and mixed-cluster status.
+//! version and mixed-cluster status ([`Standing`]). The *hello* headers are those that identify the
+//! sender of a request.
 
 use axum::http::HeaderMap;
 use axum::http::request::Builder;
@@ -19,14 +20,15 @@ pub(crate) const SNAPSHOT_PATH: &str = "/raft/snapshot";
 pub(crate) const TIME_TO_LIVE_PATH: &str = "/leases/internal";
 pub(crate) const VERSION_PATH: &str = "/version";
 
-/// Followed by the learner's ID in decimal.
+/// The path for promoting a learner. It is followed by the learner's ID in decimal.
 pub(crate) const PROMOTE_PREFIX: &str = "/members/promote/";
 
-/// Followed by the stream's name, a slash, and the reader's member ID in hexadecimal.
+/// The path of a Raft stream. It is followed by the stream's name, a slash, and the reader's member
+/// ID in hexadecimal.
 pub(crate) const STREAM_PREFIX: &str = "/raft/stream/";
 
-/// Reports an etcdd member's mixed-cluster status. This is the only path here that etcd does not
-/// serve.
+/// The path that reports an etcdd member's mixed-cluster status. This is the only path here that
+/// etcd does not serve.
 pub(crate) const STATUS_PATH: &str = "/etcdd/standing";
 
 pub(crate) const CLUSTER_ID: &str = "x-etcd-cluster-id";
@@ -56,8 +58,8 @@ pub(crate) fn add_hello_headers(request: Builder, options: &Options, version: [u
         .header(PEER_URLS, options.urls.join(","))
 }
 
-/// Parses the headers that identify a caller. If they name no receiver, it defaults to `local`.
-/// Returns `None` if an ID is missing or invalid.
+/// Parses the headers that identify a caller. The receiver defaults to `local` if the headers omit
+/// it. Returns `None` if an ID is missing or invalid.
 pub(crate) fn parse_hello(headers: &HeaderMap, local: NodeId) -> Option<PeerHello> {
     let id = |name: &str| u64::from_str_radix(header(headers, name)?, 16).ok();
     let urls = header(headers, PEER_URLS).unwrap_or_default().split(',');
@@ -106,6 +108,7 @@ pub(crate) struct ReportedVersions {
     pub(crate) cluster: Option<[u16; 3]>,
 }
 
+/// Parses the body of a `/version` response.
 pub(crate) fn read_versions(body: &[u8]) -> Option<ReportedVersions> {
     let body: Value = serde_json::from_slice(body).ok()?;
     let version = |name: &str| parse_version(body.get(name)?.as_str()?);

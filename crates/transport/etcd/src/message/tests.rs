@@ -1,3 +1,5 @@
+//! Tests the conversion between etcd's Raft messages and frames, and the checks on both.
+
 use proto::raftpb::{Entry, Snapshot};
 
 use super::*;

@@ -1,5 +1,8 @@
 //! Filters the events of the native and etcd transports, so that the member only receives traffic
 //! from compatible peers, and only sees failures of the transport that currently serves a peer.
+//!
+//! The *native* transport uses etcdd's own protocol. A peer's *route* records which of the two
+//! transports serves it, according to the latest probe.
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -38,6 +41,7 @@ impl FilteringSink {
         self.native.get_or_init(|| Arc::downgrade(native));
     }
 
+    /// Returns the route that selects this sink's transport.
     fn own_route(&self) -> RouteKind {
         match self.kind {
             TransportKind::Native => RouteKind::Native,
@@ -66,8 +70,8 @@ impl FilteringSink {
         // Only etcd and the members of a mixed cluster use etcd's protocol, and both are
         // compatible.
         let is_compatible = self.kind == TransportKind::Etcd;
-        // An incompatible etcdd peer keeps sending, so its traffic does not suggest that it has
-        // changed.
+        // A peer that is known to be incompatible keeps sending native traffic. That is no sign of
+        // a change, so it does not trigger a probe.
         if is_compatible || route != RouteKind::Incompatible {
             peer.reprobe.notify_one();
         }

@@ -1,5 +1,6 @@
-//! Holds the native and etcd transports of a mixed cluster, and probes each peer periodically to
-//! detect which of the two it needs.
+//! Probes each peer of a mixed cluster periodically, to detect whether it runs etcd or etcdd. The
+//! result is the peer's *route*, which selects either the etcd transport or etcdd's own *native*
+//! transport.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,11 +17,11 @@ use crate::{EtcdTransport, Prober};
 /// The minimum interval between two probes of a peer. etcd reconnects at this interval.
 const PROBE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// The maximum interval while a peer is disconnected, so that a restarted peer is detected within
-/// an election timeout.
+/// The maximum probe interval while a peer is disconnected, so that a restarted peer is detected
+/// within an election timeout.
 const PROBE_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// The interval while a peer is connected. etcd probes its peers at this interval.
+/// The probe interval while a peer is connected. etcd probes its peers at this interval.
 const CONNECTED_INTERVAL: Duration = Duration::from_secs(4);
 
 /// The transports, and the routes that choose between them.
@@ -47,8 +48,8 @@ impl TransportPair {
         Self { native, etcd, routes, sink, prober, publish_lock: Mutex::new(()) }
     }
 
-    /// Returns the route to a member. An unlisted member is reached in the protocol with which it
-    /// connected.
+    /// Returns the route to a member. A member that is not in the peer list is reached with the
+    /// protocol that it used to connect.
     pub(super) fn route(&self, to: NodeId) -> RouteKind {
         if !self.routes.is_mixed() {
             return RouteKind::Native;
@@ -69,7 +70,7 @@ impl TransportPair {
         }
     }
 
-    /// Tells the etcd transport which peers it should open streams to.
+    /// Passes the current list of etcd peers to the etcd transport, which opens streams to them.
     pub(super) fn publish_etcd_peers(&self) {
         let _guard = self.publish_lock.lock();
         self.etcd.set_etcd_peers(&self.routes.etcd_peers());
@@ -89,6 +90,7 @@ impl TransportPair {
                 // restarted.
                 Err(_) if self.is_connected(id) => {}
                 Err(error) => {
+                    // The peer cannot be probed, but its own requests may identify it.
                     match self.etcd.inbound_server_kind(id).await {
                         Some(server @ PeerProgram::Etcd(_)) => self.record_probe(&route, server),
                         // Require an inbound connection, because the etcdd peer may have exited
@@ -107,6 +109,7 @@ impl TransportPair {
                     }
                 }
             }
+            // Always wait for the minimum interval, even if a new probe is requested.
             sleep(PROBE_INTERVAL_MIN).await;
             let delay = if self.is_connected(id) { CONNECTED_INTERVAL } else { backoff };
             backoff = if delay > PROBE_BACKOFF_MAX {
@@ -125,6 +128,7 @@ impl TransportPair {
         self.select(id).is_some_and(|transport| transport.connected(id).is_some())
     }
 
+    /// Stores a peer's implementation, and notifies the sink if that changes the peer's route.
     fn record_probe(&self, route: &PeerRoute, server: PeerProgram) {
         let id = route.peer.id;
         let (previous_route, previous_server) = route.record(server);

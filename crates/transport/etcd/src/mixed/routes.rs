@@ -1,5 +1,5 @@
-//! The routing table of a mixed cluster: for each peer, whether it is reached with etcd's protocol,
-//! with etcdd's native protocol, or not at all.
+//! The routing table of a mixed cluster, where some members may run etcd. It records whether each
+//! peer is reached with etcd's protocol, with etcdd's native protocol, or not at all.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,8 @@ pub(super) enum RouteKind {
     Native,
     /// Through etcd's HTTP protocol.
     Etcd,
-    /// Nothing is sent, because the peer would apply the cluster's entries by different rules.
+    /// Nothing is sent, because the peer would apply the cluster's entries differently from the
+    /// other members.
     Incompatible,
 }
 
@@ -84,7 +85,8 @@ impl RouteTable {
         self.is_mixed.load(Ordering::Relaxed)
     }
 
-    /// Returns a peer's route, or `None` in an etcdd-only cluster or for an unlisted member.
+    /// Returns a peer's route, or `None` in an etcdd-only cluster or for a member that is not in
+    /// the peer list.
     pub(super) fn get(&self, id: NodeId) -> Option<Arc<PeerRoute>> {
         if self.is_mixed() { self.table.read().get(&id).cloned() } else { None }
     }

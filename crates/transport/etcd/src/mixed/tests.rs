@@ -1,3 +1,6 @@
+//! Tests that `MixedTransport` chooses the right protocol for each peer. An in-memory network
+//! stands in for etcdd's native transport, and an HTTP server responds to the probes.
+
 use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -72,9 +75,9 @@ impl Fixture {
 
     fn assert_native_round_trip(&self, text: &'static str) {
         self.local.send(PEER, Lane::Append, text.into());
-        until("it arrives", || has_frame(&self.peer_events, LOCAL, text));
+        until("the frame arrives", || has_frame(&self.peer_events, LOCAL, text));
         self.peer.send(LOCAL, Lane::Append, text.into());
-        until("it arrives", || has_frame(&self.events, PEER, text));
+        until("the frame arrives", || has_frame(&self.events, PEER, text));
     }
 }
 
@@ -120,6 +123,7 @@ fn mixed_status() -> Standing {
     status
 }
 
+/// Returns the status of a cluster that was mixed, and has been switched to etcdd-only.
 fn migrated_status() -> Standing {
     let mut status = Standing::default();
     status.level = 7;
@@ -184,7 +188,7 @@ fn the_route_changes_when_a_peer_switches_from_etcd_to_etcdd() {
     fixture.local.send_snapshot(PEER, ETCD_SNAPSHOT.into(), Box::new(EmptySource));
     assert!(fixture.events.received().sent.contains(&(PEER, false)));
     fixture.local.send_snapshot(PEER, "native".into(), Box::new(EmptySource));
-    until("it arrives", || fixture.events.received().sent.contains(&(PEER, true)));
+    until("the snapshot arrives", || fixture.events.received().sent.contains(&(PEER, true)));
 }
 
 #[test]
@@ -227,7 +231,7 @@ fn an_incompatible_peer_is_blocked_but_an_unlisted_member_is_not() {
         let unlisted = fixture.network.join(CLUSTER, UNLISTED, Recorder::new());
         unlisted.set_peers(&[Peer { id: LOCAL, urls: Vec::new() }]);
         unlisted.send(LOCAL, Lane::Append, "entries".into());
-        until("it arrives", || has_frame(&fixture.events, UNLISTED, "entries"));
+        until("the frame arrives", || has_frame(&fixture.events, UNLISTED, "entries"));
         assert!(!has_frame(&fixture.events, PEER, "entries"));
     }
 }
@@ -242,7 +246,7 @@ fn only_a_peer_that_used_the_native_transport_is_reported_as_down() {
 
     let native = Fixture::new(mixed_status(), |runtime| etcdd_endpoints(mixed_status(), runtime));
     native.wait_for_probe(PeerProgram::Etcdd(mixed_status()));
-    native.local.transports.routes.get(PEER).expect("it is a peer").reset_native_route();
+    native.local.transports.routes.get(PEER).expect("PEER has a route").reset_native_route();
     assert!(is_reported(&native));
 
     let etcd = Fixture::new(mixed_status(), |_| etcd_endpoints());

@@ -1,3 +1,5 @@
+//! Tests the translation of peer RPCs, using response bodies in etcd's encoding.
+
 use super::*;
 
 const TTL_REQUEST: PeerRequest = PeerRequest::TimeToLive(LeaseTtlQuery { id: 5, keys: false });
@@ -33,7 +35,7 @@ fn lease_responses_match_etcds_encoding() {
         assert_eq!(decode(rpc, 200, body), Some(response.clone()));
         assert_eq!(encode_lease_response(rpc, response), Ok(body.to_vec()));
     }
-    assert_eq!(decode(PeerRequest::KeepAlive(6), 200, RENEW_BODY), None, "another lease");
+    assert_eq!(decode(PeerRequest::KeepAlive(6), 200, RENEW_BODY), None, "the lease ID differs");
 }
 
 #[test]

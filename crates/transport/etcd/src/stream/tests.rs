@@ -1,3 +1,5 @@
+//! Tests the encoding and the incremental decoding of etcd's two Raft streams.
+
 use super::*;
 
 const BYTES_MAX: usize = 100;
@@ -69,7 +71,7 @@ fn both_streams_are_decoded_in_chunks_of_any_size() {
             assert_eq!(
                 decode_stream(kind, &bytes, chunk),
                 Ok(messages()),
-                "{kind:?} in {chunk} bytes"
+                "{kind:?} in chunks of {chunk} bytes"
             );
         }
     }

@@ -89,7 +89,7 @@ fn messages_rpcs_and_snapshots_arrive_with_and_without_tls() {
         let runtime = runtime();
         let [one, two] = pair(&runtime, &security);
         send_until_delivered(&one, &two, Lane::Bulk, MessageType::MsgProp);
-        assert_eq!(two.etcd.connected(NodeId(1)), None, "it has used the pipeline");
+        assert_eq!(two.etcd.connected(NodeId(1)), None, "the frame was posted, not streamed");
 
         let encode = |encode: PeerResponse| Ok(encode.into_wire());
         for (ticket, rpc, result) in [
@@ -100,7 +100,7 @@ fn messages_rpcs_and_snapshots_arrive_with_and_without_tls() {
         ] {
             one.etcd.call(NodeId(2), CallTicket(ticket), rpc.into_wire());
             let expected = (CallTicket(ticket), result);
-            until("the call ends", || one.events.received().called.contains(&expected));
+            until("the call completes", || one.events.received().called.contains(&expected));
         }
 
         let chunks = vec![Ok(Bytes::from(vec![7; 3 << 20])), Ok(Bytes::from_static(b"\x07"))];
@@ -109,7 +109,7 @@ fn messages_rpcs_and_snapshots_arrive_with_and_without_tls() {
             snapshot_header(),
             Box::new(ChunkSource(chunks.into_iter())),
         );
-        until("the snapshot ends", || one.events.received().sent.contains(&(NodeId(2), true)));
+        until("the snapshot arrives", || one.events.received().sent.contains(&(NodeId(2), true)));
         let snapshot = (NodeId(1), snapshot_header(), Ok(vec![7; (3 << 20) + 1].into()));
         assert!(two.events.received().snapshots.contains(&snapshot));
     }
@@ -140,7 +140,7 @@ fn an_unlisted_member_is_reached_at_the_urls_that_it_advertises() {
     three.etcd.set_peers(&[one.peer.clone(), three.peer.clone()]);
     send_until_delivered(&three, &one, Lane::Heartbeat, MessageType::MsgHeartbeat);
     assert!(one.etcd.is_unlisted_peer(NodeId(3)) && !one.etcd.is_unlisted_peer(NodeId(2)));
-    until("its streams are read", || one.etcd.connected(NodeId(3)).is_some());
+    until("the streams are open", || one.etcd.connected(NodeId(3)).is_some());
     send_until_delivered(&one, &three, Lane::Heartbeat, MessageType::MsgHeartbeatResp);
 
     let forwarded = message(MessageType::MsgReadIndex, 3, 1);
@@ -156,7 +156,7 @@ fn a_snapshot_whose_source_fails_does_not_arrive() {
     let content = vec![7; 1 << 20];
     let chunks = vec![Ok(content.into()), Err(UnreadableSnapshot("damaged".to_owned()))];
     one.etcd.send_snapshot(NodeId(2), snapshot_header(), Box::new(ChunkSource(chunks.into_iter())));
-    until("the snapshot ends", || one.events.received().sent.contains(&(NodeId(2), false)));
+    until("the snapshot fails", || one.events.received().sent.contains(&(NodeId(2), false)));
     assert!(two.events.received().snapshots.iter().all(|(.., content)| content.is_err()));
 }
 
@@ -209,7 +209,7 @@ fn status_403_is_only_reported_as_a_removal_if_its_text_says_so() {
     two.etcd.set_removed(&[NodeId(1)]);
     for to in [2, 3] {
         one.etcd.send(NodeId(to), Lane::Heartbeat, frame(MessageType::MsgHeartbeat, 1, to));
-        until("it fails", || one.etcd.traffic(NodeId(to)).unwrap().send_failures > 0);
+        until("the send fails", || one.etcd.traffic(NodeId(to)).unwrap().send_failures > 0);
     }
     assert!(one.events.received().removed.contains(&NodeId(2)));
     assert!(!one.events.received().removed.contains(&NodeId(3)));
@@ -232,7 +232,7 @@ fn a_probe_distinguishes_etcd_from_old_and_current_etcdd() {
 
     let member = TestMember::start(&runtime, 1, &Settings::default());
     assert!(matches!(probe(&member.peer.urls), Err(ProbeError::Absent(_))));
-    assert_eq!(member.status_of("POST /leases", &[], b""), 503, "404 would end the lease");
+    assert_eq!(member.status_of("POST /leases", &[], b""), 503, "404 would expire the lease");
     member.etcd.set_standing(mixed_status());
     assert_eq!(probe(&member.peer.urls), Ok(PeerProgram::Etcdd(mixed_status())));
 

@@ -69,9 +69,9 @@ impl TestMember {
             format!("{request} HTTP/1.1\r\nhost: a\r\ncontent-length: {length}\r\n{headers}\r\n");
         let mut stream = TcpStream::connect(self.address).expect("the member listens");
         stream.set_read_timeout(Some(WAIT_MAX)).expect("the timeout is not zero");
-        stream.write_all(&[head.as_bytes(), body].concat()).expect("the member reads");
+        stream.write_all(&[head.as_bytes(), body].concat()).expect("the request is sent");
         let mut status_line = String::new();
-        BufReader::new(stream).read_line(&mut status_line).expect("the member answers");
+        BufReader::new(stream).read_line(&mut status_line).expect("the member responds");
         status_line.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status line")
     }
 }
