@@ -169,8 +169,7 @@ impl WatchEncoder {
         }
         let (message_events, message_bytes) =
             if is_continuation { self.remaining } else { (message_events, message_bytes) };
-        // The two checks below fail if the events no longer add up to the announced length, because
-        // of a compaction since the first chunk.
+        // The next two checks fail if a compaction has changed the message since its first chunk.
         let (events_left, Some(bytes_left)) =
             (message_events - events.len(), message_bytes.checked_sub(chunk_bytes))
         else {
