@@ -22,7 +22,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// The reconnect state of one peer.
 #[derive(Debug, Default)]
 pub(crate) struct DialBackoff {
-    /// Held during an attempt.
+    /// Locked for the duration of a connection attempt.
     dial_lock: tokio::sync::Mutex<()>,
     failure: Mutex<Option<FailedDial>>,
     /// Notified when the peer connects to this member.
@@ -58,8 +58,9 @@ impl DialBackoff {
                 Some(previous) => (previous.backoff * 2).min(BACKOFF_MAX),
                 None => BACKOFF_MIN,
             };
-            // Measure the backoff from the start of the attempt, because one that timed out has
-            // already waited. Another second without a SYN would prolong every partition.
+            // Measure the backoff from the start of the attempt, because an attempt that timed out
+            // has already waited long enough. Waiting another second would only delay reconnecting
+            // after a partition heals.
             let retry_at = (start + backoff).max(Instant::now() + BACKOFF_MIN);
             *failure = Some(FailedDial { reason: reason.clone(), backoff, retry_at });
         }

@@ -1,4 +1,4 @@
-//! Why a connection to a peer cannot be opened or used.
+//! [`LinkError`], the error type for connections to peers.
 
 use std::error::Error;
 use std::iter::successors;
@@ -40,14 +40,14 @@ pub enum LinkError {
 }
 
 impl LinkError {
-    /// Reports the root cause of a failure of an open connection.
+    /// Creates a [`Broken`](Self::Broken) error from the root cause of `error`.
     pub fn broken(error: impl Error + 'static) -> Self {
         let error: &dyn Error = &error;
         let root = successors(Some(error), |error| (*error).source()).last().unwrap_or(error);
         Self::Broken(root.to_string())
     }
 
-    /// Reports why a peer's URL cannot be used.
+    /// Creates an [`InvalidUrl`](Self::InvalidUrl) error with the given reason.
     pub fn invalid_url(why: impl ToString) -> Self {
         Self::InvalidUrl(why.to_string())
     }

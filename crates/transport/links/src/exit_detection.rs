@@ -48,8 +48,9 @@ impl StreamTracker {
         self.0.borrow().open > 0
     }
 
-    /// Waits until the last stream has closed and the `refuses` probe returns true. Probing after a
-    /// disconnection takes at most `timeout`. Each disconnection completes at most one call.
+    /// Waits until the peer has exited: its last stream has closed, and `is_refused` reports that a
+    /// test connection (a probe) was refused. The probes after one disconnection take at most
+    /// `timeout` in total. Each disconnection is reported at most once.
     pub(crate) async fn wait_for_exit<F>(&self, timeout: Duration, refuses: &impl Fn() -> F)
     where
         F: Future<Output = bool>,

@@ -1,9 +1,9 @@
 //! Decides when Raft messages (frames) may be sent over a connection that the peer has opened, as a
 //! fallback while the peer cannot be dialed.
 //!
-//! Dialing a member's registered URL ensures that log entries go to that member. An incoming caller
-//! merely claims a member ID, so it must present a verified certificate, or connect from that
-//! member's registered host.
+//! Dialing a member's peer URL ensures that log entries go to that member. An incoming connection
+//! merely claims a member ID. It is therefore trusted only if it presents a verified certificate,
+//! or comes from the host in one of that member's peer URLs.
 
 use std::net::IpAddr;
 use std::time::Instant;
@@ -33,7 +33,8 @@ pub(crate) struct LaneRoutes {
     pub(crate) dialed_since: [Option<Instant>; Lane::ALL.len()],
     /// Whether dialing has failed since the lane last had a dialed connection.
     pub(crate) dial_failed: [bool; Lane::ALL.len()],
-    /// When the current inbound link was attached, if there is one.
+    /// When the current inbound link (the fallback connection that the peer has opened) was
+    /// attached, if there is one.
     pub(crate) inbound_since: Option<Instant>,
     /// Incremented for each new inbound link, so that dropping an old link does not detach its
     /// successor.
@@ -64,8 +65,9 @@ impl ConnectionSource {
 }
 
 impl LaneRoutes {
-    /// Returns since when both lanes that Raft needs, heartbeat and append, have been connected, by
-    /// dialed or inbound connections.
+    /// Returns the time since which the heartbeat and append lanes have both been connected, or
+    /// `None` if either is disconnected. Raft needs both lanes. Dialed and inbound connections both
+    /// count.
     pub(crate) fn connected_since(&self) -> Option<Instant> {
         let since = |lane: Lane| {
             self.dialed_since[lane as usize]
@@ -74,6 +76,7 @@ impl LaneRoutes {
         Some(since(Lane::Heartbeat)?.max(since(Lane::Append)?))
     }
 
+    /// Returns whether this lane currently falls back to the inbound link.
     pub(crate) fn uses_inbound(&self, lane: Lane) -> bool {
         self.inbound_since.is_some() && self.dial_failed[lane as usize]
     }

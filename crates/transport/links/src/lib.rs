@@ -10,9 +10,16 @@
 //!
 //! `transport-grpc`, `transport-quic` and `transport-etcd` delegate their
 //! [`Transport`](transport::Transport) methods and their incoming traffic to this crate. They get
-//! back batches of frames (encoded Raft messages), admission decisions, and snapshot chunks to
-//! send. Each of them only adds connection setup and a wire encoding. A *lane* is one of three
-//! independent, ordered channels of frames to a peer.
+//! back batches of messages to send, admission decisions, and snapshot chunks. Each transport only
+//! adds connection setup and a wire encoding.
+//!
+//! # Terms
+//!
+//! - A *frame* is one encoded Raft message.
+//! - A *lane* is one of three independent, ordered channels of frames to a peer.
+//! - A *caller* is a member that connects to this one. It identifies itself with a [`PeerHello`].
+//! - The *sink* is the [`Sink`](transport::Sink), through which a transport delivers incoming
+//!   traffic and delivery results to the local member.
 //!
 //! # Invariants
 //!
@@ -21,8 +28,9 @@
 //! - At most one connection attempt per peer is in progress, and all its lanes share the result.
 //! - A peer is reported as down only if it has no stream in either direction, and refuses
 //!   connections.
-//! - Frames use a connection that the peer has opened only while dialing fails, and only if its
-//!   [source](ConnectionSource) is trusted. RPCs and snapshots never do.
+//! - Frames fall back to an inbound connection (one that the peer has opened) only while dialing
+//!   fails, and only if that connection's [source](ConnectionSource) is trusted. RPCs and
+//!   snapshots always use dialed connections.
 //! - Every RPC and every snapshot reports exactly one result, no matter how it ends.
 //! - A snapshot counts as delivered only if the receiver has verified the sender's length and
 //!   checksum, and its sink has accepted the snapshot. etcd's protocol has neither a length nor a
@@ -32,7 +40,7 @@
 //!
 //! # What it does not know
 //!
-//! Sockets, certificates, and the contents of frames.
+//! This crate does not open sockets, verify certificates, or parse frames.
 //!
 //! # Where to start
 //!

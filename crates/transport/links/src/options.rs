@@ -13,7 +13,8 @@ pub const CALL_TIMEOUT: Duration = Duration::from_secs(7);
 /// The default timeout for connecting to a peer: one second plus etcd's default election timeout.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A rate limit for snapshots that are not throttled by a scheduler: half of a gigabit link.
+/// A fixed rate limit for sending snapshots, for use when no scheduler throttles them: half the
+/// bandwidth of a gigabit link.
 pub const SNAPSHOT_BYTES_PER_SECOND: NonZeroU64 = NonZeroU64::new(64 << 20).expect("not zero");
 
 /// This member's identity, and the limits and timeouts of its transport.

@@ -1,5 +1,9 @@
-//! The table of a member's peers. It passes outgoing messages, RPCs and snapshots to the right
-//! peer, and decides which incoming callers are admitted.
+//! The table of a member's peers. It passes outgoing Raft messages (frames), RPCs and snapshots to
+//! the right peer, and decides which callers (members that connect to this one) are admitted.
+//!
+//! A peer is *listed* if it is in the peer list that was passed to [`PeerTable::set_peers`]. An
+//! *unlisted* member belongs to this cluster, but is not in that list yet, for example because this
+//! member has not applied the entry that added it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,8 +24,8 @@ use crate::{
     RemotePeer, TrafficMeters,
 };
 
-/// The maximum number of unlisted members: callers from this cluster that are not in this member's
-/// peer list. More are admitted once some of them have become peers or have disappeared.
+/// The maximum number of unlisted members. Further ones are rejected until some of them have joined
+/// the peer list or have disconnected.
 const UNLISTED_MAX: usize = 16;
 
 /// The transport-specific means of connecting to peers.
@@ -60,8 +64,9 @@ struct PeerMaps<D: Dialer> {
     peers: BTreeMap<NodeId, Arc<RemotePeer<D>>>,
     /// Callers that claim to belong to this cluster, but are not in `peers`.
     unlisted: BTreeMap<NodeId, Arc<RemotePeer<D>>>,
-    /// Connections to the previous URLs of peers whose URLs have changed. They stay in use until
-    /// the new URLs respond, because a member is only restarted with its new URLs after the update.
+    /// For each peer whose URLs have changed, the entry that is still connected to its old URLs.
+    /// That entry stays in use until the new URLs respond, because an operator first updates the
+    /// URLs in the member list, and only then restarts the member with them.
     old_urls: BTreeMap<NodeId, Arc<RemotePeer<D>>>,
     removed: BTreeSet<NodeId>,
 }
@@ -103,7 +108,7 @@ impl<D: Dialer> PeerTable<D> {
     }
 
     /// Returns the listed or unlisted peer with this ID. After a URL change, returns the entry for
-    /// the old URLs as long as only that one is connected.
+    /// the old URLs for as long as the old URLs are connected and the new ones are not.
     pub fn get(&self, id: NodeId) -> Option<Arc<RemotePeer<D>>> {
         let maps = self.maps.read();
         let remote = maps.peers.get(&id).or_else(|| maps.unlisted.get(&id)).cloned();
@@ -182,9 +187,10 @@ impl<D: Dialer> PeerTable<D> {
     /// Registers a connection that the peer has opened, as a fallback for when dialing the peer
     /// fails.
     ///
-    /// Returns the frames to send on it, indexed by `Lane as usize`. These streams end when the
-    /// link is replaced, or when the peer is removed or changes its URLs. Returns `None` unless the
-    /// caller is a listed peer and `source` is trusted.
+    /// Returns a guard that keeps the connection registered, and a stream of outgoing frames for
+    /// each lane, indexed by `Lane as usize`. These streams end when a newer connection replaces
+    /// this one, or when the peer is removed or changes its URLs. Returns `None` unless the caller
+    /// is a listed peer and `source` is trusted.
     pub async fn offer_inbound(
         &self,
         from: NodeId,
@@ -333,6 +339,8 @@ impl<D: Dialer> PeerTable<D> {
         self.maps.read().removed.contains(&id)
     }
 
+    /// Creates the entry for a peer, and starts its tasks. `previous` is the entry that it
+    /// replaces.
     fn start_peer(&self, peer: Peer, previous: Option<&RemotePeer<D>>) -> Arc<RemotePeer<D>> {
         let remote = RemotePeer::new(Arc::clone(&self.local), peer, previous);
         (self.start_tasks)(&remote);

@@ -91,8 +91,9 @@ impl LaneQueue {
         reader
     }
 
-    /// Like [`new_reader`](Self::new_reader), for a connection that takes over from one that still
-    /// works. The frames that the earlier reader has dequeued still count as possibly lost.
+    /// Like [`new_reader`](Self::new_reader), for a new connection that replaces a working one. If
+    /// the new connection fails later, [`clear`](Self::clear) also reports the frames that the
+    /// earlier reader dequeued as possibly lost.
     pub fn replace_reader(self: &Arc<Self>) -> QueueReader {
         let mut state = self.lock();
         state.generation += 1;

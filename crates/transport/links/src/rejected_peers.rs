@@ -53,15 +53,15 @@ mod tests {
     fn each_change_is_reported_once() {
         let mut rejected = RejectedPeers::default();
         let foreign = Err(HelloRejection::ClusterMismatch);
-        assert!(!rejected.record(&caller(1, 2), Ok(())), "it was never refused");
+        assert!(!rejected.record(&caller(1, 2), Ok(())), "there is no earlier rejection");
         for caller in [caller(9, 2), caller(9, 3), caller(8, 2)] {
             assert!(rejected.record(&caller, foreign));
             assert!(!rejected.record(&caller, foreign));
         }
-        assert!(rejected.record(&caller(9, 2), Err(HelloRejection::Removed)), "for another reason");
+        assert!(rejected.record(&caller(9, 2), Err(HelloRejection::Removed)), "the reason changed");
         assert!(rejected.record(&caller(9, 2), Ok(())));
         assert!(!rejected.record(&caller(9, 2), Ok(())));
-        assert!(rejected.record(&caller(9, 2), foreign), "it was admitted in between");
+        assert!(rejected.record(&caller(9, 2), foreign), "admission resets the entry");
     }
 
     #[test]

@@ -1,5 +1,8 @@
-//! The state of one peer: its send queues, its connection status, and the tasks that serve it. Raft
-//! messages (frames) travel to the peer on three independent, ordered channels, called lanes.
+//! The state of one peer: its send queues, its connection status, and the tasks that serve it.
+//!
+//! Raft messages (frames) travel to the peer on three independent, ordered channels, called
+//! *lanes*. A lane normally uses a *dialed* connection, which this member has opened. While dialing
+//! fails, it falls back to the *inbound link*, a connection that the peer has opened.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -104,6 +107,7 @@ impl<D: Dialer> RemotePeer<D> {
         tasks.spawn_on(task, &self.link.local.runtime);
     }
 
+    /// Spawns a task that sends an RPC with a timeout, and reports the result through `pending`.
     pub(crate) fn spawn_call<F>(
         &self,
         mut pending: PendingCall,
@@ -135,8 +139,8 @@ impl<D: Dialer> RemotePeer<D> {
 }
 
 impl<D: Dialer> Drop for RemotePeer<D> {
-    /// Ends the frame streams of the inbound link: the peer was either removed, or has new URLs
-    /// against which its connection must be checked again.
+    /// Ends the frame streams of the inbound link. Either the peer was removed, or its URLs have
+    /// changed, in which case the source of its connection must be verified against the new URLs.
     fn drop(&mut self) {
         self.link.inbound_queues.iter().for_each(|queue| drop(queue.replace_reader()));
     }
@@ -164,7 +168,7 @@ impl<D: Dialer> PeerLink<D> {
         });
     }
 
-    /// Returns whether the peer is connected without relying on an inbound link.
+    /// Returns whether the heartbeat and append lanes both have a dialed connection.
     pub(crate) fn is_dialed(&self) -> bool {
         self.is_lane_dialed(Lane::Heartbeat) && self.is_lane_dialed(Lane::Append)
     }
@@ -187,8 +191,8 @@ impl<D: Dialer> PeerLink<D> {
         queues[lane as usize].push(frame)
     }
 
-    /// Replaces the inbound link. Returns its guard and its queue readers, indexed by `Lane as
-    /// usize`.
+    /// Replaces the inbound link. Returns the guard of the new link, and a queue reader for each
+    /// lane, indexed by `Lane as usize`.
     pub(crate) fn attach_inbound(
         self: &Arc<Self>,
     ) -> (InboundLink<D>, [QueueReader; Lane::ALL.len()]) {
@@ -211,6 +215,7 @@ impl<D: Dialer> PeerLink<D> {
         }
     }
 
+    /// Empties the inbound link's queues. Reports the peer as unreachable if frames may be lost.
     fn clear_inbound(&self) {
         if self.inbound_queues.iter().filter(|queue| queue.clear()).count() > 0 {
             self.local.sink.unreachable(self.peer.id);
@@ -256,7 +261,8 @@ impl<D: Dialer> PeerLink<D> {
     }
 
     /// Calls [`Sink::peer_down`](transport::Sink::peer_down) whenever the last tracked stream has
-    /// closed and the peer refuses connections. `refuses` must probe all its URLs. Never returns.
+    /// closed and the peer refuses connections. `is_refused` must try all of the peer's URLs, and
+    /// return whether every one refused the connection. Never returns.
     pub async fn watch_for_exit<F>(&self, refuses: impl Fn() -> F)
     where
         F: Future<Output = bool>,
@@ -335,6 +341,7 @@ impl<D: Dialer> PeerLink<D> {
         !self.is_sending_snapshot.swap(true, Ordering::AcqRel)
     }
 
+    /// Releases the slot that [`try_start_snapshot`](Self::try_start_snapshot) claimed.
     pub(crate) fn end_snapshot(&self) {
         self.is_sending_snapshot.store(false, Ordering::Release);
     }

@@ -1,5 +1,6 @@
-//! Both ends of a peer RPC, independent of the wire protocol. Every call reports exactly one
-//! result, no matter how it ends.
+//! The client and server sides of a peer RPC, independent of the wire protocol. Incoming requests
+//! and the results of outgoing ones go to the local member's [`Sink`]. Every outgoing RPC reports
+//! exactly one result, no matter how it ends.
 
 use std::sync::Arc;
 use std::time::Duration;

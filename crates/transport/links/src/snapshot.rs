@@ -8,9 +8,13 @@
 //!     ── "\0resume" · N · header, content from N on, end ───►
 //! ```
 //!
-//! The receiver's sink reads one uninterrupted source, and the final checksum covers the content of
-//! all connections. Releases up to 0.1.4 cannot resume: they reject the second stream because it
-//! has no content.
+//! To resume, the sender first opens a stream with the offset `u64::MAX`. The receiver rejects that
+//! stream, and reports how many bytes it has. The sender then opens another stream, and continues
+//! from that offset.
+//!
+//! The receiver's [`Sink`](transport::Sink) does not see the interruption, and the final checksum
+//! covers the content of all connections. Releases up to 0.1.4 cannot resume: they reject the
+//! offset query, because it has no content.
 //!
 //! A lost connection can look like the end of its stream. A sender that gives up therefore signals
 //! an abort explicitly, by sending a second header.

@@ -41,9 +41,9 @@ impl Timeouts {
     }
 }
 
-/// Wraps a sink that may block in [`Sink::frame`], as the test suite's sink does (a real member's
-/// never blocks). It uses `block_in_place`, so that Tokio moves the other tasks off the blocked
-/// thread.
+/// Wraps a sink that may block in [`Sink::frame`]. The test suite's sink does that, whereas a real
+/// member's sink never blocks. The wrapper uses `block_in_place`, so that Tokio moves the other
+/// tasks off the blocked thread.
 pub struct BlockingSink(pub Arc<dyn Sink>);
 
 impl Sink for BlockingSink {

@@ -1,3 +1,6 @@
+//! Tests the reconnect backoff with a paused clock. A *lane* here is one of several concurrent
+//! connections to the same peer.
+
 use std::cell::Cell;
 use std::future::pending;
 use std::time::Duration;
@@ -16,7 +19,7 @@ async fn attempt_that_times_out(
 ) -> Result<(), String> {
     let connect = async {
         attempt_count.set(attempt_count.get() + 1);
-        time::timeout(TIMEOUT, pending::<()>()).await.expect_err("the peer does not answer");
+        time::timeout(TIMEOUT, pending::<()>()).await.expect_err("the attempt times out");
         Err(LinkError::Broken(format!("attempt {} timed out", attempt_count.get())))
     };
     backoff.try_connect(connect).await.map_err(|error| error.to_string())
@@ -43,13 +46,13 @@ async fn the_backoff_doubles_until_the_peer_responds() {
         backoff
             .try_connect(async { Err::<(), _>(LinkError::NoResponse) })
             .await
-            .expect_err("it fails");
+            .expect_err("the attempt fails");
         let failed = Instant::now();
         backoff.wait().await;
         delays.push(failed.elapsed().as_millis());
     }
     assert_eq!(delays, [100, 200, 400, 800, 1000, 1000]);
-    backoff.try_connect(async { Ok(()) }).await.expect("it succeeds");
+    backoff.try_connect(async { Ok(()) }).await.expect("the attempt succeeds");
     backoff.reset();
     let failed = backoff.try_connect(async { Err::<(), _>(LinkError::NoUrl) }).await;
     assert_eq!(failed, Err(LinkError::NoUrl));
@@ -72,10 +75,10 @@ async fn an_incoming_connection_cuts_the_backoff_short() {
     let backoff = DialBackoff::default();
     let fail = || backoff.try_connect(async { Err::<(), _>(LinkError::NoResponse) });
     for _ in 0..4 {
-        fail().await.expect_err("it fails");
+        fail().await.expect_err("the attempt fails");
         backoff.wait().await;
     }
-    fail().await.expect_err("it fails");
+    fail().await.expect_err("the attempt fails");
     let start = Instant::now();
     tokio::join!(backoff.wait(), async { backoff.on_peer_connected() });
     assert_eq!(start.elapsed(), BACKOFF_MIN);

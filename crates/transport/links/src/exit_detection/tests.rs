@@ -1,3 +1,5 @@
+//! Tests the detection of an exited peer, with a paused clock and simulated connection probes.
+
 use std::cell::{Cell, RefCell};
 use std::future::{pending, ready};
 use std::time::Duration;
@@ -8,8 +10,7 @@ use super::{RETRIES_MAX, StreamTracker};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns whether the peer is reported as exited by the time that the paused clock has passed all
-/// timers.
+/// Returns whether the tracker reports an exit. Waits long enough for all probes to finish.
 async fn detects_exit<F>(tracker: &StreamTracker, refuses: impl Fn() -> F) -> bool
 where
     F: Future<Output = bool>,
@@ -20,7 +21,7 @@ where
 #[tokio::test(start_paused = true)]
 async fn an_exit_is_reported_once_after_the_last_stream_closes() {
     let tracker = StreamTracker::default();
-    assert!(!detects_exit(&tracker, || ready(true)).await, "it was never connected");
+    assert!(!detects_exit(&tracker, || ready(true)).await, "no stream was ever open");
     for _ in 0..2 {
         let (first, second) = (tracker.track_stream(), tracker.track_stream());
         drop(first);
@@ -28,7 +29,7 @@ async fn an_exit_is_reported_once_after_the_last_stream_closes() {
         let close = async move { drop(second) };
         let (is_reported, ()) = tokio::join!(detects_exit(&tracker, || ready(true)), close);
         assert!(is_reported);
-        assert!(!detects_exit(&tracker, || ready(true)).await, "the loss was reported");
+        assert!(!detects_exit(&tracker, || ready(true)).await, "the exit was already reported");
     }
 }
 

@@ -1,3 +1,5 @@
+//! Tests the eviction of unlisted members: those that have connected, but are not in the peer list.
+
 use transport::suite::Recorder;
 use units::ClusterId;
 

@@ -1,3 +1,5 @@
+//! Tests the batching, size limits and reader replacement of a lane's send queue.
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -7,6 +9,8 @@ use super::{
     BATCH_BYTES_MAX, BATCH_FRAMES_MAX, FRAMES_MAX, LANE_BYTES_MAX, LaneQueue, QueueReader,
 };
 
+/// Polls `reader` once. Returns `None` if it is pending, `Some(None)` if it has ended, and
+/// otherwise the number of frames in the batch.
 fn next_batch_len(reader: &mut QueueReader) -> Option<Option<usize>> {
     reader.next().now_or_never().map(|batch| batch.map(|batch| batch.len()))
 }
@@ -15,7 +19,7 @@ fn next_batch_len(reader: &mut QueueReader) -> Option<Option<usize>> {
 fn small_frames_are_batched() {
     let queue = Arc::new(LaneQueue::default());
     let mut reader = queue.new_reader();
-    assert_eq!(next_batch_len(&mut reader), None, "an empty queue has nothing yet");
+    assert_eq!(next_batch_len(&mut reader), None, "an empty queue is pending");
     for _ in 0..=BATCH_FRAMES_MAX {
         assert!(queue.push(Bytes::from_static(b"small")));
     }
@@ -59,6 +63,6 @@ fn a_replaced_reader_gets_no_more_frames() {
     assert!(queue.push(Bytes::from_static(b"frame")));
     assert_eq!(next_batch_len(&mut old_reader), Some(None));
     assert_eq!(next_batch_len(&mut reader), Some(Some(1)));
-    assert!(queue.clear(), "what a connection has taken is lost with it");
+    assert!(queue.clear(), "dequeued frames count as possibly lost");
     assert!(!queue.clear());
 }

@@ -1,5 +1,6 @@
-//! The receiving side of a snapshot transfer: feeds the chunks to the sink on a blocking thread,
-//! verifies the length and checksum, and waits for the sender to resume after a lost connection.
+//! The receiving side of a snapshot transfer: feeds the chunks to the local member's
+//! [`Sink`](transport::Sink) on a blocking thread, verifies the length and checksum, and waits for
+//! the sender to resume after a lost connection.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -50,6 +51,7 @@ struct TransferHandle {
 }
 
 enum TransferCommand {
+    /// Continues the transfer on a new connection, whose content starts at `offset`.
     Resume { offset: u64, messages: MessageStream, result_tx: TransferResultTx },
     Abort,
 }
@@ -125,6 +127,7 @@ impl<D: Dialer> IncomingSnapshots<D> {
         }
     }
 
+    /// Starts a blocking thread on which the sink reads the snapshot.
     fn start_transfer(
         &self,
         from: NodeId,
@@ -159,7 +162,7 @@ impl<D: Dialer> IncomingSnapshots<D> {
             // Free the transfer's slot first, because the peer may send its next snapshot as soon
             // as it has the result.
             drop(source.commands);
-            // The connection may be gone.
+            // Ignore a send error, because the connection may already be closed.
             drop(source.result_tx.send(result));
         });
         Ok(())
@@ -190,6 +193,7 @@ impl ChecksumAdapter {
     }
 }
 
+/// Passes the snapshot to the sink, blocks until the sink returns, and logs the result.
 fn run_sink<D: Dialer>(
     from: NodeId,
     source: &mut IncomingSource<D>,
@@ -294,6 +298,8 @@ impl<D: Dialer> IncomingSource<D> {
         Err(cause.unwrap_or_else(|| UnreadableSnapshot("the connection was lost".to_owned())))
     }
 
+    /// Continues the transfer from `messages` if `offset` equals the number of bytes received so
+    /// far. Otherwise rejects the new stream, and reports the correct offset to the sender.
     fn resume(&mut self, offset: u64, messages: MessageStream, result_tx: TransferResultTx) {
         if offset == self.received.bytes {
             (self.messages, self.result_tx) = (Some(messages), result_tx);

@@ -118,8 +118,8 @@ async fn transmit_resuming<D: Dialer, F: Future<Output = Result<u64, TransferErr
     mut snapshot: OutgoingSnapshot,
     transmit: impl Fn(Arc<PeerLink<D>>, OutgoingSnapshot) -> F,
 ) -> Result<u64, TransferError> {
-    // The last offset that the peer reported, and the time and cause of the first interruption
-    // since that offset advanced.
+    // `received_bytes` is the highest offset that the peer has reported. `interruption` is the time
+    // and cause of the first interruption since that offset last increased.
     let (mut received, mut interruption) = (0, None::<(Instant, String)>);
     loop {
         let reason = match transmit(Arc::clone(link), snapshot.clone()).await {
@@ -161,7 +161,8 @@ async fn transmit_resuming<D: Dialer, F: Future<Output = Result<u64, TransferErr
 pub struct OutgoingSnapshot {
     header: Bytes,
     content: Arc<Mutex<ReplayableSource>>,
-    /// The offset from which to resume, or `None` in the first attempt.
+    /// The offset from which to resume, or `None` in the first attempt. [`UNKNOWN_OFFSET`] means
+    /// that this attempt only queries the offset from the peer.
     resume_at: Option<u64>,
 }
 
@@ -169,7 +170,8 @@ pub struct OutgoingSnapshot {
 enum ReadAbort {
     /// The source failed.
     Source(UnreadableSnapshot),
-    /// The peer rejected the snapshot. Its response contains the reason.
+    /// The upload has stopped, or this attempt only queries the resume offset. In both cases, the
+    /// peer's rejection contains the details.
     Rejected,
 }
 
@@ -183,8 +185,8 @@ impl OutgoingSnapshot {
     /// Reads the snapshot at the configured rate, while `upload` sends the resulting messages.
     /// Returns the content length.
     ///
-    /// `upload` returns `Ok(Ok(()))` if the peer accepted the snapshot, `Ok(Err(reason))` if the
-    /// peer rejected it, and `Err` if the peer did not respond.
+    /// `upload` returns `Ok` if the peer accepted the snapshot, [`TransferError::Rejected`] if the
+    /// peer rejected it, and another error if the peer did not respond.
     ///
     /// # Errors
     ///
