@@ -81,8 +81,8 @@ pub(crate) async fn dial_with_ping_timeout(
             format!("{direct_error}; by HTTP/1.1: {tunnel_error}")
         })
     })?;
-    // Retry gRPC, in case the first attempt failed only because the peer was still starting. A
-    // tunnel is more expensive, and would stay in use.
+    // Retry a direct connection, in case the first attempt failed only because the peer was still
+    // starting. A tunnel costs more, and once chosen, it is used until it fails.
     if let Ok(channel) = dial_direct(link, url, ping_timeout).await {
         return Ok(channel);
     }
@@ -103,6 +103,7 @@ enum GrpcDialError {
     NoGrpc(String),
 }
 
+/// Opens an HTTP/2 connection without a tunnel, and checks that gRPC streaming works over it.
 async fn dial_direct(
     link: &GrpcLink,
     url: &str,
@@ -145,8 +146,8 @@ async fn dial_direct(
     Err(GrpcDialError::NoGrpc(reason))
 }
 
-/// A socket that signals when it is dropped. Wrapped in a [`Pin`], it forwards reads and writes to
-/// the inner socket.
+/// A socket that closes a oneshot channel when it is dropped. `Pin<WatchedSocket>` implements
+/// `AsyncRead` and `AsyncWrite` through `DerefMut`, which saves writing those impls by hand.
 struct WatchedSocket {
     socket: Box<dyn Stream>,
     _close_signal: oneshot::Sender<()>,

@@ -5,8 +5,9 @@ use futures_util::FutureExt;
 
 use crate::upgraded::receiving::read_frames;
 
-/// Returns the frames in `received`, up to the first error. The input must be shorter than
-/// `links::BATCH_BYTES_MAX`, at which the reader would yield to the runtime.
+/// Decodes the length-prefixed Raft messages (frames) in `received`, up to the first error. The
+/// input must be shorter than `links::BATCH_BYTES_MAX`, because the reader yields to the Tokio
+/// runtime after that many bytes, and this function has no runtime.
 pub fn decode_frames(received: &[u8], bytes_max: usize) -> Vec<Bytes> {
     let mut frames = Vec::new();
     let deliver = |frame| {
@@ -14,6 +15,6 @@ pub fn decode_frames(received: &[u8], bytes_max: usize) -> Vec<Bytes> {
         Ok(())
     };
     let result = read_frames(received, bytes_max, || (), deliver).now_or_never();
-    assert!(result.is_some(), "the reader notices the end of the connection");
+    assert!(result.is_some(), "the reader stops at the end of the input");
     frames
 }

@@ -1,6 +1,6 @@
-//! The sending side of one lane, which is an ordered channel of Raft messages to a peer. The lane
-//! starts as a gRPC stream, moves to an upgraded connection if the peer offers one, and reconnects
-//! after a failure.
+//! The sending side of one lane, which is an ordered channel of Raft messages (frames) to a peer.
+//! The lane starts as a gRPC stream, moves to a raw connection opened with an HTTP/1.1 upgrade if
+//! the peer offers that, and reconnects after a failure.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -30,7 +30,8 @@ pub(crate) async fn run(link: Arc<GrpcLink>, lane: Lane) {
     loop {
         let was_disconnected = !link.is_lane_dialed(Lane::Heartbeat);
         let reason = connect_and_send(&link, lane).await;
-        // An attempt that started during a partition can fail after the partition has healed.
+        // An attempt that started during a partition can fail after the partition has healed. In
+        // that case, the heartbeat lane has connected in the meantime, but this lane has not.
         let has_reconnected =
             was_disconnected && link.is_lane_dialed(Lane::Heartbeat) && !link.is_lane_dialed(lane);
         // The lane was connected since the last warning, so log even a repeated error.
@@ -38,9 +39,10 @@ pub(crate) async fn run(link: Arc<GrpcLink>, lane: Lane) {
             last_error.clear();
         }
         link.set_lane_dialed(lane, None);
-        // Drop the queued frames, which would be stale by the time a retry succeeds. Keep them if
-        // the peer has just come back, because no member retries a forwarded write. Frames that
-        // were already sent may also have been lost.
+        // Drop the queued frames, which would be stale by the time a retry succeeds. If any were
+        // dropped or may have been lost in flight, report the peer as unreachable. Keep the frames
+        // if the peer has just reconnected: they may include a write that was forwarded to the
+        // leader, and such a write is never resent.
         if !has_reconnected && queue.clear() {
             link.local.sink.unreachable(link.peer.id);
         }
@@ -83,8 +85,8 @@ async fn connect_and_send(link: &GrpcLink, lane: Lane) -> String {
         socket = upgrade(link, lane), if can_upgrade => socket,
     };
     // Replacing the queue's reader ends the gRPC request stream. The peer ends its response once it
-    // has delivered all frames of that stream, so waiting for that keeps later frames from
-    // overtaking them.
+    // has delivered all frames of that stream. Wait for the end of the response before sending on
+    // the new connection, so that frames stay in order.
     let frames = link.queues[lane as usize].replace_reader();
     match upgraded::pong_until(&mut socket, response.message()).await {
         Ok(Ok(_)) => drop(response),

@@ -28,9 +28,9 @@
 //! - Each lane to a dialed peer has its own connection, so a full flow-control window or a lost
 //!   packet on one lane does not delay another.
 //! - Frames stay queued only while their lane is connecting. If that fails, they are dropped.
-//! - Connections to a peer are opened one at a time. After a failure, none is attempted until the
-//!   backoff expires, which an incoming connection from that peer cuts short. The only exception is
-//!   the upgrade of a lane that the peer has already accepted.
+//! - Connections to a peer are opened one at a time. After a failure, the next attempt waits until
+//!   the backoff expires or the peer connects to this member. Only the upgrade of an already open
+//!   lane is exempt from these rules.
 //! - When the last lane to or from a peer closes, its URLs are probed immediately. If all of them
 //!   refuse the connection, the peer is reported as down.
 //! - The invariants of the `links` crate apply: which callers are admitted, when a snapshot counts
@@ -46,7 +46,8 @@
 //!
 //! # What it does not know
 //!
-//! The contents of frames, which server owns the peer port, and the other services on that port.
+//! This crate does not parse frames, and does not depend on the server that owns the peer port or
+//! on the other services on that port.
 //!
 //! # Where to start
 //!

@@ -21,10 +21,11 @@ use urls::{EndpointTarget, Url};
 
 use crate::wire;
 
-/// How long a connection may be idle before it is pinged, and how long the ping may take. A
-/// vanished peer is thus detected within five seconds, as in etcd. The timeout survives a
-/// three-second partition, after which TCP retransmits the ping at about 3.3 s.
+/// How long a connection may be idle before it is pinged. Together with [`PING_TIMEOUT`], this
+/// detects a vanished peer within five seconds, as in etcd.
 pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a ping may take. A connection survives a three-second partition, because TCP
+/// retransmits the ping after about 3.3 s.
 pub(crate) const PING_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The HTTP/2 flow-control window of a stream and of a connection, in bytes. It covers a 32 ms
@@ -42,8 +43,8 @@ pub(crate) struct GrpcDialer {
     pub(crate) pending_tunnels: PendingTunnels,
 }
 
-/// The outgoing byte streams of the tunnels that this member is opening, by tunnel ID. An entry
-/// stays until the peer connects back to claim it.
+/// The outgoing byte streams of the HTTP/1.1 tunnels that this member is opening, by tunnel ID. An
+/// entry stays until the peer connects back to read its stream (see the `tunnel` module).
 #[derive(Default)]
 pub(crate) struct PendingTunnels(pub(crate) Mutex<BTreeMap<String, DuplexStream>>);
 

@@ -1,8 +1,9 @@
 //! Support for one-way connectivity: a member that cannot dial a peer sends its Raft messages
 //! (frames) over a connection that the peer has opened.
 //!
-//! Each member keeps a `ReverseFrames` call open on its RPC connection to every peer. The call
-//! stays idle as long as that peer's own outgoing connections work.
+//! Each member keeps a `ReverseFrames` call open on its RPC connection to every peer. The peer
+//! sends frames in the response stream, but only while its own outgoing connections fail. Each
+//! batch is labeled with its lane, which is one of three ordered channels of frames.
 
 use std::sync::Arc;
 use std::task::Poll;
@@ -59,6 +60,7 @@ pub(crate) async fn serve_reverse_frames(
     let source = *request.extensions().get::<ConnectionSource>().ok_or_else(untrusted)?;
     let (inbound, mut lanes) = peers.offer_inbound(from, source).await.ok_or_else(untrusted)?;
     let batches = stream::poll_fn(move |context| {
+        // Capture the guard, so that the link stays registered for as long as this stream exists.
         let _inbound = &inbound;
         // Poll the lanes in order of urgency.
         for (lane, reader) in (0..).zip(&mut lanes) {
@@ -71,6 +73,7 @@ pub(crate) async fn serve_reverse_frames(
     Ok(batches.boxed())
 }
 
+/// Calls `ReverseFrames` on the peer, and delivers the frames in the response to the sink.
 async fn receive(link: &GrpcLink, channel: &Channel) -> Result<(), Status> {
     let mut client = PeerClient::new(channel.clone())
         .max_decoding_message_size(message_bytes_max(&link.local.options));

@@ -35,6 +35,8 @@ pub(crate) async fn transmit(
     snapshot.send_with(&link.local, |messages| upload(&link, client, messages)).await
 }
 
+/// Streams `messages` to the peer, and waits for its response. Fails if the peer reads nothing for
+/// [`STALL_TIMEOUT`].
 async fn upload(
     link: &GrpcLink,
     mut client: PeerClient<Channel>,

@@ -28,8 +28,7 @@ pub struct Grpc {
 }
 
 impl Grpc {
-    /// Creates a transport without peers. Connections to `https` URLs use the TLS settings in
-    /// `security`.
+    /// Creates a transport without peers. Connections to `https` URLs use `tls_settings`.
     #[must_use]
     pub fn new(
         options: Options,
@@ -75,9 +74,9 @@ impl Grpc {
     /// Returns the endpoints for incoming connections, which the caller must serve on the peer port
     /// over HTTP/2.
     ///
-    /// Frames are cheaper if the server also supports HTTP/1.1 upgrades. To reach peers that cannot
-    /// be dialed, the server must add a [`ConnectionSource`](crate::ConnectionSource) to the
-    /// extensions of each request.
+    /// Raft messages use less CPU time if the server also supports HTTP/1.1 upgrades. To reach
+    /// peers that cannot be dialed, the server must add a
+    /// [`ConnectionSource`](crate::ConnectionSource) to the extensions of each request.
     pub fn router(&self) -> Router {
         let message_bytes_max = link::message_bytes_max(&self.peers.local().options);
         let service = PeerServer::new(GrpcPeerService::new(Arc::clone(&self.peers)))

@@ -76,8 +76,8 @@ pub(crate) async fn open(link: &GrpcLink) -> Result<Box<dyn Stream>, StdError> {
     Ok(Box::new(join(reader, writer)))
 }
 
-/// Returns the tunnel endpoints, which serve `inner` inside each tunnel. The tunnels close when the
-/// last clone of the router is dropped.
+/// Returns the tunnel endpoints, which serve `tunneled_routes` inside each tunnel. The tunnels
+/// close when the last clone of the router is dropped.
 pub(crate) fn router(peers: Arc<GrpcPeers>, inner: Router) -> Router {
     let (tunnels, local) = (Arc::new(Mutex::new(JoinSet::new())), Arc::clone(peers.local()));
     let accept = move |Path(id): Path<String>, headers: HeaderMap| async move {
@@ -134,6 +134,7 @@ async fn connect_back(
     Err(reject(&reason))
 }
 
+/// Runs an HTTP/2 server on the accepting side of a tunnel, until the tunnel closes.
 async fn serve(socket: Box<dyn Stream>, inner: Router) {
     let served = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
@@ -175,6 +176,7 @@ async fn open_download(link: &GrpcLink, url: &str, path: &str) -> Result<DuplexS
     // Allow two connect timeouts, because the peer connects back to this member before it responds.
     let (response, connection) =
         time::timeout(2 * link.local.options.connect_timeout, send_request).await??;
+    // The peer responds with 410 Gone if this member was removed from the cluster.
     if response.status() == StatusCode::GONE && !path.ends_with("/back") {
         link.local.sink.removed(link.peer.id);
     }

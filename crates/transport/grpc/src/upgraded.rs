@@ -1,6 +1,7 @@
 //! Carries a lane (an ordered channel of Raft messages, or frames) without HTTP/2. The lane opens
 //! as a gRPC stream, and then moves to a raw connection opened with an HTTP/1.1 upgrade. On such a
-//! connection, a sender can write to the socket directly, without going through a task.
+//! connection, the thread that queues a frame can write it to the socket directly, without waking
+//! another task.
 //!
 //! ```text
 //!   sender                                                  receiver

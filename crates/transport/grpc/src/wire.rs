@@ -1,5 +1,6 @@
 //! The generated protobuf types of the peer protocol, and its gRPC metadata: the caller's identity
-//! (its *hello*), the lane of a stream, the upgrade offer, and rejection reasons.
+//! (its *hello*), the *lane* (ordered channel of Raft messages) that a stream carries, the offer of
+//! an HTTP/1.1 upgrade, and rejection reasons.
 
 use links::{HelloRejection, PeerHello, lane_name};
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
@@ -62,8 +63,8 @@ pub(crate) fn read_rejection(status: &Status) -> Option<HelloRejection> {
         .find(|rejection| name.as_bytes() == rejection_name(*rejection).as_bytes())
 }
 
-/// Describes why a call failed. A status with a source stands for a local error and has only a
-/// generic message, so its root cause is used instead.
+/// Describes why a call failed. If the status has a source, it wraps a local transport error and
+/// its own message is generic, so this returns the root cause instead.
 pub(crate) fn describe_status(status: &Status) -> String {
     std::error::Error::source(status).map_or_else(|| status.message().to_owned(), tls::innermost)
 }

@@ -15,7 +15,8 @@ use units::{ClusterId, NodeId};
 const LOCAL: NodeId = NodeId(1);
 const PEER: NodeId = NodeId(2);
 
-/// How long the peer may take to respond. All lanes start connecting within this time.
+/// How long the peer may take to respond. It is long enough that all of the transport's connections
+/// to the peer are waiting to dial before the first attempt times out.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Returns whether the other side has closed the connection.
@@ -37,10 +38,11 @@ fn bind_proxy() -> TcpListener {
 
 /// Starts a member whose only peer is behind the proxy. It connects from `local_address`.
 fn start_member(proxy: &TcpListener, local_address: Option<IpAddr>) -> (Grpc, Runtime) {
-    // With a second worker, the next attempt could overtake the task that closes a connection.
+    // Use one worker. With two, the next attempt could start before the background task has closed
+    // the previous connection.
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime = runtime.expect("a runtime can be built");
-    let address = proxy.local_addr().expect("a bound listener has one");
+    let address = proxy.local_addr().expect("the listener is bound");
     let options = Timeouts::Unlimited.options(ClusterId(0xc1), LOCAL, Vec::new());
     let options = Options { connect_timeout: CONNECT_TIMEOUT, local_address, ..options };
     let sink = Recorder::new();
@@ -55,8 +57,8 @@ fn one_connection_is_tried_at_a_time() {
     let (grpc, runtime) = start_member(&proxy, None);
     let mut previous: Option<TcpStream> = None;
     for _ in 0..4 {
-        let (stream, _) = proxy.accept().expect("it is tried again");
-        assert!(previous.is_none_or(|previous| is_closed(&previous)), "two connections at a time");
+        let (stream, _) = proxy.accept().expect("the member dials again");
+        assert!(previous.is_none_or(|previous| is_closed(&previous)), "two connections are open");
         previous = Some(stream);
     }
     drop(grpc);
@@ -67,7 +69,7 @@ fn one_connection_is_tried_at_a_time() {
 fn connections_come_from_the_local_address() {
     let (proxy, from) = (bind_proxy(), IpAddr::from([127, 0, 0, 3]));
     let (grpc, runtime) = start_member(&proxy, Some(from));
-    let (_, address) = proxy.accept().expect("the peer is connected to");
+    let (_, address) = proxy.accept().expect("the member dials the peer");
     assert_eq!(address.ip(), from);
     drop(grpc);
     runtime.shutdown_background();

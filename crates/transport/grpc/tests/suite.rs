@@ -48,9 +48,9 @@ struct Security {
 
 impl Security {
     fn new() -> Self {
-        let directory = TempDir::new().expect("a folder can be created");
+        let directory = TempDir::new().expect("a directory can be created");
         let mut settings =
-            Authority::new("an authority").settings(directory.path(), Subject::here("member"));
+            Authority::new("test CA").settings(directory.path(), Subject::here("member"));
         settings.checks_addresses = true;
         Self { settings, _directory: directory }
     }
@@ -82,7 +82,7 @@ impl Loopback {
 
 impl World for Loopback {
     fn peer(&mut self, id: NodeId) -> Peer {
-        let address = self.port(id).listener.local_addr().expect("a bound listener has one");
+        let address = self.port(id).listener.local_addr().expect("the listener is bound");
         let scheme = if self.security.is_some() { "https" } else { "http" };
         Peer { id, urls: vec![format!("{scheme}://{address}")] }
     }
@@ -194,7 +194,7 @@ fn frames_stay_in_order_when_lanes_move_to_upgraded_connections() {
         let _peer = world.start(ClusterId(0xc1), PEER, events.clone());
         local.set_peers(&peers);
         let (connections, mut sent) = (Arc::clone(&world.port(PEER).http_connections), Vec::new());
-        until("only the connection for requests and reverse frames speaks HTTP", || {
+        until("all lanes are upgraded, so only the RPC connection uses HTTP", || {
             for number in sent.len()..sent.len() + 5 * IN_FLIGHT {
                 let frame = Bytes::from(format!("{number:200}"));
                 local.send(PEER, Lane::Append, frame.clone());
@@ -222,9 +222,9 @@ fn only_a_member_of_the_cluster_gets_an_upgrade() {
              Upgrade: etcdd-frames/{version}\r\netcdd-lane: append\r\n\
              x-etcd-cluster-id: {cluster}\r\nx-server-from: {from}\r\nx-raft-to: 1\r\n\r\n"
         );
-        let mut stream = TcpStream::connect(&address).expect("it listens");
-        stream.write_all(request.as_bytes()).expect("it is open");
-        let status = read_to_string(stream.take(12)).expect("it answers");
+        let mut stream = TcpStream::connect(&address).expect("the member is listening");
+        stream.write_all(request.as_bytes()).expect("the connection is open");
+        let status = read_to_string(stream.take(12)).expect("the member responds");
         assert_eq!(status, format!("HTTP/1.1 {code}"), "{request}");
     }
 }

@@ -56,10 +56,11 @@ fn accept(
     // Reap finished tasks, whose results a `JoinSet` would otherwise keep.
     while lanes.try_join_next().is_some() {}
     lanes.spawn(async move {
-        // If this HTTP server does not support upgrades, the sender gets no ping, and logs the
-        // failure.
+        // This fails if the HTTP server does not support upgrades. The sender then receives no
+        // ping, and logs the failure.
         let Ok(socket) = upgrade.await else { return };
-        // A removed peer is just disconnected here. It is told the reason when it reconnects.
+        // If the peer has been removed, this only closes the connection. The peer receives the
+        // rejection reason when it reconnects.
         let deliver = |frame| lane.deliver(frame).map_err(io::Error::other);
         let Err(error) = receive(TokioIo::new(socket), bytes_max, deliver).await;
         lane.record_failure(&error);
@@ -74,8 +75,8 @@ pub(super) async fn receive(
     deliver: impl FnMut(Bytes) -> io::Result<()>,
 ) -> io::Result<Infallible> {
     let (frames, pings) = tokio::io::split(socket);
-    // A failed ping needs no handling: reads then fail too, after the frames that have already
-    // arrived.
+    // Ignore a failure to write a ping, because reading then fails too, once the frames that have
+    // already arrived are delivered. The `JoinSet` aborts the task when this function ends.
     let mut ping_task = JoinSet::new();
     ping_task.spawn(send_pings(pings));
     let silent_intervals = AtomicU32::new(0);

@@ -33,8 +33,8 @@ use urls::EndpointTarget;
 use super::{PATH, PONG, timed_out, upgrade_headers};
 use crate::link::{GrpcLink, PING_INTERVAL, PING_TIMEOUT, connector_for, lane_request};
 
-/// The most bytes that a thread writes inline when it queues a frame. With TLS, that takes some ten
-/// microseconds.
+/// The maximum number of bytes that a thread writes inline when it queues a frame. With TLS, that
+/// takes on the order of ten microseconds.
 const INLINE_BYTES_MAX: usize = 64 << 10;
 
 /// Frames up to this size are copied into one buffer with their length prefix, because each slice
@@ -126,12 +126,13 @@ async fn send_with_yields(writer: &Mutex<UpgradedWriter<impl Stream>>) -> io::Re
     }
 }
 
+/// The write half of an upgraded connection. The lane's task and [`WriteOnWake`] share it.
 struct UpgradedWriter<S> {
     socket: WriteHalf<S>,
     frames: QueueReader,
     /// The waker for `frames`. It is registered only when all earlier frames have been written.
     on_frame: Waker,
-    /// The unwritten remainder of one batch. No buffer is empty.
+    /// The unwritten remainder of one batch. None of these buffers is empty.
     unsent: VecDeque<Bytes>,
     /// The error from an inline write on another thread, stored until the task returns it.
     error: Option<io::Error>,
@@ -174,6 +175,7 @@ impl<S: Stream> UpgradedWriter<S> {
         Poll::Ready(Ok(()))
     }
 
+    /// Appends a batch to `unsent`, with a length prefix before each frame.
     fn encode(&mut self, batch: Vec<Bytes>) -> io::Result<()> {
         let mut copied = Vec::new();
         for frame in batch {
@@ -191,6 +193,7 @@ impl<S: Stream> UpgradedWriter<S> {
         Ok(())
     }
 
+    /// Writes and flushes everything in `unsent`.
     fn poll_write(&mut self, task: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.unsent.is_empty() {
             let mut slices = [IoSlice::new(&[]); IO_SLICES_MAX];
