@@ -14,12 +14,13 @@ use std::time::{Duration, Instant};
 use quinn::congestion::{Bbr, BbrConfig, Controller, ControllerFactory, Cubic, CubicConfig};
 use quinn_proto::RttEstimator;
 
-/// The round-trip time from which a peer counts as distant. Round trips within a city are shorter,
-/// even with queuing, and those between cities are longer.
+/// The minimum round-trip time at which a peer counts as distant. Round trips within a city are
+/// shorter, even with queuing, and those between cities are longer.
 const FAR_RTT: Duration = Duration::from_millis(10);
 
 /// The cap on BBR's congestion window, in bytes: 32 ms at 1 Gbit/s. `quinn`'s BBR grows its window
-/// without limit while the sender does not fill it, and members rarely do.
+/// without limit as long as the sender does not fill it, and a member rarely has enough data to
+/// fill it.
 const BBR_WINDOW_BYTES_MAX: u64 = 4 << 20;
 
 /// Creates the congestion controllers of new connections.
@@ -54,8 +55,8 @@ impl ControllerFactory for CubicOrBbrFactory {
 struct CubicOrBbr {
     cubic: Cubic,
     bbr: Bbr,
-    /// Whether the minimum round-trip time so far is at least [`FAR_RTT`]. A single slow round trip
-    /// proves nothing, because queuing or a busy CPU can cause it.
+    /// Whether the minimum round-trip time so far is at least [`DISTANT_RTT_MIN`]. A single slow
+    /// round trip proves nothing, because queuing or a busy CPU can cause it.
     is_far: bool,
 }
 

@@ -45,8 +45,8 @@ pub(crate) enum QuicLinkState {
     /// The peer is connected.
     Open {
         connection: Connection,
-        /// The peer's incarnation when the connection was opened. It changes when the peer
-        /// restarts.
+        /// The peer's incarnation when the connection was opened. An incarnation is an ID that
+        /// changes each time the peer restarts.
         incarnation: u64,
     },
 }

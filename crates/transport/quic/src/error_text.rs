@@ -19,7 +19,8 @@ pub(crate) fn describe_error(error: &ConnectionError) -> String {
     }
 }
 
-/// Describes why a handshake failed. If this side rejected a certificate, that takes precedence.
+/// Describes why a handshake failed. If this side rejected the peer's certificate, describes
+/// `certificate_error` instead of the less specific `error`.
 pub(crate) fn describe_handshake_error(
     error: &ConnectionError,
     certificate_error: Option<&Refused>,

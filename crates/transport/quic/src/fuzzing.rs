@@ -1,4 +1,5 @@
-//! Entry points for fuzzing the parsers of frame streams and of the hello message.
+//! Entry points for fuzzing the parsers in `wire`: the one for a stream of Raft messages (frames),
+//! and the one for the hello message with which a member identifies itself.
 
 use bytes::Bytes;
 

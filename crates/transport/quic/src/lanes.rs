@@ -38,6 +38,7 @@ pub(crate) fn connection_lost(error: ConnectionError) -> StreamFailure {
     StreamFailure::Lost(describe_error(&error))
 }
 
+/// Returns the lane's stream priority. `quinn` sends data with a higher priority first.
 fn priority(lane: Lane) -> i32 {
     match lane {
         Lane::Heartbeat => 3,

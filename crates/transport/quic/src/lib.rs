@@ -9,8 +9,9 @@
 //!
 //! Raft messages (*frames*) travel on three independent, ordered channels per peer, called *lanes*.
 //! The transport accepts connections on UDP sockets that the caller has bound. A *tunnel* is a
-//! connection that carries HTTP from a client that is not a member, or not yet. The transport hands
-//! it to the caller. The `wire` module defines the encoding of the streams.
+//! connection that carries HTTP requests from a non-member, such as a member that has not joined
+//! yet. The transport passes each tunnel to the caller's HTTP server. The `wire` module defines the
+//! encoding of the streams.
 //!
 //! # What it is good for
 //!
@@ -26,8 +27,8 @@
 //!
 //! - Each lane has its own stream, and urgent lanes are sent first. A heartbeat never waits for
 //!   entries or for a snapshot, even if their packets are lost or the peer does not read them.
-//! - A member sends its hello, which identifies it, before anything else. Until then, a client may
-//!   only open one stream and send 64 KiB.
+//! - A member first sends a *hello*, a message that identifies it. Until the hello is accepted, a
+//!   client may only open one stream and send 64 KiB.
 //! - No data is sent before the handshake is complete, and TLS sessions are never resumed. So there
 //!   is no 0-RTT data, which an attacker could replay.
 //! - Flow-control windows bound a peer's unread data. The frame size limit bounds the additional
@@ -38,8 +39,10 @@
 //! # Known limits
 //!
 //! - Two members have one connection per direction, and all traffic in that direction shares a
-//!   congestion window. If a path's latency rises while it is in use, it keeps the congestion
-//!   controller for low latency. `quinn` considers its BBR experimental (see `congestion`).
+//!   congestion window.
+//! - The congestion controller is chosen by the lowest round-trip time so far, so a connection
+//!   stays on Cubic if its latency rises later. Distant peers use BBR, which `quinn` considers
+//!   experimental. See the `congestion` module.
 //! - The network must allow UDP datagrams of 1200 bytes. The transport probes for a larger MTU.
 //! - If a peer vanishes without closing its connection, this member detects that after five
 //!   seconds, or when the peer reconnects.
@@ -49,7 +52,7 @@
 //!
 //! # What it does not know
 //!
-//! The contents of frames, and the HTTP requests and responses in tunnels.
+//! This crate does not parse frames, or the HTTP requests and responses in tunnels.
 //!
 //! # Where to start
 //!

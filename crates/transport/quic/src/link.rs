@@ -1,5 +1,6 @@
-//! The outgoing QUIC connection to one peer: connects, sends this member's hello, writes the Raft
-//! messages (frames) of all three lanes, and reconnects after a failure.
+//! The outgoing QUIC connection to one peer: connects, sends the *hello* that identifies this
+//! member, writes the Raft messages (frames) of all three *lanes* (ordered channels), and
+//! reconnects after a failure.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -31,7 +32,7 @@ struct Disconnection {
 }
 
 /// Keeps the peer connected until the task is dropped. `incarnation` identifies this run of the
-/// local transport, see `wire`.
+/// local transport, so that the peer can detect a restart.
 pub(crate) async fn run(link: Arc<QuicLink>, incarnation: u64) {
     let mut last_error = String::new();
     loop {
@@ -42,8 +43,8 @@ pub(crate) async fn run(link: Arc<QuicLink>, incarnation: u64) {
             last_error.clear();
         }
         Lane::ALL.into_iter().for_each(|lane| link.set_lane_dialed(lane, None));
-        // Drop the queued frames, which would be stale by the time a retry succeeds. Frames that
-        // were already sent may also have been lost.
+        // Drop the queued frames, which would be stale by the time a retry succeeds. If any were
+        // dropped or may have been lost in flight, report the peer as unreachable.
         let lanes_with_losses = link.queues.iter().filter(|queue| queue.clear()).count();
         if lanes_with_losses > 0 {
             link.local.sink.unreachable(link.peer.id);

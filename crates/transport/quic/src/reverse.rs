@@ -21,10 +21,11 @@ use crate::lanes::{connection_lost, open_lanes, send_frames};
 use crate::tuning;
 use crate::wire::{self, StreamFailure};
 
-/// The delay before offering the connection again, after the peer was unknown or changed its URLs.
+/// The delay before registering the connection as a fallback again. Registration fails while the
+/// peer is not in the peer list or not trusted, and ends when the peer's URLs change.
 const OFFER_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Offers an accepted connection as a fallback route for frames to the peer `to`. Runs until the
+/// Registers an accepted connection as a fallback route for frames to the peer `to`. Runs until the
 /// task is dropped.
 pub(crate) async fn send(
     peers: Arc<QuicPeers>,
@@ -38,8 +39,8 @@ pub(crate) async fn send(
             None => ConnectionSource::Address(connection.remote_address().ip()),
         };
         if let Some((_inbound, frames)) = peers.offer_inbound(to, source).await {
-            // Errors can be ignored: if the connection is lost, its owner reports that and drops
-            // this task.
+            // Errors can be ignored: if the connection is lost, the task that serves the connection
+            // handles that, and aborts this task.
             join_all(
                 streams.iter_mut().zip(frames).map(|(stream, frames)| send_frames(stream, frames)),
             )

@@ -14,7 +14,7 @@ use crate::lanes::connection_lost;
 use crate::link::{self, RPC_PRIORITY};
 use crate::wire::{self, StreamFailure};
 
-/// The first byte sent back, which says whether a response record follows.
+/// The first byte of the reply, which indicates whether a response record follows.
 const NO_RESPONSE: u8 = 0;
 const HAS_RESPONSE: u8 = 1;
 
@@ -50,9 +50,11 @@ async fn exchange(
     }
 }
 
-/// Serves one request. `read_budget` has one permit per byte of the maximum frame size, and is
-/// shared by all of a peer's requests while they are being read. Together, they therefore never
-/// occupy more memory than one frame.
+/// Serves one request.
+///
+/// `read_budget` is a semaphore that all of a peer's requests share, with as many permits as the
+/// largest frame has bytes. A request holds one permit per byte while it is being read. A peer's
+/// incomplete requests therefore never occupy more memory than one frame.
 pub(crate) async fn serve(
     peers: &QuicPeers,
     from: NodeId,

@@ -1,6 +1,8 @@
 //! The server side of the QUIC transport. It accepts connections, and receives Raft messages
-//! (frames), RPCs and snapshots from members, and HTTP tunnels from other clients. Frames arrive on
-//! one stream per lane, which is an ordered channel for one class of traffic.
+//! (frames), RPCs and snapshots from members, and HTTP tunnels from other clients.
+//!
+//! A member first identifies itself with a *hello* message. Its frames then arrive on one stream
+//! per *lane*, which is an ordered channel for one class of traffic.
 
 use std::convert::Infallible;
 use std::io;
@@ -43,7 +45,8 @@ const CHUNKS_MAX: usize = 16;
 /// How long a client may take to send its hello after the TLS handshake.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The maximum lifetime of a tunnel. It exceeds the time that a member may take to respond.
+/// The maximum lifetime of a tunnel. It is longer than a member may take to respond to the HTTP
+/// request in the tunnel.
 const TUNNEL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The server side of a TLS handshake.
@@ -57,7 +60,7 @@ pub(crate) struct QuicServer {
     /// Whether a client's certificate must be valid for the address that the client connects from.
     pub(crate) checks_addresses: bool,
     pub(crate) tunnels: mpsc::Sender<QuicTunnel>,
-    /// Identifies this run of the local transport, see `wire`.
+    /// Identifies this run of the local transport, so that peers can detect a restart.
     pub(crate) incarnation: u64,
     /// One permit for each connection that may still be accepted.
     pub(crate) connection_permits: Arc<Semaphore>,
@@ -85,8 +88,9 @@ impl QuicServer {
         let address = socket.local_addr()?;
         let bind = || {
             tuning::enlarge_socket_buffers(&socket)?;
-            // Each handshake gets its own configuration in `accept`. This one is needed for `quinn`
-            // to accept connections at all, and it reports invalid certificate files at startup.
+            // Each handshake gets its own configuration in `accept`. But `quinn` only accepts
+            // connections if the endpoint has one too, and building it here detects invalid
+            // certificate files at startup.
             let (config, _) = self.config().map_err(io::Error::other)?;
             Endpoint::new(tuning::endpoint_config(), Some(config), socket, Arc::new(TokioRuntime))
         };
@@ -238,7 +242,8 @@ impl QuicServer {
             return Ok(None);
         }
         self.close_if_restarted(caller.from, incarnation);
-        // Raise the strict limits that apply to unidentified clients, see `tuning`.
+        // The client is a member, so raise the strict limits that `tuning` sets for unidentified
+        // clients.
         connection.set_max_concurrent_uni_streams(VarInt::from_u32(Lane::ALL.len() as u32));
         connection.set_max_concurrent_bi_streams(VarInt::from_u32(tuning::MEMBER_STREAMS_MAX));
         connection.set_receive_window(VarInt::from_u32(tuning::MEMBER_WINDOW_BYTES));
@@ -278,7 +283,7 @@ impl QuicServer {
                 Some(result) = streams.join_next() => {
                     match result {
                         Ok(Err(failure @ StreamFailure::Violation(_))) => return Err(failure),
-                        // The other streams may be intact.
+                        // Keep the connection, because its other streams may still work.
                         Ok(Err(StreamFailure::Lost(reason))) => {
                             debug!("error" = reason, "a stream ended");
                         }

@@ -15,7 +15,7 @@ use crate::dialer::{QuicDialer, QuicLink};
 use crate::link::{self, SNAPSHOT_PRIORITY};
 use crate::wire::{self, StreamFailure};
 
-/// The first byte of the response, which says whether the receiver accepted the snapshot.
+/// The first byte of the response, which indicates whether the receiver accepted the snapshot.
 const REJECTED: u8 = 0;
 const ACCEPTED: u8 = 1;
 
@@ -57,7 +57,8 @@ async fn upload(
     let mut response = std::pin::pin!(read_response(&mut recv));
     tokio::select! {
         response = &mut response => return response,
-        // Ignore a send error: the peer may have rejected the snapshot, and its response says why.
+        // Ignore a send error: the peer may have rejected the snapshot, in which case its response
+        // contains the reason.
         _ = sending => {}
     }
     let response = time::timeout(STALL_TIMEOUT, response).await;

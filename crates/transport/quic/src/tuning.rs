@@ -40,7 +40,8 @@ const UNACKNOWLEDGED_BYTES_MAX: u64 = 2 * MEMBER_WINDOW_BYTES as u64;
 /// allows more, but a batch of Raft messages is rarely larger.
 const DATAGRAM_BYTES_MAX: u16 = 8_952;
 
-/// The most bytes that a connection may send before the peer has acknowledged any (RFC 9002, 7.2).
+/// The limit on the *first flight*: the bytes that a connection sends before the peer has
+/// acknowledged any (RFC 9002, 7.2).
 const FIRST_FLIGHT_BYTES_MAX: u64 = 14_720;
 
 /// The datagram size that every path must support, and the size of a handshake's first datagram.
@@ -50,14 +51,14 @@ const DATAGRAM_BYTES_MIN: u64 = 1_200;
 /// the probe in addition to the congestion window.
 const FIRST_PROBE_BYTES: u64 = (DATAGRAM_BYTES_MIN + DATAGRAM_BYTES_MAX as u64) / 2;
 
-/// The initial congestion window. It leaves room in the first flight for the MTU probe, and for the
-/// growth caused by the acknowledgement of the handshake's first datagram, which arrives before
-/// there is anything else to send.
+/// The initial congestion window. It is smaller than the first flight limit for two reasons. The
+/// MTU probe is sent in addition to the window. And the window grows by one datagram before any
+/// data is sent, because the peer acknowledges the handshake's first datagram.
 const INITIAL_WINDOW_BYTES: u64 = FIRST_FLIGHT_BYTES_MAX - FIRST_PROBE_BYTES - DATAGRAM_BYTES_MIN;
 
-/// How many handshake bytes may be buffered while an earlier, lost packet is missing. If the
-/// certificates are larger and such a packet is lost, the handshake fails. `rustls` accepts
-/// messages of up to 64 KiB.
+/// How many out-of-order handshake bytes may be buffered while a lost packet is retransmitted. If
+/// the certificates exceed this size, a lost packet can fail the handshake. The value matches the
+/// largest message that `rustls` accepts.
 const HANDSHAKE_BYTES_MAX: usize = 64 << 10;
 
 /// The assumed round-trip time before the first measurement. Members are closer to each other than
@@ -103,7 +104,7 @@ pub(crate) fn transport_config() -> Arc<TransportConfig> {
 /// Returns the configuration for an endpoint.
 pub(crate) fn endpoint_config() -> EndpointConfig {
     let mut config = EndpointConfig::default();
-    config.max_udp_payload_size(DATAGRAM_BYTES_MAX).expect("it is above QUIC's least, 1200");
+    config.max_udp_payload_size(DATAGRAM_BYTES_MAX).expect("above QUIC's minimum of 1200");
     config
 }
 

@@ -1,5 +1,5 @@
-//! Tunnels, which carry HTTP requests to a member's QUIC peer port from clients that are not
-//! members, or not yet.
+//! Tunnels, which carry HTTP requests to a member's QUIC peer port. They serve clients that cannot
+//! use the peer protocol, such as a member that has not joined the cluster yet.
 
 use std::io;
 use std::net::IpAddr;

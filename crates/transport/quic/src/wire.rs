@@ -63,8 +63,8 @@ const LENGTH_BYTES: usize = 4;
 /// encrypted. Larger frames are not copied.
 const COPIED_BYTES_MAX: usize = 16 << 10;
 
-/// The most memory that is allocated for a record before its bytes arrive. A sender cannot occupy
-/// more just by announcing a large record.
+/// The maximum memory that is allocated for a record before its bytes arrive, so that a sender
+/// cannot exhaust memory just by announcing a large record.
 const PREALLOCATED_BYTES_MAX: usize = 64 << 10;
 
 /// The kinds of snapshot messages.

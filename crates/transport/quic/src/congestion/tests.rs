@@ -1,3 +1,6 @@
+//! Tests the choice between Cubic and BBR on real sockets. Other unit tests share the TLS and
+//! server setup in this file.
+
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,14 +20,14 @@ use crate::wire::PROTOCOL;
 
 /// Returns TLS settings with a self-signed certificate, and the directory that contains it.
 pub(crate) fn self_signed_settings() -> (TempDir, Settings) {
-    let temp_dir = TempDir::new().expect("a folder can be created");
-    let key_pair = tls::self_made(temp_dir.path(), &["127.0.0.1"], 1).expect("it can be made");
+    let temp_dir = TempDir::new().expect("a directory can be created");
+    let key_pair = tls::self_made(temp_dir.path(), &["127.0.0.1"], 1).expect("a new key pair");
     (temp_dir, Settings { own: Some(key_pair), trusts_any_server: true, ..Settings::default() })
 }
 
 pub(crate) fn server_config(settings: &Settings) -> ServerConfig {
-    let crypto = Acceptor::new(settings, &[PROTOCOL]).config().expect("the files are there");
-    let crypto = QuicServerConfig::try_from(crypto).expect("TLS 1.3 is among the versions");
+    let crypto = Acceptor::new(settings, &[PROTOCOL]).config().expect("the files exist");
+    let crypto = QuicServerConfig::try_from(crypto).expect("TLS 1.3 is enabled");
     let mut config = ServerConfig::with_crypto(Arc::new(crypto));
     config.transport_config(tuning::transport_config());
     config
@@ -38,7 +41,7 @@ pub(crate) fn start_server(settings: &Settings) -> Endpoint {
     tokio::spawn(async move {
         while let Some(incoming) = accepting.accept().await {
             tokio::spawn(async move {
-                let connection = incoming.await.expect("the handshake with the test succeeds");
+                let connection = incoming.await.expect("the handshake succeeds");
                 connection.closed().await;
             });
         }
@@ -53,7 +56,7 @@ async fn delaying_relay(server: SocketAddr, delay: Duration) -> SocketAddr {
         UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a loopback port is free");
     let back_socket =
         UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a loopback port is free");
-    let address = front_socket.local_addr().expect("a bound socket has one");
+    let address = front_socket.local_addr().expect("the socket is bound");
     tokio::spawn(async move {
         let (mut to_server, mut to_client) = (vec![0; 1 << 16], vec![0; 1 << 16]);
         let mut sender = None;
@@ -63,12 +66,12 @@ async fn delaying_relay(server: SocketAddr, delay: Duration) -> SocketAddr {
                 Ok((length, from)) = front_socket.recv_from(&mut to_server) => {
                     sender = Some(from);
                     time::interval_at(time::Instant::now() + delay, delay).tick().await;
-                    back_socket.send_to(&to_server[..length], server).await.expect("it is sent");
+                    back_socket.send_to(&to_server[..length], server).await.expect("sent");
                 }
                 Ok((length, _)) = back_socket.recv_from(&mut to_client) => {
-                    let sender = sender.expect("an answer follows a question");
+                    let sender = sender.expect("the client sends the first datagram");
                     time::interval_at(time::Instant::now() + delay, delay).tick().await;
-                    front_socket.send_to(&to_client[..length], sender).await.expect("it is sent");
+                    front_socket.send_to(&to_client[..length], sender).await.expect("sent");
                 }
             }
         }
@@ -82,19 +85,19 @@ async fn is_far(dialer: &QuicDialer, address: SocketAddr) -> bool {
     // The controller measures round trips only after the handshake.
     let (mut stream, _) = connection.open_bi().await.expect("one stream may be opened");
     stream.write_all(b"hello").await.expect("the window is open");
-    stream.finish().expect("it was not finished before");
-    assert_eq!(stream.stopped().await, Ok(None), "all was received");
+    stream.finish().expect("the stream is still open");
+    assert_eq!(stream.stopped().await, Ok(None), "the server received all data");
     let controller = connection.congestion_state().into_any();
-    controller.downcast::<CubicOrBbr>().expect("it is the one of `tuning`").is_far
+    controller.downcast::<CubicOrBbr>().expect("the controller is a `CubicOrBbr`").is_far
 }
 
 #[test]
 fn the_shortest_round_trip_decides_whether_a_peer_is_far_away() {
     let (_temp_dir, settings) = self_signed_settings();
-    let dialer = QuicDialer::new(&settings, None).expect("TLS 1.3 is among the versions");
+    let dialer = QuicDialer::new(&settings, None).expect("TLS 1.3 is enabled");
     Runtime::new().expect("a runtime can be built").block_on(async {
         let server = start_server(&settings);
-        let address = server.local_addr().expect("a bound socket has one");
+        let address = server.local_addr().expect("the socket is bound");
         // On a busy CPU, all round trips of a connection may be slow, so try several connections.
         let mut seen_near = false;
         for _ in 0..20 {

@@ -1,3 +1,6 @@
+//! Tests the size of the *first flight*: the data that a new connection sends before it receives an
+//! acknowledgement.
+
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,7 +32,7 @@ impl SimulatedEndpoint {
     }
 
     fn connection(&mut self) -> &mut Connection {
-        &mut self.connection.as_mut().expect("it has begun").1
+        &mut self.connection.as_mut().expect("a connection exists").1
     }
 
     /// Returns the datagrams that this side sends at `now`.
@@ -60,7 +63,7 @@ impl SimulatedEndpoint {
                 Some(DatagramEvent::Response(_)) => panic!("the server accepts the connection"),
                 None => {}
             }
-            let (handle, connection) = self.connection.as_mut().expect("it has begun");
+            let (handle, connection) = self.connection.as_mut().expect("a connection exists");
             while let Some(event) = connection.poll_endpoint_events() {
                 if let Some(event) = self.endpoint.handle_event(*handle, event) {
                     connection.handle_event(event);
@@ -79,8 +82,8 @@ fn first_flight_bytes(delay: Duration) -> u64 {
         SimulatedEndpoint::new(2, Some(server_config(&settings))),
     );
 
-    let crypto = Connector::new(&settings, &[PROTOCOL]).config().expect("the files are there");
-    let crypto = QuicClientConfig::try_from(crypto).expect("TLS 1.3 is among the versions");
+    let crypto = Connector::new(&settings, &[PROTOCOL]).config().expect("the files exist");
+    let crypto = QuicClientConfig::try_from(crypto).expect("TLS 1.3 is enabled");
     let mut config = ClientConfig::new(Arc::new(crypto));
     config.transport_config(tuning::transport_config());
     let mut now = Instant::now();

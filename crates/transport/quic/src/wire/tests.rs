@@ -1,3 +1,6 @@
+//! Tests the encoding and decoding of Raft messages (frames), and of the hello message with which a
+//! member identifies itself.
+
 use bytes::Bytes;
 use links::PeerHello;
 use units::{ClusterId, NodeId};
@@ -22,7 +25,7 @@ fn frames_round_trip_for_any_chunk_size() {
         let mut decoder = RecordDecoder::new(large.len());
         let mut read = Vec::new();
         for chunk in written.chunks(size) {
-            read.extend(decode_chunk(&mut decoder, chunk).expect("it was written so"));
+            read.extend(decode_chunk(&mut decoder, chunk).expect("the encoding is valid"));
         }
         assert!(read == frames, "in chunks of {size}");
     }
@@ -34,7 +37,7 @@ fn an_oversized_frame_is_rejected_before_its_content_arrives() {
         let mut decoder = RecordDecoder::new(8);
         let length = 9_u32.to_be_bytes();
         assert_eq!(decode_chunk(&mut decoder, &length[..split_at]), Ok(vec![]));
-        let error = decode_chunk(&mut decoder, &length[split_at..]).expect_err("it is too long");
+        let error = decode_chunk(&mut decoder, &length[split_at..]).expect_err("oversized");
         assert_eq!(error, "a record is too long");
     }
 }
@@ -46,12 +49,12 @@ fn a_hello_round_trips_and_invalid_ones_are_rejected() {
     let written = write_hello(&hello, 4);
     assert_eq!(written[0], HELLO);
     let mut decoder = RecordDecoder::new(1024);
-    let record = decode_chunk(&mut decoder, &written[1..]).expect("it is a record").remove(0);
-    let (read, incarnation) = read_hello(record.clone()).expect("it was written so");
+    let record = decode_chunk(&mut decoder, &written[1..]).expect("a valid record").remove(0);
+    let (read, incarnation) = read_hello(record.clone()).expect("the encoding is valid");
     assert_eq!((read, incarnation), (hello, 4));
     for length in 0..32 {
-        read_hello(record.slice(..length)).expect_err("it is too short");
+        read_hello(record.slice(..length)).expect_err("the hello is truncated");
     }
-    read_hello(Bytes::from(vec![0; 32])).expect_err("0 is not an id");
-    read_hello(Bytes::from(vec![255; 33])).expect_err("URLs are valid UTF-8");
+    read_hello(Bytes::from(vec![0; 32])).expect_err("an ID must not be 0");
+    read_hello(Bytes::from(vec![255; 33])).expect_err("the URLs are not valid UTF-8");
 }

@@ -25,8 +25,8 @@ pub(crate) struct TestTls {
 impl TestTls {
     /// Creates a self-signed certificate, which members do not verify.
     pub(crate) fn self_signed() -> Self {
-        let directory = TempDir::new().expect("a folder can be created");
-        let key_pair = tls::self_made(directory.path(), &["127.0.0.1"], 1).expect("it can be made");
+        let directory = TempDir::new().expect("a directory can be created");
+        let key_pair = tls::self_made(directory.path(), &["127.0.0.1"], 1).expect("a new key pair");
         let settings = tls::Settings {
             own: Some(key_pair),
             trusts_any_server: true,
@@ -35,9 +35,10 @@ impl TestTls {
         Self { settings, _directory: directory }
     }
 
-    /// Creates a certificate signed by `ca`, with settings that require one from every member.
+    /// Creates a certificate signed by `ca`. The settings require every peer to present a
+    /// certificate from the same CA.
     pub(crate) fn signed_by(ca: &Authority, subject: Subject<'_>) -> Self {
-        let directory = TempDir::new().expect("a folder can be created");
+        let directory = TempDir::new().expect("a directory can be created");
         let mut settings = ca.settings(directory.path(), subject);
         settings.checks_addresses = true;
         Self { settings, _directory: directory }
@@ -59,7 +60,7 @@ impl ReservedSocket {
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
-        self.socket.local_addr().expect("a bound socket has one")
+        self.socket.local_addr().expect("the socket is bound")
     }
 
     pub(crate) fn url(&self) -> String {
@@ -97,7 +98,7 @@ impl ReservedSocket {
     }
 
     pub(crate) fn runtime(&self) -> &Runtime {
-        self.runtime.as_ref().expect("a member was started here")
+        self.runtime.as_ref().expect("a member is running on this socket")
     }
 
     /// Stops the member at this address, as if its process had been killed.

@@ -40,7 +40,7 @@ impl UdpRelay {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.expect("a runtime can be built");
         let front = runtime.block_on(bind());
-        let address = front.local_addr().expect("a bound socket has one");
+        let address = front.local_addr().expect("the socket is bound");
         let rebind_signal = Arc::new(Notify::new());
         runtime.spawn(relay(front, member, faults, Arc::clone(&rebind_signal)));
         Self { address, rebind_signal, runtime: Some(runtime) }

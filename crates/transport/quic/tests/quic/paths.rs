@@ -1,4 +1,5 @@
-//! Tests frame delivery over network paths that lose datagrams or change addresses.
+//! Tests the delivery of Raft messages (frames) over network paths that lose datagrams or change
+//! addresses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,7 +68,7 @@ fn frames_arrive_in_order_although_datagrams_are_lost() {
         for lane in Lane::ALL {
             pair.send(lane, 0..300);
         }
-        pair.events.wait_until("all arrive", |events| {
+        pair.events.wait_until("all frames arrive", |events| {
             Lane::ALL.into_iter().all(|lane| frame_numbers(events, lane) == Vec::from_iter(0..300))
         });
         let nothing_dropped = |events: &Heard| events.unreachable.is_empty();
@@ -79,14 +80,14 @@ fn frames_arrive_in_order_although_datagrams_are_lost() {
 fn a_connection_survives_a_change_of_addresses() {
     let pair = RelayedPair::new(RelayFaults::NONE);
     pair.send(Lane::Append, 0..100);
-    pair.events.wait_until("they arrive", |events| events.frames.len() == 100);
+    pair.events.wait_until("the first frames arrive", |events| events.frames.len() == 100);
     for round in 1..4 {
         pair.relay.rebind();
         pair.send(Lane::Append, round * 100..(round + 1) * 100);
         let count = (round as usize + 1) * 100;
-        pair.events.wait_until("the next arrive", |events| events.frames.len() == count);
+        pair.events.wait_until("more frames arrive", |events| events.frames.len() == count);
     }
-    pair.events.wait_until("in order", |events| {
+    pair.events.wait_until("the frames are in order", |events| {
         frame_numbers(events, Lane::Append) == Vec::from_iter(0..400)
     });
     assert!(pair.one.connected(TWO).is_some());

@@ -50,6 +50,6 @@ fn passes_the_suite_with_self_signed_certificates() {
 
 #[test]
 fn passes_the_suite_with_ca_signed_certificates() {
-    let ca = Authority::new("an authority");
+    let ca = Authority::new("test CA");
     suite::run(&mut || Box::new(Loopback::new(TestTls::signed_by(&ca, Subject::here("member")))));
 }

@@ -1,4 +1,7 @@
 //! Tests with clients that violate the protocol, are not members, or have the wrong certificate.
+//!
+//! The tests write the wire format by hand (see `src/wire.rs`). A *hello* is the first message of a
+//! member, and identifies it. A *lane* is a unidirectional stream of Raft messages (frames).
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -44,7 +47,7 @@ impl RawClient {
         settings: &tls::Settings,
         protocol: &[u8],
     ) -> quinn::Connecting {
-        let crypto = Connector::new(settings, &[protocol]).config().expect("files are there");
+        let crypto = Connector::new(settings, &[protocol]).config().expect("the files exist");
         let crypto = QuicClientConfig::try_from(crypto).expect("TLS 1.3 is enabled");
         let config = ClientConfig::new(Arc::new(crypto));
         self.0.connect_with(config, to, "127.0.0.1").expect("the address and the name are valid")
@@ -58,10 +61,10 @@ impl RawClient {
     /// Connects, and completes the hello exchange as a valid member.
     async fn connect_as_member(&self, to: SocketAddr, settings: &tls::Settings) -> Connection {
         let connection = self.connect(to, settings).await;
-        let (mut send, mut recv) = soon(connection.open_bi()).await.expect("it may open a stream");
-        soon(send.write_all(&hello_bytes())).await.expect("the introduction is read");
+        let (mut send, mut recv) = soon(connection.open_bi()).await.expect("a stream opens");
+        soon(send.write_all(&hello_bytes())).await.expect("the hello is sent");
         let mut hello_ack = [0; 12];
-        soon(recv.read_exact(&mut hello_ack)).await.expect("the introduction is accepted");
+        soon(recv.read_exact(&mut hello_ack)).await.expect("the hello is accepted");
         connection
     }
 }
@@ -74,7 +77,7 @@ fn hello_bytes() -> Bytes {
     }
     record.put_slice(b"quic://127.0.0.1:1");
     let mut bytes = BytesMut::from(&[1][..]);
-    bytes.put_u32(u32::try_from(record.len()).expect("it is short"));
+    bytes.put_u32(u32::try_from(record.len()).expect("the hello is short"));
     bytes.put_slice(&record);
     bytes.freeze()
 }
@@ -109,7 +112,7 @@ impl Fixture {
     fn assert_still_receives(&self) {
         self.run_client(async |client, to, settings| {
             let connection = client.connect_as_member(to, settings).await;
-            let mut lane = soon(connection.open_uni()).await.expect("it may open lanes");
+            let mut lane = soon(connection.open_uni()).await.expect("a lane opens");
             let frame = [&[2][..], &5_u32.to_be_bytes(), b"hello"].concat();
             soon(lane.write_all(&frame)).await.expect("the lane is open");
             self.events.wait_until("the frame arrives", |events| {
@@ -137,7 +140,7 @@ fn a_protocol_violation_closes_only_the_offending_connection() {
                 true => client.connect_as_member(to, settings).await,
                 false => client.connect(to, settings).await,
             };
-            let (mut send, _recv) = soon(connection.open_bi()).await.expect("it may open a stream");
+            let (mut send, _recv) = soon(connection.open_bi()).await.expect("a stream opens");
             soon(send.write_all(bytes)).await.expect("the stream is open");
             send.finish().expect("the stream is open");
             close_reason(&connection).await
@@ -155,7 +158,7 @@ fn a_protocol_violation_closes_only_the_offending_connection() {
             let connection = client.connect_as_member(to, settings).await;
             let mut lanes = Vec::new();
             for _ in 0..count {
-                let mut lane = soon(connection.open_uni()).await.expect("it may open lanes");
+                let mut lane = soon(connection.open_uni()).await.expect("a lane opens");
                 // The member may have closed the connection because of the first lane.
                 drop(soon(lane.write_all(bytes)).await);
                 lanes.push(lane);
@@ -174,14 +177,14 @@ fn before_its_hello_a_client_gets_one_stream_and_a_small_window() {
     let fixture = Fixture::new(TestTls::self_signed());
     fixture.run_client(async |client: RawClient, to, settings| {
         let other = client.start_connect(to, settings, b"etcdd-peer/2");
-        let error = soon(other).await.expect_err("its protocol has another version");
+        let error = soon(other).await.expect_err("the protocol version differs");
         assert!(error.to_string().contains("known protocol"), "{error}");
         let connection = client.connect(to, settings).await;
         timeout(QUIET_PERIOD, connection.open_uni())
             .await
-            .expect_err("no lane without introduction");
-        let (mut send, _recv) = soon(connection.open_bi()).await.expect("one stream");
-        timeout(QUIET_PERIOD, connection.open_bi()).await.expect_err("and no second one");
+            .expect_err("a lane cannot open before the hello");
+        let (mut send, _recv) = soon(connection.open_bi()).await.expect("one stream opens");
+        timeout(QUIET_PERIOD, connection.open_bi()).await.expect_err("a second stream is blocked");
         // The first byte starts a hello, and the next four announce a length that is too large.
         let oversized = vec![1; 1 << 20];
         timeout(QUIET_PERIOD, send.write_all(&oversized)).await.ok();
@@ -225,9 +228,9 @@ fn unfinished_frames_and_requests_occupy_bounded_memory() {
     let fixture = Fixture::new(TestTls::self_signed());
     fixture.run_client(async |client: RawClient, to, settings| {
         let connection = client.connect_as_member(to, settings).await;
-        let mut lane = soon(connection.open_uni()).await.expect("it may open lanes");
+        let mut lane = soon(connection.open_uni()).await.expect("a lane opens");
         // The member buffers all bytes of an incomplete frame.
-        let length = u32::try_from(FRAME_BYTES_MAX).expect("it fits 32 bits").to_be_bytes();
+        let length = u32::try_from(FRAME_BYTES_MAX).expect("the limit fits a u32").to_be_bytes();
         soon(lane.write_all(&[&[2][..], &length].concat())).await.expect("the lane is open");
         let body = vec![0; FRAME_BYTES_MAX - 1];
         soon(lane.write_all(&body)).await.expect("the lane is open");
@@ -235,7 +238,7 @@ fn unfinished_frames_and_requests_occupy_bounded_memory() {
         let mut waiting = Vec::new();
         while let Ok(stream) = timeout(QUIET_PERIOD, connection.open_bi()).await {
             let (mut send, recv) = stream.expect("the connection is open");
-            soon(send.write_all(&[&[2][..], &length].concat())).await.expect("it is open");
+            soon(send.write_all(&[&[2][..], &length].concat())).await.expect("write works");
             let mut sent = 0;
             // The first request gets the budget, which may take a long time on a busy machine.
             let wait = if waiting.is_empty() { WAIT_MAX } else { QUIET_PERIOD };
@@ -251,18 +254,19 @@ fn unfinished_frames_and_requests_occupy_bounded_memory() {
             }
         }
         let complete = waiting.iter().filter(|(_, _, sent)| *sent == body.len()).count();
-        assert_eq!(complete, 1, "one request has all the room");
+        assert_eq!(complete, 1, "one request holds the whole read budget");
         assert!(waiting.iter().all(|(_, _, sent)| *sent == body.len() || *sent <= 5 << 20));
         // The other lanes still work.
-        let mut heartbeat_lane = soon(connection.open_uni()).await.expect("it may open lanes");
+        let mut heartbeat_lane = soon(connection.open_uni()).await.expect("a lane opens");
         let heartbeat = [&[1][..], &4_u32.to_be_bytes(), b"beat"].concat();
         soon(heartbeat_lane.write_all(&heartbeat)).await.expect("the lane is open");
         fixture.events.wait_until("the heartbeat arrives", |events| {
             events.frames == [(TWO, Lane::Heartbeat, Bytes::from_static(b"beat"))]
         });
     });
-    // No member listens at the client's URL, so the client's own connection was the only link.
-    harness::until("the link ends", || fixture.one.connected(TWO).is_none());
+    // Nothing listens at the client's peer URL, so the member could only reach it over the client's
+    // own connection, which is now closed.
+    harness::until("the peer is disconnected", || fixture.one.connected(TWO).is_none());
 }
 
 #[test]
@@ -272,7 +276,7 @@ fn certificates_are_checked_on_both_sides() {
     let elsewhere = Subject { hosts: &["192.0.2.7"], ..Subject::here("stolen") };
     let unsigned = TestTls::self_signed();
     for (presented, case) in [
-        (TestTls::signed_by(&other_ca, Subject::here("member")).settings, "untrusted authority"),
+        (TestTls::signed_by(&other_ca, Subject::here("member")).settings, "untrusted CA"),
         (unsigned.settings.clone(), "self-signed"),
         (TestTls::signed_by(&ca, elsewhere).settings, "for another address"),
     ] {
@@ -330,7 +334,7 @@ fn a_tunnel_carries_bytes_in_both_directions() {
         tunnel.write_all(b"answer").await.expect("the stream is open");
         tunnel.shutdown().await.expect("the stream is open");
         let mut response = Vec::new();
-        tunnel_client.read_to_end(&mut response).await.expect("the answer arrives");
+        tunnel_client.read_to_end(&mut response).await.expect("the response arrives");
         assert_eq!(response, b"answer");
     }));
 }
