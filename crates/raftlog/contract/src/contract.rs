@@ -35,8 +35,9 @@ pub trait RaftLog: Send {
     /// Returns a fault if the storage fails. The member must then stop, and acknowledge nothing.
     fn sync(&mut self) -> Result<(), Fault>;
 
-    /// Declares that a restart no longer needs the entries up to the marker, because the storage
-    /// engine holds their effects durably. These entries must be committed and synced.
+    /// Allows the log to drop the entries up to and including the marker. Call this once the
+    /// storage engine has applied them durably, so that a restart does not need them. These entries
+    /// must be committed and synced.
     ///
     /// The log frees their space when that is cheap. Until then they stay readable, even after the
     /// log is reopened. When this function returns, the trim and everything appended before it are
@@ -49,11 +50,11 @@ pub trait RaftLog: Send {
     fn trim(&mut self, marker: &Marker) -> Result<(), Fault>;
 
     /// Discards every entry, and continues the log after the marker. Call this after a snapshot of
-    /// the state at the marker has been received, and the storage engine holds it durably.
+    /// the state at the marker has been received, and the storage engine has stored it durably.
     ///
-    /// The marker's index must not be below the commit index of the newest hard state, which is
-    /// raised to the marker's index. The change is durable when this function returns; a crash
-    /// before that leaves the old log.
+    /// The marker's index must not be below the commit index of the newest hard state. This
+    /// function raises that commit index to the marker's index. The change is durable when this
+    /// function returns; a crash before that leaves the old log.
     ///
     /// # Errors
     ///
@@ -101,8 +102,8 @@ pub trait LogReader: Send + Sync {
     fn bounds(&self) -> (Index, Index);
 }
 
-/// The member and the cluster that a log belongs to. Written when the log is created and checked at
-/// every start.
+/// The member and the cluster that a log belongs to. The IDs are written when the log is created,
+/// and checked at every startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The member ID.
@@ -115,7 +116,7 @@ pub struct Identity {
 /// everything up to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Marker {
-    /// The last entry that a restart does not need.
+    /// The term and index of the last entry that the snapshot includes.
     pub position: Position,
     /// The cluster membership at that entry.
     pub conf_state: ConfState,
@@ -132,9 +133,9 @@ pub struct Opened {
     /// The newest marker that is not above the commit index of the hard state; the default if the
     /// log was never trimmed.
     pub marker: Marker,
-    /// The terms of the readable entries, beginning with the first of them. Empty if there are no
-    /// entries. The first run may begin at or before the marker, because trimmed entries stay
-    /// readable until their space is freed.
+    /// The terms of all readable entries, run-length encoded. Empty if there are no entries. The
+    /// first run may begin at or before the marker, because trimmed entries stay readable until
+    /// their space is freed.
     pub runs: Vec<TermRun>,
     /// The position of the last entry, or the marker's position if no entry follows it.
     pub last: Position,
@@ -144,8 +145,8 @@ pub struct Opened {
 }
 
 /// A run of consecutive entries with the same term, from `first` up to the next run or the end of
-/// the log. There are few terms and many entries, so runs let the consensus layer know the term of
-/// every entry without holding the entries.
+/// the log. There are few terms and many entries, so the consensus layer can use runs to look up
+/// the term of any entry without keeping the entries in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TermRun {
     /// The index of the run's first entry.

@@ -12,17 +12,18 @@ pub enum Fault {
     /// The data that was read is not the data that was written.
     #[error("{file} is damaged at offset {offset}: {what}")]
     Corrupt {
-        /// The file.
+        /// The path of the corrupt file.
         file: String,
         /// The offset of the invalid record in the file, in bytes.
         offset: u64,
         /// What is wrong with the record, and what the operator can do.
         what: String,
     },
-    /// The directory holds something other than this member's log in this format.
+    /// The directory does not have the expected content. For example, it contains unrelated files
+    /// or a log in another format, or it contains no log to open.
     #[error("{directory} does not hold a log of this kind: {what}")]
     Foreign {
-        /// The directory.
+        /// The path of the rejected directory.
         directory: String,
         /// Why the directory was rejected.
         what: String,
@@ -38,12 +39,12 @@ pub enum Fault {
     /// The log is already open.
     #[error("{path} is in use by another process")]
     Locked {
-        /// The directory or file.
+        /// The path of the locked directory or file.
         path: String,
     },
 }
 
-/// A read failed.
+/// The error returned by [`LogReader::read`](crate::LogReader::read).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// The log cannot be trusted, and the member must stop.

@@ -6,25 +6,28 @@
 //! ```
 //!
 //! Entries are appended in index order, and read back unchanged, even after a crash. A [`Marker`]
-//! is a snapshot position: the member can restart from it without the entries before it.
+//! is a snapshot position: the member can restart from it without the entries up to that position.
+//! To *trim* the log is to drop those entries (log compaction in the Raft paper). To *install* a
+//! marker is to discard all entries after the member has received a snapshot from the leader.
 //!
 //! # Invariants
 //!
 //! - Entries are contiguous. An append at an existing index first truncates the log from that index
 //!   on.
-//! - Everything that `sync` covered survives a crash. Unsynced entries are lost from the end only,
-//!   and a reader never sees part of an entry.
-//! - The newest hard state that `sync` covered survives. It is never visible before the entries
+//! - Everything that was appended before a successful `sync` survives a crash. Unsynced entries are
+//!   lost from the end only, and a reader never sees part of an entry.
+//! - The newest synced hard state survives a crash. A hard state never survives without the entries
 //!   that were appended with it. An unsynced hard state may be lost even if entries appended after
 //!   it survive.
 //! - Everything in a newly opened log is durable, so the member may acknowledge it without another
 //!   sync.
-//! - A log that is corrupt before its end does not open: a [`Fault`] names the file and the offset.
-//!   The log never silently drops the corrupt entries.
+//! - If a log is corrupt anywhere before its end, opening it fails with a [`Fault`] that reports
+//!   the file and the offset. The log never silently drops the corrupt entries.
 //!
 //! # Out of scope
 //!
-//! This crate does not interpret or order entries, and does not know which implementations exist.
+//! This crate does not interpret or order entries, and does not depend on the crates that implement
+//! the trait.
 //!
 //! # Where to start
 //!

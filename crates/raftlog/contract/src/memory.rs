@@ -1,4 +1,4 @@
-//! An in-memory Raft log, on a simulated disk that tracks what a crash would leave behind.
+//! An in-memory Raft log, on a simulated disk that tracks which writes would survive a crash.
 //!
 //! It is meant for tests, which choose what a crash loses, and for single members that are
 //! benchmarked or embedded without files. All data is lost when the process exits, including the
@@ -22,6 +22,8 @@ use crate::{Fault, Identity, LogReader, Marker, Opened, RaftLog, ReadError, Term
 #[derive(Clone, Debug, Default)]
 pub struct Disk(Arc<AssertUnwindSafe<Mutex<MemoryDiskState>>>);
 
+/// The state that a [`Disk`] shares with its log and readers.
+///
 /// # Invariants
 ///
 /// - `visible` equals `durable` with all changes in `unsynced` applied.
@@ -31,15 +33,16 @@ struct MemoryDiskState {
     durable: LogImage,
     visible: LogImage,
     unsynced: Vec<LogChange>,
-    /// Incremented by every open and crash. Logs and readers of an earlier generation return
-    /// faults.
+    /// Incremented each time the log is opened or the disk crashes. Logs and readers that were
+    /// created in an earlier generation return faults.
     generation: u64,
     in_use: bool,
     /// The fault that every write and sync returns, if [`Disk::fail`] was called.
     injected_fault: Option<Fault>,
 }
 
-/// The content of a log at one moment. The entries follow the marker without a gap.
+/// The content of a log at one point in time. The entries directly follow the marker, which is the
+/// snapshot position up to which the log is trimmed.
 #[derive(Debug, Default)]
 struct LogImage {
     marker: Marker,
@@ -86,7 +89,7 @@ impl Disk {
         self.open()
     }
 
-    /// Opens the log that the disk holds.
+    /// Opens the log on this disk.
     ///
     /// # Errors
     ///
@@ -122,8 +125,9 @@ impl Disk {
         self.state().unsynced.len()
     }
 
-    /// Simulates a crash. The first `survivors` of the unsynced entries and hard states survive,
-    /// and the others are lost. The log that was open and its readers return faults from then on.
+    /// Simulates a crash. `survivors` is the number of unsynced entries and hard states that
+    /// survive, oldest first. The others are lost. The log that was open and its readers return
+    /// faults from then on.
     pub fn crash(&self, survivors: usize) {
         let mut state = self.state();
         state.unsynced.truncate(survivors);
@@ -149,6 +153,7 @@ impl Disk {
 }
 
 impl MemoryDiskState {
+    /// Fails if the disk has crashed or the log was reopened since `generation`.
     fn check_generation(&self, generation: u64) -> Result<(), Fault> {
         if self.generation == generation {
             return Ok(());
@@ -164,6 +169,7 @@ impl MemoryDiskState {
         self.injected_fault.clone().map_or(Ok(()), Err)
     }
 
+    /// Makes a change visible to readers. It becomes durable at the next sync.
     fn record(&mut self, change: LogChange) {
         self.visible.apply(change.clone());
         self.unsynced.push(change);

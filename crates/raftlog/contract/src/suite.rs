@@ -7,8 +7,8 @@
 //! raftlog::suite!(Subject(tempdir().unwrap()));
 //! ```
 //!
-//! The log under test should use small size limits, so that the tests trigger events that are rare
-//! in production.
+//! Implement [`Subject`] to tell the tests how to create, reopen and crash the log. The log under
+//! test should use small size limits, so that the tests trigger events that are rare in production.
 
 mod crashes;
 mod entries;
@@ -101,18 +101,18 @@ const IDENTITY: Identity = Identity { node: NodeId(0x8e9e_05c5_2164_694d), clust
 const NO_SIZE_LIMIT: usize = usize::MAX;
 
 fn create_log(subject: &impl Subject) -> Box<dyn RaftLog> {
-    let opened = subject.create(IDENTITY).expect("a log can be created in an empty place");
-    assert_eq!(opened.identity, IDENTITY, "a new log has the identity that it was created with");
+    let opened = subject.create(IDENTITY).expect("failed to create the log");
+    assert_eq!(opened.identity, IDENTITY, "the new log has the wrong identity");
     opened.log
 }
 
 fn open_log(subject: &impl Subject) -> Opened {
-    let opened = subject.open().expect("an existing log can be opened");
-    assert_eq!(opened.identity, IDENTITY, "a log keeps its identity");
+    let opened = subject.open().expect("failed to reopen the log");
+    assert_eq!(opened.identity, IDENTITY, "the reopened log has the wrong identity");
     opened
 }
 
-/// Appends and syncs.
+/// Appends the entries and the hard state, and syncs the log.
 #[track_caller]
 fn store(log: &mut dyn RaftLog, entries: &[Entry], hard_state: Option<HardState>) {
     log.append(entries, hard_state).expect("appends");
@@ -126,10 +126,10 @@ fn entries(term: u64, first: u64, last: u64) -> Vec<Entry> {
 }
 
 fn entry(term: u64, index: u64) -> Entry {
-    let length = usize::try_from(index * 7 % 60).expect("below sixty");
+    let length = usize::try_from(index * 7 % 60).expect("the length is below 60");
     let data = match length {
         0 => Bytes::new(),
-        _ => Bytes::from(vec![u8::try_from(term * 31 % 251).expect("below 251"); length]),
+        _ => Bytes::from(vec![u8::try_from(term * 31 % 251).expect("fits in a byte"); length]),
     };
     let kind = match index % 11 {
         3 if length > 0 => EntryKind::ConfChange,

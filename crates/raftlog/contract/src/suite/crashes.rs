@@ -51,7 +51,7 @@ pub fn hard_states_survive<S: Subject>(subject: impl Fn() -> S) {
     reopened.log.append(&[], Some(hard_state(6, 2))).expect("appends a lower commit index");
     reopened.log.sync().expect("syncs");
     subject.crash(reopened.log);
-    assert_eq!(open_log(&subject).hard_state, hard_state(6, 9), "the commit index never goes back");
+    assert_eq!(open_log(&subject).hard_state, hard_state(6, 9), "the commit index decreased");
 }
 
 /// A log that is open cannot be opened again, because two writers would overwrite each other's
@@ -59,10 +59,10 @@ pub fn hard_states_survive<S: Subject>(subject: impl Fn() -> S) {
 pub fn a_second_opener_is_refused<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
     let log = create_log(&subject);
-    assert!(matches!(subject.open(), Err(Fault::Locked { .. })), "the log is open");
+    assert!(matches!(subject.open(), Err(Fault::Locked { .. })), "the new log is not locked");
     drop(log);
     let log = open_log(&subject).log;
-    assert!(matches!(subject.open(), Err(Fault::Locked { .. })), "the log is open again");
+    assert!(matches!(subject.open(), Err(Fault::Locked { .. })), "the reopened log is not locked");
     drop(log);
     open_log(&subject);
 }

@@ -16,7 +16,7 @@ pub fn a_new_log_is_empty<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
     for start in 0..3 {
         let state = match start {
-            0 => subject.create(super::IDENTITY).expect("a log can be created in an empty place"),
+            0 => subject.create(super::IDENTITY).expect("failed to create the log"),
             _ => open_log(&subject),
         };
         assert_eq!(state.hard_state, HardState::default());
@@ -26,7 +26,7 @@ pub fn a_new_log_is_empty<S: Subject>(subject: impl Fn() -> S) {
         assert_eq!(state.repaired, None);
         assert_eq!(state.log.reader().bounds(), (Index(1), Index(0)));
     }
-    assert!(subject.create(super::IDENTITY).is_err(), "a log never replaces another one");
+    assert!(subject.create(super::IDENTITY).is_err(), "an existing log was overwritten");
 }
 
 /// Appended entries are readable immediately, after a sync, and after a restart.
@@ -47,7 +47,7 @@ pub fn entries_are_found_again<S: Subject>(subject: impl Fn() -> S) {
     let reopened = open_log(&subject);
     assert_eq!(reopened.last, position(4, 200));
     assert_eq!(reopened.repaired, None);
-    assert_eq!(contents(&*reopened.log.reader()), expected, "read after a start");
+    assert_eq!(contents(&*reopened.log.reader()), expected, "read after a restart");
 }
 
 /// An append at an existing index truncates the log from there on, including synced entries.
@@ -55,8 +55,8 @@ pub fn an_append_truncates<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
     let mut log = create_log(&subject);
     store(&mut *log, &entries(1, 1, 20), None);
-    log.append(&entries(2, 11, 30), None).expect("appends over synced entries");
-    log.append(&entries(3, 25, 26), None).expect("appends over entries that are not synced");
+    log.append(&entries(2, 11, 30), None).expect("overwrites synced entries");
+    log.append(&entries(3, 25, 26), None).expect("overwrites unsynced entries");
     let expected = [entries(1, 1, 10), entries(2, 11, 24), entries(3, 25, 26)].concat();
     assert_eq!(contents(&*log.reader()), expected);
     log.sync().expect("syncs");
@@ -66,7 +66,7 @@ pub fn an_append_truncates<S: Subject>(subject: impl Fn() -> S) {
     let mut reopened = open_log(&subject);
     assert_eq!(reopened.last, position(4, 27));
     assert_eq!(contents(&*reopened.log.reader()), [expected, entries(4, 27, 27)].concat());
-    reopened.log.append(&entries(5, 1, 1), None).expect("appends over everything");
+    reopened.log.append(&entries(5, 1, 1), None).expect("overwrites all entries");
     reopened.log.sync().expect("syncs");
     drop(reopened);
     let reopened = open_log(&subject);
@@ -123,5 +123,5 @@ pub fn terms_are_known_after_a_start<S: Subject>(subject: impl Fn() -> S) {
         let run = reopened.runs.iter().rfind(|run| run.first <= entry.index);
         assert_eq!(run.map(|run| run.term), Some(entry.term), "the term of {}", entry.index);
     }
-    assert_eq!(reopened.runs.first().map(|run| run.first), Some(first), "runs begin with the log");
+    assert_eq!(reopened.runs.first().map(|run| run.first), Some(first), "start of the first run");
 }

@@ -1,5 +1,8 @@
 //! A model-based test: runs random sequences of log operations and crashes, and compares the log
-//! with a simple list.
+//! with a simple list of entries.
+//!
+//! A *marker* is a snapshot position. A trim drops the entries up to a marker, and an install
+//! replaces all entries with one.
 
 use alloc::boxed::Box;
 use alloc::vec;
@@ -25,6 +28,7 @@ pub fn random_histories_match_a_model<S: Subject>(subject: impl Fn() -> S) {
     }
 }
 
+/// One run of the test: the log under test, and the model that it must match.
 struct ModelTest {
     /// `None` only while the log is being reopened.
     log: Option<Box<dyn RaftLog>>,
@@ -35,18 +39,19 @@ struct ModelTest {
     /// The newest term used.
     term: u64,
     marker: Marker,
-    /// The markers of trims and installs that a power failure interrupted. Any later restart may
-    /// find them.
+    /// The markers of trims and installs that a power failure interrupted. They may have reached
+    /// the disk, so the log may report one of them after any later restart.
     unconfirmed_markers: Vec<Marker>,
     /// The model's states since the last sync. The first one is durable, and readers must see the
     /// last one. Each differs from its predecessor by one entry or by one install.
     states: Vec<ModelLogState>,
-    /// The last synced hard state and all later ones, each with the position in `states` at which
-    /// it was appended.
+    /// The last synced hard state and all later ones, each paired with the index into `states` of
+    /// the state in which it was appended.
     hard_states: Vec<(usize, HardState)>,
 }
 
-/// All entries since the last installed marker or since the beginning, including trimmed entries.
+/// One state of the model: all entries since the last install or, if there was none, since the log
+/// was created. Trimmed entries are included.
 #[derive(Clone, Debug, Default)]
 struct ModelLogState {
     /// The index before the first entry.
@@ -69,6 +74,7 @@ impl ModelTest {
         }
     }
 
+    /// Runs one random operation, and compares the log with the model.
     fn step(&mut self, subject: &impl Subject) {
         let result = match self.random.u64(..24) {
             0..=9 => self.append(),
@@ -109,7 +115,7 @@ impl ModelTest {
         };
         for item in &appended {
             let mut next = self.current().clone();
-            next.entries.truncate(usize::try_from(item.index.0 - 1 - next.base).expect("few"));
+            next.entries.truncate(usize::try_from(item.index.0 - 1 - next.base).expect("fits"));
             next.entries.push(item.clone());
             self.states.push(next);
         }
@@ -137,7 +143,7 @@ impl ModelTest {
         // applied.
         self.sync()?;
         let index = from + 1 + self.random.u64(..commit - from);
-        let term = self.current().term(index).expect("the model holds committed entries");
+        let term = self.current().term(index).expect("committed entries are in the model");
         self.unconfirmed_markers.push(marker(term, index));
         self.log().trim(&marker(term, index))?;
         self.marker = marker(term, index);
@@ -163,8 +169,9 @@ impl ModelTest {
         Ok(())
     }
 
+    /// Closes and reopens the log, checks what it recovered, and resets the model to that state.
     fn restart(&mut self, subject: &impl Subject, shutdown: ShutdownKind) {
-        let log = self.log.take().expect("a log was opened");
+        let log = self.log.take().expect("the log is open");
         match shutdown {
             ShutdownKind::Crash => subject.crash(log),
             ShutdownKind::Clean => drop(log),
@@ -178,7 +185,7 @@ impl ModelTest {
         self.hard_states = vec![(0, reopened.hard_state)];
         if reopened.marker != self.marker {
             let unconfirmed = self.unconfirmed_markers.contains(&reopened.marker);
-            assert!(unconfirmed, "seed {}: a marker that is not {:?}", self.seed, self.marker);
+            assert!(unconfirmed, "seed {}: expected the marker {:?}", self.seed, self.marker);
             self.marker = reopened.marker;
         }
         let expected = self.states[0].clone();
@@ -197,26 +204,26 @@ impl ModelTest {
         self.log = Some(reopened.log);
     }
 
-    /// Returns the position of the last model state since the sync that matches the reopened log.
+    /// Returns the index into `states` of the newest state that matches the reopened log.
     fn matching_state(&self, reopened: &Opened) -> usize {
         let reader = reopened.log.reader();
         let ((first, last), actual) = (reader.bounds(), contents(&*reader));
         let known = self.hard_states.iter().find(|(_, state)| *state == reopened.hard_state);
         let Some((since, _)) = known else {
-            panic!("seed {}: no such hard state: {:?}", self.seed, reopened.hard_state);
+            panic!("seed {}: unexpected hard state {:?}", self.seed, reopened.hard_state);
         };
         let same = |model_state: &ModelLogState| {
             model_state.last() == last.0 && model_state.entries_from(first) == Some(&actual[..])
         };
         match self.states.iter().rposition(same) {
             Some(model_state) if model_state >= *since => model_state,
-            Some(_) => panic!("seed {}: a hard state is shown before its entries", self.seed),
-            None => panic!("seed {}: the log was never {actual:?}", self.seed),
+            Some(_) => panic!("seed {}: the hard state survived without its entries", self.seed),
+            None => panic!("seed {}: no model state matches {actual:?}", self.seed),
         }
     }
 
     fn assert_matches_model(&self) {
-        let reader = self.log.as_ref().expect("a log was opened").reader();
+        let reader = self.log.as_ref().expect("the log is open").reader();
         let (first, last) = reader.bounds();
         assert!(first <= self.marker.position.index.next(), "seed {}", self.seed);
         assert_eq!(last, Index(self.current().last()), "seed {}", self.seed);
@@ -236,7 +243,7 @@ impl ModelTest {
     }
 
     /// Returns the highest index known to be committed. A marker's entry is committed, even if the
-    /// log has lost the hard state that said so.
+    /// log has lost the hard state with that commit index.
     fn commit_floor(&self) -> u64 {
         let unconfirmed =
             self.unconfirmed_markers.iter().map(|marker| marker.position.index.0).max();
@@ -244,15 +251,15 @@ impl ModelTest {
     }
 
     fn log(&mut self) -> &mut dyn RaftLog {
-        &mut **self.log.as_mut().expect("a log was opened")
+        &mut **self.log.as_mut().expect("the log is open")
     }
 
     fn current(&self) -> &ModelLogState {
-        self.states.last().expect("there is always a moment")
+        self.states.last().expect("`states` is never empty")
     }
 
     fn hard_state(&self) -> HardState {
-        self.hard_states.last().expect("there is always a hard state").1
+        self.hard_states.last().expect("`hard_states` is never empty").1
     }
 }
 
@@ -266,7 +273,7 @@ impl ModelLogState {
         Some(self.entries.get(usize::try_from(slot).ok()?)?.term.0)
     }
 
-    /// Returns `None` if `first` lies before the last install.
+    /// Returns the entries from index `first` on, or `None` if the last install discarded `first`.
     fn entries_from(&self, first: Index) -> Option<&[Entry]> {
         let skipped = first.0.checked_sub(self.base + 1)?;
         self.entries.get(usize::try_from(skipped).ok()?..)
@@ -275,7 +282,7 @@ impl ModelLogState {
     fn runs_from(&self, first: Index) -> Option<Vec<TermRun>> {
         let mut runs: Vec<TermRun> = Vec::new();
         for item in self.entries_from(first)? {
-            assert_eq!(*item, entry(item.term.0, item.index.0), "the model holds appended entries");
+            assert_eq!(*item, entry(item.term.0, item.index.0), "the model has a wrong entry");
             if runs.last().is_none_or(|run| run.term != item.term) {
                 runs.push(TermRun { first: item.index, term: item.term });
             }

@@ -1,4 +1,5 @@
-//! Tests of trimming the head of a Raft log, and of installing a snapshot.
+//! Tests of trimming the head of a Raft log, and of installing a snapshot. Both operations take a
+//! *marker*: the position of the last entry that a snapshot includes.
 
 use units::{HardState, Index};
 
@@ -52,7 +53,7 @@ pub fn a_trim_is_durable<S: Subject>(subject: impl Fn() -> S) {
     assert_eq!(open_log(&subject).last, position(2, 31));
 }
 
-/// A marker that is not above the current one changes nothing.
+/// A trim has no effect if its marker is at or below the current marker.
 pub fn an_old_marker_changes_nothing<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
     let mut log = create_log(&subject);

@@ -48,8 +48,8 @@ pub fn readers_run_beside_the_owner<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
     let mut log = create_log(&subject);
     let readers = [log.reader(), log.reader()];
-    // The readers stop when this value is dropped. It is also dropped when this thread panics,
-    // because the scope would otherwise wait for them forever.
+    // The readers stop when `running` is dropped. Unlike a flag, this also works if this thread
+    // panics, so the scope does not wait for the readers forever.
     let running = Arc::new(());
     let is_running = Arc::downgrade(&running);
     thread::scope(|scope| {
@@ -72,7 +72,7 @@ pub fn readers_run_beside_the_owner<S: Subject>(subject: impl Fn() -> S) {
         }
         drop(running);
         for thread in threads {
-            thread.join().expect("every reader saw only appended entries");
+            thread.join().expect("a reader thread panicked");
         }
     });
 }
@@ -89,7 +89,7 @@ fn read_while(is_running: &Weak<()>, reader: Arc<dyn LogReader>) {
             Ok(found) => {
                 assert!(!found.is_empty(), "a read returns at least one entry");
                 for (item, index) in found.iter().zip(middle.0..) {
-                    assert_eq!(*item, entry(item.term.0, index), "an entry is read as appended");
+                    assert_eq!(*item, entry(item.term.0, index), "read a wrong entry");
                 }
             }
             // The writer trimmed or truncated the log after `bounds` returned.
