@@ -1,4 +1,5 @@
-//! The encoding of a Raft log as keys and values. All integers are big-endian.
+//! The encoding of a Raft log as keys and values. All integers are big-endian. The *marker* is the
+//! snapshot position up to which the log is trimmed. For *generation*, see [`LogGeneration`].
 //!
 //! | key | value |
 //! |---|---|
@@ -12,7 +13,8 @@ use bytes::Bytes;
 use raftlog::{Identity, Marker};
 use units::{ClusterId, ConfState, Entry, EntryKind, HardState, Index, NodeId, Position, Term};
 
-/// The key of the group counter, which every group increments.
+/// The key under which the number of atomic writes (groups) is stored. Every write increments that
+/// number.
 pub const GROUP_COUNT_KEY: &[u8] = b"count";
 pub(crate) const HARD_STATE_KEY: &[u8] = b"hard-state";
 pub(crate) const IDENTITY_KEY: &[u8] = b"identity";
@@ -134,7 +136,7 @@ fn encode_u64s<const N: usize>(values: [u64; N]) -> Vec<u8> {
     values.iter().flat_map(|number| number.to_be_bytes()).collect()
 }
 
-/// The bytes that remain to be parsed.
+/// A cursor over the bytes that remain to be parsed.
 struct ValueParser<'a>(&'a [u8]);
 
 impl ValueParser<'_> {

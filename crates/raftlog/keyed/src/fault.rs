@@ -12,7 +12,7 @@ pub(crate) fn to_log_fault(fault: home::Fault) -> Fault {
             what: format!("{what}; replace this member with a new one"),
         },
         home::Fault::Foreign { directory, what } => Fault::Foreign { directory, what },
-        // `into_permanent` has already converted this variant, but the match must name it.
+        // `into_permanent` has already converted this variant, but the match must be exhaustive.
         home::Fault::Full { doing } => {
             Fault::Io { doing, error: "there is no room on the disk".to_string() }
         }

@@ -12,42 +12,46 @@
 //! ```
 //!
 //! An implementation provides a [`KeyValueStore`]. [`KeyedLog`] turns it into a
-//! [`RaftLog`](raftlog::RaftLog) in a locked directory (a [`Home`](home::Home)), which contains:
+//! [`RaftLog`](raftlog::RaftLog) in a directory that it locks for exclusive use. The directory
+//! contains:
 //!
 //! | path | purpose |
 //! |---|---|
-//! | `log` | names the implementation that owns the directory, and marks the log as fully created |
+//! | `log` | identifies the implementation that owns the directory; marks the log as complete |
 //! | `lock` | locked while the log or one of its readers is open |
 //! | `content-1/store` | the store's files |
-//! | `content-1/synced` | the number of synced groups |
+//! | `content-1/synced` | the *watermark*: the number of synced groups, kept outside the store |
 //!
 //! # Invariants
 //!
 //! - A group is one atomic write to the store. It contains the new entries, the truncation of
 //!   conflicting ones, and the hard state. A crash can therefore only lose whole groups from the
 //!   end.
-//! - A marker is written in the same group as a commit index that covers it.
+//! - A marker is written in the same group as a hard state whose commit index is at least the
+//!   marker's index.
 //! - Entries are contiguous. Every read checks an entry's index and term.
-//! - If groups that are known to be synced are missing, opening fails with a corruption error. This
+//! - If the store has fewer groups than the watermark, opening fails with a corruption error. This
 //!   check is necessary because many stores silently drop everything after unreadable data.
 //!
 //! # Known limits
 //!
-//! - A fault that is found on open names only the store's directory, without an offset, because
-//!   stores do not provide one.
-//! - If the store never loses synced data, the group count is written without its own fsync, so
-//!   that a group costs only one. After a power failure, the count may be a few seconds old. If the
-//!   disk has also corrupted later groups, their loss goes undetected.
+//! - If opening the log detects corruption, the error reports only the store's directory. Stores do
+//!   not provide an offset.
+//! - For a store that never loses synced data, the watermark is not fsynced, so that each group
+//!   costs only one fsync. After a power failure, the watermark may therefore be a few seconds out
+//!   of date. If the disk has also corrupted the groups of those seconds, their loss is not
+//!   detected.
 //! - Opening a log reads all entries to collect their terms, as `raftlog-wal` does.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! The meaning of entries, when to sync, how far to trim, and which store is used.
+//! This crate does not interpret entries, does not decide when to sync or how far to trim, and does
+//! not depend on a particular store.
 //!
 //! # Where to start
 //!
-//! [`KeyedLog`]; `codec.rs` for the format. `testing` (feature `testing`) contains tests for
-//! implementations.
+//! Start with [`KeyedLog`]. `codec.rs` defines the format. The `testing` feature adds a module of
+//! tests that every store must pass.
 
 mod codec;
 mod fault;

@@ -1,5 +1,8 @@
 //! The writer side of a Raft log in a key-value store. It buffers appends, and writes each sync,
-//! trim or snapshot install as one atomic batch, called a group.
+//! trim or snapshot install as one atomic batch, called a *group*.
+//!
+//! A *marker* is a snapshot position, up to which the log is trimmed. Entry keys include a
+//! *generation*, which each snapshot install increments to discard all entries at once.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,12 +30,13 @@ const GROUP_BYTES_MAX: usize = 16 << 20;
 /// # Invariants
 ///
 /// - All data in the store is synced. Unwritten entries are buffered in the shared state, and
-///   `is_hard_state_dirty` says whether `hard_state` is unwritten.
+///   `is_hard_state_dirty` is set if `hard_state` is unwritten.
 /// - The store has no entry of the current generation at or after `stored_end`.
 /// - After a fault, nothing is written.
 pub struct KeyedLog<S: KeyValueStore> {
     shared: Arc<SharedLog<S>>,
-    /// A copy of `group_count` outside the store, which reveals lost groups at the next open.
+    /// A copy of `group_count` in a file outside the store. Opening the log compares the two to
+    /// detect lost groups.
     watermark: Watermark,
     /// The number of groups written so far.
     group_count: u64,
@@ -42,6 +46,8 @@ pub struct KeyedLog<S: KeyValueStore> {
     /// Whether `hard_state` differs from the last one written.
     is_hard_state_dirty: bool,
     unwritten_bytes: usize,
+    /// The index after the last entry in the store. Truncated entries count until a group deletes
+    /// them.
     stored_end: Index,
     /// The size and duration of the last write, until the caller collects them.
     last_write: Option<WriteCost>,
@@ -55,7 +61,7 @@ pub(crate) struct SharedLog<S> {
     pub(crate) store_dir: PathBuf,
     /// Locked only for in-memory operations and for reading one chunk, never during a sync.
     state: Mutex<KeyedLogState>,
-    /// Releases the directory's lock. Declared last, so that it is dropped after the store.
+    /// Keeps the log's directory locked. Declared last, so that it is dropped after the store.
     _home: Home,
 }
 
@@ -153,8 +159,8 @@ impl<S: KeyValueStore> KeyedLog<S> {
             (codec::entry_key(generation, entry.index).to_vec(), codec::encode_entry(entry))
         });
         let mut group = WriteGroup { puts: puts.collect(), deleted: None };
-        // After a truncation, delete the stored entries beyond the log's new end. The puts
-        // overwrite the truncated entries before that.
+        // After a truncation, delete the stored entries beyond the log's new end. Truncated entries
+        // below the new end need no deletion, because the puts overwrite them.
         let next = state.last().index.next();
         if next < self.stored_end {
             group.deleted = Some(
@@ -219,8 +225,8 @@ impl<S: KeyValueStore> KeyedLog<S> {
 
 impl<S> SharedLog<S> {
     pub(crate) fn state(&self) -> MutexGuard<'_, KeyedLogState> {
-        // Poisoning is not a concern: if the writer panics, the member stops, and readers may
-        // continue until then.
+        // The mutex does not need poisoning: if the writer panics, the member stops, and readers
+        // may continue until then.
         self.state.lock()
     }
 }

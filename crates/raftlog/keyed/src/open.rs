@@ -1,4 +1,8 @@
 //! Creates a Raft log in a key-value store, or opens an existing one and checks its consistency.
+//!
+//! A *group* is one atomic write to the store. The *watermark* is a file outside the store that
+//! counts the synced groups, so that lost groups can be detected. The *marker* is the snapshot
+//! position up to which the log is trimmed.
 
 use std::path::{Path, PathBuf};
 
@@ -26,6 +30,7 @@ pub(crate) struct LoadedLog<S> {
     pub(crate) store: S,
     /// The directory of the store.
     pub(crate) store_dir: PathBuf,
+    /// The log's directory, which stays locked until this value is dropped.
     pub(crate) home: Home,
 }
 
@@ -144,8 +149,8 @@ impl LogMetadata {
     }
 }
 
-/// Scans the entries of the current generation, and collects their terms. Fails on a gap, or on an
-/// entry of a later generation.
+/// Scans the entries of the current generation (those since the last snapshot install), and
+/// collects their terms. Fails on a gap, or on an entry of a later generation.
 fn load_terms(
     store: &impl KeyValueStore,
     store_dir: &Path,
@@ -175,7 +180,7 @@ fn load_terms(
     Ok(state)
 }
 
-/// Why the stored entries, marker and hard state do not form a log.
+/// An inconsistency between the stored entries, the marker and the hard state.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InconsistentRecords {
     #[error("entries {first} to {last} are missing")]
@@ -215,6 +220,7 @@ fn check_consistency(
     Ok(())
 }
 
+/// Reads and parses the value of a metadata key. Returns `None` if the key does not exist.
 fn read_metadata<T>(
     store: &impl KeyValueStore,
     store_dir: &Path,

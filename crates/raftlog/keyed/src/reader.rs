@@ -10,9 +10,10 @@ use crate::fault::to_log_fault;
 use crate::log::SharedLog;
 use crate::store::KeyValueStore;
 
-/// The maximum number of entries to read while holding the lock, which blocks the writer.
+/// The maximum number of entries to read at a time. A reader holds the state lock meanwhile, which
+/// blocks the writer.
 const CHUNK_ENTRIES: usize = 64;
-/// The maximum number of bytes to read while holding the lock; see [`CHUNK_ENTRIES`].
+/// The maximum number of bytes to read at a time, for the same reason as [`CHUNK_ENTRIES`].
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// Reads entries in chunks, and releases the lock between them so that the writer can proceed. If
@@ -34,7 +35,8 @@ impl<S: KeyValueStore> KeyedLogReader<S> {
         Self { shared }
     }
 
-    /// Reads the next chunk. Returns the log's current epoch, and whether more entries follow.
+    /// Reads the next chunk. Returns the log's current epoch, which changes with each truncation
+    /// and snapshot install, and whether more entries remain to be read.
     fn read_chunk(
         &self,
         progress: &mut ReadProgress,
@@ -115,7 +117,7 @@ impl ReadProgress {
         Index(self.first.0 + self.entries.len() as u64)
     }
 
-    /// Adds an entry if it fits into the limit; the first one always does. Returns whether it was
+    /// Adds an entry if it is the first or fits within the size limit. Returns whether it was
     /// added.
     fn try_push(&mut self, entry: Entry) -> bool {
         let bytes = self.bytes.saturating_add(entry.data.len());

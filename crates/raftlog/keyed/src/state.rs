@@ -24,8 +24,8 @@ pub(crate) struct KeyedLogState {
     first_unwritten: Index,
     unwritten_entries: Vec<Entry>,
     term_runs: VecDeque<TermRun>,
-    /// Incremented by each truncation and install. A read that spans one must restart, because it
-    /// could mix old and new entries.
+    /// Incremented by each truncation and snapshot install. If it changes during a read, the read
+    /// must restart, because it could otherwise mix old and new entries.
     epoch: u64,
 }
 
@@ -72,7 +72,7 @@ impl KeyedLogState {
         self.term_runs.iter().copied().collect()
     }
 
-    /// Returns the term of an entry, or `None` if the log does not hold it.
+    /// Returns the term of an entry, or `None` if the entry is not in the log.
     pub(crate) fn term(&self, index: Index) -> Option<Term> {
         if index < self.first || index > self.last().index {
             return None;

@@ -1,4 +1,7 @@
-//! The interface that a key-value store must provide to hold a Raft log.
+//! The interface that a key-value store must provide to store a Raft log.
+//!
+//! The log writes to the store in *groups*. A group is one atomic batch, which contains everything
+//! that was appended since the last sync.
 
 use std::ops::Range;
 use std::path::Path;
@@ -7,7 +10,8 @@ use home::{Fault, HomeKind};
 
 use crate::codec::KEY_BYTES;
 
-/// The key of an entry. Keys sort by generation, and then by index.
+/// The key of an entry. Keys sort by generation (the number of snapshots installed so far), and
+/// then by index.
 pub type EntryKey = [u8; KEY_BYTES];
 
 /// A scan callback, which receives each key and its value.
@@ -25,13 +29,14 @@ pub struct WriteGroup {
 /// An ordered key-value store in its own directory. One thread writes, and others read
 /// concurrently. The store can be reopened after it has been dropped.
 ///
-/// A store reports corrupt data as [`Fault::Corrupt`], and never returns it. However, recovery may
+/// A store never returns corrupt data; it returns [`Fault::Corrupt`] instead. However, recovery may
 /// silently drop everything after an unreadable record.
 pub trait KeyValueStore: Send + Sync + Sized + 'static {
     /// The store's options.
     type Options;
 
-    /// Identifies the implementation on disk, and names the files in its directory.
+    /// The implementation's name and format version as stored on disk, and the file names to use in
+    /// the log's directory.
     const KIND: HomeKind;
 
     /// Whether a power failure can lose groups that the store had synced. If so, the log fsyncs its
@@ -74,8 +79,8 @@ pub trait KeyValueStore: Send + Sync + Sized + 'static {
     /// Returns a fault if the write or the sync fails. The group may or may not have been written.
     fn write(&self, group: WriteGroup) -> Result<(), Fault>;
 
-    /// Deletes keys that no reader needs. A crash may undo the deletion, but only for a suffix of
-    /// the range, so that the log has no gap.
+    /// Deletes keys that no reader needs. The deletion need not be durable. However, the keys that
+    /// reappear after a crash must be a suffix of the range, so that the log has no gap.
     ///
     /// # Errors
     ///

@@ -91,7 +91,7 @@ impl<S: KeyValueStore> Subject<S> {
     /// Creates a fixture whose log directory does not exist yet.
     #[must_use]
     pub fn new(options: S::Options) -> Self {
-        let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+        let temp_dir = tempfile::tempdir().expect("creates a temporary directory");
         let directory = temp_dir.path().join("log");
         Self { _temp_dir: temp_dir, directory, options }
     }
@@ -127,7 +127,7 @@ impl PopulatedLog {
     /// Creates the log.
     #[must_use]
     pub fn new<S: KeyValueStore>(options: &S::Options) -> Self {
-        let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+        let temp_dir = tempfile::tempdir().expect("creates a temporary directory");
         let directory = temp_dir.path().join("log");
         let opened = KeyedLog::<S>::create(&directory, IDENTITY, options);
         let mut opened = opened.expect("the directory is empty");
@@ -154,21 +154,21 @@ impl PopulatedLog {
 fn expect_open_fault<S: KeyValueStore>(directory: &Path, options: &S::Options) -> Fault {
     match KeyedLog::<S>::open(directory, options) {
         Err(fault) => fault,
-        Ok(_) => panic!("{} was opened", directory.display()),
+        Ok(_) => panic!("{} opened unexpectedly", directory.display()),
     }
 }
 
-/// A directory without a log is rejected, and left unmodified.
+/// A directory without a log is rejected with [`Fault::Foreign`], and left unmodified.
 pub fn a_directory_without_a_log_is_foreign<S: KeyValueStore>(options: &S::Options) {
-    let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+    let temp_dir = tempfile::tempdir().expect("creates a temporary directory");
     let directory = temp_dir.path().join("log");
     assert_eq!(KeyedLog::<S>::exists(&directory), Ok(false));
     assert!(matches!(expect_open_fault::<S>(&directory, options), Fault::Foreign { .. }));
-    fs::create_dir(&directory).expect("the directory is the test's");
-    fs::write(directory.join("notes"), "not yours").expect("the directory is the test's");
+    fs::create_dir(&directory).expect("creates the directory");
+    fs::write(directory.join("notes"), "not yours").expect("writes the file");
     let created = KeyedLog::<S>::create(&directory, IDENTITY, options);
     assert!(matches!(created, Err(Fault::Foreign { .. })), "the directory contains other files");
-    assert_eq!(fs::read_dir(&directory).expect("it exists").count(), 1, "nothing is added");
+    assert_eq!(fs::read_dir(&directory).expect("lists").count(), 1, "no file is added");
 }
 
 /// A log cannot be created over an existing one.
@@ -184,13 +184,13 @@ pub fn a_log_is_made_once<S: KeyValueStore>(options: &S::Options) {
 /// reads.
 pub fn a_reader_keeps_the_lock<S: KeyValueStore>(options: &S::Options) {
     let log = PopulatedLog::new::<S>(options);
-    let opened = KeyedLog::<S>::open(&log.directory, options).expect("it opens");
+    let opened = KeyedLog::<S>::open(&log.directory, options).expect("opens the log");
     let reader = opened.log.reader();
     drop(opened);
     assert!(matches!(log.open_fault::<S>(options), Fault::Locked { .. }));
     assert_eq!(reader.bounds(), (Index(1), LAST_INDEX));
     drop(reader);
-    KeyedLog::<S>::open(&log.directory, options).expect("it opens");
+    KeyedLog::<S>::open(&log.directory, options).expect("opens the log");
 }
 
 /// After a bit flip in any file, the log either reports a fault or returns correct entries.
@@ -203,7 +203,7 @@ pub fn damage_is_never_shown<S: KeyValueStore>(options: &S::Options) {
         for flip in 0..FLIPS_PER_FILE.min(end) {
             let mut damaged = content.clone();
             damaged[(end - 1) * flip / (FLIPS_PER_FILE - 1)] ^= 1 << (flip % 8);
-            fs::write(path, damaged).expect("the directory is the test's");
+            fs::write(path, damaged).expect("writes the file");
             detected += usize::from(!is_fully_readable::<S>(&log.directory, options));
             restore(&log.directory, &intact);
         }
@@ -224,7 +224,7 @@ fn is_fully_readable<S: KeyValueStore>(directory: &Path, options: &S::Options) -
     let reader = opened.log.reader();
     for index in (1..=LAST_INDEX.0).map(Index) {
         match reader.read(index, index, 0) {
-            Ok(found) => assert_eq!(found, [entry(index)], "a damaged entry"),
+            Ok(found) => assert_eq!(found, [entry(index)], "read a corrupt entry"),
             Err(ReadError::Fault(Fault::Corrupt { .. })) => return false,
             Err(error) => panic!("{error}"),
         }
@@ -235,25 +235,26 @@ fn is_fully_readable<S: KeyValueStore>(directory: &Path, options: &S::Options) -
 /// Returns the path and content of every file under `directory`, recursively.
 fn read_files(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(directory).expect("the directory is the test's") {
-        let path = entry.expect("the directory is the test's").path();
+    for entry in fs::read_dir(directory).expect("lists the directory") {
+        let path = entry.expect("reads the directory entry").path();
         if path.is_dir() {
             found.extend(read_files(&path));
         } else {
-            let content = fs::read(&path).expect("the directory is the test's");
+            let content = fs::read(&path).expect("reads the file");
             found.push((path, content));
         }
     }
     found
 }
 
+/// Restores the files in `intact`, and removes all other files under `directory`.
 fn restore(directory: &Path, intact: &[(PathBuf, Vec<u8>)]) {
     for (path, _) in read_files(directory) {
         if intact.iter().all(|(known, _)| *known != path) {
-            fs::remove_file(path).expect("the directory is the test's");
+            fs::remove_file(path).expect("removes the file");
         }
     }
     for (path, content) in intact {
-        fs::write(path, content).expect("the directory is the test's");
+        fs::write(path, content).expect("restores the file");
     }
 }

@@ -1,3 +1,5 @@
+//! Tests of the encoding of a Raft log as keys and values.
+
 use super::*;
 
 #[test]
@@ -64,6 +66,6 @@ fn truncated_values_are_rejected() {
     let mut oversized = encoded;
     oversized[24] = 0xff;
     assert_eq!(parse_marker(&oversized), None);
-    assert_eq!(parse_entry(Index(1), &[3, 0, 0, 0, 0, 0, 0, 0, 1]), None, "no such kind");
+    assert_eq!(parse_entry(Index(1), &[3, 0, 0, 0, 0, 0, 0, 0, 1]), None, "invalid kind");
     assert_eq!(parse_entry(Index(1), &[0, 0, 0]), None);
 }

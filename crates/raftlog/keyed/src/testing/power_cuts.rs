@@ -10,14 +10,16 @@ use units::{ClusterId, Entry, EntryKind, HardState, Index, NodeId, Position, Ter
 use crate::{KeyValueStore, KeyedLog};
 
 const IDENTITY: Identity = Identity { node: NodeId(3), cluster: ClusterId(4) };
-/// The workload is large enough that a store writes several files, and reuses the space of trimmed
-/// entries.
+/// The number of operations in the workload. It is large enough that a store writes several files,
+/// and reuses the space of trimmed entries.
 const STEPS: u64 = 60;
+/// The number of entries that each append writes.
 const GROUP_ENTRIES: u64 = 24;
 
 /// The successive states of a log, each with the disk's sync count at the time it was acknowledged.
 pub struct LogHistory(Vec<(u64, ExpectedLogState)>);
 
+/// The content that a log must have after a step of the workload.
 #[derive(Clone, Default, PartialEq)]
 struct ExpectedLogState {
     hard_state: HardState,
@@ -35,7 +37,7 @@ impl LogHistory {
         disk_syncs: &dyn Fn() -> u64,
     ) -> Self {
         let mut log =
-            KeyedLog::<S>::create(directory, IDENTITY, options).expect("it is created").log;
+            KeyedLog::<S>::create(directory, IDENTITY, options).expect("creates the log").log;
         let mut state = ExpectedLogState::default();
         let mut states = vec![(disk_syncs(), state.clone())];
         for step in 1..=STEPS {
@@ -72,20 +74,20 @@ impl LogHistory {
         };
         let mut recovered = ExpectedLogState::read_from(&opened);
         let step = self.0.iter().rposition(|(_, state)| *state == recovered);
-        assert!(step.is_some() && step >= synced, "step {synced:?} was synced, {step:?} is left");
+        assert!(step.is_some() && step >= synced, "synced step {synced:?}, recovered {step:?}");
         // A member acknowledges recovered entries without rewriting them, so they must already be
         // durable.
         crash(opened.log);
         opened = open()?;
         assert!(
             ExpectedLogState::read_from(&opened) == recovered,
-            "the state that was found was not durable"
+            "the recovered log state was not durable"
         );
         recovered.append(&mut *opened.log);
         crash(opened.log);
         assert!(
             ExpectedLogState::read_from(&open()?) == recovered,
-            "the further group was not durable"
+            "the append after the recovery was not durable"
         );
         Ok(())
     }
@@ -114,15 +116,15 @@ impl ExpectedLogState {
         self.entries.retain(|entry| entry.index.0 <= commit);
         let commit = Index(commit + GROUP_ENTRIES - 2);
         self.hard_state = HardState { term, vote: Some(NodeId(term.0)), commit };
-        log.append(&group, Some(self.hard_state)).and_then(|()| log.sync()).expect("it is synced");
+        log.append(&group, Some(self.hard_state)).and_then(|()| log.sync()).expect("syncs");
         self.entries.extend(group);
     }
 
     fn trim(&mut self, log: &mut dyn RaftLog) {
         let last =
-            self.entries.drain(..self.entries.len() / 2).next_back().expect("it has entries");
+            self.entries.drain(..self.entries.len() / 2).next_back().expect("the log has entries");
         self.marker.position = Position { term: last.term, index: last.index };
-        log.trim(&self.marker).expect("it is trimmed");
+        log.trim(&self.marker).expect("trims");
     }
 
     fn install(&mut self, log: &mut dyn RaftLog) {
@@ -130,6 +132,6 @@ impl ExpectedLogState {
         self.marker.position =
             Position { term: self.hard_state.term, index: self.hard_state.commit };
         self.entries.clear();
-        log.install(&self.marker).expect("it is installed");
+        log.install(&self.marker).expect("installs");
     }
 }
