@@ -4,14 +4,16 @@
 //! The latest entries are in RocksDB's write-ahead log (WAL), and the rest in its SST files. Each
 //! sync of the Raft log is one synchronous RocksDB write.
 //!
-//! # What it is good for
+//! # When to use it
 //!
-//! Operators who already run RocksDB, and benchmarks against `raftlog-wal`. That log writes each
-//! entry once, while this one writes it first to the WAL and then to an SST file.
+//! This log is meant for operators who already run RocksDB, and for benchmarks against
+//! `raftlog-wal`. `raftlog-wal` writes each entry once, while this log writes it twice: to
+//! RocksDB's WAL, and then to an SST file.
 //!
 //! # Invariants
 //!
-//! - Those of [`keyedlog`], because RocksDB's batches are atomic, and durable once synced.
+//! - The invariants of [`keyedlog`] apply, because RocksDB's batches are atomic, and durable once
+//!   synced.
 //! - A trim writes a single range tombstone. Files that contain only trimmed entries are deleted
 //!   immediately.
 //!
@@ -20,13 +22,13 @@
 //! - RocksDB is written in C++; see [`store_rocksdb`].
 //! - After a write fails on a full disk, the log rejects all further writes.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! The logic of a Raft log.
+//! This crate only stores keys and values. It contains no Raft log logic.
 //!
 //! # Where to start
 //!
-//! [`RocksdbLog`], then [`keyedlog`].
+//! Start with [`RocksdbLog`], and then read [`keyedlog`].
 
 mod store;
 

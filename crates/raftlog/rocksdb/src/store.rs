@@ -1,4 +1,4 @@
-//! Implements `keyedlog::KeyValueStore`, the key-value store under a Raft log, with RocksDB.
+//! Implements `keyedlog::KeyValueStore` for RocksDB, so that it can store a Raft log.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -75,7 +75,7 @@ impl keyedlog::KeyValueStore for RocksdbStore {
 
     fn scan(&self, from: &[u8], visit: &mut ScanCallback<'_>) -> Result<(), Fault> {
         let mut options = ReadOptions::default();
-        // A scan reads all records once, so they should not displace cached blocks.
+        // A scan reads each record only once, so it should not evict blocks from the cache.
         options.fill_cache(false);
         let mut records = self.database.raw_iterator_opt(options);
         records.seek(from);

@@ -17,7 +17,7 @@ mod directories {
 
     use crate::SMALL;
 
-    /// RocksDB itself would silently continue with the remaining data.
+    /// RocksDB silently recovers from a truncated WAL, so the Raft log has to detect the loss.
     #[test]
     fn losing_synced_entries_from_the_wal_is_corruption() {
         for percent in [0, 40, 95] {
@@ -27,7 +27,7 @@ mod directories {
             let Fault::Corrupt { file, what, .. } = log.open_fault::<RocksdbStore>(&SMALL) else {
                 panic!("the loss was not detected");
             };
-            assert!(what.contains("; replace this member"), "the text lacks advice: {what}");
+            assert!(what.contains("; replace this member"), "the error lacks advice: {what}");
             assert_eq!(Path::new(&file), store);
         }
         let log = PopulatedLog::new::<RocksdbStore>(&SMALL);
@@ -35,8 +35,8 @@ mod directories {
         assert!(RocksdbLog::open(&log.directory, &SMALL).is_ok(), "no data is missing");
     }
 
-    /// Even without fsync, written entries survive the process. The log would detect a loss, and
-    /// fail to open.
+    /// Even without fsync, written entries survive a process exit. It suffices to reopen the log,
+    /// because opening fails if entries were lost.
     #[test]
     fn without_fsync_a_process_exit_loses_no_entries() {
         let options = Options { skips_syncs: true, ..SMALL };
