@@ -1,4 +1,4 @@
-//! Implements `keyedlog::KeyValueStore`, the key-value store under a Raft log, with `sled`.
+//! Implements `keyedlog::KeyValueStore` for `sled`, so that it can store a Raft log.
 
 use std::ops::Range;
 use std::path::Path;
@@ -32,8 +32,8 @@ pub enum PowerFailure {
 }
 
 impl Options {
-    /// The default cache size. It suffices for new entries, and for those sent to lagging
-    /// followers.
+    /// The default cache size. It is large enough for recently appended entries, and for the
+    /// entries that are read for lagging followers.
     pub const CACHE_BYTES: u64 = 32 << 20;
 }
 

@@ -16,7 +16,7 @@ mod directories {
 
     use crate::OPTIONS;
 
-    /// `sled` itself would silently continue with the remaining data.
+    /// `sled` silently recovers from a truncated file, so the Raft log has to detect the loss.
     #[test]
     fn losing_synced_entries_from_the_sled_log_is_corruption() {
         for percent in [0, 40, 60] {
@@ -35,7 +35,7 @@ mod directories {
             else {
                 panic!("the loss was not detected");
             };
-            assert!(what.contains("; replace this member"), "the text lacks advice: {what}");
+            assert!(what.contains("; replace this member"), "the error lacks advice: {what}");
             assert_eq!(Path::new(&file), store);
         }
     }
