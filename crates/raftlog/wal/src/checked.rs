@@ -1,5 +1,5 @@
 //! Reads and validates the WAL's segment files on startup, and repairs a torn write in the last
-//! one.
+//! one. A write is *torn* if a crash interrupted it; see `torn.rs`.
 
 use bytes::Bytes;
 use home::EngineProgress;
@@ -36,8 +36,8 @@ impl CheckedLog {
         Ok(Self { segments, record_ends: ends, tail, replay, contents, marker })
     }
 
-    /// Returns whether the storage engine can resume from this log: its last applied entry is
-    /// either at the snapshot marker, or follows the marker and has the same term in the log.
+    /// Returns whether the storage engine can resume from this log: the engine's last applied entry
+    /// is either at the snapshot marker, or follows the marker and has the same term in the log.
     pub(crate) fn covers_engine(&self, engine: &EngineProgress) -> bool {
         let applied = Position { term: Term(engine.term), index: Index(engine.applied) };
         self.marker.position == applied
@@ -106,8 +106,8 @@ pub(crate) struct LastSegmentTail {
 impl LastSegmentTail {
     /// Rewrites and syncs the records that may not be durable yet, because the member treats
     /// everything in an opened log as durable. The previous process may have exited before its
-    /// fsync. Or its fsync failed: the page cache then still returns data that is not on disk, and
-    /// only writing the data again gets it there.
+    /// fsync. Its fsync may also have failed. The page cache then still returns data that is not on
+    /// disk, and a later fsync persists that data only if it is written again.
     pub(crate) fn make_durable(&self, segment: &Segment) -> Result<(), Fault> {
         if !injected_bug!(UnsettledStart) {
             segment.write(&self.image[self.synced_end..self.end], self.synced_end as u64)?;

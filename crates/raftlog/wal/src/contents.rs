@@ -1,5 +1,6 @@
-//! The WAL's in-memory index, shared between the writer and its readers. It holds the file location
-//! of each entry on disk (about twelve bytes each), and the entries that are not yet written.
+//! The WAL's in-memory index, shared between the writer and its readers. It contains the file
+//! location of each entry on disk (about twelve bytes each), and the entries that are not yet
+//! written.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ pub(crate) struct EntryLocation {
 /// - Entry `first + n` is at `locations[n]` if it is on disk, otherwise in `pending`. `term_runs`
 ///   has the term of each entry.
 /// - `locations` is sorted by segment and offset, and refers only to segments in `segments`.
-/// - The next entry of an empty log has the index `first`, directly after `before`.
+/// - The next entry of an empty log has the index `first`, directly after `previous`.
 pub(crate) struct LogContents {
     /// The segments, by consecutive sequence number, each with the offset at which its written data
     /// ends. New entries go to the last one.
@@ -82,14 +83,14 @@ impl SharedContents {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, LogContents> {
-        // If the writer panicked while it held the lock, the member stops. Readers may continue
-        // until then.
+        // The mutex does not need poisoning: if the writer panics while it holds the lock, the
+        // member stops. Readers may continue until then.
         self.0.lock()
     }
 }
 
 impl LogContents {
-    /// Creates a log without entries, whose next entry follows `before`.
+    /// Creates a log without entries, whose next entry follows `previous`.
     pub(crate) fn empty(before: Position) -> Self {
         Self {
             segments: VecDeque::new(),
@@ -117,7 +118,7 @@ impl LogContents {
         self.term_runs.is_empty()
     }
 
-    /// Returns the term of an entry, or `None` if the log does not hold it.
+    /// Returns the term of an entry, or `None` if the entry is not in the log.
     pub(crate) fn term(&self, index: Index) -> Option<Term> {
         if index < self.first || index > self.last().index {
             return None;
@@ -130,8 +131,8 @@ impl LogContents {
         self.term_runs.iter().copied().collect()
     }
 
-    /// Returns the index in the second segment's name. All entries of the first segment are below
-    /// it.
+    /// Returns the entry index in the second segment's file name. All entries in the first segment
+    /// are below that index.
     pub(crate) fn second_segment_start(&self) -> Option<Index> {
         self.segments.get(1).map(|(segment, _)| segment.name.first)
     }
@@ -260,8 +261,8 @@ impl LogContents {
                     end: entry_end,
                 }),
             }
-            // The exact size is known only after the read, so this is a lower bound. The reader
-            // applies the limit exactly.
+            // The size of an entry's data is known only after the read, so use a lower bound. The
+            // reader enforces the exact limit.
             data_bytes_min += (entry_end - location.offset()).saturating_sub(OVERHEAD_MAX);
             if data_bytes_min > bytes_max as u64 {
                 return Ok((spans, Vec::new()));

@@ -10,7 +10,7 @@ use raftlog::Fault;
 use crate::files::{File, Files};
 use crate::segment::{Segment, SegmentName};
 
-/// The WAL directory. Its methods convert every I/O error into a fault that names the path.
+/// The WAL directory. Its methods convert every I/O error into a fault that includes the path.
 #[derive(Clone)]
 pub(crate) struct WalDirectory {
     files: Arc<dyn Files>,
@@ -19,7 +19,7 @@ pub(crate) struct WalDirectory {
 
 impl WalDirectory {
     pub(crate) fn new(files: Arc<dyn Files>, path: &Path) -> Self {
-        // Drop any trailing slash, or `with_suffix` would name a child instead of a sibling.
+        // Drop any trailing slash, or `with_suffix` would return a child path instead of a sibling.
         Self { files, path: path.components().collect() }
     }
 
@@ -102,7 +102,7 @@ impl WalDirectory {
             .map_err(|error| io_fault("renaming", &self.path, &error))
     }
 
-    /// Returns the fault for a directory that does not hold the expected log.
+    /// Returns a [`Fault::Foreign`], which reports that the directory has unexpected content.
     pub(crate) fn foreign_fault(&self, what: impl Display) -> Fault {
         Fault::Foreign { directory: self.path.display().to_string(), what: what.to_string() }
     }
@@ -113,7 +113,7 @@ pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Converts an I/O error into a fault that names the operation and the path.
+/// Converts an I/O error into a fault that includes the operation and the path.
 pub(crate) fn io_fault(operation: &str, path: &Path, error: &io::Error) -> Fault {
     Fault::Io { doing: format!("{operation} {}", path.display()), error: error.to_string() }
 }

@@ -50,9 +50,9 @@ pub trait Files: Send + Sync {
     /// Returns any I/O error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Creates an empty file at a temporary path whose file was just renamed. Without it, a
-    /// concurrent `cp -r` that has already listed the path would fail. The log does not need the
-    /// file, so errors are ignored.
+    /// Creates an empty file in place of a temporary file that was just renamed. Otherwise a
+    /// concurrent `cp -r` that has already listed the old name would fail. The log does not need
+    /// the file, so errors are ignored.
     fn create_placeholder(&self, _path: &Path) {}
 
     /// Removes a file. Open handles can still read it.
@@ -84,8 +84,8 @@ pub trait File: Send + Sync {
     /// Returns any I/O error.
     fn lock(&self) -> io::Result<bool>;
 
-    /// Announces that the log is about to remove the file. Only after this call may the
-    /// implementation truncate the file when the handle is dropped, to free its space gradually.
+    /// Called just before the log removes the file. Only after this call may the implementation
+    /// truncate the file when the handle is dropped, to free its space gradually.
     fn prepare_removal(&self) {}
 
     /// Returns the file's length in bytes.

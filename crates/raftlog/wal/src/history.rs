@@ -1,5 +1,5 @@
 //! Rebuilds the log's in-memory index from the entries and snapshot markers found during WAL
-//! replay.
+//! replay. A marker is etcd's snapshot record: a position from which the log can be replayed.
 
 #[cfg(test)]
 mod tests;
@@ -10,7 +10,7 @@ use units::{HardState, Index, Position, Term};
 use crate::contents::LogContents;
 use crate::replay::ReplayedRecord;
 
-/// Why the stored entries, marker and hard state do not form a log.
+/// An inconsistency between the stored entries, the marker and the hard state.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InconsistentSegments {
     #[error("entries {first} to {last} are missing")]
@@ -81,9 +81,9 @@ pub(crate) fn rebuild_log(
     Ok((contents, marker.clone()))
 }
 
-/// Applies a marker to the entries before it. If the marker conflicts with them or lies after their
-/// end, it belongs to a snapshot that replaced the log. A marker before the first entry has no
-/// effect.
+/// Applies a marker to the entries replayed so far. If the marker conflicts with them or lies after
+/// the last one, it belongs to a snapshot that replaced the log, so the entries are discarded. A
+/// marker before the first entry has no effect.
 fn apply_marker(marker: &Marker, contents: &mut LogContents) {
     let Position { term, index } = marker.position;
     let is_in_log = contents.term(index) == Some(term);

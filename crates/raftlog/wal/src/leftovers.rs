@@ -8,11 +8,12 @@
 //! The log is always a complete chain, so no segment that continues it is ever left out. The chain
 //! is chosen as follows:
 //!
-//! 1. A clean shutdown stores a list of the log's files with the storage engine. If the copy has
-//!    such a list, the log is the chain that contains the last listed file.
-//! 2. Otherwise the log is the newest chain, unless the engine could also resume from an older
-//!    chain. That older chain may be an old copy, or the log may have lost records, so opening
-//!    fails.
+//! 1. A clean shutdown stores a list of the log's files with the storage engine. If the engine has
+//!    such a list, the log is the chain that contains the last listed file, provided that the
+//!    engine can resume from that chain.
+//! 2. Otherwise the log is the newest chain. But if the engine could resume from an older chain,
+//!    opening fails because the case is ambiguous: the older chain may be a restored copy, or the
+//!    log may have lost the records that linked the two chains.
 
 use home::EngineProgress;
 use raftlog::Fault;
@@ -31,7 +32,7 @@ struct SegmentChain {
 }
 
 /// Returns the chain among `names` that is the log. Returns `None` if the chosen chain is not a
-/// valid log either, so leftover segments do not explain the problem.
+/// valid log, which means that the directory is corrupt rather than just mixed with another copy.
 pub(crate) fn find_log(
     directory: &WalDirectory,
     names: &[SegmentName],
@@ -101,6 +102,7 @@ fn read_chain(
     }
 }
 
+/// Returns the fault for a directory in which the chain `older` could also be the log.
 fn ambiguity_fault(
     directory: &WalDirectory,
     names: &[SegmentName],

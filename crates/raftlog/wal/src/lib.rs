@@ -27,8 +27,8 @@
 //! # Durability
 //!
 //! Everything that was appended before a successful `sync` survives a power failure, if the disk
-//! keeps the data that it reports as written. Of later appends, a prefix survives. With
-//! [`files::FsyncMode::Skipped`] there is no such guarantee.
+//! keeps the data that it reports as written. Unsynced entries may be lost, but only from the end
+//! of the log. With [`files::FsyncMode::Skipped`] there is no such guarantee.
 //!
 //! # Invariants
 //!
@@ -39,8 +39,9 @@
 //!   segments before it do not belong to the log, whether or not they have been removed.
 //! - The last segment keeps preallocated space for votes, so that a full disk cannot stop an
 //!   election.
-//! - A torn record is discarded, and [`Opened::repaired`](raftlog::Opened) reports it. Other
-//!   corruption is a fault.
+//! - A torn record (one that a crash left half written) is discarded, and
+//!   [`Opened::repaired`](raftlog::Opened) reports it. Any other corruption is returned as a
+//!   [`Fault`](raftlog::Fault).
 //! - Every read checks an entry's checksum, index and term.
 //!
 //! # Known limits

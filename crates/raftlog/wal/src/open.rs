@@ -1,4 +1,8 @@
 //! Opens a WAL: finds its segments, repairs a torn write at its end, and removes obsolete files.
+//!
+//! The caller may pass the storage engine's *progress*: its last applied entry, and the log's file
+//! names at the last clean shutdown. This identifies the log if the directory also contains
+//! segments from another copy of it.
 
 use std::sync::Arc;
 
@@ -24,8 +28,9 @@ pub(crate) fn open(
     }
     let log = select_log(&directory, &names, engine)?;
     let mut others = names;
-    // The caller rejects a log that the storage engine cannot resume from. The other segments may
-    // then still be needed, so they are left alone.
+    // Collect the segments that are not part of the log. If the storage engine cannot resume from
+    // the log, the caller rejects it. Those segments may then still be needed, so none of them is
+    // removed or renamed.
     let matches_engine = engine.is_none_or(|engine| log.covers_engine(engine));
     others
         .retain(|name| matches_engine && !log.segments.iter().any(|segment| segment.name == *name));
@@ -50,7 +55,8 @@ pub(crate) fn open(
 }
 
 /// Finds and reads the log. It normally consists of the segments after the last gap in the sequence
-/// numbers, but a copy over the directory may have left unrelated segments (see `leftovers.rs`).
+/// numbers, but the directory may contain unrelated segments if another version of it was copied
+/// over it (see `leftovers.rs`).
 fn select_log(
     directory: &WalDirectory,
     names: &[SegmentName],
@@ -60,6 +66,7 @@ fn select_log(
     match CheckedLog::read(directory, newest) {
         Ok(log) if newest.len() == names.len() || engine.is_none() => Ok(log),
         Ok(log) => {
+            // Release the file locks, because `find_log` opens and locks the segments again.
             drop(log);
             let found = leftovers::find_log(directory, names, engine)?;
             found.map_or_else(|| CheckedLog::read(directory, newest), Ok)
@@ -89,6 +96,7 @@ fn after_last_gap(names: &[SegmentName]) -> usize {
     names.windows(2).rposition(gap).map_or(0, |nth| nth + 1)
 }
 
+/// Removes the segments that precede the log, and all temporary files.
 fn remove_leftovers(directory: &WalDirectory, stale: &[SegmentName]) -> Result<(), Fault> {
     if !stale.is_empty() {
         // The previous process may have exited before the directory entry of the segment that

@@ -11,8 +11,8 @@ use crate::record::{self, RecordType, WalFrame};
 const READ_BYTES_MIN: usize = 64 << 10;
 
 /// Reads entries from segments and from memory. It holds the lock only while it plans a read, not
-/// while it reads files. A segment that is removed in the meantime stays readable because the plan
-/// keeps it open.
+/// while it reads files. A segment that is removed in the meantime stays readable because the
+/// planned [`ReadSpan`] keeps the file open.
 pub(crate) struct WalReader {
     contents: SharedContents,
 }

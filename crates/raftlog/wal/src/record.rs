@@ -1,4 +1,5 @@
-//! The WAL's file format, which is etcd's: encodes and decodes frames and the records in them.
+//! The WAL's file format, which is etcd's: encodes and decodes frames and the records in them. A
+//! *marker* is etcd's snapshot record.
 //!
 //! ```text
 //!   frame    length, 8 bytes little-endian │ record │ padding to a multiple of 8
@@ -9,7 +10,7 @@
 //!
 //! The checksum is the CRC-32C of the data of all records up to this one, since the log was
 //! created. etcd 3.7 omits fields that have their default value, and older versions write them. All
-//! versions read both forms. This crate writes the fields.
+//! versions read both forms. This crate always writes those fields.
 
 use bytes::{Buf, Bytes};
 use prost::Message;
@@ -144,7 +145,8 @@ impl RecordEncoder {
         message.encode(&mut self.data).expect("a Vec grows as needed");
     }
 
-    /// Writes the frame of a record with the current checksum. `tail` follows the current data.
+    /// Writes the frame of a record with the current checksum. The record's data is `self.data`
+    /// followed by `data_suffix`.
     fn frame(&mut self, kind: RecordType, tail: &[u8]) {
         const KIND_KEY: u8 = 1 << 3;
         const CHECKSUM_KEY: u8 = 2 << 3;
@@ -181,7 +183,7 @@ pub(crate) struct WalFrame {
     pub(crate) end: usize,
 }
 
-/// Why no record can be read at an offset.
+/// The reason why no record can be parsed at an offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ParseStop {
     /// No record was written here.
@@ -193,7 +195,7 @@ pub(crate) enum ParseStop {
 }
 
 impl WalFrame {
-    /// Parses the frame at `offset` in `image`, which holds a segment or a slice of one.
+    /// Parses the frame at `offset` in `image`, which contains all or some of a segment's bytes.
     pub(crate) fn parse(image: &Bytes, offset: usize) -> Result<Self, ParseStop> {
         let (record, end) = record_bounds(image, offset)?;
         if image[offset..record.start] != length_field(record.len()).to_le_bytes() {
@@ -269,6 +271,7 @@ pub(crate) fn identity(data: &Bytes) -> Option<Identity> {
     })
 }
 
+/// Decodes the data of an entry record. Returns `None` if it is invalid.
 pub(crate) fn entry(data: &Bytes) -> Option<Entry> {
     let message = raftpb::Entry::decode(data.clone()).ok()?;
     let kind = match message.r#type.unwrap_or(0) {
@@ -290,6 +293,7 @@ pub(crate) fn position(entry: &Entry) -> Position {
     Position { term: entry.term, index: entry.index }
 }
 
+/// Decodes the data of a hard state record. Returns `None` if it is invalid.
 pub(crate) fn hard_state(data: &Bytes) -> Option<HardState> {
     let message = raftpb::HardState::decode(data.clone()).ok()?;
     let vote = message.vote.unwrap_or(0);
@@ -300,6 +304,7 @@ pub(crate) fn hard_state(data: &Bytes) -> Option<HardState> {
     })
 }
 
+/// Decodes the data of a snapshot record. Returns `None` if it is invalid.
 pub(crate) fn marker(data: &Bytes) -> Option<Marker> {
     let message = walpb::Snapshot::decode(data.clone()).ok()?;
     let nodes = |ids: Vec<u64>| {
@@ -322,6 +327,7 @@ pub(crate) fn marker(data: &Bytes) -> Option<Marker> {
     })
 }
 
+/// Converts a protobuf field to an index. Returns `None` if it exceeds [`INDEX_MAX`].
 fn index(field: Option<u64>) -> Option<Index> {
     Some(Index(field.unwrap_or(0))).filter(|index| index.0 <= INDEX_MAX)
 }

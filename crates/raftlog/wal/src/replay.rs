@@ -1,4 +1,6 @@
 //! Replays the WAL on startup: reads and validates the records of all segments in order.
+//!
+//! A *group* is the set of records in one write and fsync. A *marker* is etcd's snapshot record.
 
 use std::mem;
 
@@ -147,9 +149,10 @@ impl WalReplay {
                 let entry = record::entry(data).ok_or(INVALID_RECORD)?;
                 let position = record::position(&entry);
                 let Entry { kind, index, data, .. } = entry;
-                // Only the first entry of a new leader replaces another entry, and that entry is
-                // normal and empty. This check catches a hard state of term 1 or 2 whose record
-                // type was corrupted to `Entry`: it would decode as an empty configuration change.
+                // Detect a hard state of term 1 or 2 whose record type was corrupted to `Entry`. It
+                // decodes as an empty configuration change that overwrites an earlier entry. A real
+                // log has no such record: an entry can only be overwritten by a new leader's first
+                // entry, which is an empty normal entry.
                 if index <= self.last_position().index
                     && kind != EntryKind::Normal
                     && data.is_empty()

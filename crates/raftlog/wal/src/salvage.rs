@@ -41,7 +41,8 @@ pub(crate) fn valid_prefix(directory: &WalDirectory, first: Index) -> Result<Vec
 /// Adds a record's entry. Returns `false` if it is invalid or cannot follow the entries so far.
 fn push_entry(entries: &mut Vec<Entry>, frame: &WalFrame, first: Index) -> bool {
     let Some(entry) = record::entry(&frame.data) else { return false };
-    // An entry can only be replaced by an entry of a different term.
+    // A record with the index of an earlier entry overwrites that entry. In Raft, the two must then
+    // have different terms.
     let kept = entries.partition_point(|earlier| earlier.index < entry.index);
     let is_after_gap =
         entries.last().is_some_and(|last| last.index.0 < entry.index.0.saturating_sub(1));

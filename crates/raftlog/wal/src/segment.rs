@@ -13,8 +13,8 @@ use crate::files::File;
 /// The number of bytes read at a time when a whole segment is read.
 const READ_CHUNK_BYTES: usize = 256 << 10;
 
-/// A segment's file name, which consists of a sequence number and an entry index. All entries of
-/// earlier segments have lower indexes, except those that later segments replaced.
+/// A segment's file name, which consists of a sequence number and an entry index. All entries in
+/// earlier segments are below that index, unless a later segment has overwritten them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SegmentName {
     pub(crate) sequence: u64,
@@ -25,12 +25,13 @@ impl SegmentName {
     /// The first segment of a new log.
     pub(crate) const FIRST: Self = Self { sequence: 0, first: Index(0) };
 
-    /// Returns `None` if this is not the name of a segment.
+    /// Parses a file name. Returns `None` if it is not the name of a segment.
     pub(crate) fn parse(name: &str) -> Option<Self> {
         let (sequence, first) = name.strip_suffix(".wal")?.split_once('-')?;
         let number = |digits| u64::from_str_radix(digits, 16).ok();
         let parsed = Self { sequence: number(sequence)?, first: Index(number(first)?) };
-        // `from_str_radix` also accepts a sign, uppercase digits and other lengths.
+        // Require the canonical form, because `from_str_radix` also accepts a sign, uppercase
+        // digits and any number of digits.
         (parsed.to_string() == name).then_some(parsed)
     }
 }
@@ -41,7 +42,7 @@ impl Display for SegmentName {
     }
 }
 
-/// An open segment file. Its methods convert every I/O error into a fault that names the path.
+/// An open segment file. Its methods convert every I/O error into a fault that includes the path.
 pub(crate) struct Segment {
     pub(crate) name: SegmentName,
     /// The preallocated length of the file, or 0 if the disk had too little space. Some file

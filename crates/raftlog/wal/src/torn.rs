@@ -22,14 +22,14 @@ const SECTOR_BYTES: usize = 512;
 pub(crate) enum TailState {
     /// No data follows.
     Clean,
-    /// An incomplete write follows, and it was not synced.
+    /// An incomplete write follows, which was never synced.
     Torn,
-    /// Damaged data follows.
+    /// Corrupt data follows. The string describes the corruption.
     Damaged(&'static str),
 }
 
-/// Classifies the data after the last complete record of the last segment. That record ends at
-/// `offset`, and `last` is the position of the last complete entry.
+/// Classifies the data after the last complete record of the last segment. `image` is the segment's
+/// content, the record ends at `offset`, and `last` is the position of the last complete entry.
 pub(crate) fn classify_tail(
     image: &Bytes,
     offset: usize,
@@ -72,11 +72,15 @@ fn is_zero(bytes: &[u8]) -> bool {
 
 /// Returns whether later records show that the record at `offset` was synced.
 ///
-/// A group ends with a hard state, and is synced before the next group is written. So the record
-/// was synced if an entry follows a later hard state. It was also synced if the entry after `last`,
-/// with the same term, follows: the incomplete record is then not an entry, but the hard state at
-/// the end of a group. (etcd skips the sync for a hard state in which only the commit index
-/// changed, but it syncs everything else.)
+/// A group ends with a hard state, and is synced before the next group is written. So either of
+/// these proves that the record was synced:
+///
+/// - A later hard state is followed by an entry, which must belong to a later group.
+/// - A later record is the entry that directly follows `last`, in the same term. The incomplete
+///   record then cannot be an entry, so it is the hard state that ended an earlier group.
+///
+/// (etcd skips the sync for a hard state in which only the commit index changed, but it syncs
+/// everything else.)
 fn was_synced(image: &Bytes, offset: usize, last: Position) -> bool {
     let next_entry = Position { index: last.index.next(), ..last };
     let mut is_after_hard_state = false;

@@ -27,13 +27,14 @@ use crate::segment::{Segment, SegmentName};
 /// so only a very large group exceeds this size. An existing segment that is longer, such as one of
 /// etcd's with 64 MB, is filled to its full length.
 ///
-/// Up to two and a half segments hold no needed entries, so segments should be small. Each new
-/// segment costs a directory fsync, which takes far less time than writing this much data.
+/// Trimmed entries and preallocated space can take up to two and a half segments, so segments
+/// should be small. Each new segment costs a directory fsync, which takes far less time than
+/// writing this much data.
 pub const SEGMENT_BYTES: u64 = 8_000_000;
 
 /// The last `1 / RESERVE_DIVISOR` of a segment stays unused as long as a next segment can be
-/// allocated. If the disk is full, this reserve holds the votes and the first entries of thousands
-/// of terms.
+/// allocated. If the disk is full, this reserve lets elections continue: it has space for the vote
+/// and the leader's first entry of thousands of terms.
 const RESERVE_DIVISOR: u64 = 32;
 
 /// The maximum size of the entries that wait for a sync. A larger group is written and synced
@@ -47,8 +48,8 @@ const GROUP_BYTES_MAX: usize = 16 << 20;
 const ZERO_FILL_BYTES: u64 = 128 << 10;
 
 /// The buffer for zero-filling, which limits the size of each write. The kernel caches a longer
-/// write as one large page, and each later fsync of a few bytes would go through all blocks of that
-/// page.
+/// write as one large page, and each later fsync would then have to process all blocks of that
+/// page, even if only a few bytes changed.
 static ZEROS: [u8; 16 << 10] = [0; _];
 
 /// The size limit for groups that are followed by zero-filling. For larger groups, writing each
@@ -63,7 +64,7 @@ const PREPARED_NAME: &str = "0.tmp";
 ///
 /// # Invariants
 ///
-/// - `segment` is the last segment in `contents`, and `end` is the end of its written data.
+/// - `segment` is the last segment in `contents`, and `end` is the offset after its last record.
 /// - All written data is synced. Unwritten entries are in `group`, and `is_hard_state_dirty` is set
 ///   if `hard_state` is unwritten.
 /// - After a fault, nothing is written.
@@ -82,7 +83,7 @@ pub struct Wal {
     hard_state: HardState,
     /// Whether `hard_state` differs from the last one written.
     is_hard_state_dirty: bool,
-    /// Entries that are appended and not yet written, without those that a later append replaced.
+    /// The entries that are appended but not yet written. Truncated entries are removed from it.
     group: Vec<Entry>,
     group_bytes: usize,
     /// The file locations of the entries in the group being written. The vector is kept to reuse
@@ -90,7 +91,7 @@ pub struct Wal {
     locations: Vec<EntryLocation>,
     /// Receives the next segment from the background task that preallocates it, if one was started.
     prepared: Option<Receiver<Segment>>,
-    /// The size and duration of the last write, until they are reported.
+    /// The size and duration of the last write, until [`RaftLog::last_write`] returns them.
     last_write: Option<WriteCost>,
     fault: Option<Fault>,
 }
@@ -176,9 +177,9 @@ impl Wal {
         open::open(WalDirectory::new(files, directory), segment_bytes, None)
     }
 
-    /// Like [`open`](Self::open), but also takes the storage engine's progress. If a copy of the
-    /// log was written over the directory, that progress distinguishes the copy's segments from
-    /// leftover ones.
+    /// Like [`open`](Self::open), but also takes the storage engine's progress. If another version
+    /// of the log was copied over the directory, the progress is used to distinguish the copied
+    /// segments from leftover ones.
     ///
     /// # Errors
     ///
@@ -206,7 +207,7 @@ impl Wal {
         crate::salvage::valid_prefix(&WalDirectory::new(files, directory), first)
     }
 
-    /// Creates the writer for a log that `open` has replayed. `contents` must already hold the
+    /// Creates the writer for a log that `open` has replayed. `contents` must already include the
     /// segments.
     pub(crate) fn from_replay(
         directory: WalDirectory,
@@ -278,7 +279,7 @@ impl Wal {
         let next = self.next_segment(SegmentName { sequence, first })?;
         let has_rotated = next.is_some();
         self.write_group(marker, next)?;
-        // Until here, readers take the entries of the group from memory.
+        // Switch the readers from the group's entries in memory to their locations on disk.
         let mut contents = self.contents.lock();
         if has_rotated {
             contents.push_segment(Arc::clone(&self.segment), self.end);
@@ -293,9 +294,9 @@ impl Wal {
         Ok(())
     }
 
-    /// Returns a new segment with this name if it is time to rotate, or `None` if the group goes to
-    /// the current segment. A write beyond the preallocated length would fail on a full disk, so
-    /// the log rotates while the segment still has space.
+    /// Returns a new segment with this name if it is time to rotate, or `None` if the group should
+    /// be written to the current segment. A write beyond the preallocated length would fail on a
+    /// full disk, so the log rotates while the segment still has space.
     fn next_segment(&mut self, name: SegmentName) -> Result<Option<Segment>, Fault> {
         let full_length = self.full_length();
         if self.end >= full_length {
@@ -312,9 +313,9 @@ impl Wal {
         self.segment.allocated_bytes.max(self.segment_bytes)
     }
 
-    /// Writes and syncs the group, the marker and the hard state. They go to the end of the current
-    /// segment, or to the start of `new_segment`. A new segment is renamed to its final name once
-    /// its content is durable.
+    /// Writes and syncs the group, the marker and the hard state. They are written to the start of
+    /// `new_segment` if there is one, and otherwise to the end of the current segment. A new
+    /// segment is renamed to its final name once its content is durable.
     fn write_group(
         &mut self,
         marker: Option<&Marker>,
@@ -364,7 +365,8 @@ impl Wal {
             if !injected_bug!(MissingDirectorySync) {
                 self.directory.sync()?;
             }
-            // This only removes zeros after the last record, so it need not be durable.
+            // Release the previous segment's unused space. This only removes zeros, so it need not
+            // be durable.
             self.segment.set_length(self.end)?;
         }
         self.segment = segment;
@@ -392,6 +394,8 @@ impl Wal {
         self.prepared = Some(receiver);
     }
 
+    /// Waits for the segment that is being preallocated, and returns it. Creates the segment on
+    /// this thread if preallocation was not started or has failed.
     fn take_prepared(&mut self, name: SegmentName) -> Result<Segment, Fault> {
         let received = self.prepared.take().and_then(|receiver| receiver.recv().ok());
         let segment = match received {
@@ -509,8 +513,8 @@ impl RaftLog for Wal {
             wal.hard_state.commit = index;
             wal.group.clear();
             wal.group_bytes = 0;
-            // The gap in the sequence numbers separates the new log from the old segments. The
-            // index in the name tells etcd to start reading here.
+            // The gap in the sequence numbers separates the new log from the old segments. etcd
+            // uses the index in the file name to find the segment at which to start reading.
             let sequence = wal.segment.name.sequence + 2;
             let segment = wal.take_prepared(SegmentName { sequence, first: index })?;
             wal.write_group(Some(marker), Some(segment))?;
@@ -538,8 +542,8 @@ impl RaftLog for Wal {
 }
 
 impl Drop for Wal {
-    /// Writes the remaining data, mostly a commit index. An error is ignored because none of this
-    /// data was acknowledged.
+    /// Writes any buffered data, usually just a commit index. An error is ignored because none of
+    /// this data was acknowledged.
     fn drop(&mut self) {
         if thread::panicking() {
             // The panic may have interrupted a change and left the state inconsistent.

@@ -37,7 +37,7 @@ impl Etcd {
     fn new() -> Self {
         let setup = MemberSetup::new("m1");
         for dir in [setup.data_dir(), setup.data_dir().join("member")] {
-            files().create_dir(&dir).expect("a directory for the member");
+            files().create_dir(&dir).expect("creates the directory");
         }
         Self(setup)
     }
@@ -51,7 +51,7 @@ impl Etcd {
     }
 
     fn start(&self) -> Process {
-        // A low count, so that etcd takes a snapshot soon.
+        // Use a low snapshot count, so that etcd takes a snapshot soon.
         self.0.start(Command::new(installed(ETCD)).arg("--snapshot-count=50"))
     }
 
@@ -117,6 +117,7 @@ fn request(id: u64, fill: impl FnOnce(&mut InternalRaftRequest)) -> Bytes {
     request.encode_to_vec().into()
 }
 
+/// Appends, commits and syncs the entries one at a time.
 fn write(log: &mut dyn RaftLog, entries: &[Entry]) {
     for entry in entries {
         let hard_state =
@@ -139,7 +140,7 @@ fn all_key_values(member: &Etcd) -> Vec<(String, String)> {
 }
 
 fn count_segments(wal: &Path) -> usize {
-    let names = files().list(wal).expect("there is a log");
+    let names = files().list(wal).expect("lists the WAL directory");
     names.iter().filter(|name| name.ends_with(".wal")).count()
 }
 
@@ -185,7 +186,7 @@ fn etcd_starts_from_a_trimmed_multi_segment_log_with_its_own_snapshot() {
     let mut log = Wal::create(files(), &member.wal_dir(), IDENTITY, 1000).expect("creates").log;
     let mut entries = bootstrap_entries(&member);
     for nth in 20..200 {
-        let value = "v".repeat(usize::try_from(nth).expect("it is small"));
+        let value = "v".repeat(usize::try_from(nth).expect("fits in usize"));
         entries.push(Entry {
             kind: EntryKind::Normal,
             term: Term(2),
@@ -212,7 +213,7 @@ fn etcd_starts_from_a_trimmed_multi_segment_log_with_its_own_snapshot() {
     assert_eq!(opened.marker.conf_state.voters, [IDENTITY.node]);
     assert!(
         count_segments(&member.wal_dir()) < 5,
-        "a start removes the segments before the marker"
+        "opening removes the segments before the marker"
     );
     assert!(opened.log.reader().bounds().0 > Index(150));
     append_and_close(opened, put(9999, "key-01", "by us"));

@@ -1,5 +1,9 @@
 //! An in-memory file system for testing the WAL. It injects crashes, torn writes and I/O errors,
 //! deterministically from a seed.
+//!
+//! A *crash* is a power failure, which can lose unsynced data. A *kill* only terminates the
+//! processes that use the disk. *Damage* is silent corruption, caused by a flipped bit or by a
+//! misdirected write (one that lands in the wrong sector).
 
 mod node;
 
@@ -72,8 +76,9 @@ struct SimulatedDiskState {
     boot: u64,
     /// The number of calls so far that change or sync something.
     change_count: u64,
-    /// The number of the call during which the power fails, if a failure is scheduled.
+    /// The value of `change_count` at which the power fails, if a failure is scheduled.
     power_off_at: Option<u64>,
+    /// The kind of call that fails next, if a failure is scheduled.
     failing_call: Option<DiskCallKind>,
     /// Whether the next write is misdirected.
     misdirect_pending: bool,
@@ -174,7 +179,7 @@ impl SimulatedDisk {
         files.any(FileData::is_damaged)
     }
 
-    /// Declares the current content correct, so that the disk has no damage.
+    /// Accepts the current content as correct, so that [`Self::is_damaged`] returns `false`.
     pub fn forget_damage(&self) {
         self.disk()
             .nodes
@@ -293,7 +298,7 @@ impl Files for SimulatedDisk {
         let outcome = disk.next_outcome(DiskCallKind::Namespace)?;
         let node = disk.find(from)?;
         let ((parent, removed), (parent_to, added)) = (disk.parent(from)?, disk.parent(to)?);
-        assert_eq!(parent, parent_to, "a log renames within one directory");
+        assert_eq!(parent, parent_to, "cannot rename across directories");
         let replaced = disk.directory(parent)?.names.get(&added).copied();
         if let Some(Inode::Directory(replaced)) = replaced.and_then(|node| disk.nodes.get(&node))
             && !replaced.names.is_empty()
@@ -361,7 +366,7 @@ impl File for SimulatedFile {
                 DiskCallOutcome::Done | DiskCallOutcome::PowerLost => bytes.len() as u64,
             };
             is_short = 0 < done && done < bytes.len() as u64;
-            let done = usize::try_from(done).expect("not above the length");
+            let done = usize::try_from(done).expect("at most `bytes.len()`");
             content.write(&bytes[..done], offset, random);
             outcome.into_result()
         });
@@ -542,7 +547,7 @@ impl SimulatedDiskState {
     }
 
     /// Moves the data that was just written to `sector` to a random other sector in use, if there
-    /// is one, and restores `sector` to `before`.
+    /// is one, and restores `sector` to `old_content`.
     fn misdirect(&mut self, node: u64, sector: u64, before: &Sector) {
         let in_use = self.nodes.iter().flat_map(|(id, node)| {
             let sectors = match node {
@@ -554,7 +559,8 @@ impl SimulatedDiskState {
         let others: Vec<(u64, u64)> = in_use.filter(|other| *other != (node, sector)).collect();
         let Ok(content) = self.file_data(node) else { return };
         let written = content.sector(sector);
-        // A write that changed nothing is not misdirected, because its absence would not show.
+        // Do not misdirect a write that changed nothing, because the intended sector would still
+        // have the correct content.
         if others.is_empty() || written.reads_same_as(before) {
             return;
         }
@@ -623,7 +629,7 @@ impl SimulatedDiskState {
         Ok(node)
     }
 
-    /// Returns the node of the path's parent directory, and the path's last component.
+    /// Returns the inode number of the path's parent directory, and the path's last component.
     fn parent(&mut self, path: &Path) -> io::Result<(u64, String)> {
         let name = path.file_name();
         let name =

@@ -31,8 +31,8 @@ pub enum FsyncMode {
 struct OsFile {
     file: LockableFile,
     syncs: FsyncMode,
-    /// Set when the log is about to remove the file. It holds `Some` if the file had no other hard
-    /// link, so that it may be truncated on drop.
+    /// Set when the log is about to remove the file. The value is `Some` if the file had no other
+    /// hard link. Only then is it safe to truncate the file on drop.
     removed: OnceLock<Option<SoleLink>>,
 }
 

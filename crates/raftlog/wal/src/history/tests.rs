@@ -1,3 +1,5 @@
+//! Tests of rebuilding the WAL's in-memory index from replayed entries and snapshot markers.
+
 use raftlog::{Marker, TermRun};
 use units::{ConfState, HardState, Index, Position, Term};
 
@@ -7,7 +9,7 @@ use crate::replay::ReplayedRecord;
 
 /// Returns the entries `first..=last`, all with the same term.
 fn entries(term: u64, first: u64, last: u64) -> Vec<ReplayedRecord> {
-    let location = |index| EntryLocation::new(1, index * 100, 0).expect("it is small");
+    let location = |index| EntryLocation::new(1, index * 100, 0).expect("fits in 32 bits");
     (first..=last)
         .map(|index| ReplayedRecord::Entry(position(term, index), location(index)))
         .collect()
@@ -80,7 +82,7 @@ fn a_snapshot_that_etcd_installed_within_a_segment_replaces_the_log() {
 #[test]
 fn the_error_for_an_incomplete_log_says_what_is_missing() {
     let assert_fails_with = |items: &[Vec<ReplayedRecord>], commit, what: &str| {
-        let error = rebuild(items, commit).expect_err("something is missing");
+        let error = rebuild(items, commit).expect_err("the log is incomplete");
         assert!(error.contains(what), "{error}");
     };
     assert_fails_with(&[entries(1, 20, 24)], 22, "no marker");

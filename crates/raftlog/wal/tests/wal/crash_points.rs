@@ -12,6 +12,7 @@ const SEEDS: u64 = 12;
 
 /// For each disk call that `operation` makes, prepares a new log, cuts the power at that call,
 /// reopens the log and runs `check` on it. Stops once `operation` completes before the power fails.
+/// `operation` returns whether it succeeded, and `check` receives that result.
 fn crash_at_each_call(
     prepare: impl Fn(&mut dyn RaftLog),
     operation: impl Fn(&mut dyn RaftLog) -> bool,
@@ -32,7 +33,7 @@ fn crash_at_each_call(
             check(&opened, succeeded);
             drop(opened);
             let is_temporary = |name: &String| name.ends_with(".tmp");
-            assert!(!world.names().iter().any(is_temporary), "a start removes temporary files");
+            assert!(!world.names().iter().any(is_temporary), "opening removes temporary files");
             world.open().expect("opens again");
             if succeeded {
                 break;

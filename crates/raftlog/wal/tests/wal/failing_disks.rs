@@ -20,7 +20,7 @@ fn a_group_commit_takes_one_write_and_one_sync() {
         assert_eq!(world.disk.change_count(), before, "nothing is written before the sync");
         log.sync().expect("syncs");
         assert_eq!(world.disk.change_count(), before + 2, "one write and one sync");
-        log.sync().expect("syncs nothing");
+        log.sync().expect("syncs again");
         assert_eq!(world.disk.change_count(), before + 2, "there was nothing to sync");
     }
 }
@@ -36,7 +36,7 @@ fn every_operation_fails_after_an_io_error() {
             world.disk.fail_next(call);
             let fault = log.sync().expect_err("the disk failed");
             assert!(matches!(fault, Fault::Io { .. }));
-            assert_eq!(log.sync(), Err(fault.clone()), "a sync is never tried again");
+            assert_eq!(log.sync(), Err(fault.clone()), "a failed sync is not retried");
             assert_eq!(log.append(&[entry(1, 3, 1)], None), Err(fault.clone()));
             assert_eq!(log.install(&marker(2, 50)), Err(fault));
             world.disk.crash();
@@ -67,16 +67,16 @@ fn entries_that_are_read_after_a_failed_sync_are_durable() {
         log.sync().expect_err("the disk failed");
         world.disk.kill();
         drop(log);
-        let opened = world.open().expect("opens what the cache holds");
+        let opened = world.open().expect("opens after the kill");
         let (entries, state) = (contents(&*opened.log.reader()), opened.hard_state);
         cached_entries += entries.len() - 1;
         world.disk.crash();
         drop(opened);
-        let opened = world.open().expect("opens what the disk holds");
+        let opened = world.open().expect("opens after the crash");
         assert_eq!(opened.hard_state, state, "seed {seed}");
         assert_eq!(contents(&*opened.log.reader()), entries, "seed {seed}");
     }
-    assert!(cached_entries > 0, "some start shows data that only the cache held");
+    assert!(cached_entries > 0, "no seed recovered an entry from the page cache");
 }
 
 #[test]
@@ -106,14 +106,14 @@ fn a_full_disk_is_a_fault_and_loses_nothing() {
     world.disk.crash();
     drop(log);
     world.disk.set_capacity(u64::MAX);
-    assert!(world.open().expect("opens when there is room").last.index.0 >= synced);
+    assert!(world.open().expect("opens with free space").last.index.0 >= synced);
 }
 
 #[test]
 fn a_segment_grows_on_demand_if_it_cannot_be_preallocated() {
     let world = World::new(1, 2048);
     let mut log = world.create().expect("creates").log;
-    // This is not enough for a second segment, but for half of one.
+    // This leaves space for only half of a second segment.
     world.disk.set_capacity(3100);
     let mut entries = Vec::new();
     while world.segments().len() == 1 || entries.len() < 11 {
@@ -126,13 +126,13 @@ fn a_segment_grows_on_demand_if_it_cannot_be_preallocated() {
     assert_eq!(contents(&*log.reader()), entries);
     world.disk.crash();
     drop(log);
-    let mut log = world.open().expect("a start needs no additional space").log;
+    let mut log = world.open().expect("opening needs no additional space").log;
     log.append(&[], Some(hard_state(7, 3))).expect("appends");
     log.sync().expect("there is room for a vote");
     drop(log);
 
     world.disk.set_capacity(u64::MAX);
-    let opened = world.open().expect("opens with room");
+    let opened = world.open().expect("opens with free space");
     assert_eq!(opened.hard_state, hard_state(7, 3));
     assert_eq!(contents(&*opened.log.reader()), entries);
     drop(opened);

@@ -25,16 +25,16 @@ struct Fixture {
 impl Fixture {
     fn unpack(name: &str) -> Self {
         let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
-        let recorded = fs::read(fixtures.join(format!("{name}.json"))).expect("a fixture");
-        let directory = tempfile::tempdir().expect("a directory for a test");
-        fs::create_dir(directory.path().join("wal")).expect("a directory for the log");
+        let recorded = fs::read(fixtures.join(format!("{name}.json"))).expect("reads the JSON");
+        let directory = tempfile::tempdir().expect("creates a temporary directory");
+        fs::create_dir(directory.path().join("wal")).expect("creates the WAL directory");
         for gzipped in fs::read_dir(fixtures.join(name)).expect("a fixture") {
             let gzipped = gzipped.expect("a segment").path();
             let segment = directory.path().join("wal").join(gzipped.file_stem().expect("a name"));
             let mut segment = File::create(segment).expect("a segment");
             let gzipped = File::open(gzipped).expect("a segment");
             let bytes = io::copy(&mut GzDecoder::new(gzipped), &mut segment).expect("unpacks");
-            segment.set_len(bytes.max(SEGMENT_BYTES)).expect("the zeros at its end");
+            segment.set_len(bytes.max(SEGMENT_BYTES)).expect("pads the segment with zeros");
         }
         Self { directory, recorded: serde_json::from_slice(&recorded).expect("a fixture is JSON") }
     }
@@ -42,7 +42,7 @@ impl Fixture {
     fn open(&self) -> Opened {
         let files = Arc::new(OsFiles { syncs: FsyncMode::Skipped });
         let opened = Wal::open(files, &self.directory.path().join("wal"), SEGMENT_BYTES)
-            .expect("a log of etcd can be opened");
+            .expect("opens the WAL that etcd wrote");
         assert_eq!(opened.repaired, None);
         assert_eq!(opened.identity.node.0, self.number("node"));
         assert_eq!(opened.identity.cluster.0, self.number("cluster"));
@@ -143,7 +143,7 @@ fn a_log_of_several_segments_is_read() {
     while next <= last {
         let batch = opened.log.reader().read(next, last, 5 << 20).expect("reads");
         assert!(batch.len() <= 5 || found.is_empty());
-        next = batch.last().expect("one at least").index.next();
+        next = batch.last().expect("the batch is not empty").index.next();
         found.extend(batch);
     }
     assert_eq!(puts(&found), fixture.puts());

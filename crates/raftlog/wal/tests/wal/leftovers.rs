@@ -1,5 +1,5 @@
 //! Tests opening a WAL directory after a copy of the log was written over an older or newer version
-//! of it.
+//! of it. The directory then contains *leftover* segments, which belong to the overwritten version.
 
 use std::path::{Path, PathBuf};
 
@@ -9,10 +9,10 @@ use raftlog_wal::Wal;
 
 use crate::world::{World, entry, hard_state, marker, store};
 
-/// The files of a log.
+/// A copy of a log: the path and content of each segment.
 type LogCopy = Vec<(PathBuf, Vec<u8>)>;
 
-/// Returns two copies of one log: after entry 5, and after entry 20 and a trim at index `trimmed`.
+/// Returns two copies of one log: after entry 5, and after entry 20 and a trim at `trim_index`.
 fn older_and_newer_copies(trimmed: u64) -> [LogCopy; 2] {
     let world = World::new(1, 4096);
     let mut log = world.create().expect("creates").log;
@@ -40,14 +40,17 @@ fn overlay(copies: [&LogCopy; 2]) -> World {
 }
 
 fn open(world: &World, engine: &EngineProgress) -> Result<Opened, Fault> {
-    let directory = world.segments()[0].parent().map(Path::to_owned).expect("it has one");
+    let directory = world.segments()[0].parent().map(Path::to_owned).expect("has a parent");
     Wal::open_for_engine(world.files(), &directory, world.segment_bytes, engine)
 }
 
+/// Returns the progress of a storage engine that was killed after applying entry `applied`.
 fn killed_at(applied: u64) -> EngineProgress {
     EngineProgress { applied, term: 1, log_files: Vec::new() }
 }
 
+/// Returns the progress of a storage engine that shut down cleanly, and therefore recorded the file
+/// names of the log `copy`.
 fn stopped_cleanly_with(copy: &LogCopy, applied: u64) -> EngineProgress {
     EngineProgress {
         log_files: copy.iter().map(|(path, _)| name(path)).collect(),
@@ -56,7 +59,7 @@ fn stopped_cleanly_with(copy: &LogCopy, applied: u64) -> EngineProgress {
 }
 
 fn name(path: &Path) -> String {
-    path.file_name().expect("it has one").display().to_string()
+    path.file_name().expect("the path has a file name").display().to_string()
 }
 
 fn count_leftovers(world: &World) -> usize {
@@ -79,7 +82,7 @@ fn segments_of_a_newer_copy_are_set_aside_only_after_a_clean_shutdown() {
     for trimmed in [0, 6, 10, 20] {
         let [older, newer] = older_and_newer_copies(trimmed);
         let world = overlay([&newer, &older]);
-        let Err(fault) = open(&world, &killed_at(4)) else { panic!("it opens") };
+        let Err(fault) = open(&world, &killed_at(4)) else { panic!("should not open") };
         assert!(fault.to_string().contains(&name(&newer[newer.len() - 1].0)), "{fault}");
         assert_eq!(count_leftovers(&world), 0);
 
@@ -116,7 +119,7 @@ fn a_log_from_another_history_is_not_chosen_even_if_its_indexes_match() {
     let mut log = restored.create().expect("creates").log;
     log.append(&[], Some(hard_state(1, 0)))
         .and_then(|()| log.install(&marker(1, 1)))
-        .expect("works");
+        .expect("installs");
     (2..=8).for_each(|index| store(&mut *log, &[entry(1, index, 10)], Some(hard_state(1, index))));
     let restored =
         Vec::from_iter(restored.segments().into_iter().map(|it| (it.clone(), restored.bytes(&it))));

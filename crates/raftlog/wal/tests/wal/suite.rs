@@ -76,7 +76,7 @@ mod on_files {
 
     impl Subject {
         fn new() -> Self {
-            let directory = tempfile::tempdir().expect("a directory for a test");
+            let directory = tempfile::tempdir().expect("creates a temporary directory");
             Self { directory, crashes: Cell::new(0) }
         }
 
@@ -98,9 +98,9 @@ mod on_files {
         fn crash(&self, log: Box<dyn RaftLog>) {
             let from = self.path();
             self.crashes.set(self.crashes.get() + 1);
-            fs::create_dir(self.path()).expect("a directory for the copy");
-            for file in fs::read_dir(from).expect("the log's directory") {
-                let file = file.expect("a file of the log");
+            fs::create_dir(self.path()).expect("creates the directory");
+            for file in fs::read_dir(from).expect("lists the WAL directory") {
+                let file = file.expect("reads the directory entry");
                 fs::copy(file.path(), self.path().join(file.file_name())).expect("copies");
             }
             drop(log);

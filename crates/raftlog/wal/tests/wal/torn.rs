@@ -1,5 +1,5 @@
-//! Tests that the WAL repairs torn writes, and reports other damage as corruption. A group is the
-//! set of records in one write and fsync.
+//! Tests that the WAL repairs torn writes (writes that a crash interrupted), and reports other
+//! damage as corruption. A *group* is the set of records in one write and fsync.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -56,6 +56,7 @@ enum HardStates {
 }
 
 impl WrittenLog {
+    /// Replaces the segment's content with `image`, and opens the log.
     fn open_with(&self, image: &[u8]) -> OpenOutcome {
         self.world.replace(&self.path, image);
         match self.world.open() {
@@ -66,12 +67,13 @@ impl WrittenLog {
             Err(Fault::Corrupt { file, offset, what }) => {
                 assert_eq!(file, self.path.display().to_string());
                 assert!(what.contains("replace this member"), "{what}");
-                OpenOutcome::Rejected { offset: usize::try_from(offset).expect("it is small") }
+                OpenOutcome::Rejected { offset: usize::try_from(offset).expect("fits in usize") }
             }
             Err(other) => panic!("{other}"),
         }
     }
 
+    /// Returns a copy of the segment's content in which a byte range is zeroed.
     fn with_zeroed(&self, zeroed: Range<usize>) -> Vec<u8> {
         let mut image = self.image.clone();
         image[zeroed].fill(0);
@@ -102,7 +104,7 @@ fn a_file_truncated_anywhere_in_the_last_record_is_repaired() {
     }
     match log.open_with(&log.image[..last.end]) {
         OpenOutcome::Intact(surviving) => assert_eq!(surviving, log.entries),
-        _ => panic!("a complete log was changed"),
+        _ => panic!("an intact log was repaired or rejected"),
     }
 }
 
@@ -141,16 +143,16 @@ fn the_last_group_is_truncated_at_a_missing_sector() {
         match log.open_with(&log.with_zeroed(missing.clone())) {
             // The group's last sector may contain only bytes of the hard state.
             OpenOutcome::Repaired(surviving) | OpenOutcome::Intact(surviving) => {
-                assert!(surviving.len() >= 2, "a synced entry is gone without {missing:?}");
-                assert_eq!(surviving, log.entries[..surviving.len()], "without {missing:?}");
+                assert!(surviving.len() >= 2, "zeroing {missing:?} lost a synced entry");
+                assert_eq!(surviving, log.entries[..surviving.len()], "zeroed {missing:?}");
                 let complete_frames =
                     log.frames.iter().filter(|end| **end <= missing.start).count();
                 assert!(
                     surviving.len() + 6 >= complete_frames,
-                    "whole records are gone without {missing:?}"
+                    "zeroing {missing:?} lost complete records"
                 );
             }
-            OpenOutcome::Rejected { offset } => panic!("refused at {offset} without {missing:?}"),
+            OpenOutcome::Rejected { offset } => panic!("zeroed {missing:?}, fault at {offset}"),
         }
         // A repaired log accepts appends.
         let mut reopened = log.world.open().expect("opens again");
@@ -172,7 +174,7 @@ fn a_missing_sector_in_a_synced_group_is_corruption() {
             OpenOutcome::Rejected { offset } => {
                 assert!(offset <= missing.start, "{offset} {missing:?}")
             }
-            _ => panic!("synced entries were cut off without {missing:?}"),
+            _ => panic!("zeroing {missing:?} was not reported as corruption"),
         }
     }
 }
@@ -188,14 +190,15 @@ fn every_flipped_bit_before_the_last_group_is_detected() {
             match log.open_with(&image) {
                 // The bit has no meaning, for example in padding.
                 OpenOutcome::Intact(surviving) if surviving == log.entries => {}
-                // If the changed record is not read as an entry, a later record reveals the damage.
+                // The fault may be at a later frame: if the changed record is no longer parsed as
+                // an entry, only a later record shows that an entry is missing.
                 OpenOutcome::Rejected { offset } => {
                     assert!(log.frames.contains(&offset), "{offset}")
                 }
                 OpenOutcome::Intact(surviving) | OpenOutcome::Repaired(surviving) => {
-                    assert!(at >= last_group, "byte {at} bit {bit}: synced entries are gone");
+                    assert!(at >= last_group, "byte {at} bit {bit}: lost synced entries");
                     assert_eq!(surviving, log.entries[..surviving.len()]);
-                    assert!(surviving.len() >= 3, "byte {at} bit {bit}: synced entries are gone");
+                    assert!(surviving.len() >= 3, "byte {at} bit {bit}: lost synced entries");
                 }
             }
         }
@@ -209,7 +212,7 @@ fn a_torn_segment_is_saved_as_a_broken_file() {
     let torn = &log.image[..last.end - 100];
     log.world.replace(&log.path, torn);
     let opened = log.world.open().expect("opens");
-    let message = opened.repaired.expect("it was repaired");
+    let message = opened.repaired.expect("the log was repaired");
     let offset = format!("offset {}", last.start);
     assert!(message.contains(&offset) && message.contains(".broken"), "{message}");
     let broken = PathBuf::from(format!("{}.broken", log.path.display()));

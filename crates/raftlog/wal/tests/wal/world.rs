@@ -11,7 +11,7 @@ use units::{ClusterId, ConfState, Entry, EntryKind, HardState, Index, NodeId, Po
 
 pub(crate) const IDENTITY: Identity = Identity { node: NodeId(0x11), cluster: ClusterId(0x22) };
 
-/// A simulated disk with or without a log.
+/// A simulated disk on which a test creates and reopens a WAL in `/wal`.
 #[derive(Clone)]
 pub(crate) struct World {
     pub(crate) disk: SimulatedDisk,
@@ -47,33 +47,34 @@ impl World {
     }
 
     pub(crate) fn names(&self) -> Vec<String> {
-        self.disk.list(Path::new("/wal")).expect("there is a directory")
+        self.disk.list(Path::new("/wal")).expect("lists the WAL directory")
     }
 
     pub(crate) fn bytes(&self, path: &Path) -> Vec<u8> {
-        let file = self.disk.open(path).expect("there is a file");
-        let length = file.length().expect("it has a length");
-        let mut bytes = vec![0; usize::try_from(length).expect("it is small")];
-        assert_eq!(file.read_at(&mut bytes, 0).expect("it can be read"), bytes.len());
+        let file = self.disk.open(path).expect("opens the file");
+        let length = file.length().expect("reads the length");
+        let mut bytes = vec![0; usize::try_from(length).expect("fits in usize")];
+        assert_eq!(file.read_at(&mut bytes, 0).expect("reads the file"), bytes.len());
         bytes
     }
 
     /// Replaces the content of a file.
     pub(crate) fn replace(&self, path: &Path, bytes: &[u8]) {
-        let file = self.disk.create(path).expect("a file can be made");
-        file.write_at(bytes, 0).expect("it can be written");
-        file.sync().expect("it can be synced");
+        let file = self.disk.create(path).expect("creates the file");
+        file.write_at(bytes, 0).expect("writes the file");
+        file.sync().expect("syncs the file");
     }
 }
 
-/// Appends and syncs.
+/// Appends the entries and the hard state, and syncs the log.
 #[track_caller]
 pub(crate) fn store(log: &mut dyn RaftLog, entries: &[Entry], hard_state: Option<HardState>) {
     log.append(entries, hard_state).expect("appends");
     log.sync().expect("syncs");
 }
 
-/// Stores `count` entries with `length` bytes each, one at a time and with a hard state.
+/// Appends `count` entries of `length` bytes each. Each entry is synced separately, together with a
+/// hard state.
 pub(crate) fn fill(log: &mut dyn RaftLog, count: u64, length: usize) {
     for index in 1..=count {
         store(log, &[entry(1, index, length)], Some(hard_state(1, index - 1)));
@@ -90,14 +91,14 @@ pub(crate) fn frames(segment: &[u8]) -> Vec<usize> {
         if field == 0 {
             return offsets;
         }
-        let length = usize::try_from(field & 0xff_ffff_ffff_ffff).expect("it is small");
+        let length = usize::try_from(field & 0xff_ffff_ffff_ffff).expect("fits in usize");
         offsets.push(begin + 8 + length.next_multiple_of(8));
     }
 }
 
 pub(crate) fn entry(term: u64, index: u64, length: usize) -> Entry {
     // The bytes are not zero, so that no sector of an entry looks unwritten.
-    let byte = u8::try_from(1 + (term * 7 + index) % 255).expect("below 256");
+    let byte = u8::try_from(1 + (term * 7 + index) % 255).expect("fits in a byte");
     let data = Bytes::from(vec![byte; length]);
     Entry { kind: EntryKind::Normal, term: Term(term), index: Index(index), data }
 }

@@ -1,5 +1,8 @@
-//! The files and directories of the simulated disk: their durable content, their content in the
-//! page cache, and what a crash does to both.
+//! The files and directories of the simulated disk. Each has durable content and unsynced changes,
+//! of which a crash keeps a random subset.
+//!
+//! A sector is *damaged* if the simulation has silently corrupted it. Its correct content is kept
+//! too, so that the damage can be detected and undone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -49,7 +52,9 @@ impl Inode {
 
 #[derive(Clone, Default)]
 pub(super) struct DirectoryData {
+    /// The current directory entries, as a map from name to inode number.
     pub(super) names: BTreeMap<String, u64>,
+    /// The directory entries as of the last sync.
     pub(super) durable: BTreeMap<String, u64>,
     /// The changes that turn the durable names into the current ones.
     pub(super) unsynced: Vec<DirectoryChange>,
@@ -179,17 +184,19 @@ impl FileData {
         }
     }
 
-    /// Declares the current content of every sector correct.
+    /// Accepts the current content of every sector as correct, so that none counts as damaged.
     pub(super) fn forget_damage(&mut self) {
         for content in self.layers_mut().into_iter().flat_map(BTreeMap::values_mut) {
             content.intended = None;
         }
     }
 
+    /// Returns the three maps that can contain a version of a sector.
     fn layers_mut(&mut self) -> [&mut BTreeMap<u64, Sector>; 3] {
         [&mut self.durable, &mut self.dirty, &mut self.failed_sync]
     }
 
+    /// Returns the newest version of a sector, which is the one that reads see.
     pub(super) fn sector(&self, sector: u64) -> Sector {
         let layers = [&self.dirty, &self.failed_sync, &self.durable];
         let found = layers.into_iter().find_map(|layer| layer.get(&sector));

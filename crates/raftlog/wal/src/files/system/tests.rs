@@ -1,3 +1,5 @@
+//! Tests how `OsFiles` handles system calls that are interrupted or not supported.
+
 use std::path::Path;
 
 use nix::errno::Errno;
@@ -11,7 +13,7 @@ fn allocate_with(results: &[nix::Result<()>]) -> (std::io::Result<bool>, usize) 
     let mut calls = 0;
     let allocated = try_allocate(|| {
         calls += 1;
-        *remaining.next().expect("there are answers")
+        *remaining.next().expect("`results` is not empty")
     });
     (allocated, calls)
 }
