@@ -1,7 +1,11 @@
-//! The state machine that combines etcd's replicated state with the watch hub.
+//! The state machine that combines etcd's replicated state with the *watch hub*, which tracks all
+//! watchers and routes changes to their streams.
 //!
-//! It also serves *upkeep*, the background maintenance that checks a member's data and repairs it
-//! by replacing it with a good copy.
+//! Committed entries are processed in *groups*. Each group is first applied to the storage engine,
+//! and then *published*, which makes it visible to reads and completes its commands.
+//!
+//! The state machine also handles requests from *upkeep*, the background maintenance that checks a
+//! member's data and repairs it by replacing it with a good copy.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -29,21 +33,24 @@ use crate::step_size::CompactionStepSize;
 use crate::upkeep_filter::UpkeepTriggers;
 
 /// If applying a group of entries takes at least this long, leases get a grace period, because
-/// keep-alives could not be processed meanwhile. This is half of the minimum TTL.
+/// keep-alives could not be processed meanwhile. The value is half of the minimum lease TTL.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// Applies committed entries, sends changes to watchers, and uses idle time for background work.
 /// `S` is the error type that stops the member.
 pub struct EtcdMachine<S> {
+    /// The replicated state: keys, leases, members and users.
     machine: Machine,
+    /// The memory limit of the key cache. It is set again whenever the state is reopened.
     cache_bytes_max: Option<usize>,
     hub: Hub,
     /// The latest term in which this member was the leader.
     term: Term,
-    /// Keep-alives that are waiting for an expired lease's revocation, or for a lease checkpoint's
-    /// removal. They complete once that is applied, or when this member loses the leadership.
+    /// Keep-alives whose outcome depends on a pending command, which either revokes the expired
+    /// lease or clears its checkpoint (its replicated remaining TTL). They complete once that
+    /// command is applied, or when this member loses leadership.
     blocked_keep_alives: Vec<(Ticket, LeaseId)>,
-    /// The base budget of one compaction step.
+    /// The base budget of one compaction step: how many versions and bytes it may process.
     compaction_budget: Budget,
     /// Adapts the step size to the load; `None` if every step uses the base budget.
     compaction_growth: Option<CompactionStepSize>,
@@ -51,6 +58,7 @@ pub struct EtcdMachine<S> {
     compaction_due: Time,
     /// Throttles background work in favor of client requests. Without it, steps run back to back.
     pacer: Option<Arc<dyn Pacer>>,
+    /// A fixed pause between compaction steps, which overrides the pause that the pacer chooses.
     compaction_pause: Option<Duration>,
     /// Whether any watchers have catch-up work to do.
     has_lagging_watchers: bool,
@@ -65,10 +73,11 @@ pub struct UnpublishedChanges {
     entries: Option<AppliedEntries>,
 }
 
+/// A group of entries that has been applied, with the information needed to publish it.
 struct AppliedEntries {
     applied: AppliedBatch,
     started_at: Time,
-    /// The cluster state before the entries, to detect changes that upkeep must be notified of.
+    /// The values before the entries were applied. Upkeep is notified if they have changed.
     facts_before: UpkeepTriggers,
     /// Set if the last entry starts or ends a repair.
     mark: Option<RepairMark>,
@@ -128,8 +137,9 @@ impl<S> EtcdMachine<S> {
         self.has_lagging_watchers
     }
 
-    /// Renews a lease without any I/O, and returns its TTL in seconds. On `None`, the caller must
-    /// send [`MachineRequest::KeepAlive`], which can wait and reports the exact outcome.
+    /// Renews a lease without any I/O, and returns its TTL in seconds. Returns `None` if the lease
+    /// was not renewed. The caller must then send [`MachineRequest::KeepAlive`], which can wait and
+    /// reports the exact outcome.
     pub fn try_renew(&mut self, now: Time, id: LeaseId) -> Option<i64> {
         let RenewalOutcome::Renewed { ttl_s } = self.machine.keep_alive(now, id) else {
             return None;
@@ -167,8 +177,12 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
         self.apply_with_urgent(context, entries, verdicts, &mut Vec::new)
     }
 
-    /// Applies one group of entries. A group ends when it uses too much memory, or at an entry that
-    /// starts or ends a repair, because upkeep needs the state directly after that entry.
+    /// Applies one group of entries. The group ends when it reaches its memory limit. It also ends
+    /// at an entry that starts or ends a repair, because upkeep needs the state directly after that
+    /// entry.
+    ///
+    /// While a large command is being applied, this serves the keep-alives from `take_urgent`, so
+    /// that their leases do not expire.
     fn apply_with_urgent(
         &mut self,
         context: &Self::Context,
@@ -306,8 +320,9 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
         matches!(request, MachineRequest::KeepAlive { .. })
     }
 
-    /// Key writes do not change leases, so a keep-alive may overtake them. It must not overtake a
-    /// revocation, because a follower may already have applied that and responded to its client.
+    /// Key writes do not change leases, so a keep-alive may overtake them. A keep-alive must not
+    /// overtake the revocation of its lease, because a follower may already have applied the
+    /// revocation and responded to its client.
     fn can_be_overtaken(entry: &Entry) -> bool {
         use RoutineWrite::{Delete, Put, Txn};
         matches!(RoutineWrite::of(entry), Some(Put | Delete | Txn))
@@ -403,6 +418,8 @@ impl<S> EtcdMachine<S> {
         Ok(())
     }
 
+    /// Publishes a group of entries: notifies watchers, makes the new state visible to reads, and
+    /// then completes the group's commands.
     fn publish_entries(
         &mut self,
         context: &dyn MachineContext<S>,
@@ -464,6 +481,7 @@ impl<S> EtcdMachine<S> {
         self.retry_keep_alives(context)
     }
 
+    /// Publishes the state from a newly installed snapshot, and notifies watchers and upkeep.
     fn publish_snapshot(&mut self, context: &dyn MachineContext<S>) -> Result<(), S> {
         let published = Arc::clone(self.machine.published());
         let (revision, compacted) = (published.snapshot.revision(), published.snapshot.compacted());
@@ -477,7 +495,10 @@ impl<S> EtcdMachine<S> {
 
     /// Completes a repair by switching to the repaired copy, at the same applied index. The context
     /// applies the remaining entries to the copy, atomically replaces the engine's contents with
-    /// it, and opens a new state. After an inner error, nothing has changed.
+    /// the copy, and opens a new state.
+    ///
+    /// The outer error stops the member. A [`TaskError`] means that the repair failed, and that the
+    /// state is unchanged.
     fn switch_to_repaired_copy(
         &mut self,
         context: &dyn MachineContext<S>,
@@ -493,7 +514,7 @@ impl<S> EtcdMachine<S> {
         let published = Arc::clone(machine.published());
         self.machine = machine;
         self.hub.reset(published.snapshot.revision(), published.snapshot.compacted());
-        // The replaced data may have held a wrong password, so no token issued from it can be
+        // The replaced data may have contained a wrong password, so no existing auth token can be
         // trusted.
         context.execute(Effect::Tokens(alloc::vec![TokenChange::AllEnded]))?;
         self.publish_state(context, &published)?;
@@ -501,8 +522,8 @@ impl<S> EtcdMachine<S> {
         self.retry_keep_alives(context).map(Ok)
     }
 
-    /// Reports the state after a group of entries to upkeep, if anything changed that upkeep acts
-    /// on.
+    /// Notifies upkeep of the new state if the group started or ended a repair, reached the index
+    /// that upkeep is waiting for, or changed one of the [`UpkeepTriggers`].
     fn report_group(
         &mut self,
         context: &dyn MachineContext<S>,
@@ -526,14 +547,15 @@ impl<S> EtcdMachine<S> {
         context.notify_upkeep(upkeep::Event::Applied(Arc::clone(published)));
     }
 
-    /// Sends events to watchers before the new state becomes visible to reads. Otherwise a client
-    /// could read a revision, start to watch after it, and miss an event.
+    /// Sends the pending events to watchers, and then makes the new state visible to reads. In the
+    /// opposite order, a client could read a revision, start to watch after it, and miss an event.
     fn publish_state(
         &mut self,
         context: &dyn MachineContext<S>,
         published: &Arc<Published>,
     ) -> Result<(), S> {
-        // An out-of-service member's leases may be wrong, so it must neither renew nor revoke them.
+        // A member is out of service when its data may be wrong. It must then neither renew nor
+        // revoke leases.
         if published.out_of_service().is_some() && self.machine.is_primary() {
             self.machine.demote();
         }
@@ -559,7 +581,7 @@ impl<S> EtcdMachine<S> {
     }
 
     /// Retries the blocked keep-alives, because the commands that they wait for may have been
-    /// applied, or this member may have lost the leadership.
+    /// applied, or this member may have lost leadership.
     fn retry_keep_alives(&mut self, context: &dyn MachineContext<S>) -> Result<(), S> {
         let now = context.time();
         for (ticket, id) in mem::take(&mut self.blocked_keep_alives) {
@@ -568,6 +590,7 @@ impl<S> EtcdMachine<S> {
         Ok(())
     }
 
+    /// Sends the watch hub's pending responses, and starts the engine reads that it has requested.
     fn flush_watch_effects(&mut self, context: &dyn MachineContext<S>) -> Result<(), S> {
         let reads = self.deliver_watch_responses(context)?;
         reads.into_iter().try_for_each(|read| context.execute(Effect::ReadChanges(read)))
@@ -605,8 +628,8 @@ impl Records for PinnedExport {
     }
 }
 
-/// Responds to a keep-alive, or blocks it until its lease's revocation or checkpoint removal is
-/// applied.
+/// Responds to a keep-alive if its outcome is final. Otherwise adds it to `blocked`, where it waits
+/// for the command that revokes the lease or clears the lease's checkpoint.
 fn respond_or_block<S>(
     context: &dyn MachineContext<S>,
     blocked: &mut Vec<(Ticket, LeaseId)>,
@@ -620,6 +643,7 @@ fn respond_or_block<S>(
     context.execute(Effect::Respond { ticket, response: MachineResponse::Renewal(renewal) })
 }
 
+/// Returns the verdict that tells the Raft node whether to apply a configuration change.
 fn verdict(is_accepted: bool) -> Verdict {
     if is_accepted || injected_bug!(RejectedChangeTaken) {
         Verdict::Accepted
@@ -628,7 +652,7 @@ fn verdict(is_accepted: bool) -> Verdict {
     }
 }
 
-/// Returns the log position and membership of this state, from which the Raft log can continue.
+/// Returns the Raft snapshot metadata of this state: its applied position and its membership.
 #[must_use]
 pub fn marker(published: &Published) -> Marker {
     Marker { position: published.applied, conf_state: (*published.conf_state).clone() }

@@ -2,7 +2,7 @@
 //! simulator.
 //!
 //! *Upkeep* is the background maintenance that checks a member's data and repairs it by replacing
-//! it with a good copy.
+//! it with a good copy. To *publish* a state is to make it visible to reads.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -27,7 +27,8 @@ pub trait MachineContext<S> {
     fn time(&self) -> Time;
 
     /// Returns whether a local client is waiting for the response to the command with this request
-    /// ID. The records for a response are read only in that case.
+    /// ID. If no client is waiting, the state machine skips reading the keys that the response
+    /// would contain.
     fn awaits_response(&self, _request: u64) -> bool {
         true
     }
@@ -49,23 +50,24 @@ pub trait MachineContext<S> {
     /// Adds an event to the queue of [`Upkeep`](upkeep::Upkeep).
     fn notify_upkeep(&self, event: upkeep::Event);
 
-    /// Executes one of upkeep's effects without blocking. [`run_upkeep`](crate::run_upkeep) itself
-    /// routes `AwaitIndex`, `HoldLog` and `ReleaseLog`, and the tasks `LeaveService`, `Replace`,
-    /// `ReportState` and `Status`.
+    /// Executes one of upkeep's effects without blocking. This is never called for the effects that
+    /// [`run_upkeep`](crate::run_upkeep) routes to the pipeline: `AwaitIndex`, `PinLog`,
+    /// `UnpinLog`, and the tasks `LeaveService`, `ReplaceData`, `ReportState` and
+    /// `ConsensusStatus`.
     fn perform_upkeep(&self, effect: upkeep::Effect);
 
-    /// [Replays](crate::replay) the log on the repaired copy up to `current`, durably replaces the
-    /// engine's contents with that copy, and reopens the state. After an inner error, nothing has
-    /// changed.
+    /// [Replays](crate::replay) the log on the repaired copy up to the position `current`, durably
+    /// replaces the engine's contents with that copy, and reopens the state.
     ///
     /// # Errors
     ///
-    /// The outer error means that the member must stop.
+    /// The outer error means that the member must stop. The inner [`TaskError`] means that the
+    /// repair failed, and that the engine's contents are unchanged.
     fn install_repaired_copy(&self, current: &Marker) -> Result<Result<Machine, TaskError>, S>;
 
-    /// Reports that a snapshot of this state was taken for a peer, which may need it in another
-    /// format. The snapshot's records keep this `Arc` alive, so a `Weak` reference is enough to
-    /// find the state later.
+    /// Reports that a snapshot of this state was taken for a peer. The context may need the state
+    /// again, to send the snapshot in etcd's format. It can store a `Weak` reference for that,
+    /// because the snapshot keeps the `Arc` alive.
     fn snapshot_taken(&self, _to: NodeId, _published: &Arc<Published>) {}
 }
 
@@ -124,10 +126,10 @@ pub enum Effect<'a> {
     },
     /// Make this state visible to reads.
     Publish(&'a Arc<Published>),
-    /// Read old changes for a watcher without blocking, and pass them to the state machine as
-    /// [`watch::Event::ReadDone`].
+    /// Read past changes from the engine for a lagging watcher, without blocking, and pass them to
+    /// the state machine as [`watch::Event::ReadDone`].
     ReadChanges(ReadRequest),
-    /// Register or invalidate these auth tokens. The state in which they were issued is published
-    /// afterwards.
+    /// Register or invalidate these auth tokens. This effect comes before the
+    /// [`Publish`](Self::Publish) of the state that contains the change.
     Tokens(Vec<TokenChange>),
 }

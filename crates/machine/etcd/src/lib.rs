@@ -8,8 +8,11 @@
 //!
 //! This crate sequences the work on etcd's replicated state: applying entries, notifying watchers,
 //! compaction steps, and requests from *upkeep*, the background maintenance that checks and repairs
-//! a member's data. `host` implements the [`MachineContext`] with threads and sockets, and `sim`
-//! with a seeded simulation.
+//! a member's data. The *watch hub* tracks all watchers, and routes changes to their streams.
+//!
+//! The state machine does no I/O of its own outside the storage engine. It calls a
+//! [`MachineContext`] instead, which the `host` crate implements with threads and sockets, and the
+//! `sim` crate with a seeded simulation.
 //!
 //! # Invariants
 //!
@@ -22,7 +25,8 @@
 //!
 //! # Where to start
 //!
-//! [`EtcdMachine`], then [`Effect`]. [`run_upkeep`] connects the checks and repairs.
+//! [`EtcdMachine`], then [`Effect`]. [`run_upkeep`] connects upkeep to the state machine and the
+//! Raft node.
 
 #![no_std]
 

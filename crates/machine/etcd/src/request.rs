@@ -17,7 +17,7 @@ pub enum MachineRequest {
     /// Respond without doing anything. The state machine handles its work in order, so the response
     /// shows that it has finished all earlier work.
     Barrier {
-        /// The request.
+        /// Identifies the request in its response.
         ticket: Ticket,
     },
     /// Renew a lease.
@@ -32,25 +32,27 @@ pub enum MachineRequest {
         /// Identifies the request in its response.
         ticket: Ticket,
     },
-    /// Take the state out of service for this reason. See [`upkeep::Task::LeaveService`].
+    /// Stop serving this member's data, because it may be wrong. The string is the reason. See
+    /// [`upkeep::Task::LeaveService`].
     LeaveService(TaskId, String),
-    /// Make a cluster whose kind is still undecided a mixed cluster with this etcd version. See
+    /// Bootstrap the cluster as a mixed cluster (one that etcd members can join) with this etcd
+    /// version. Has no effect if the cluster mode is already decided. See
     /// [`state::Machine::bootstrap_as_mixed`].
     BootstrapAsMixed(state::Version),
     /// Replace the state with its repaired copy. See [`upkeep::Task::ReplaceData`].
     Replace(TaskId),
     /// Send the current state to upkeep. See [`upkeep::Task::ReportState`].
     ReportState(TaskId),
-    /// Return the remaining time of a lease.
+    /// Return the remaining TTL of a lease.
     TimeToLive {
         /// Identifies the request in its response.
         ticket: Ticket,
         /// The lease.
         id: LeaseId,
     },
-    /// An event for the watch hub.
+    /// Pass an event to the watch hub, which tracks all watchers.
     Watch(watch::Event),
-    /// Count the watchers.
+    /// Count the watch streams and watchers.
     Watchers {
         /// Identifies the request in its response.
         ticket: Ticket,
@@ -69,8 +71,8 @@ pub enum MachineResponse {
     BarrierReached,
     /// The IDs of all leases on this member.
     Leases(Vec<LeaseId>),
-    /// The remaining time of a lease. The outer `None` means that this member is not the leader,
-    /// the inner `None` that the lease does not exist.
+    /// The remaining TTL of a lease. It is `None` if this member is not the leader, and
+    /// `Some(None)` if the lease does not exist.
     Remaining(Option<Option<RemainingTtl>>),
     /// The result of a keep-alive. It is never `Expired` or `NeedsCheckpoint`, because the state
     /// machine delays such keep-alives until their outcome is final.

@@ -1,4 +1,8 @@
 //! Adapts the size of compaction steps to the scheduler's time slice and to the write load.
+//!
+//! A compaction removes old versions of keys in many short *steps*, so that other work can run in
+//! between. A step's [`Budget`] limits the number and total size of the versions that it processes.
+//! The *base budget* is the configured minimum.
 
 use core::mem;
 use core::time::Duration;
@@ -9,8 +13,8 @@ use scheduler::Priority;
 /// A step grows to at most this multiple of the base budget, because it is one batch in memory.
 const GROWTH_MAX: usize = 16;
 
-/// The fixed-point scale that equals the base budget. Sizes change in eighths of it, so that a step
-/// can fit its time slice closely.
+/// The fixed-point value of 1 for [`CompactionStepSize::scale`]. Step sizes are thus multiples of
+/// an eighth of the base budget, which lets a step fit its time slice closely.
 const SCALE_ONE: usize = 8;
 
 /// Sizes each step to fill the time slice that the scheduler allows, plus twice the versions
@@ -18,7 +22,7 @@ const SCALE_ONE: usize = 8;
 /// load.
 #[derive(Debug)]
 pub(crate) struct CompactionStepSize {
-    /// The size that fills a time slice, where [`SCALE_ONE`] is the base budget.
+    /// The multiple of the base budget that fills a time slice, as a fixed-point number.
     scale: usize,
     /// The count and total size of the versions written since the last step.
     written: (usize, usize),

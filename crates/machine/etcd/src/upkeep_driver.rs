@@ -1,5 +1,9 @@
 //! Connects *upkeep*, the background maintenance that checks and repairs a member's data, to the
-//! request pipeline. Also replays the Raft log on the new copy of the data during a repair.
+//! request pipeline.
+//!
+//! A repair builds a good copy of the data while the member keeps applying entries. This module
+//! also replays the Raft log on that copy, so that it catches up before it replaces the member's
+//! data.
 
 use alloc::boxed::Box;
 use alloc::vec;
@@ -71,13 +75,13 @@ pub fn run_upkeep<S, E>(
     }
 }
 
-/// Applies the member's Raft log to a repaired copy of its state, up to `to`, a position that the
-/// member has applied.
+/// Applies the member's Raft log to a repaired copy of its state, up to `target`. The member must
+/// already have applied that position.
 ///
 /// # Errors
 ///
 /// Returns an error if the log lacks entries, if applying them fails, or if the copy does not end
-/// at `to`.
+/// at `target`.
 pub fn replay(
     now: Time,
     copy: &mut Machine,

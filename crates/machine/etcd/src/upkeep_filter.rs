@@ -9,15 +9,20 @@ use state::{Alarms, Level, Members, Published, Version};
 pub(crate) struct UpkeepTriggers {
     members: Arc<Members>,
     alarms: Arc<Alarms>,
+    /// The cluster version, the downgrade target, and the command level (the set of commands in
+    /// use).
     versions: (Option<Version>, Option<Version>, Level),
-    /// The etcd version of a mixed cluster, which etcd members can join. Otherwise `None`.
+    /// The etcd version of a mixed cluster (one that etcd members can join), or `None` in an
+    /// etcdd-only cluster.
     open_version: Option<Version>,
     /// The version of the autopilot's replicated membership and certificate records.
     registry_version: u64,
-    /// Whether the cluster's history has an ID yet.
+    /// Whether the cluster has a timeline ID yet. That ID distinguishes this history of the data
+    /// from others, such as one restored from a backup.
     has_timeline: bool,
     /// The auth revision, and whether authentication is enabled. Tracked only in a mixed cluster.
     auth_state: Option<(u64, bool)>,
+    /// Whether the member has stopped serving its data, because the data may be wrong.
     is_out_of_service: bool,
 }
 
@@ -53,6 +58,8 @@ impl UpkeepTriggers {
     }
 }
 
+/// Returns the auth revision and whether authentication is enabled, or `None` unless the cluster is
+/// a mixed cluster.
 fn auth_state(state: &Published) -> Option<(u64, bool)> {
     state.open_version().map(|_| (state.auth.revision(), state.auth.is_enabled()))
 }

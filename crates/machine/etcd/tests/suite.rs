@@ -46,9 +46,10 @@ const CONFIG: state::Config = state::Config {
 /// Small steps, so that snapshots and crashes interrupt a compaction.
 const COMPACTION_BUDGET: Budget = Budget { versions_max: 2, bytes_max: 1 << 10 };
 
-/// The engine is synced when a multiple of this index is published.
+/// The engine is synced whenever the published index is a multiple of this number.
 const SYNC_EVERY: u64 = 6;
 
+/// A [`MachineContext`] with an in-memory engine. It records the effects that the tests check.
 #[derive(Default)]
 struct InMemoryMember {
     disk: MemDisk,
@@ -108,11 +109,11 @@ impl MachineContext<Halt> for InMemoryMember {
     fn notify_upkeep(&self, _: upkeep::Event) {}
 
     fn perform_upkeep(&self, effect: upkeep::Effect) {
-        unreachable!("no upkeep runs that could request {effect:?}");
+        unreachable!("upkeep does not run in this test, but requested {effect:?}");
     }
 
     fn install_repaired_copy(&self, _: &Marker) -> Result<Result<Machine, TaskError>, Halt> {
-        unreachable!("no upkeep runs that could request a repair");
+        unreachable!("upkeep does not run in this test, so there is no repair");
     }
 
     fn snapshot_taken(&self, to: NodeId, published: &Arc<Published>) {
@@ -146,7 +147,7 @@ impl Subject for InMemoryMember {
     }
 
     fn open(&mut self) -> Self::Machine {
-        self.engine = Some(Arc::new(MemBackend::open(&self.disk).expect("the disk is free")));
+        self.engine = Some(Arc::new(MemBackend::open(&self.disk).expect("the disk is not in use")));
         let machine = Machine::open(self.engine(), CONFIG).expect("no faults");
         let published = Arc::clone(machine.published());
         let progress_every = Duration::from_secs(600);
@@ -184,6 +185,7 @@ impl Subject for InMemoryMember {
     }
 }
 
+/// Returns the commands of the test log, which cover puts, a delete, leases and a compaction.
 fn commands() -> Vec<Command> {
     let none = Command::default;
     let put = |key: &'static str, lease| {
@@ -241,7 +243,7 @@ fn apply(member: &InMemoryMember, machine: &mut EtcdMachine<Halt>, command: &Com
 }
 
 /// Creates a new leader that has proposed a lease checkpoint, and has then received a keep-alive
-/// for that lease.
+/// for that lease. The keep-alive is blocked until the checkpoint is cleared.
 fn with_blocked_keep_alive() -> (InMemoryMember, EtcdMachine<Halt>) {
     let mut member = InMemoryMember::create();
     let mut machine = member.open();
@@ -363,17 +365,18 @@ impl Environment for ApplierOnlyEnvironment {
     }
 
     fn perform(&self, _: pipeline::Effect<'_>) -> Result<(), Self::StopReason> {
-        unreachable!("no node runs")
+        unreachable!("the Raft node does not run in this test")
     }
 
     fn open_snapshot(&self, _: SpoolTicket, _: &Marker) -> Result<Snapshot, Self::StopReason> {
-        unreachable!("no snapshot arrives")
+        unreachable!("this test receives no snapshot")
     }
 }
 
-/// Runs `batch` on a leader that has granted lease 7 at index 1. `queued` arrives after the applier
-/// has polled its queue `empty_polls` times. Returns the result of the single keep-alive, and the
-/// published index at which it completed.
+/// Runs `batch` on a leader that has granted lease 7 at index 1. The work in `queued` arrives after
+/// the applier has polled its queue `empty_polls` times. Together they must contain exactly one
+/// keep-alive. Returns the result of that keep-alive, and the published index at which it
+/// completed.
 fn run_with_keep_alive(
     batch: Vec<Work>,
     queued: Vec<Work>,
