@@ -1,6 +1,6 @@
 //! A thread-safe work queue with a dedicated worker thread.
 //!
-//! Each queue has an *owner*: the object that processes its work, such as the node or the log
+//! Each queue has an *owner*: the object that processes its work, such as the Raft node or the log
 //! writer. The worker thread sleeps until there is work or the owner's deadline is due. While the
 //! owner is idle, another thread may borrow it to do work inline.
 
@@ -12,19 +12,20 @@ use units::Time;
 
 use crate::clock::Clock;
 
-/// The worker thread is woken once more than this many items are queued, even if their wakeup was
+/// The worker thread is woken when the queue grows beyond this many items, even if their wakeup was
 /// deferred. Larger batches would leave CPUs idle.
 const DEFERRED_MAX: usize = 48;
 
-/// The length of the node's queue at which client requests are rejected. The limit for peer frames
-/// is higher, so that clients cannot keep a member from voting.
+/// The length of the node's queue at which client requests are rejected. The limit for messages
+/// from peers is higher, so that clients cannot keep a member from voting.
 pub const CLIENT_WORK_MAX: usize = 16_384;
 
 /// The length of the state machine's queue at which requests to it are rejected.
 pub const STATE_WORK_MAX: usize = 16_384;
 
-/// The length of the node's queue at which peer frames are dropped; Raft tolerates lost messages.
-/// It is twice the limit for client requests, so that those cannot crowd out peer frames.
+/// The length of the node's queue at which frames (Raft messages from peers) are dropped. Raft
+/// tolerates lost messages. This is twice the limit for client requests, so that clients cannot
+/// crowd out peers.
 pub const FRAME_WORK_MAX: usize = 32_768;
 
 /// A [`WorkQueue`] behind a mutex, with a condition variable for its worker thread.
@@ -36,8 +37,8 @@ pub struct BlockingQueue<O: Owner> {
 
 struct QueueState<O: Owner> {
     queue: WorkQueue<O>,
-    /// `Some(deadline)` while the worker thread sleeps. Waking it is a system call, so it is woken
-    /// only then, and only once.
+    /// `Some` while the worker thread sleeps, with its deadline if it has one. Waking a thread is a
+    /// system call, so this is used to wake it only if it is asleep, and only once.
     asleep_until: Option<Option<Time>>,
 }
 
@@ -112,8 +113,8 @@ impl<O: Owner> BlockingQueue<O> {
                 Some(until) => _ = self.work_arrived.wait_for(&mut state, until.since(now)),
                 None => self.work_arrived.wait(&mut state),
             }
-            // After a timeout this is still set, and the next `notify` would make a needless system
-            // call.
+            // `notify` clears this field, but a timeout does not. If it stayed set, the next
+            // `notify` would make a needless system call.
             state.asleep_until = None;
         }
     }
@@ -144,7 +145,7 @@ impl<O: Owner> BlockingQueue<O> {
         self.notify(state);
     }
 
-    /// Closes the queue and drops the queued work, because this owner or another one has failed.
+    /// Closes the queue and drops the queued work, because one of the member's threads has failed.
     pub fn abort(&self) {
         let mut state = self.state.lock();
         state.queue.abort();
@@ -189,6 +190,7 @@ impl<O: Owner> OwnerQueue<O> for BlockingQueue<O> {
     fn put_back(&self, owner: O) {
         let mut state = self.state.lock();
         let deadline = owner.deadline();
+        // An aborted queue does not take the owner back, and returns it to be dropped.
         let broken = state.queue.put_back(owner);
         // The worker thread sleeps until the deadline that it last saw. The thread that borrowed
         // the owner may have set an earlier one.
@@ -196,13 +198,14 @@ impl<O: Owner> OwnerQueue<O> for BlockingQueue<O> {
             (Some(deadline), Some(until)) => until.is_none_or(|until| deadline < until),
             _ => false,
         };
-        // A closed queue also wakes the worker thread, which can exit only once the owner is back.
+        // A closed queue also wakes the worker thread, which can exit only after the owner has been
+        // put back.
         if broken.is_none() && (is_sooner || state.queue.is_closed() || state.queue.has_work()) {
             self.notify(state);
         } else {
             drop(state);
         }
-        // Dropping an owner may take time, so no lock is held.
+        // Dropping an owner may take time, so it happens after the lock is released.
         drop(broken);
     }
 }

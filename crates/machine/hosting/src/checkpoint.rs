@@ -27,7 +27,7 @@ const MAGIC: &[u8] = b"etcddcp";
 /// The format version. A release rejects versions that it does not know.
 const VERSION: u8 = 1;
 
-/// The error of storing a checkpoint's chunks.
+/// An error that occurred while storing a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CheckpointStoreError {
     /// The records cannot be read from the engine.
@@ -43,8 +43,8 @@ pub enum CheckpointStoreError {
 ///
 /// # Errors
 ///
-/// Fails if the engine or the journal fails. The next trim removes any chunks that were already
-/// stored.
+/// Fails if the engine or the journal fails. Any chunks that were already stored are removed when
+/// the journal is next trimmed.
 pub fn store(
     journal: &mut dyn Journal,
     id: CheckpointId,
@@ -70,13 +70,13 @@ pub fn store(
     Ok(checkpoint)
 }
 
-/// Opens a checkpoint. Returns its position in the log, and a reader for its content.
+/// Opens a checkpoint. Returns its log position and membership, and a reader for its content.
 ///
 /// # Errors
 ///
 /// Fails if the journal fails. The kind is [`FaultKind::Damaged`] if the first chunk is missing or
-/// corrupt, and [`FaultKind::Refused`] if a later release wrote it. Chunks are also missing once a
-/// newer checkpoint has replaced this one.
+/// corrupt, and [`FaultKind::Refused`] if a newer release wrote it. A missing chunk does not always
+/// mean corruption: the chunks are deleted once a newer checkpoint replaces this one.
 pub fn read(
     journal: &mut dyn Journal,
     checkpoint: Checkpoint,
@@ -105,7 +105,7 @@ pub struct CheckpointReader<'a> {
 }
 
 impl CheckpointReader<'_> {
-    /// Returns the fault that made a read fail, if there was one.
+    /// Returns the journal error behind a failed [`Source::next`] call, if there was one.
     #[must_use]
     pub fn fault(&self) -> Option<&Fault> {
         self.fault.as_ref()
@@ -141,6 +141,7 @@ impl Source for CheckpointReader<'_> {
     }
 }
 
+/// Encodes the first chunk, which contains the checkpoint's log position and membership.
 fn encode(Marker { position, conf_state }: &Marker) -> Vec<u8> {
     let ConfState { voters, learners, voters_outgoing, learners_next, auto_leave } = conf_state;
     let mut chunk = MAGIC.to_vec();
@@ -157,6 +158,7 @@ fn encode(Marker { position, conf_state }: &Marker) -> Vec<u8> {
     chunk
 }
 
+/// Decodes the first chunk. Returns `None` if it is corrupt or has another format version.
 fn decode(chunk: &[u8]) -> Option<Marker> {
     let (checked, checksum) = chunk.split_last_chunk::<4>()?;
     if crc32c::crc32c(checked) != u32::from_le_bytes(*checksum) {

@@ -23,8 +23,8 @@ impl Clock {
     }
 }
 
-/// Returns the wall-clock time in milliseconds since the Unix epoch. It is only used to distinguish
-/// the member's restarts, so the clock may be wrong as long as it advances.
+/// Returns the wall-clock time in milliseconds since the Unix epoch. Unlike [`Clock`], it is
+/// comparable across restarts, but it can be wrong or jump.
 pub fn unix_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
@@ -41,7 +41,8 @@ pub struct Sleeper {
 #[derive(Debug, Default)]
 struct SleeperState {
     is_closed: bool,
-    /// Whether [`Sleeper::wake`] can interrupt the current wait.
+    /// Whether a [`Sleeper::wait_until`] call is in progress, which [`Sleeper::wake`] can
+    /// interrupt.
     has_condition: bool,
 }
 

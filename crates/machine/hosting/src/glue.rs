@@ -27,7 +27,8 @@ pub fn read_entries(
     }
 }
 
-/// Converts the node's lane, an ordered channel to a peer, into the transport's equivalent.
+/// Converts the `node` crate's lane type into the `transport` crate's. A *lane* is an ordered
+/// channel to a peer for one class of messages.
 pub fn transport_lane(lane: node::Lane) -> Lane {
     match lane {
         node::Lane::Heartbeat => Lane::Heartbeat,
@@ -36,8 +37,8 @@ pub fn transport_lane(lane: node::Lane) -> Lane {
     }
 }
 
-/// Runs `work`, and converts a panic's message into an error with `on_panic`. The error must stop
-/// the member, so that state left inconsistent by the panic is never used again.
+/// Runs `work`. If it panics, `on_panic` converts the panic message into an error. The error must
+/// stop the member, so that state left inconsistent by the panic is never used again.
 ///
 /// # Errors
 ///

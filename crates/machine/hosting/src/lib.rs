@@ -7,11 +7,11 @@
 //! # Invariants
 //!
 //! - Work is done in the order in which it was queued, and no request completes twice.
-//! - A received snapshot is complete, verified and durable before the node is notified of it.
+//! - A received snapshot is complete, verified and durable before the Raft node is notified of it.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! What commands and records mean, and which components are in use.
+//! The meaning of commands and records, and the choice of log, storage engine and transport.
 //!
 //! # Where to start
 //!

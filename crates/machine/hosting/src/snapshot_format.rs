@@ -20,8 +20,8 @@ use transport::{Source, UnreadableSnapshot};
 
 const MAGIC: [u8; 8] = *b"etcddsn1";
 
-/// A block ends with the record that brings it to this size. At this size, the overhead of
-/// checksums and messages per record is small.
+/// The target size of a block. The encoder adds whole records until it reaches this size, which is
+/// large enough to make the per-block checksum and network message cheap.
 const BLOCK_BYTES: usize = 256 << 10;
 
 /// Larger blocks are rejected. The limit is far above the size of a record that a request can
@@ -152,8 +152,8 @@ impl<R: Read> SnapshotBlocks<R> {
             return Err(damaged("a checksum does not match"));
         }
         if !is_end {
-            // `count` also validates all record lengths. A received snapshot is read to its end
-            // before the node is notified, so a damaged one never reaches the engine.
+            // `count_records` also validates all record lengths. A received snapshot is read to its
+            // end before the Raft node is notified, so a damaged one never reaches the engine.
             self.count += count(&body)?;
             return Ok(Some(body.into()));
         }
@@ -193,6 +193,8 @@ fn count(mut block: &[u8]) -> io::Result<u64> {
     Ok(count)
 }
 
+/// Removes the first record from `block`, and returns its table ID, key and value. Returns `None`
+/// if the block is empty or the record is truncated.
 fn split_record<'a>(block: &mut &'a [u8]) -> Option<(u8, &'a [u8], &'a [u8])> {
     let table = block.try_get_u8().ok()?;
     let key = usize::try_from(block.try_get_u32_le().ok()?).ok()?;
@@ -212,7 +214,7 @@ pub struct SnapshotDecoder<R> {
     blocks: SnapshotBlocks<R>,
     /// The records of the current block that have not been returned yet.
     records: VecDeque<(Table, Bytes, Bytes)>,
-    /// All known tables.
+    /// The tables that the snapshot may contain. A record of any other table is an error.
     tables: &'static [Table],
     /// The name of the source, for error messages.
     name: String,
@@ -224,6 +226,7 @@ impl<R: Read> SnapshotDecoder<R> {
         Self { blocks: SnapshotBlocks::new(reader), records: VecDeque::new(), tables, name }
     }
 
+    /// Decodes the records of a verified block, and appends them to `self.records`.
     fn read_block(&mut self, block: &Bytes) -> io::Result<()> {
         let mut rest = &block[..];
         while let Some((id, key, value)) = split_record(&mut rest) {

@@ -1,5 +1,9 @@
-//! The spool: a directory that stages a snapshot received from a peer, until the node installs or
-//! discards it.
+//! The spool: a directory that stages a snapshot received from a peer, until the Raft node installs
+//! or discards it.
+//!
+//! A [`SpoolTicket`] identifies the staged snapshot. Its file is called `<ticket>.spool` when it is
+//! received, and is renamed to `<index>.installing` while the storage engine loads it. A snapshot
+//! from an etcd member arrives in etcd's format, and goes through a [`SpoolConversion`] first.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -47,6 +51,7 @@ pub struct Spool {
 
 #[derive(Debug, Default)]
 struct SpoolState {
+    /// The number of the most recently issued ticket.
     last_ticket: u64,
     /// The snapshot in the directory. No other one is accepted until it is installed or discarded,
     /// so that its file is not removed while it is being read.
@@ -63,7 +68,8 @@ struct SpoolState {
 pub struct SpoolConversion<'a> {
     spool: &'a Spool,
     ticket: SpoolTicket,
-    /// The size of the original file. That space is freed before the engine needs any.
+    /// The size of the unconverted file. It is removed before the engine loads the snapshot, so its
+    /// space counts as available for the engine's copy.
     original_bytes: u64,
     is_finished: bool,
 }
@@ -169,8 +175,8 @@ impl Spool {
         async move { _ = released.await }
     }
 
-    /// Starts installing a received snapshot, and returns its records. The start of the
-    /// installation is durably recorded before this returns.
+    /// Starts installing a received snapshot that ends at the log index `index`, and returns its
+    /// records. The start of the installation is durably recorded before this returns.
     ///
     /// # Errors
     ///
@@ -184,8 +190,8 @@ impl Spool {
         let path = self.installing_path(index);
         fs::rename(self.received_path(ticket), &path)?;
         self.sync_directory()?;
-        // `open` may have created the directory. If a crash lost its entry, the file would be lost
-        // too.
+        // Sync the parent too, because `open` may have just created the spool directory. If a crash
+        // lost the directory, the file would be lost with it.
         self.directory.parent().map_or(Ok(()), home::fsync_dir)?;
         self.state.lock().installing = Some(index);
         let file = File::open(&path)?;
@@ -207,8 +213,8 @@ impl Spool {
         Ok(())
     }
 
-    /// Removes a received snapshot that is not needed. If the file cannot be removed now, it is
-    /// removed at the next startup.
+    /// Removes a received snapshot that is not needed. If the removal fails, the file is removed at
+    /// the next startup.
     pub fn discard(&self, ticket: SpoolTicket) {
         drop(fs::remove_file(self.received_path(ticket)));
         let mut state = self.state.lock();
@@ -230,6 +236,7 @@ impl Spool {
         Ok(ticket)
     }
 
+    /// Copies a snapshot from `source` to its file while verifying it, and makes the file durable.
     fn write(
         &self,
         ticket: SpoolTicket,
@@ -258,8 +265,8 @@ impl Spool {
         self.sync_directory()
     }
 
-    /// Syncs the directory. It is opened first, because `fsync_dir` would skip a directory that it
-    /// cannot open.
+    /// Syncs the directory. Opening it first reports the error if it cannot be opened, in which
+    /// case `fsync_dir` would silently skip it.
     fn sync_directory(&self) -> io::Result<()> {
         File::open(&self.directory)?;
         home::fsync_dir(&self.directory)
@@ -314,6 +321,7 @@ impl SpoolConversion<'_> {
         records: &mut dyn Records,
         free_bytes: &dyn Fn() -> u64,
     ) -> io::Result<()> {
+        // Count the original file's space as free, unless the disk is already low on space.
         let free_bytes = || match free_bytes() {
             0 => 0,
             bytes => bytes.saturating_add(self.original_bytes),
@@ -351,6 +359,7 @@ impl Drop for SpoolConversion<'_> {
     }
 }
 
+/// Removes a directory and its contents. A missing directory is not an error.
 fn remove_directory(path: &Path) -> io::Result<()> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -422,11 +431,12 @@ impl<'a> LimitedFile<'a> {
         if self.written > self.bytes_max {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
-        // Free space shrinks as the file grows. The remainder must fit the same records again,
-        // because the engine stores its own copy.
+        // The engine will store its own copy of the records, so the remaining free space must be at
+        // least the size of this file.
         if self.written > (self.free_bytes)() {
             return Err(io::ErrorKind::StorageFull.into());
         }
+        // Sync whenever this write crosses a multiple of `UNSYNCED_BYTES_MAX`.
         if self.written % UNSYNCED_BYTES_MAX < bytes.len() as u64 {
             self.file.get_ref().sync_data()?;
         }

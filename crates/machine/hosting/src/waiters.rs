@@ -14,8 +14,8 @@ use tokio::sync::oneshot;
 /// The number of shards, each with its own lock, so that threads seldom contend.
 const SHARDS: usize = 16;
 
-/// The maximum number of in-flight requests on one member. A server completes this many quickly,
-/// and their memory use is bounded. Further requests are rejected.
+/// The maximum number of in-flight requests on one member. Further requests are rejected. The limit
+/// bounds their memory use, and is small enough for a server to work through quickly.
 const REQUESTS_MAX: usize = 100_000;
 
 /// With more in-flight requests than this, responses are delivered in batches. With fewer, a batch
@@ -32,13 +32,14 @@ pub struct Waiters<T> {
     count: AtomicUsize,
 }
 
-/// `None` once the member has stopped.
+/// One shard of the table. It is `None` once the member has stopped.
 type Shard<T> = Option<HashMap<Ticket, Waiter<T>, BuildHasherDefault<TicketHasher>>>;
 
+/// One in-flight request.
 #[derive(Debug)]
 struct Waiter<T> {
     sender: oneshot::Sender<T>,
-    /// The runtime of the waiting task, if the response may be batched.
+    /// The runtime of the waiting task, if the response may be delivered in a batch.
     runtime: Option<Runtime>,
 }
 
@@ -116,11 +117,12 @@ impl<T> Waiters<T> {
         }
     }
 
-    /// Completes those of these requests that are still waiting.
+    /// Completes many requests at once, skipping those that are not waiting anymore.
     ///
-    /// Tokio makes a system call for each task that is woken from another thread. So under load,
-    /// this spawns one task per runtime, which wakes that runtime's requests. Their connections
-    /// then also find all responses ready, and send them in one write.
+    /// Tokio makes a system call for each task that is woken from another thread. Under load, this
+    /// method therefore spawns one task per runtime, which wakes the waiting tasks from their own
+    /// thread. As a side effect, a connection gets all of its responses together, and can send them
+    /// in one write.
     pub fn complete_all(&self, responses: impl IntoIterator<Item = (Ticket, T)>)
     where
         T: Send + 'static,
@@ -201,8 +203,8 @@ mod tests {
     #[test]
     fn a_request_completes_only_once() {
         let waiters = Waiters::new();
-        let mut first = waiters.register(Ticket(1)).expect("there is room");
-        let mut second = waiters.register(Ticket(17)).expect("there is room");
+        let mut first = waiters.register(Ticket(1)).expect("the table is not full");
+        let mut second = waiters.register(Ticket(17)).expect("the table is not full");
         waiters.complete(Ticket(17), "a");
         assert_eq!(second.try_recv(), Ok("a"));
         assert!(first.try_recv().is_err());
@@ -216,7 +218,7 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         let waiters = Waiters::new();
         let entered = runtime.enter();
-        let register = |ticket| waiters.register(Ticket(ticket)).expect("there is room");
+        let register = |ticket| waiters.register(Ticket(ticket)).expect("the table is not full");
         let waiting: Vec<_> = (0..100).map(register).collect();
         drop(entered);
         waiters.complete_all((0..=100).map(|ticket| (Ticket(ticket), ticket)));
@@ -231,7 +233,7 @@ mod tests {
     #[test]
     fn a_cancelled_request_is_removed() {
         let waiters = Waiters::<()>::new();
-        let receiver = waiters.register(Ticket(1)).expect("there is room");
+        let receiver = waiters.register(Ticket(1)).expect("the table is not full");
         assert!(waiters.take(Ticket(1)).is_some());
         assert!(waiters.take(Ticket(1)).is_none());
         drop(receiver);
@@ -242,7 +244,7 @@ mod tests {
     fn the_number_of_waiting_requests_is_limited() {
         let waiters = Waiters::<()>::new();
         let waiting: Vec<_> = (0..REQUESTS_MAX as u64)
-            .map(|ticket| waiters.register(Ticket(ticket)).expect("there is room"))
+            .map(|ticket| waiters.register(Ticket(ticket)).expect("the table is not full"))
             .collect();
         let next = Ticket(REQUESTS_MAX as u64);
         assert!(matches!(waiters.register(next), Err(RejectedWork::Full(()))));
@@ -254,7 +256,7 @@ mod tests {
     #[test]
     fn closing_completes_all_waiting_requests() {
         let waiters = Waiters::new();
-        let mut waiting = waiters.register(Ticket(1)).expect("there is room");
+        let mut waiting = waiters.register(Ticket(1)).expect("the table is not full");
         waiters.close(|| "over");
         assert_eq!(waiting.try_recv(), Ok("over"));
         assert!(matches!(waiters.register(Ticket(2)), Err(RejectedWork::Closed(()))));

@@ -1,3 +1,5 @@
+//! Tests of [`BlockingQueue`]: ordering, length limits, wakeups and inline work.
+
 use std::sync::Arc;
 use std::sync::mpsc;
 use std::thread;
@@ -52,7 +54,7 @@ fn only_offered_work_is_bounded() {
     assert!(matches!(queue.offer(4, 9), Err(RejectedWork::Closed(4))));
     queue.post(4);
     let mut work = VecDeque::new();
-    let owner = queue.wait_for_work(&mut work).expect("work that waits is still done");
+    let owner = queue.wait_for_work(&mut work).expect("queued work survives closing");
     assert_eq!(work, [1, 2, 3]);
     work.clear();
     queue.put_back(owner);
@@ -110,7 +112,7 @@ fn a_sleeping_worker_is_woken_by_work_an_earlier_deadline_or_close() {
     queue.put_back(owner);
     assert_eq!(progress.recv_timeout(timeout), Ok(2));
     queue.close();
-    thread.join().expect("the thread ends by itself");
+    thread.join().expect("the worker thread exits");
 }
 
 #[test]
@@ -150,7 +152,7 @@ fn work_that_runs_inline_keeps_its_order() {
     }
     queue.put_back(owner);
     queue.close();
-    thread.join().expect("the thread ends by itself");
+    thread.join().expect("the worker thread exits");
     drop(progress);
 }
 
@@ -171,7 +173,7 @@ fn inline_work_does_not_overtake_the_workers_reports() {
     let mut reported = VecDeque::new();
     for work in 0..10_000 {
         queue.post(2 * work);
-        // The thread is about to report, or has just done so.
+        // Race with the worker thread, which is about to report or has just done so.
         let owner = loop {
             if let Some(owner) = queue.take_idle_after(&*reports) {
                 break owner;
@@ -186,7 +188,7 @@ fn inline_work_does_not_overtake_the_workers_reports() {
         queue.put_back(owner);
     }
     queue.close();
-    thread.join().expect("the thread ends by itself");
+    thread.join().expect("the worker thread exits");
     assert!(
         received.is_sorted(),
         "overtaken: {:?}",

@@ -1,3 +1,5 @@
+//! Tests that checkpoints round-trip through a journal, and that damage is detected.
+
 use std::collections::VecDeque;
 
 use backend::Table;

@@ -1,3 +1,5 @@
+//! Tests that snapshot content round-trips, and that damage is detected.
+
 use super::*;
 
 const TABLES: &[Table] = &[Table { id: 1, name: "one" }, Table { id: 7, name: "seven" }];
@@ -64,7 +66,7 @@ fn truncation_and_bit_flips_are_detected() {
         .collect();
     let content = content(&records);
     for end in 0..content.len() {
-        assert!(read(&content[..end]).is_err(), "cut at {end}");
+        assert!(read(&content[..end]).is_err(), "truncated at {end}");
     }
     for offset in 0..content.len() {
         for bit in 0..8 {

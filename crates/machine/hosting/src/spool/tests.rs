@@ -1,3 +1,5 @@
+//! Tests of receiving, converting, installing and cleaning up snapshots in a [`Spool`].
+
 use std::pin::{Pin, pin};
 use std::task::{Context, Waker};
 use std::vec;
@@ -26,6 +28,7 @@ fn snapshot(keys: &[&'static str]) -> SnapshotEncoder {
 /// A snapshot source that yields one byte per chunk.
 struct ByteSource(vec::IntoIter<u8>);
 
+/// Returns a source for the snapshot without its last `missing` bytes.
 fn truncated(mut snapshot: SnapshotEncoder, missing: usize) -> ByteSource {
     let mut content = Vec::new();
     while let Some(chunk) = snapshot.next().expect("the records can be read") {
@@ -47,7 +50,7 @@ fn unlimited() -> u64 {
 }
 
 fn temp_dir() -> TempDir {
-    TempDir::new().expect("there is room for a folder")
+    TempDir::new().expect("a temporary directory is created")
 }
 
 /// Returns an empty spool, and the temporary directory that contains it.
@@ -58,21 +61,22 @@ fn spool() -> (TempDir, Spool) {
 }
 
 fn open(temp_dir: &TempDir) -> (Spool, Option<Index>) {
-    Spool::open(temp_dir.path().join("snapshots"), 10_000).expect("the folder can be made")
+    Spool::open(temp_dir.path().join("snapshots"), 10_000).expect("the spool opens")
 }
 
 fn file_count(temp_dir: &TempDir) -> usize {
-    fs::read_dir(temp_dir.path().join("snapshots")).expect("the folder is there").count()
+    fs::read_dir(temp_dir.path().join("snapshots")).expect("the directory exists").count()
 }
 
 #[test]
 fn a_received_snapshot_can_be_read() {
     let (temp_dir, spool) = spool();
-    let ticket =
-        spool.receive(&mut truncated(snapshot(&["a", "b"]), 0), &unlimited).expect("it is whole");
-    let mut records = spool.install(ticket, Index(7), TABLES).expect("the file is there");
+    let ticket = spool
+        .receive(&mut truncated(snapshot(&["a", "b"]), 0), &unlimited)
+        .expect("the snapshot is valid");
+    let mut records = spool.install(ticket, Index(7), TABLES).expect("the file exists");
     for key in ["a", "b"] {
-        let record = records.next().expect("it is whole").expect("there is another");
+        let record = records.next().expect("the snapshot is valid").expect("a record remains");
         assert_eq!(record, (TABLES[0], key.into(), "value".into()));
     }
     assert_eq!(records.next(), Ok(None));
@@ -87,10 +91,10 @@ fn a_received_snapshot_can_be_read() {
 #[test]
 fn only_one_snapshot_is_kept_at_a_time() {
     let (_temp_dir, spool) = spool();
-    let first = spool.receive(&mut snapshot(&["a"]), &unlimited).expect("it is whole");
+    let first = spool.receive(&mut snapshot(&["a"]), &unlimited).expect("the snapshot is valid");
     assert!(spool.receive(&mut snapshot(&["b"]), &unlimited).is_err());
     spool.discard(first);
-    let second = spool.receive(&mut snapshot(&["b"]), &unlimited).expect("there is room again");
+    let second = spool.receive(&mut snapshot(&["b"]), &unlimited).expect("the spool is free");
     assert_ne!(first, second);
     spool.discard(first);
     let records = spool.install(second, Index(7), TABLES);
@@ -121,15 +125,14 @@ fn a_snapshot_is_read_to_its_end() {
     }
     let (_temp_dir, spool) = spool();
     let mut tracker = EndTracker(snapshot(&["a", "b"]), false);
-    spool.receive(&mut tracker, &unlimited).expect("it is whole");
+    spool.receive(&mut tracker, &unlimited).expect("the snapshot is valid");
     assert!(tracker.1, "the transport confirms the snapshot only at its end");
 }
 
 #[test]
 fn a_snapshot_above_the_size_limit_is_refused() {
     let temp_dir = temp_dir();
-    let (spool, _) =
-        Spool::open(temp_dir.path().join("snapshots"), 30).expect("the folder can be made");
+    let (spool, _) = Spool::open(temp_dir.path().join("snapshots"), 30).expect("the spool opens");
     assert!(spool.receive(&mut snapshot(&["a"]), &unlimited).is_err());
     assert_eq!(file_count(&temp_dir), 0);
 }
@@ -137,7 +140,7 @@ fn a_snapshot_above_the_size_limit_is_refused() {
 #[test]
 fn leftover_snapshots_are_removed_at_startup() {
     let (temp_dir, spool) = spool();
-    spool.receive(&mut snapshot(&["a"]), &unlimited).expect("it is whole");
+    spool.receive(&mut snapshot(&["a"]), &unlimited).expect("the snapshot is valid");
     assert_eq!(file_count(&temp_dir), 1);
     assert_eq!(open(&temp_dir).1, None);
     assert_eq!(file_count(&temp_dir), 0);
@@ -146,10 +149,10 @@ fn leftover_snapshots_are_removed_at_startup() {
 #[test]
 fn an_interrupted_installation_is_reported_at_startup() {
     let (temp_dir, spool) = spool();
-    let ticket = spool.receive(&mut snapshot(&["a"]), &unlimited).expect("it is whole");
+    let ticket = spool.receive(&mut snapshot(&["a"]), &unlimited).expect("the snapshot is valid");
     assert!(spool.install(ticket, Index(7), TABLES).is_ok());
     for _ in 0..2 {
-        assert_eq!(open(&temp_dir).1, Some(Index(7)), "until the installation is finished");
+        assert_eq!(open(&temp_dir).1, Some(Index(7)), "the installation is still unfinished");
     }
     open(&temp_dir).0.finish_install().expect("the file can be removed");
     assert_eq!(open(&temp_dir).1, None);
@@ -160,8 +163,8 @@ fn a_snapshot_that_would_fill_the_disk_is_refused() {
     let (temp_dir, spool) = spool();
     let bytes = truncated(snapshot(&["a", "b"]), 0).0.count() as u64;
     let refused = spool.receive(&mut snapshot(&["a", "b"]), &|| bytes - 1);
-    assert!(refused.is_err(), "the engine needs the same room again");
-    assert_eq!(file_count(&temp_dir), 0, "nothing of it is left");
+    assert!(refused.is_err(), "the engine's copy would not fit");
+    assert_eq!(file_count(&temp_dir), 0, "the partial file is removed");
     assert!(spool.receive(&mut snapshot(&["a", "b"]), &|| bytes).is_ok());
 }
 
@@ -181,14 +184,14 @@ fn a_converted_snapshot_is_installed_like_a_received_one() {
     conversion
         .store_records(&mut KeyRecords(vec![Bytes::from("a")].into_iter()), &unlimited)
         .unwrap();
-    let ticket = conversion.finish().expect("it has records");
+    let ticket = conversion.finish().expect("records were stored");
     assert!(!original.exists());
     let mut released = pin!(spool.released(ticket));
-    let mut records = spool.install(ticket, Index(7), TABLES).expect("it is stored");
+    let mut records = spool.install(ticket, Index(7), TABLES).expect("the file exists");
     assert_eq!(records.next(), Ok(Some((TABLES[0], "a".into(), "value".into()))));
     assert_eq!(records.next(), Ok(None));
     assert!(!is_complete(released.as_mut()));
-    spool.finish_install().expect("it can be removed");
+    spool.finish_install().expect("the file can be removed");
     assert!(is_complete(released));
     assert_eq!(file_count(&temp_dir), 0);
 }
