@@ -18,7 +18,8 @@ pub struct Config {
     /// All members, including this one. The IDs must be the same on every member and at every
     /// start. The URLs can change.
     pub members: Vec<Peer>,
-    /// The directory for received snapshots. It must survive a restart.
+    /// The spool directory, which stages snapshots received from peers. Its contents must survive a
+    /// restart.
     pub spool: PathBuf,
     /// The leader's heartbeat interval; 100 ms by default.
     pub heartbeat: Duration,
@@ -73,6 +74,7 @@ impl Config {
         Err(StopReason::Config(problem))
     }
 
+    /// Returns the consensus settings for the member `id`. `seed` randomizes election timeouts.
     pub(crate) fn consensus(&self, id: NodeId, seed: u64) -> consensus::Config {
         consensus::Config {
             id,

@@ -24,8 +24,8 @@ use units::{Index, NodeId, Term, Time};
 
 use crate::error::{RequestError, StopReason};
 
-/// A state machine that a [`Replica`](crate::Replica) can run. Every machine with these associated
-/// types implements it.
+/// A state machine that a [`Replica`](crate::Replica) can run. It is implemented automatically for
+/// every [`StateMachine`] with these associated types.
 pub trait BasicMachine:
     StateMachine<Context = dyn BasicContext, Error = Fault, Request: Send> + Send + 'static
 {
@@ -40,7 +40,8 @@ impl<M> BasicMachine for M where
 pub(crate) struct LogReadWorker(pub(crate) Arc<dyn LogReader>);
 
 impl Owner for LogReadWorker {
-    /// The first index, the last index, and the size limit. The node limits the number of reads.
+    /// A read request: the first index, the last index, and the size limit in bytes. The queue
+    /// needs no limit, because the Raft node limits the number of pending reads.
     type Work = (Index, Index, usize);
 
     fn deadline(&self) -> Option<Time> {
@@ -53,12 +54,14 @@ pub(crate) struct ReplicaShared<M: BasicMachine> {
     pub(crate) clock: Clock,
     pub(crate) ids: RequestIdGenerator,
     pub(crate) command_bytes_max: usize,
+    /// The work queue of the thread that runs the Raft node.
     pub(crate) orderer: BlockingQueue<Orderer<M>>,
     pub(crate) log_writer: BlockingQueue<LogWriter>,
     pub(crate) log_reader: BlockingQueue<LogReadWorker>,
     pub(crate) applier: BlockingQueue<Applier<M>>,
     /// The in-flight proposals and reads. The response to a read is empty.
     pub(crate) waiters: Waiters<Result<Bytes, RequestError>>,
+    /// The directory that stages received snapshots.
     pub(crate) spool: Spool,
     /// `None` before the member has started, and once it has stopped.
     pub(crate) transport: Mutex<Option<Arc<dyn Transport>>>,
@@ -68,7 +71,7 @@ pub(crate) struct ReplicaShared<M: BasicMachine> {
 }
 
 impl<M: BasicMachine> ReplicaShared<M> {
-    /// Queues an event for the node, regardless of the queue's length.
+    /// Queues an event for the Raft node, regardless of the queue's length.
     pub(crate) fn post(&self, event: Event) {
         self.orderer.post(OrderWork::Event(event));
     }
@@ -195,7 +198,8 @@ impl<M: BasicMachine> BasicContext for ReplicaShared<M> {
     }
 
     fn propose(&self, term: Term, command: &[u8]) {
-        // No frame could carry such an entry, which would block all later entries from committing.
+        // Drop an oversized command. Its entry could not be sent to peers, and would therefore
+        // block all later entries from committing.
         if command.len() > self.command_bytes_max {
             return;
         }

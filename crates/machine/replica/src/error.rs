@@ -10,11 +10,11 @@ pub enum RequestError {
     /// The request had no effect, and can be retried.
     #[error(transparent)]
     Refused(node::NodeRejection),
-    /// This member has stopped. A command may still be applied.
+    /// This member has stopped. The cluster may still apply the command.
     #[error("the member has stopped")]
     Stopped,
-    /// No response arrived in time, or none can arrive. A command may have been applied, or may
-    /// still be applied.
+    /// No response arrived in time, or the outcome cannot be determined. The command may have been
+    /// applied, or may still be applied.
     #[error("the request has timed out")]
     TimedOut,
     /// The command exceeds [`Config::command_bytes_max`](crate::Config::command_bytes_max).
@@ -23,8 +23,8 @@ pub enum RequestError {
 }
 
 impl RequestError {
-    /// Converts the node's rejection. [`Refused`](Self::Refused) promises that the request had no
-    /// effect, so an unknown outcome becomes a timeout instead.
+    /// Converts a rejection from the Raft node. [`Refused`](Self::Refused) promises that the
+    /// request had no effect, so an unknown outcome becomes a timeout instead.
     pub(crate) fn from_rejection(rejection: node::NodeRejection) -> Self {
         match rejection {
             node::NodeRejection::OutcomeUnknown => Self::TimedOut,
@@ -76,7 +76,8 @@ pub enum StopReason {
     /// The state machine failed, or its data cannot be trusted.
     #[error("the state machine failed: {0}")]
     Machine(#[from] backend::Fault),
-    /// The other members have lost entries that this one has committed.
+    /// The leader's log diverges from this member's, because the other members have lost entries
+    /// that this member has committed.
     #[error("index {index} of the leader {leader} contradicts what this member has committed")]
     ForeignHistory {
         /// The leader.
@@ -88,11 +89,11 @@ pub enum StopReason {
     /// stale copy.
     #[error("this member has run as the only voter, but {leader} leads: its data is an old copy")]
     RivalLeader {
-        /// The other leader, or a learner that has that leader's entries.
+        /// The ID of the other leader, or of a learner that has replicated entries from it.
         leader: NodeId,
     },
-    /// The log lacks an entry that this member has acknowledged, so it is a stale copy or was
-    /// wiped.
+    /// The log lacks an entry that this member has acknowledged, so the log was restored from a
+    /// stale copy, or was wiped.
     #[error("the log lacks index {index}, but this member has acknowledged it to {leader}")]
     Outdated {
         /// The leader that received the acknowledgement.

@@ -1,5 +1,5 @@
 //! Receives Raft messages (frames) and snapshots from the transport, and passes them to the
-//! replica's node.
+//! replica's Raft node.
 
 use std::sync::Weak;
 
@@ -13,8 +13,8 @@ use units::NodeId;
 use crate::environment::{BasicMachine, ReplicaShared};
 use crate::error::StopReason;
 
-/// The transport's sink. The reference is weak, because the member owns the transport, which owns
-/// the sink.
+/// The [`Sink`] to which the transport delivers everything that it receives. The reference is weak
+/// to avoid a cycle: the member owns the transport, which owns the sink.
 pub(crate) struct ReplicaInbox<M: BasicMachine>(pub(crate) Weak<ReplicaShared<M>>);
 
 impl<M: BasicMachine> ReplicaInbox<M> {
@@ -52,8 +52,8 @@ impl<M: BasicMachine> Sink for ReplicaInbox<M> {
     }
 
     fn snapshot_sent(&self, to: NodeId, arrived: bool) {
-        // This event must not be dropped: the node sends the peer no other snapshot until it
-        // arrives.
+        // This event must not be dropped: until the node receives it, the node sends no other
+        // snapshot to that peer.
         if let Some(member) = self.0.upgrade() {
             member.post(Event::SnapshotSent { to, arrived });
         }

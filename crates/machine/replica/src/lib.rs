@@ -8,12 +8,15 @@
 //!                                             └─► apply  owns StateMachine ─► responses
 //! ```
 //!
-//! The four threads (`order`, `keep`, `read` and `apply`) run the same `pipeline` as an etcd
-//! member. The state machine decides what a command means, and how its state is stored and read.
+//! A member has four threads, which run the same `pipeline` as in an etcd member. The `order`
+//! thread runs the Raft node, `keep` writes the log, `read` reads old entries from the log, and
+//! `apply` runs the state machine. The state machine decides what a command means, and how its
+//! state is stored and read.
 //!
 //! # Invariants
 //!
-//! - A command completes only after a majority has synced it and this member has published it.
+//! - A command completes only after a majority has synced it and this member has made its result
+//!   visible to reads.
 //! - A read after [`Replica::linearize`] sees every command that completed before that call.
 //! - The log is trimmed only up to the index that the state machine has reported as durable.
 //!
@@ -21,9 +24,9 @@
 //!
 //! The membership is fixed at bootstrap. A failed or full disk stops the member.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! What commands mean, which components are in use, and how clients reach the member.
+//! The meaning of commands, the choice of log, storage engine and transport, and the client API.
 //!
 //! # Where to start
 //!

@@ -28,8 +28,8 @@ use crate::environment::{BasicMachine, LogReadWorker, ReplicaShared};
 use crate::error::{RequestError, StopReason};
 use crate::inbox::ReplicaInbox;
 
-/// An upper bound on the size of a cluster's bootstrap entries. There are at most 65,536, of 15
-/// bytes each.
+/// An upper bound on the size of a cluster's bootstrap entries. There is one entry of 15 bytes per
+/// member, and there are at most 65,536 members.
 const BOOTSTRAP_BYTES_MAX: usize = 1 << 20;
 
 /// A running member. Its futures need a Tokio runtime with timers enabled.
@@ -67,7 +67,8 @@ impl<M: BasicMachine> Replica<M> {
     ) -> Result<Self, StopReason> {
         let (id, applied) = (log.identity.node, machine.marker());
         let (spool, start) = prepare_storage(&config, &mut log, &applied)?;
-        // Request IDs start at random, so that a replayed entry cannot complete a new request.
+        // Request IDs start at a random value. Otherwise an entry from before a restart could have
+        // the ID of a new request, and complete that request when it is replayed.
         let (clock, ids) = (Clock::start(), RequestIdGenerator::random(id));
         let consensus = consensus(clock.now(), config.consensus(id, entropy()), start);
         assert!(!consensus.has_journal(), "a replica cannot run a consensus with a journal");
@@ -98,7 +99,8 @@ impl<M: BasicMachine> Replica<M> {
         let peers: Vec<_> = config.members.iter().filter(|peer| peer.id != id).cloned().collect();
         transport.set_peers(&peers);
         *shared.transport.lock() = Some(transport);
-        // The node emits its first effects only after an event, and a single voter has no timer.
+        // Send an initial event. The node emits no effects until it gets one, and a single voter
+        // has no election timer that would trigger it.
         shared.post(Event::Intake(Intake::Open));
         let mut replica = Self { config, shared, threads: Vec::new() };
         replica.start_threads(id)?;
@@ -123,8 +125,8 @@ impl<M: BasicMachine> Replica<M> {
         .await
     }
 
-    /// Waits until this member's state machine has published every command that completed anywhere
-    /// in the cluster before this call.
+    /// Waits until this member's state machine reflects every command that completed anywhere in
+    /// the cluster before this call. A read of the state machine is then linearizable.
     ///
     /// # Errors
     ///
@@ -162,12 +164,13 @@ impl<M: BasicMachine> Replica<M> {
         current.ok().and_then(|current| current.clone()).unwrap_or(StopReason::Requested)
     }
 
+    /// Queues a request's event for the Raft node, and waits for the response or the timeout.
     async fn submit(&self, ticket: Ticket, event: Event) -> Result<Bytes, RequestError> {
         let shared = &*self.shared;
         let receiver = shared.waiters.register(ticket)?;
         if let Err(rejected) = shared.orderer.offer(OrderWork::Event(event), CLIENT_WORK_MAX) {
-            // The node never saw the request, so there is nothing to withdraw, and the queue may be
-            // full.
+            // The node never saw the request, so only remove the waiter. A `Withdraw` event would
+            // needlessly add to a queue that may be full.
             shared.waiters.take(ticket);
             return Err(rejected.into());
         }
@@ -222,7 +225,8 @@ impl<M: BasicMachine> Drop for Replica<M> {
     }
 }
 
-/// Withdraws a request from the node when dropped, unless the request has completed.
+/// Withdraws (cancels) a request in the Raft node when dropped, unless the request has completed.
+/// This covers both timeouts and dropped futures.
 struct WithdrawGuard<'a, M: BasicMachine> {
     shared: &'a ReplicaShared<M>,
     ticket: Ticket,
@@ -236,8 +240,8 @@ impl<M: BasicMachine> Drop for WithdrawGuard<'_, M> {
     }
 }
 
-/// Opens the snapshot directory, bootstraps a new log, and reconciles the log with the state
-/// machine. Returns the spool, and the state from which consensus starts.
+/// Opens the spool (the directory for received snapshots), bootstraps a new log, and reconciles the
+/// log with the state machine. Returns the spool, and the state from which consensus starts.
 fn prepare_storage(
     config: &Config,
     log: &mut Opened,
@@ -246,7 +250,8 @@ fn prepare_storage(
     let voters = config.validated_voters(log.identity.node)?;
     let (spool, installing) = Spool::open(config.spool.clone(), config.snapshot_bytes_max)
         .map_err(StopReason::io("opening the folder for snapshots"))?;
-    // Bootstrapping sets term 1, so this also finishes a first start that a crash interrupted.
+    // Bootstrapping sets the term to 1. Term 0 thus means that the log is new, or that a crash
+    // interrupted the bootstrap.
     if log.hard_state.term == Term(0) && applied.position.index.0 == 0 {
         pipeline::bootstrap(log, &founding_entries(&voters))?;
     }
@@ -254,15 +259,16 @@ fn prepare_storage(
         let (first, last) = (log.marker.position.index.next(), log.last.index);
         StopReason::LogAndMachineMismatch { applied: applied.position.index, first, last }
     })?;
-    // Members that were merely added to the list would bootstrap a second cluster with the same ID,
-    // whose leader would mix its entries into this log.
+    // Reject a changed member list. Members that were only added to the list would bootstrap a
+    // second cluster with the same ID, whose leader would mix its entries into this log.
     let bootstrap_members = bootstrap_members(&*log.log.reader(), applied)?;
     if bootstrap_members != voters {
         let ids = bootstrap_members.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         let problem = format!("the list of members must have the ids of the first start: {ids}");
         return Err(StopReason::Config(problem));
     }
-    // Until now, the spool's file was needed to explain a state machine that is ahead of the log.
+    // Remove the file of an interrupted snapshot installation only after reconciling. The file is
+    // the evidence that the state machine may legitimately be ahead of the log.
     spool.finish_install().map_err(StopReason::io("removing an installed snapshot"))?;
     Ok((spool, start))
 }
@@ -270,7 +276,8 @@ fn prepare_storage(
 /// Returns the sorted IDs of the members with which the cluster was bootstrapped.
 fn bootstrap_members(log: &dyn LogReader, applied: &Marker) -> Result<Vec<NodeId>, StopReason> {
     let mut bootstrap_members = applied.conf_state.voters.clone();
-    // The state machine may not have applied all bootstrap entries. Only those have term 1.
+    // The state machine may not have applied all bootstrap entries yet, so read the rest from the
+    // log. They are the only entries with term 1.
     let (first, (_, last)) = (applied.position.index.next(), log.bounds());
     if applied.position.term <= Term(1) && first <= last {
         let entries = read_entries(log, first, last, BOOTSTRAP_BYTES_MAX)?;

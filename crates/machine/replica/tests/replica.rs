@@ -19,6 +19,7 @@ use units::{ClusterId, Entry, Index, NodeId, Term};
 
 const IDENTITY: Identity = Identity { node: NodeId(1), cluster: ClusterId(2) };
 
+/// The storage of one member, which outlives its restarts.
 struct Disks {
     log: Disk,
     engine: MemDisk,
@@ -27,7 +28,7 @@ struct Disks {
 
 impl Disks {
     fn new() -> Self {
-        let spool = TempDir::new().expect("there is room for a folder");
+        let spool = TempDir::new().expect("a temporary directory is created");
         Self { log: Disk::new(), engine: MemDisk::new(), spool }
     }
 
@@ -161,7 +162,7 @@ async fn a_restart_with_a_different_member_list_is_rejected_and_changes_nothing(
     let replica = disks.start(&[1]).expect("the member starts");
     soon(replica.propose(b"first")).await.expect("the command is applied");
     drop(replica);
-    // After this crash, only the log knows the members.
+    // After this crash, the membership is recorded only in the log.
     disks.engine.crash(0);
     assert!(is_rejected(&disks, &[1, 2]));
     let replica = disks.start(&[1]).expect("the member starts again");
