@@ -14,9 +14,9 @@
 //!
 //! A gRPC client uses one `:authority` per connection, so the first header block is enough to
 //! decide. On an ordinary connection, this module parses and copies only up to the end of that
-//! block. If the value is invalid, it rewrites for the lifetime of the connection, because the
-//! client resends the value whenever it has been evicted from the dynamic table. Rewriting copies
-//! all received bytes twice.
+//! block. If the value is invalid, the module keeps rewriting for the lifetime of the connection,
+//! because the client resends the value whenever HPACK's dynamic table has evicted it. Rewriting
+//! copies all received bytes twice.
 //!
 //! # Why no HPACK table is needed
 //!
@@ -48,8 +48,8 @@ mod hpack;
 pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// The maximum size of a request's header list, as HTTP/2 measures it. Go's `net/http`, which etcd
-/// uses for TLS clients, has the same limit. It keeps the headers of a request from using more
-/// memory than its message can.
+/// uses for TLS clients, has the same limit. With this limit, the headers of a request cannot use
+/// more memory than the largest allowed message.
 pub(crate) const HEADERS_BYTES_MAX: u32 = 1 << 20;
 
 /// The maximum number of bytes buffered for one header block, including frame headers. It equals
@@ -70,7 +70,7 @@ const PADDED: u8 = 0x08;
 const PRIORITY: u8 = 0x20;
 
 /// A reader that makes the `:authority` of each HTTP/2 request valid. It works on plaintext, so it
-/// goes above the TLS layer.
+/// must wrap the TLS layer.
 #[derive(Debug)]
 pub(crate) struct AuthorityFixer<S> {
     stream: S,
@@ -339,6 +339,7 @@ fn with_valid_authority(block: &[u8]) -> Option<Cow<'_, [u8]>> {
             _ => 4,
         };
         let index = take_integer(&mut rest, index_bits)?;
+        // Indexed fields and table size updates have no literal value.
         if index_bits == 7 || index_bits == 5 {
             continue;
         }
@@ -366,6 +367,7 @@ fn with_valid_authority(block: &[u8]) -> Option<Cow<'_, [u8]>> {
     Some(Cow::Owned(rewritten))
 }
 
+/// Replaces any byte other than a letter, a digit or `.` with `-`.
 fn sanitize(byte: u8) -> u8 {
     if byte.is_ascii_alphanumeric() || byte == b'.' { byte } else { b'-' }
 }

@@ -1,6 +1,8 @@
 //! Closes connections. A connection is shut down gracefully when its listener stops, or when the
-//! server dismisses it to make the client reconnect. It is closed immediately when it is evicted to
-//! reclaim memory.
+//! server *dismisses* it to make the client reconnect. It is closed immediately when it is
+//! *evicted* to reclaim memory.
+//!
+//! Both signals arrive through the connection's [`Holder`], its account in the memory budget.
 
 use std::future::pending;
 use std::pin::Pin;

@@ -1,9 +1,9 @@
 //! A socket wrapper that coalesces small writes, and limits how much a connection reads.
 //!
-//! `h2` writes each larger chunk of data to the socket separately, and flushes after it. That costs
-//! one system call per response, or two for a lone response, whose trailers are written separately.
-//! This module instead buffers what the connection's task writes during one poll, and writes it to
-//! the socket when the poll ends.
+//! `h2` writes every chunk of data above a small size to the socket separately, and flushes after
+//! it. That costs one system call per response, or two for a lone response, whose trailers are
+//! written separately. This module instead buffers what the connection's task writes during one
+//! poll, and writes it to the socket when the poll ends.
 //!
 //! `h2` also reads until the socket is empty before it yields any of the requests that it has read.
 //! The task may therefore read at most [`POLL_READ_BYTES_MAX`] per poll. If the client does not
@@ -75,7 +75,8 @@ struct SocketState<S> {
     read_while_blocked: Option<usize>,
     /// Whether the task is waiting for input, because its last read in this poll was pending.
     is_reading: bool,
-    /// Bytes read by `hangup.rs` while the task was not reading.
+    /// Bytes that the `hangup` module read while checking for a disconnect. The task reads them
+    /// next.
     read_ahead: BytesMut,
     /// Dropped together with the socket, which wakes [`CoalescingSocket::closed`].
     drop_signal: Option<oneshot::Sender<Infallible>>,
@@ -107,13 +108,15 @@ impl<S: AsyncWrite + Unpin> CoalescingSocket<S> {
         })))
     }
 
-    /// Reports the bytes that the socket sends and receives to `holder`.
+    /// Reports the number of bytes sent and received to `holder`, the connection's account in the
+    /// memory budget. The budget uses them to detect stalled connections.
     pub(crate) fn reporting_to(self, holder: Option<Holder>) -> Self {
         self.state().holder = holder;
         self
     }
 
-    /// Drives `work`, which uses this socket. Flushes the write buffer after each poll of `work`.
+    /// Drives the future `work`, which uses this socket, and flushes the write buffer after each
+    /// poll.
     pub(crate) async fn run<F: Future>(&self, work: F) -> F::Output {
         let mut work = pin!(work);
         future::poll_fn(|context| {

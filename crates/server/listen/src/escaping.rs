@@ -12,8 +12,8 @@ use std::task::{Context, Poll, ready};
 use bytes::{BufMut, BytesMut};
 use tokio::io::{AsyncRead, ReadBuf};
 
-/// The number of bytes retained from each header line. This is enough for the header names and
-/// lengths that matter here.
+/// The number of bytes retained from each line. This is enough to recognize the relevant methods
+/// and headers, and to parse a `Content-Length`.
 const LINE_PREFIX_BYTES_MAX: usize = 48;
 
 /// A reader that escapes request targets so that `hyper` accepts them.
@@ -25,7 +25,8 @@ pub(crate) struct TargetEscaper<S> {
     line: Vec<u8>,
     /// The `Content-Length` of the current request, once that header has been seen.
     body_bytes: Option<u64>,
-    /// Escaped bytes that `hyper` has not read yet. Escaping can make them overflow its buffer.
+    /// Escaped bytes that `hyper` has not read yet. Escaping makes the input longer, so it may not
+    /// all fit in `hyper`'s read buffer.
     output: BytesMut,
 }
 
@@ -36,6 +37,7 @@ enum Http1ParseState {
     Headers,
     /// The body, with the number of bytes that remain.
     Body(u64),
+    /// Request boundaries cannot be tracked anymore. All bytes pass through unchanged.
     Stopped,
 }
 
@@ -50,6 +52,7 @@ impl<S> TargetEscaper<S> {
         }
     }
 
+    /// Appends `bytes` to the output, and escapes those that are invalid in a request line.
     fn feed(&mut self, mut bytes: &[u8]) {
         while let Some((&byte, rest)) = bytes.split_first() {
             let plain = match self.state {
@@ -108,6 +111,7 @@ impl<S> TargetEscaper<S> {
     }
 }
 
+/// Returns the state for a body with `body_bytes` remaining. At zero, the next request begins.
 fn state_for_body(body_bytes: u64) -> Http1ParseState {
     if body_bytes == 0 { Http1ParseState::RequestLine } else { Http1ParseState::Body(body_bytes) }
 }

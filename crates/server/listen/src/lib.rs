@@ -14,10 +14,11 @@
 //! # Invariants
 //!
 //! - A connection can carry thousands of leases, watchers and calls, all of which fail if it
-//!   closes. So nothing that a well-behaved client does may close it. If a client sends too much,
-//!   flow control applies backpressure. The limits are the constants in `serve.rs`, `coalescing.rs`
-//!   and `requests.rs`. The exception is a connection that holds memory needed by other clients,
-//!   and either has stalled or has the most unread bytes; see [`Listeners::with_memory_budget`].
+//!   closes. The server therefore never closes the connection of a well-behaved client. If a client
+//!   sends too much, flow control applies backpressure. The limits are the constants in `serve.rs`,
+//!   `coalescing.rs` and `requests.rs`. The exception is memory pressure, under which the server
+//!   closes stalled connections and those with the most unread bytes; see
+//!   [`Listeners::with_memory_budget`].
 //! - A connection and all its requests stay on one thread. A busy connection yields to the others
 //!   on that thread.
 //!
@@ -54,6 +55,6 @@ pub use startup::StartupGate;
 pub use unread::RequestBody;
 pub use workers::ConnectionThreads;
 
-// Aliases for released names, which applications may still use.
+// Aliases from the released API, which applications may still use.
 #[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::{IncomingTunnels as Visitors, Tunnel as Passage};

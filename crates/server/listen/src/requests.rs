@@ -1,9 +1,9 @@
 //! Limits the number of in-flight HTTP/2 requests, and the memory used by connections.
 //!
-//! By default, a connection can have any number of streams, as in etcd. Each takes a few kilobytes,
-//! even if the client never sends a message on it. This module therefore counts the requests of all
-//! connections together, until their responses are sent. Above the limit, it rejects new requests
-//! with HTTP 503, which gRPC clients report as `Unavailable`.
+//! By default, a connection can have any number of streams, as in etcd. Each stream takes a few
+//! kilobytes, even if the client never sends a message on it. This module therefore counts the
+//! requests of all connections together, until their responses are sent. Above the limit, it
+//! rejects new requests with HTTP 503, which gRPC clients report as `Unavailable`.
 //!
 //! A connection with few requests is exempt from that limit, so one client that keeps opening
 //! streams cannot lock out the others.
@@ -40,7 +40,7 @@ pub(crate) const GUARANTEED_REQUESTS: usize = 1_000;
 /// buffers.
 const CONNECTION_BYTES: usize = 24 << 10;
 
-/// Idle connections may use at most the budget's working memory divided by this number.
+/// Idle connections may use at most a third of the budget's working memory.
 const IDLE_DIVISOR: usize = 3;
 
 /// The maximum number of [`ConnectionSlot::Overflow`] connections. Together they use 6 MiB.
@@ -60,30 +60,33 @@ const ESSENTIAL_PATHS: [&str; 7] = [
 /// The memory of an in-flight request, excluding any large message.
 const REQUEST_BYTES: usize = 6 << 10;
 
-/// Requests are charged to the budget in batches of this size, so that most requests do not touch
-/// it. The first batch of a connection is never rejected.
+/// Requests are charged to the budget in batches of this many, so that most requests do not update
+/// the budget. Except on overflow connections, the first batch is never rejected for lack of
+/// memory.
 const CHARGE_BATCH: usize = 16;
 
 /// Tracks and limits the connections and in-flight requests of a server.
 #[derive(Clone)]
 pub(crate) struct RequestLimiter {
+    /// The number of in-flight requests on all connections.
     count: Arc<AtomicUsize>,
     max: usize,
     memory: Option<Memory>,
-    /// The free slots of each kind, in the order in which they are used.
+    /// The free connection slots of each kind. A new connection takes the first kind that has one.
     slots: Vec<(ConnectionSlot, Arc<Semaphore>)>,
+    /// Ensures that the warning about overflow connections is logged only once.
     warning: Arc<Once>,
 }
 
-/// How the base memory of a connection is accounted for.
+/// The kind of slot that a connection occupies, which determines how its idle memory is charged.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ConnectionSlot {
-    /// Not charged: it comes from memory that the process may use beyond its budget.
+    /// Not charged, because the process may use this memory beyond its budget.
     Spare,
     /// Charged to the memory budget.
     Charged,
-    /// Over budget. The connection is kept briefly, only to report that or to serve health checks
-    /// and keep-alives.
+    /// Over budget. The connection stays open briefly. It serves health checks and lease
+    /// keep-alives, and rejects all other requests.
     Overflow,
 }
 
@@ -125,8 +128,8 @@ impl RequestLimiter {
         Self { memory: Some(memory), slots, ..self }
     }
 
-    /// Assigns a slot to a new connection. Returns `None` if there is none, and the connection must
-    /// be closed immediately.
+    /// Assigns a slot to a new connection. Returns `None` if no slot is free, in which case the
+    /// connection must be closed immediately.
     pub(crate) fn admit(&self) -> Option<ConnectionLoad> {
         let Some(memory) = &self.memory else { return Some(self.usage_without_slot()) };
         let (slot, permit) = self

@@ -1,4 +1,7 @@
 //! Binds the listen addresses, accepts connections, and serves each one until it closes.
+//!
+//! If the server has a memory budget, each connection gets a [`Holder`]: its account in that
+//! budget, which tracks the memory that cannot be freed until the client reads or sends.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -43,8 +46,8 @@ use crate::workers::{ConnectionThreads, ThreadAssignment};
 /// The backoff after a failed `accept`, as when the process has run out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 
-/// How long a connection stays open if it does not fit in the memory budget. This is enough for a
-/// health check.
+/// The lifetime of an *overflow* connection, which is one that does not fit in the memory budget.
+/// This is enough for a health check.
 const OVERFLOW_LIFETIME: Duration = Duration::from_secs(5);
 
 /// The flow-control window of a client stream, in bytes. A large request takes a few round trips,
@@ -75,10 +78,11 @@ const PEER_FRAME_BYTES_MAX: u32 = 256 << 10;
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 
 /// The maximum number of requests per connection that the client has canceled before this member
-/// started them. Above it, `h2` closes the connection (`too_many_resets`). The default is 20, but a
-/// member that was paused for a few seconds can find thousands. All requests read during one poll
-/// of the connection are started in that poll, so the limit is derived from the number of requests
-/// that fit into one poll's reads.
+/// started them. Above this limit, `h2` closes the connection (`too_many_resets`). The default is
+/// 20, but a member that was paused for a few seconds can find thousands of them when it resumes.
+///
+/// Each poll of a connection starts all the requests that it has read. The limit is therefore twice
+/// the number of canceled requests that one poll can read.
 const CANCELLED_MAX: usize = 2 * POLL_READ_BYTES_MAX / CANCELLED_BYTES_MIN;
 
 /// The size of the smallest canceled request, in bytes: a HEADERS frame with a one-byte payload,
@@ -126,10 +130,10 @@ pub struct Options {
     pub streams_max: u32,
     /// The keep-alive pings for idle HTTP/2 connections.
     pub keepalive: Keepalive,
-    /// Flow-control window of a stream, in bytes.
+    /// The flow-control window of a stream, in bytes.
     pub stream_window_bytes: u32,
-    /// The limit on in-flight HTTP/2 requests across all connections. Above it, connections that
-    /// already have many requests get their new ones rejected.
+    /// The limit on in-flight HTTP/2 requests across all connections. Above this limit, new
+    /// requests are rejected on connections that already have many in flight.
     pub requests_max: usize,
 }
 
@@ -181,9 +185,10 @@ pub struct BoundSockets {
 /// Listening sockets. Connections wait in the kernel's backlog until [`serve`](Self::serve) accepts
 /// them.
 pub struct Listeners {
-    /// Each listener, with its TLS mode.
+    /// The listeners, each with its TLS mode.
     listeners: Vec<(AnyListener, TlsMode)>,
     memory: Option<Memory>,
+    /// The memory that idle connections may use beyond the budget.
     spare_bytes: usize,
     startup_gate: Option<StartupGate>,
 }
@@ -254,7 +259,8 @@ impl Listeners {
         self
     }
 
-    /// Holds new connections until the server has started. Their services are created only then.
+    /// Makes new connections wait until the server has started. The service for a connection is not
+    /// created before that.
     #[must_use]
     pub fn with_startup_gate(self, starting: StartupGate) -> Self {
         Self { startup_gate: Some(starting), ..self }
@@ -284,8 +290,8 @@ impl Listeners {
     }
 
     /// Serves connections on the threads of `workers` until `stop` becomes true. `service` creates
-    /// the service for each connection. After `stop`, in-flight requests have up to `drain` to
-    /// complete. Dropping the returned future closes all connections immediately.
+    /// the service for each connection. After `stop`, in-flight requests have up to `drain_timeout`
+    /// to complete. Dropping the returned future closes all connections immediately.
     pub async fn serve<S, B>(
         self,
         service: impl Fn(ClientInfo) -> S + Clone + Send + 'static,
@@ -361,6 +367,7 @@ struct AcceptLoop {
     /// One permit for each connection that may still be accepted.
     permits: Arc<Semaphore>,
     limiter: RequestLimiter,
+    /// Evicts stalled connections under memory pressure. `None` if there is no memory budget.
     reclaimer: Option<Reclaimer>,
     starting: Option<StartupGate>,
 }
@@ -452,6 +459,7 @@ impl AcceptLoop {
     }
 }
 
+/// Logs a failed `accept`, and sleeps so that a persistent error does not cause a busy loop.
 async fn pause_after(error: io::Error) {
     tracing::warn!("error" = %error, "failed to accept a connection");
     time::sleep(ACCEPT_PAUSE).await;
@@ -543,6 +551,7 @@ impl ConnectionTask {
         let service = LimitedService::new(service, streams.usage(), unread.clone());
         let service = TowerToHyperService::new(service);
         let report = || unread.as_deref().map_or(0, UnreadTracker::report);
+        // The grant starts empty, and is resized to the connection's memory use after every poll.
         let charge = |holder: &Holder| holder.memory().charge(Purpose::Connection, 0);
         let (usage, mut grant) =
             (streams.usage(), holder.as_ref().map_or_else(Grant::default, charge));
@@ -594,10 +603,10 @@ fn builder(options: &Options, streams: StreamExecutor) -> auto::Builder<StreamEx
         .max_frame_size(is_for_peers.then_some(PEER_FRAME_BYTES_MAX))
         .max_header_list_size(HEADERS_BYTES_MAX)
         .max_pending_accept_reset_streams(CANCELLED_MAX)
-        // `h2` counts these resets over the lifetime of a connection, and well-behaved clients
-        // cause some: if a request is rejected before it has fully arrived, its stream is reset and
-        // its remaining frames count. `coalescing::BLOCKED_READ_BYTES_MAX` bounds the memory for
-        // resets instead.
+        // `h2` limits the stream resets that it sends over the lifetime of a connection, but
+        // well-behaved clients cause some. If a request is rejected before it has fully arrived,
+        // its stream is reset, and each remaining frame counts toward the limit.
+        // `coalescing::BLOCKED_READ_BYTES_MAX` bounds the memory for resets instead.
         .max_local_error_reset_streams(None)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .initial_stream_window_size(options.stream_window_bytes)
@@ -607,8 +616,8 @@ fn builder(options: &Options, streams: StreamExecutor) -> auto::Builder<StreamEx
 }
 
 /// Returns the number of additional file descriptors reserved for Raft log segments that are
-/// retained for a slow peer. This is a sixteenth of the descriptors beyond the usual reserve, or 32
-/// GB of log at a limit of 65,536.
+/// retained for a slow peer. This is a sixteenth of the descriptors beyond the usual reserve. If
+/// the process may open 65,536 files, that is enough for 32 GB of log.
 #[doc(hidden)]
 #[must_use]
 pub fn log_descriptors() -> u64 {

@@ -27,8 +27,8 @@ use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use urls::{Scheme, Url};
 
-/// The listen backlog. As in Go, the kernel's limit (`somaxconn`, 4,096 by default) is what
-/// applies. If the backlog is full, the client retries after a second.
+/// The listen backlog. The kernel caps it at `somaxconn` (4,096 by default), which gives the same
+/// backlog as in Go. If the backlog is full, the client retries after a second.
 const BACKLOG: u32 = 65_535;
 
 /// The TCP keep-alive settings, which detect a vanished client after a minute. The first probe is
@@ -71,7 +71,7 @@ impl TlsMode {
 /// An address that is bound but not listening yet.
 #[derive(Debug)]
 pub(crate) struct BoundAddress {
-    /// Network and address, for error messages.
+    /// The network and address in Go's format, such as `tcp 127.0.0.1:2379`.
     address: String,
     kind: BoundSocket,
     encryption: TlsMode,
@@ -95,7 +95,8 @@ pub struct BindError {
     pub error: String,
 }
 
-/// A bidirectional byte stream inside a connection of the peer transport.
+/// A bidirectional byte stream inside a connection of the peer transport. It carries one HTTP
+/// connection.
 pub trait Tunnel: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Tunnel for T {}
@@ -143,8 +144,8 @@ impl BoundAddress {
         }
     }
 
-    /// Makes this socket serve `url` too, if the URL has the same address, and returns whether it
-    /// does. As in etcd, addresses are compared as strings.
+    /// If `url` has the same address as this socket, makes the socket serve it too, and returns
+    /// `true`. As in etcd, addresses are compared as strings.
     pub(crate) fn try_add_url(&mut self, url: &Url) -> bool {
         let is_same = self.address == address(url);
         if is_same && self.encryption != TlsMode::of(url) {
@@ -153,7 +154,7 @@ impl BoundAddress {
         is_same
     }
 
-    /// Returns the sockets if they are UDP sockets, and otherwise gives `self` back.
+    /// Returns the sockets if they are UDP sockets, and otherwise `Err(self)`.
     pub(crate) fn into_udp(self) -> Result<Vec<UdpSocket>, Self> {
         match self {
             Self { kind: BoundSocket::Udp(sockets), .. } => Ok(sockets),

@@ -1,4 +1,4 @@
-//! Holds connections that arrive while the server is still starting.
+//! Delays connections that arrive while the server is still starting.
 //!
 //! As with etcd, these connections wait. An HTTP/2 client gets no response to its preface, so its
 //! load balancer picks another server. Only HTTP/1 health checks get a response in the meantime.
@@ -17,17 +17,18 @@ const LINE_BYTES_MAX: usize = 256;
 /// reset the connection, and the client could lose the response.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// Holds connections until the server has started, and defines the responses to health checks until
-/// then.
+/// Makes connections wait until the server has started, and defines the responses to health checks
+/// in the meantime.
 #[derive(Clone, Debug)]
 pub struct StartupGate {
     /// A description of what the server is waiting for, or `None` once it is serving. If the sender
-    /// is dropped before then, the held connections are closed.
+    /// is dropped before then, the waiting connections are closed.
     pub waiting_for: watch::Receiver<Option<String>>,
     /// When startup began.
     pub started_at: Instant,
-    /// Given the path of a `GET` request, returns how long after `started_at` the request gets a
-    /// [`response`](Self::response). `None` means that it waits until the server is serving.
+    /// Given the path of a `GET` request, returns how long startup must have lasted before the
+    /// request gets an early [`response`](Self::response). `None` means that the request waits
+    /// until the server is serving.
     pub respond_after: fn(&str) -> Option<Duration>,
     /// Given the path and what the server is waiting for, returns the status and body of the
     /// response.
@@ -35,7 +36,8 @@ pub struct StartupGate {
 }
 
 /// Waits until the server is serving, and returns the stream with none of its bytes consumed.
-/// Returns `None` if the request got a response here instead, or if the server will never start.
+/// Returns `None` if the gate has already responded to the request, or if the server will never
+/// start.
 pub(crate) async fn until_serving<S: AsyncRead + AsyncWrite + Unpin>(
     starting: Option<StartupGate>,
     stream: S,
@@ -43,13 +45,15 @@ pub(crate) async fn until_serving<S: AsyncRead + AsyncWrite + Unpin>(
     match starting.filter(|starting| starting.waiting_for.borrow().is_some()) {
         // Boxed, to keep the tasks of all other connections small.
         Some(starting) => Box::pin(starting.hold(stream)).await,
-        // `BufReader` bypasses its buffer for reads that are at least as large, so this adds no
-        // buffering.
+        // `BufReader` bypasses its buffer for reads that are at least as large, so a capacity of
+        // one byte adds no buffering.
         None => Some(BufReader::with_capacity(1, stream)),
     }
 }
 
 impl StartupGate {
+    /// Waits until the server is serving, or until an early response to the first request is due.
+    /// Returns the stream in the first case. In the second, sends the response and returns `None`.
     async fn hold<S: AsyncRead + AsyncWrite + Unpin>(self, stream: S) -> Option<BufReader<S>> {
         let mut stream = BufReader::with_capacity(LINE_BYTES_MAX, stream);
         let mut wait = self.waiting_for.clone();

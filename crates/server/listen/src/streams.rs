@@ -3,7 +3,7 @@
 //! A request spends most of its time waiting for the Raft log or a quorum. If each request were a
 //! task, those of a busy connection would run on several threads. The threads would contend for the
 //! connection's lock, and each response would wake a thread. With a single task, one write sends
-//! all responses that are ready. The API moves long-running work to other threads.
+//! all responses that are ready. The API layer moves long-running work to other threads.
 
 use std::panic::AssertUnwindSafe;
 use std::pin::{Pin, pin};
@@ -41,12 +41,12 @@ impl<F: Future<Output: Send> + Send + 'static> Executor<F> for StreamExecutor {
 }
 
 impl StreamExecutor {
-    /// Creates an executor that counts its in-flight requests in `usage`.
+    /// Creates an executor that counts its in-flight requests in `load`.
     pub(crate) fn new(usage: ConnectionLoad) -> Self {
         Self { spawned: Arc::default(), usage, unread: None }
     }
 
-    /// Also accounts for the headers of each request in `unread`.
+    /// Also counts the header bytes of each in-flight request in `unread_tracker`.
     pub(crate) fn with_unread(self, unread: Option<UnreadTracker>) -> Self {
         Self { unread: unread.map(Arc::new), ..self }
     }

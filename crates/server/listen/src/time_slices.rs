@@ -15,8 +15,8 @@ use tokio::task::yield_now;
 /// the total overhead is far below one percent.
 pub(crate) const TIME_SLICE: Duration = Duration::from_millis(1);
 
-/// Drives `work`. Each time `work` has used up `slice`, pauses it until the runtime has checked for
-/// I/O events.
+/// Drives `work`. Each time that it has run for a total of `slice`, it is paused until the runtime
+/// has checked for I/O events.
 pub(crate) async fn with_time_slices<F: Future>(
     mut work: Pin<&mut F>,
     slice: Duration,
@@ -50,14 +50,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_task_that_is_always_ready_does_not_delay_other_sockets() {
-        let (client, socket) = UnixStream::pair().expect("the system has sockets");
-        client.writable().await.expect("it is open");
+        let (client, socket) = UnixStream::pair().expect("a socket pair is created");
+        client.writable().await.expect("the socket is open");
         let other = tokio::spawn(async move { socket.readable().await });
         let flood = tokio::spawn(async move {
             let mut polls = 0;
             let work = pin!(poll_fn(|context| {
                 if polls == 0 {
-                    client.try_write(b"a request").expect("there is room");
+                    client.try_write(b"a request").expect("the socket buffer is empty");
                 }
                 polls += 1;
                 context.waker().wake_by_ref();
@@ -65,7 +65,7 @@ mod tests {
             }));
             with_time_slices(work, Duration::ZERO).await
         });
-        let polls: u32 = flood.await.expect("it does not panic");
-        assert!(polls <= 3, "the other socket has waited for {polls} turns");
+        let polls: u32 = flood.await.expect("the task does not panic");
+        assert!(polls <= 3, "the other socket has waited for {polls} polls");
     }
 }

@@ -1,11 +1,12 @@
 //! Estimates the memory that `hyper` holds for a connection: request headers, and body bytes that
 //! have been received but not yet read by their request.
 //!
-//! `hyper` does not report this. So [`MeteredReader`] counts the bytes going in, and
-//! [`RequestBody`] counts the bytes coming out. The difference also includes bytes that `hyper`
-//! discarded because their request had ended. To correct for that, the estimate is capped at the
-//! flow-control windows of the *lagging* bodies, which are those that may have unread bytes. It
-//! drops to zero whenever all bodies are waiting for the client.
+//! `hyper` does not report this. Instead, [`MeteredReader`] counts the bytes that `hyper` reads
+//! from the socket, and [`RequestBody`] counts the bytes that requests consume. The difference also
+//! includes bytes that `hyper` discarded because their request had ended. To correct for that, the
+//! estimate is capped at the flow-control windows of the *lagging* bodies, which are those that may
+//! have unread bytes. The estimate for bodies drops to zero whenever all of them are waiting for
+//! the client.
 
 use std::io;
 use std::pin::Pin;
@@ -26,7 +27,8 @@ use self::frames::{FRAME_OVERHEAD_BYTES, FrameTracker, HEADER_OVERHEAD_BYTES};
 mod frames;
 
 /// This many unread bytes per connection, and header bytes per request, are covered by the fixed
-/// charges for connections and requests. Ordinary requests therefore do not touch the budget.
+/// charges for connections and requests. Ordinary requests therefore do not update the memory
+/// budget.
 const COVERED_BYTES: usize = 4 << 10;
 
 /// The maximum size of a read on an HTTP/1 connection. `hyper` doubles its 8 KiB buffer, up to 400
@@ -37,6 +39,7 @@ const HTTP1_READ_BYTES_MAX: usize = (8 << 10) - 1;
 /// Tracks the unread bytes of one connection.
 #[derive(Debug)]
 pub(crate) struct UnreadTracker {
+    /// The connection's account in the memory budget.
     holder: Holder,
     /// The flow-control window of a stream.
     window_bytes: usize,
@@ -48,8 +51,9 @@ pub(crate) struct UnreadTracker {
     http1_request_started: AtomicBool,
     /// The number of bodies that have not ended and are not waiting for the client.
     lagging_bodies: AtomicUsize,
-    /// The size of the latest request's headers, until [`UnreadTracker::take_head`] takes it. For
-    /// HTTP/1, it is never taken.
+    /// The size of the latest request's headers. For HTTP/2, [`UnreadTracker::take_headers_guard`]
+    /// moves it to `in_flight_head_bytes`. For HTTP/1, it stays here for the lifetime of the
+    /// connection.
     latest_head_bytes: AtomicUsize,
     /// The total size of the headers of in-flight HTTP/2 requests.
     head_bytes: AtomicUsize,
@@ -70,7 +74,7 @@ pub struct RequestBody {
     body: Incoming,
     /// `None` after the end of the body.
     unread: Option<Arc<UnreadTracker>>,
-    /// Created the first time that the body has to wait, which most bodies never do.
+    /// Created the first time that the body has to wait for the client. Most bodies never have to.
     body_waker: Option<Arc<BodyWaker>>,
 }
 
@@ -138,6 +142,7 @@ impl UnreadTracker {
         bytes
     }
 
+    /// Records the header size of a new request, and counts its body as lagging.
     fn start_request<B>(&self, request: &Request<B>) {
         let (uri, headers) = (request.uri(), request.headers().iter());
         let bytes =
@@ -198,8 +203,8 @@ impl RequestBody {
         request.map(|body| Self { body, unread, body_waker: None })
     }
 
-    /// Stops tracking the body. This cannot wait for drop, because a stream can keep its body long
-    /// after the client has finished sending.
+    /// Stops tracking the body. This is called at the end of the body, and not only on drop,
+    /// because a streaming call can keep its body long after the client has finished sending.
     fn end(&mut self) {
         if let Some(body_waker) = self.body_waker.take() {
             body_waker.end_wait();
@@ -226,6 +231,7 @@ impl Body for RequestBody {
             let body_waker = body_waker.get_or_insert_with(|| {
                 Arc::new(BodyWaker { unread: Arc::clone(unread), reader: Mutex::default() })
             });
+            // Poll again with the `BodyWaker`, so that new bytes mark the body as lagging.
             body_waker.wait(context.waker());
             let waker = Waker::from(Arc::clone(body_waker));
             polled = Pin::new(body).poll_frame(&mut Context::from_waker(&waker));

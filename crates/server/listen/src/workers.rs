@@ -5,10 +5,10 @@
 //! polling, and is woken again for the response. Here, a response wakes only the thread that sends
 //! it.
 //!
-//! While a thread is busy with one connection, its other connections wait. The API therefore moves
-//! any work that takes more than about a millisecond to other threads. Single-key reads stay on
-//! these threads, even though a cache miss blocks on the disk, because switching threads for every
-//! read would cost more than those waits.
+//! While a thread is busy with one connection, its other connections wait. The API layer therefore
+//! moves any work that takes more than about a millisecond to other threads. Single-key reads stay
+//! on these threads, even though a cache miss blocks on the disk, because switching threads for
+//! every read would cost more than those waits.
 //!
 //! All peer connections, incoming and outgoing, share one such thread. A message from a peer
 //! usually triggers messages to peers, and the thread that read it is already awake.
@@ -25,9 +25,9 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::time;
 
-/// The interval of a timer that always runs on each thread. Request deadlines are several seconds
-/// away, so they are never the runtime's earliest timer. If they were, each request would have to
-/// wake the thread to shorten its sleep.
+/// The interval of a no-op timer that runs on each thread. It keeps request deadlines, which are
+/// several seconds away, from becoming the runtime's earliest timer. Otherwise, setting each
+/// deadline would have to wake the thread to shorten its sleep.
 const TICK: Duration = Duration::from_secs(1);
 
 /// The number of file descriptors that a runtime uses, for I/O events, signals and wake-ups.
@@ -40,6 +40,7 @@ pub struct ConnectionThreads {
     workers_max: NonZeroUsize,
 }
 
+/// One thread of the pool.
 #[derive(Debug)]
 struct ConnectionThread {
     runtime: Handle,
@@ -136,8 +137,8 @@ impl ConnectionThread {
         Arc::strong_count(&self.ref_count) - 1
     }
 
-    /// Starts a thread. The new thread builds its own runtime: the caller is an async task, where
-    /// the runtime could not be dropped if spawning failed.
+    /// Starts a thread. The runtime is built on the new thread. If the caller built it and spawning
+    /// failed, the runtime would be dropped inside an async task, which panics.
     fn spawn(name: String) -> io::Result<Self> {
         let (stop, stopped) = oneshot::channel();
         let (exit_signal, exited) = oneshot::channel();

@@ -20,8 +20,8 @@ pub(super) const CODE_COUNTS: [u32; 31] = [
     29, 0, 4,
 ];
 
-/// The symbols whose codes have at most 15 bits, in code order. A valid `:authority` contains no
-/// others.
+/// The symbols whose codes have at most 15 bits, in code order. A valid `:authority` contains only
+/// these symbols.
 const SYMBOLS: &[u8] =
     b"012aceiost %-./3456789=A_bdfghlmnpru:BCDEFGHIJKLMNOPQRSTUVWYjkqvwxyz&*,;XZ\
     !\"()?'+|#>\0$@[]~^}<`{";
@@ -93,8 +93,8 @@ pub(super) fn put_string(to: &mut Vec<u8>, text: impl ExactSizeIterator<Item = u
     to.extend(text);
 }
 
-/// Decodes a Huffman-coded string, bit by bit. `first` is the first code with the current number of
-/// bits, and `before` is the number of shorter codes.
+/// Decodes a Huffman-coded string, bit by bit. `first_code` is the first code with the current
+/// number of bits, and `shorter_codes` is the number of codes with fewer bits.
 fn huffman_decode(bytes: &[u8]) -> Option<Vec<u8>> {
     // The shortest code has five bits.
     let mut text = Vec::with_capacity(bytes.len() * 8 / 5);

@@ -1,3 +1,5 @@
+//! Tests of `:authority` rewriting, both on raw frames and through a running server.
+
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -40,6 +42,7 @@ fn headers(stream: u8, block: &[&[u8]]) -> Vec<u8> {
     frame(HEADERS, END_HEADERS | END_STREAM, stream, &block.concat())
 }
 
+/// Encodes an HPACK string literal, without Huffman coding.
 fn text(text: &str) -> Vec<u8> {
     let mut string = Vec::new();
     put_string(&mut string, text.bytes());
@@ -61,7 +64,7 @@ fn rewrite<'a>(chunks: impl IntoIterator<Item = &'a [u8]>) -> (Vec<u8>, bool) {
             continue;
         }
         rewriter.feed(chunk);
-        assert!(rewriter.input.len() < BLOCK_BYTES_MAX + chunk.len(), "it holds too much");
+        assert!(rewriter.input.len() < BLOCK_BYTES_MAX + chunk.len(), "too much input is buffered");
         output.extend(rewriter.output.split());
     }
     let stops = rewriter.stage == RewriteStage::Stopped;
@@ -97,7 +100,7 @@ fn invalid_authorities_are_replaced_regardless_of_how_reads_split_them() {
     assert_eq!(rewrite(sent.chunks(1)), (expected.clone(), false));
     for at in 0..=sent.len() {
         let (one, two) = sent.split_at(at);
-        assert_eq!(rewrite([one, two]), (expected.clone(), false), "cut at {at}");
+        assert_eq!(rewrite([one, two]), (expected.clone(), false), "split at {at}");
     }
 }
 
@@ -240,20 +243,22 @@ async fn buffered_bytes_are_delivered_at_eof() {
     for at in 0..sent.len() {
         let (one, two) = sent.split_at(at);
         let mut read = Vec::new();
-        let size =
-            AuthorityFixer::new(one.chain(two)).read_to_end(&mut read).await.expect("it reads");
+        let size = AuthorityFixer::new(one.chain(two))
+            .read_to_end(&mut read)
+            .await
+            .expect("the read succeeds");
         assert_eq!((&read, size), (&rewrite([&sent[..]]).0, sent.len()));
     }
 }
 
 /// Starts a server that responds to each request with the request's `:authority`.
 async fn serve_authorities(stop: watch::Receiver<bool>) -> SocketAddr {
-    let urls = Urls::parse(&["http://127.0.0.1:0"]).expect("it is a URL");
+    let urls = Urls::parse(&["http://127.0.0.1:0"]).expect("the URL is valid");
     let bound = BoundSockets::bind(&urls, PortSharing::Exclusive)
         .await
         .and_then(BoundSockets::listen)
         .expect("a port is free");
-    let address = bound.address().expect("it is bound");
+    let address = bound.address().expect("the socket is bound");
     let echo =
         |uri: Uri| async move { uri.authority().map(ToString::to_string).unwrap_or_default() };
     let service = for_all_clients(Router::new().fallback(echo));
@@ -272,7 +277,7 @@ async fn read_frame_of_kind(kinds: [u8; 2], stream: &mut TcpStream) -> (u8, Vec<
     loop {
         let mut head = [0; 9];
         stream.read_exact(&mut head).await.expect("the frame arrives");
-        let frame = FrameHeader::parse(&head).expect("it is a head");
+        let frame = FrameHeader::parse(&head).expect("the frame header is complete");
         let mut payload = vec![0; frame.length];
         stream.read_exact(&mut payload).await.expect("the frame arrives");
         if kinds.contains(&frame.kind) {
@@ -292,12 +297,12 @@ async fn requests_with_an_invalid_authority_are_served() {
         ("some%2Fservice", "some-2Fservice"),
         ("127.0.0.1:2379", "127.0.0.1:2379"),
     ] {
-        let mut stream = TcpStream::connect(address).await.expect("it listens");
-        stream.write_all(&preface_and_settings()).await.expect("written");
+        let mut stream = TcpStream::connect(address).await.expect("the server accepts");
+        stream.write_all(&preface_and_settings()).await.expect("the write succeeds");
         let full = headers(1, &[REQUEST, AUTHORITY, &text(name)]);
         let by_index = headers(3, &[REQUEST, NEWEST_ENTRY]);
         for request in [full, by_index] {
-            stream.write_all(&request).await.expect("written");
+            stream.write_all(&request).await.expect("the write succeeds");
             let (kind, payload) = read_frame_of_kind([DATA, RST_STREAM], &mut stream).await;
             assert_eq!((kind, String::from_utf8_lossy(&payload)), (DATA, sanitized.into()));
         }

@@ -2,7 +2,8 @@
 //!
 //! `hyper` does not read from an HTTP/1 connection while it is serving a request. A watch, or a
 //! call that waits for a lock, would therefore run forever after its client has gone. This module
-//! reads from the connection whenever `hyper` does not, and buffers the bytes for it.
+//! reads from the connection whenever `hyper` does not, so that it notices EOF. It buffers any
+//! bytes that it gets until `hyper` reads again.
 
 use std::future;
 use std::pin::{Pin, pin};
@@ -16,8 +17,8 @@ use super::{CoalescingSocket, SocketState};
 
 /// How long a request may continue after the client half-closes the connection. Some clients
 /// half-close after their last request and then wait for the response, which rarely takes longer
-/// than this. A client that has disconnected looks the same, and must not be granted a lock that it
-/// was waiting for, so the time is short.
+/// than this. The period is short because a disconnect looks the same as a half-close, and a
+/// disconnected client must not be granted a lock that it was waiting for.
 const HALF_CLOSE_GRACE: Duration = Duration::from_millis(500);
 
 /// The limit on bytes read ahead. If the client has sent more, its disconnect is detected later.
@@ -47,8 +48,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> CoalescingSocket<S> {
 }
 
 impl<S: AsyncRead + Unpin> SocketState<S> {
-    /// Reads ahead, and is ready on EOF or an error. Does nothing if the task is itself waiting to
-    /// read.
+    /// Reads into the read-ahead buffer, and returns `Ready` on EOF or an error. Does nothing if
+    /// the task is itself waiting to read.
     fn poll_eof(&mut self, context: &mut Context<'_>) -> Poll<()> {
         while !self.is_reading && self.read_ahead.len() < READ_AHEAD_BYTES_MAX {
             let mut bytes = [0; READ_AHEAD_BYTES_MAX];

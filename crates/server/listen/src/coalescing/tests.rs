@@ -1,3 +1,5 @@
+//! Tests of write coalescing, and of the limits on reads and writes per poll.
+
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
@@ -66,10 +68,7 @@ fn a_large_response_is_written_over_several_polls() {
     let driver = coalescing.clone();
     let mut work = pin!(driver.run(async move {
         for _ in 0..3 {
-            coalescing
-                .write_all(&vec![0; POLL_WRITE_BYTES_MAX])
-                .await
-                .expect("it takes everything");
+            coalescing.write_all(&vec![0; POLL_WRITE_BYTES_MAX]).await.expect("the write succeeds");
         }
     }));
     for is_last in [false, false, true] {
@@ -86,12 +85,12 @@ fn small_writes_are_coalesced() {
     let seen = socket.clone();
     let work = async move {
         for word in ["one ", "two ", "three"] {
-            coalescing.write_all(word.as_bytes()).await.expect("it takes everything");
-            coalescing.flush().await.expect("it takes everything");
+            coalescing.write_all(word.as_bytes()).await.expect("the write succeeds");
+            coalescing.flush().await.expect("the write succeeds");
         }
         assert!(seen.writes().is_empty(), "the task may write more");
     };
-    driver.run(work).now_or_never().expect("nothing is waited for");
+    driver.run(work).now_or_never().expect("the future is ready");
     assert_eq!(socket.writes(), [b"one two three"]);
 }
 
@@ -102,10 +101,10 @@ fn writes_of(chunks: &[&[u8]]) -> Vec<Vec<u8>> {
     let driver = coalescing.clone();
     let work = async move {
         for chunk in chunks {
-            coalescing.write_all(chunk).await.expect("it takes everything");
+            coalescing.write_all(chunk).await.expect("the write succeeds");
         }
     };
-    driver.run(work).now_or_never().expect("nothing is waited for");
+    driver.run(work).now_or_never().expect("the future is ready");
     socket.writes()
 }
 
@@ -130,7 +129,7 @@ async fn a_full_socket_gets_the_remaining_bytes_when_writable() {
     let mut coalescing = CoalescingSocket::new(socket);
     let driver = coalescing.clone();
     let work = async move {
-        coalescing.write_all(b"longer than that").await.expect("it is gathered");
+        coalescing.write_all(b"longer than that").await.expect("the write is buffered");
         // Stay pending, like a connection that is waiting for requests.
         poll_fn(|_| Poll::<()>::Pending).await;
     };
@@ -148,16 +147,16 @@ fn a_deferred_write_error_is_returned_by_the_next_flush() {
     let driver = coalescing.clone();
     let mut writer = coalescing.clone();
     let work = async move { writer.write_all(b"lost").await };
-    let written = driver.run(work).now_or_never().expect("nothing is waited for");
-    assert!(written.is_ok(), "it is gathered");
-    let flushed = coalescing.flush().now_or_never().expect("nothing is waited for");
-    assert_eq!(flushed.expect_err("it is broken").kind(), io::ErrorKind::BrokenPipe);
+    let written = driver.run(work).now_or_never().expect("the future is ready");
+    assert!(written.is_ok(), "the write is buffered");
+    let flushed = coalescing.flush().now_or_never().expect("the future is ready");
+    assert_eq!(flushed.expect_err("the socket is broken").kind(), io::ErrorKind::BrokenPipe);
 }
 
 #[tokio::test]
 async fn reads_are_limited_per_poll() {
     let (socket, mut peer) = duplex(4 * POLL_READ_BYTES_MAX);
-    peer.write_all(&vec![b'x'; 3 * POLL_READ_BYTES_MAX]).await.expect("there is room");
+    peer.write_all(&vec![b'x'; 3 * POLL_READ_BYTES_MAX]).await.expect("the pipe has capacity");
     drop(peer);
     let mut coalescing = CoalescingSocket::new(socket);
     let driver = coalescing.clone();
@@ -172,7 +171,7 @@ async fn reads_are_limited_per_poll() {
                 polls.push(read);
                 return Poll::Pending;
             };
-            done.expect("it is open");
+            done.expect("the connection is open");
             if buffer.filled().is_empty() {
                 return Poll::Ready(());
             }
@@ -190,14 +189,14 @@ async fn reading_stops_if_the_peer_does_not_read() {
     let (blocked, mut responses) = duplex(4);
     let mut coalescing = CoalescingSocket::new(join(socket, blocked));
     let driver = coalescing.clone();
-    peer.write_all(&vec![b'x'; 4 * BLOCKED_READ_BYTES_MAX]).await.expect("there is room");
+    peer.write_all(&vec![b'x'; 4 * BLOCKED_READ_BYTES_MAX]).await.expect("the pipe has capacity");
     let (count, mut counted) = watch::channel(0);
     let work = async move {
-        coalescing.write_all(b"an answer").await.expect("it is gathered");
+        coalescing.write_all(b"an answer").await.expect("the write is buffered");
         yield_now().await;
         let mut bytes = vec![0; 64 << 10];
         loop {
-            let read = coalescing.read(&mut bytes).await.expect("it is open");
+            let read = coalescing.read(&mut bytes).await.expect("the connection is open");
             count.send_modify(|count| *count += read);
         }
     };

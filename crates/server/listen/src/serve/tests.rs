@@ -1,3 +1,6 @@
+//! Tests of binding, keep-alive pings and graceful shutdown, and the setup that the submodules
+//! share.
+
 use std::time::Duration;
 
 use axum::Router;
@@ -20,7 +23,7 @@ async fn listening() -> Listeners {
 }
 
 async fn listening_at(url: &str) -> Result<Listeners, BindError> {
-    let urls = Urls::parse_list(url).expect("it is a list of URLs");
+    let urls = Urls::parse_list(url).expect("the URLs are valid");
     BoundSockets::bind(&urls, PortSharing::Exclusive).await.and_then(BoundSockets::listen)
 }
 
@@ -43,10 +46,10 @@ fn serve(listeners: Listeners, router: Router, options: Options) -> (Sender<bool
 /// Sends an HTTP/1.1 GET request, and returns the whole response.
 async fn http_get(mut stream: impl AsyncReadExt + AsyncWriteExt + Unpin, path: &str) -> String {
     let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.expect("written");
-    stream.flush().await.expect("written");
+    stream.write_all(request.as_bytes()).await.expect("the write succeeds");
+    stream.flush().await.expect("the write succeeds");
     let mut text = String::new();
-    stream.read_to_string(&mut text).await.expect("it ends");
+    stream.read_to_string(&mut text).await.expect("the connection closes");
     text
 }
 
@@ -54,7 +57,7 @@ async fn http_get(mut stream: impl AsyncReadExt + AsyncWriteExt + Unpin, path: &
 async fn in_flight_requests_complete_before_shutdown() {
     // No other test uses this address, so the port stays closed after shutdown.
     let listeners = listening_at("http://127.0.0.2:0").await.expect("a port is free");
-    let address = listeners.address().expect("it is bound");
+    let address = listeners.address().expect("the socket is bound");
     let (started, has_started) = watch::channel(false);
     let (release, released) = watch::channel(false);
     let slow_handler = move || {
@@ -64,15 +67,15 @@ async fn in_flight_requests_complete_before_shutdown() {
     };
     let (stop, serving) =
         serve(listeners, Router::new().route("/", get(slow_handler)), Options::PEERS);
-    let mut client = TcpStream::connect(address).await.expect("it listens");
-    client.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("written");
-    has_started.clone().wait_for(|started| *started).await.expect("it begins");
+    let mut client = TcpStream::connect(address).await.expect("the server accepts");
+    client.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("the write succeeds");
+    has_started.clone().wait_for(|started| *started).await.expect("the request starts");
     stop.send_replace(true);
     release.send_replace(true);
     let mut text = String::new();
-    client.read_to_string(&mut text).await.expect("it ends");
+    client.read_to_string(&mut text).await.expect("the connection closes");
     assert!(text.starts_with("HTTP/1.1 200") && text.ends_with("done"), "{text}");
-    serving.await.expect("it ends");
+    serving.await.expect("the server stops");
     assert!(TcpStream::connect(address).await.is_err(), "the address does not listen any more");
 }
 
@@ -82,16 +85,16 @@ async fn a_connection_that_ignores_pings_is_closed() {
     const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
     const PING: u8 = 6;
     let listeners = listening().await;
-    let address = listeners.address().expect("it is bound");
+    let address = listeners.address().expect("the socket is bound");
     let soon = Duration::from_millis(50);
     let options =
         Options { keepalive: Keepalive { interval: soon, timeout: soon }, ..Options::PEERS };
     let (_stop, serving) = serve(listeners, Router::new(), options);
-    let mut client = TcpStream::connect(address).await.expect("it listens");
-    client.write_all(PREFACE).await.expect("written");
-    client.write_all(&SETTINGS).await.expect("written");
+    let mut client = TcpStream::connect(address).await.expect("the server accepts");
+    client.write_all(PREFACE).await.expect("the write succeeds");
+    client.write_all(&SETTINGS).await.expect("the write succeeds");
     let mut frames = Vec::new();
-    client.read_to_end(&mut frames).await.expect("it ends");
+    client.read_to_end(&mut frames).await.expect("the connection closes");
     let mut kinds = Vec::new();
     let mut rest = &frames[..];
     while let [a, b, c, kind, ..] = *rest {
@@ -106,11 +109,11 @@ async fn a_connection_that_ignores_pings_is_closed() {
 #[tokio::test]
 async fn binding_an_address_in_use_fails() {
     let first = listening().await;
-    let url = format!("http://{}", first.address().expect("it is bound"));
-    let urls = Urls::parse(&[url]).expect("it is a URL");
+    let url = format!("http://{}", first.address().expect("the socket is bound"));
+    let urls = Urls::parse(&[url]).expect("the URL is valid");
     let error = BoundSockets::bind(&urls, PortSharing::Exclusive)
         .await
-        .expect_err("it is taken")
+        .expect_err("the address is in use")
         .to_string();
     assert!(error.starts_with("listen tcp 127.0.0.1:"), "{error}");
     assert!(error.ends_with("bind: address already in use"), "{error}");
@@ -118,27 +121,27 @@ async fn binding_an_address_in_use_fails() {
 
 #[tokio::test]
 async fn the_file_of_a_unix_socket_exists_as_long_as_the_server_listens() {
-    let dir = tempfile::tempdir().expect("a folder can be created");
+    let dir = tempfile::tempdir().expect("a temporary directory is created");
     let path = dir.path().join("socket");
     let url = format!("unix://{}", path.display());
     // A stale socket file left by a killed process is replaced.
-    drop(std::os::unix::net::UnixListener::bind(&path).expect("it is free"));
+    drop(std::os::unix::net::UnixListener::bind(&path).expect("the address is free"));
     assert!(path.exists());
     let listeners = listening_at(&url).await.expect("the socket is not in use");
     let error = listening_at(&url).await.err().expect("the socket is in use").to_string();
     assert_eq!(error, format!("listen unix {}: bind: address already in use", path.display()));
     let router = Router::new().route("/", get(async || "done"));
     let (stop, serving) = serve(listeners, router, Options::PEERS);
-    let text = http_get(UnixStream::connect(&path).await.expect("it listens"), "/").await;
+    let text = http_get(UnixStream::connect(&path).await.expect("the server accepts"), "/").await;
     assert!(text.starts_with("HTTP/1.1 200") && text.ends_with("done"), "{text}");
     stop.send_replace(true);
-    serving.await.expect("it ends");
+    serving.await.expect("the server stops");
     assert!(!path.exists());
 }
 
 #[tokio::test]
 async fn a_file_that_is_not_a_socket_is_not_replaced() {
-    let file = tempfile::NamedTempFile::new().expect("there is room for a file");
+    let file = tempfile::NamedTempFile::new().expect("a temporary file is created");
     let url = format!("unix://{}", file.path().display());
     let error = listening_at(&url).await.err().expect("the path is taken").to_string();
     assert!(error.ends_with("bind: address already in use"), "{error}");

@@ -1,3 +1,5 @@
+//! Tests of address selection, dual-stack binding, TCP keep-alive and port sharing.
+
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use rustix::net::sockopt;
@@ -12,13 +14,13 @@ use super::{
 
 fn choose_target(addresses: &[&str]) -> Option<BindTarget> {
     let addresses: Vec<SocketAddr> =
-        addresses.iter().map(|address| address.parse().expect("it is an address")).collect();
+        addresses.iter().map(|address| address.parse().expect("the address is valid")).collect();
     BindTarget::choose(&addresses)
 }
 
 #[test]
 fn addresses_are_chosen_as_go_chooses_them() {
-    let one = |address: &str| Some(BindTarget::One(address.parse().expect("it is an address")));
+    let one = |address: &str| Some(BindTarget::One(address.parse().expect("the address is valid")));
     let any = Some(BindTarget::Any { port: 2379 });
     let cases: [(&[&str], Option<BindTarget>); 7] = [
         (&["[::1]:2379", "127.0.0.1:2379"], one("127.0.0.1:2379")),
@@ -35,7 +37,7 @@ fn addresses_are_chosen_as_go_chooses_them() {
 }
 
 async fn bind(url: &str, ports: PortSharing) -> Result<BoundAddress, BindError> {
-    let urls = Urls::parse(&[url]).expect("it is a URL");
+    let urls = Urls::parse(&[url]).expect("the URL is valid");
     BoundAddress::bind(urls.iter().next().expect("there is one URL"), ports).await
 }
 
@@ -46,12 +48,12 @@ async fn bound(url: &str) -> BoundAddress {
 #[tokio::test]
 async fn a_wildcard_address_accepts_both_families() {
     for url in ["http://0.0.0.0:0", "http://[::]:0"] {
-        let (listener, _) = bound(url).await.listen().expect("it can listen");
-        let port = listener.tcp_address().expect("it is bound").port();
+        let (listener, _) = bound(url).await.listen().expect("listening succeeds");
+        let port = listener.tcp_address().expect("the socket is bound").port();
         for address in
             [SocketAddr::from((Ipv4Addr::LOCALHOST, port)), (Ipv6Addr::LOCALHOST, port).into()]
         {
-            let client = TcpStream::connect(address).await.expect("it listens");
+            let client = TcpStream::connect(address).await.expect("the server accepts");
             let (_, from) = listener.accept().await.expect("a client has connected");
             // The address must be reported as IPv4, which is what a client certificate would
             // contain.
@@ -66,7 +68,7 @@ async fn datagrams_to_a_wildcard_address_are_received_by_a_socket_for_each_famil
         panic!("QUIC uses UDP")
     };
     let addresses: Vec<SocketAddr> =
-        sockets.iter().map(|socket| socket.local_addr().expect("it is bound")).collect();
+        sockets.iter().map(|socket| socket.local_addr().expect("the socket is bound")).collect();
     let port = addresses[0].port();
     let expected =
         [SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)), (Ipv6Addr::UNSPECIFIED, port).into()];
@@ -75,17 +77,17 @@ async fn datagrams_to_a_wildcard_address_are_received_by_a_socket_for_each_famil
 
 #[tokio::test]
 async fn tcp_keepalive_detects_a_dead_client_within_a_minute() {
-    let (listener, _) = bound("http://127.0.0.1:0").await.listen().expect("it can listen");
-    let AnyListener::Tcp(at) = &listener else { panic!("it is a TCP listener") };
-    let address = at.local_addr().expect("it is bound");
-    let mut client = TcpStream::connect(address).await.expect("it listens");
-    client.write_all(b"a").await.expect("written");
+    let (listener, _) = bound("http://127.0.0.1:0").await.listen().expect("listening succeeds");
+    let AnyListener::Tcp(at) = &listener else { panic!("expected a TCP listener") };
+    let address = at.local_addr().expect("the socket is bound");
+    let mut client = TcpStream::connect(address).await.expect("the server accepts");
+    client.write_all(b"a").await.expect("the write succeeds");
     let (stream, _) = listener.accept().await.expect("a client has connected");
-    let ClientStream::Tcp(stream) = stream else { panic!("it is a TCP connection") };
+    let ClientStream::Tcp(stream) = stream else { panic!("expected a TCP connection") };
     assert_eq!(sockopt::socket_keepalive(&stream), Ok(true));
     assert_eq!(sockopt::tcp_keepcnt(&stream), Ok(KEEPALIVE_PROBES));
-    let idle = sockopt::tcp_keepidle(&stream).expect("it is set");
-    let interval = sockopt::tcp_keepintvl(&stream).expect("it is set");
+    let idle = sockopt::tcp_keepidle(&stream).expect("the option is readable");
+    let interval = sockopt::tcp_keepintvl(&stream).expect("the option is readable");
     assert!(
         (idle + interval * KEEPALIVE_PROBES).as_secs() <= 60,
         "{idle:?}, {KEEPALIVE_PROBES} times {interval:?}"
@@ -96,18 +98,18 @@ async fn tcp_keepalive_detects_a_dead_client_within_a_minute() {
 async fn a_port_can_be_shared_if_both_sockets_opt_in() {
     let share = |url| bind(url, PortSharing::Shared);
     let first = share("http://127.0.0.1:0").await.expect("a port is free");
-    let (listener, _) = first.listen().expect("it can listen");
-    let address = listener.tcp_address().expect("it is bound");
+    let (listener, _) = first.listen().expect("listening succeeds");
+    let address = listener.tcp_address().expect("the socket is bound");
     let url = format!("http://{address}");
     let second = share(&url).await.expect("the port is shared");
-    second.listen().expect("both listen");
+    second.listen().expect("both sockets can listen");
     let refused =
         bind(&url, PortSharing::Exclusive).await.expect_err("the port is in use").to_string();
     assert!(refused.ends_with("bind: address already in use"), "{refused}");
 
     let first = share("quic://127.0.0.1:0").await.expect("a port is free");
     let BoundSocket::Udp(sockets) = first.kind else { panic!("QUIC uses UDP") };
-    let address = sockets[0].local_addr().expect("it is bound");
+    let address = sockets[0].local_addr().expect("the socket is bound");
     let url = format!("quic://{address}");
     share(&url).await.expect("the port is shared");
     bind(&url, PortSharing::Exclusive).await.expect_err("the port is in use");

@@ -1,3 +1,5 @@
+//! Tests of running a connection's streams inside its own task.
+
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -19,7 +21,7 @@ async fn streams_run_concurrently_with_their_connection() {
     let (second, second_ended) = oneshot::channel();
     let connection = async move {
         executor.execute(async move { drop(first.send(second_ended.await)) });
-        executor.execute(async move { second.send("second").expect("it is waited for") });
+        executor.execute(async move { second.send("second").expect("the receiver is waiting") });
         first_ended.await
     };
     let ended = streams.serve(connection).await;
@@ -33,7 +35,7 @@ async fn a_stream_that_panics_does_not_affect_the_others() {
     let (other, other_ended) = oneshot::channel();
     let connection = async move {
         executor.execute(async { panic!("a bug") });
-        executor.execute(async move { other.send("done").expect("it is waited for") });
+        executor.execute(async move { other.send("done").expect("the receiver is waiting") });
         other_ended.await
     };
     assert_eq!(streams.serve(connection).await, Ok("done"));

@@ -11,8 +11,8 @@ pub(super) const HEADER_OVERHEAD_BYTES: usize = 128;
 /// The memory used by an unread DATA frame in addition to its payload: its entry in `h2`'s queue.
 pub(super) const FRAME_OVERHEAD_BYTES: usize = 256;
 
-/// The maximum memory used by a header block. HTTP/2 counts 32 bytes per header toward the size
-/// limit, which is a quarter of [`HEADER_OVERHEAD_BYTES`].
+/// The maximum memory used by a header block. HTTP/2's size limit counts only 32 bytes of overhead
+/// per header, a quarter of [`HEADER_OVERHEAD_BYTES`], so a block can use four times that limit.
 const BLOCK_BYTES_MAX: usize = 4 * HEADERS_BYTES_MAX as usize;
 
 const DATA: u8 = 0;

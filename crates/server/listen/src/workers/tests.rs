@@ -1,3 +1,5 @@
+//! Tests of how connections are assigned to threads.
+
 use std::num::NonZeroUsize;
 use std::thread::{self, ThreadId};
 
@@ -6,7 +8,7 @@ use parking_lot::Mutex;
 use super::{ConnectionThreads, ThreadAssignment};
 
 fn workers(max: usize) -> ConnectionThreads {
-    let workers_max = NonZeroUsize::new(max).expect("there is one");
+    let workers_max = NonZeroUsize::new(max).expect("the maximum is not zero");
     ConnectionThreads { workers: Mutex::default(), workers_max }
 }
 
@@ -18,7 +20,7 @@ async fn thread_of(assignment: &ThreadAssignment) -> ThreadId {
 #[tokio::test]
 async fn a_connection_goes_to_the_least_loaded_thread() {
     let workers = workers(2);
-    let enter = || workers.assign().expect("there is a thread");
+    let enter = || workers.assign().expect("a thread starts");
     let (one, other) = (enter(), enter());
     let (first, second) = (thread_of(&one).await, thread_of(&other).await);
     assert_ne!(first, second);
@@ -39,7 +41,7 @@ async fn a_connection_goes_to_the_least_loaded_thread() {
 async fn no_thread_starts_while_another_is_idle() {
     let workers = workers(8);
     for _ in 0..3 {
-        drop(workers.assign().expect("there is a thread"));
+        drop(workers.assign().expect("a thread starts"));
     }
     assert_eq!(workers.workers.lock().len(), 1);
 }
@@ -47,8 +49,8 @@ async fn no_thread_starts_while_another_is_idle() {
 #[tokio::test]
 async fn tasks_are_canceled_when_their_thread_stops() {
     let workers = workers(1);
-    let assignment = workers.assign().expect("there is a thread");
+    let assignment = workers.assign().expect("a thread starts");
     let task = assignment.runtime.spawn(std::future::pending::<()>());
     drop(workers);
-    assert!(task.await.expect_err("it does not end by itself").is_cancelled());
+    assert!(task.await.expect_err("the task never completes").is_cancelled());
 }

@@ -49,7 +49,7 @@ const UNAVAILABLE: &[u8] = &[0x6c, 0x0c, 0xff];
 const CANCEL: &[u8] = &[0, 0, 0, 8];
 
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
-    let length = u32::try_from(payload.len()).expect("it is short").to_be_bytes();
+    let length = u32::try_from(payload.len()).expect("the payload is short").to_be_bytes();
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
@@ -60,7 +60,7 @@ async fn serve(router: Router) -> SocketAddr {
 async fn serve_with_budget(router: Router, memory: &Memory) -> (SocketAddr, watch::Sender<bool>) {
     let (service, listening) =
         (for_all_clients(router), listening().await.with_memory_budget(memory.clone()));
-    let address = listening.address().expect("it is bound");
+    let address = listening.address().expect("the socket is bound");
     let (stop, stopped) = watch::channel(false);
     tokio::spawn(listening.serve(
         service,
@@ -74,7 +74,7 @@ async fn serve_with_budget(router: Router, memory: &Memory) -> (SocketAddr, watc
 
 async fn serve_with(router: Router, options: Options) -> SocketAddr {
     let listening = listening().await;
-    let address = listening.address().expect("it is bound");
+    let address = listening.address().expect("the socket is bound");
     // The server stops when the test's runtime does. The sender must live that long.
     let stop = watch::Sender::new(false);
     let stopped = stop.subscribe();
@@ -98,10 +98,10 @@ struct RawH2Client(TcpStream);
 
 impl RawH2Client {
     async fn connect(address: SocketAddr) -> Self {
-        let mut client = Self(TcpStream::connect(address).await.expect("it listens"));
+        let mut client = Self(TcpStream::connect(address).await.expect("the server accepts"));
         client.write(&[PREFACE, &frame(SETTINGS, 0, 0, &[])].concat()).await;
-        // The server's SETTINGS frame arrives before this one, and takes effect once it is
-        // acknowledged.
+        // The server's SETTINGS frame precedes its first WINDOW_UPDATE. The settings take effect
+        // once the client acknowledges them.
         client.read(WINDOW_UPDATE).await;
         client.write(&frame(SETTINGS, ACK, 0, &[])).await;
         client
@@ -158,8 +158,12 @@ async fn thousands_of_small_messages_may_wait_to_be_read() {
     let count = move |request: Request<Body>| {
         let mut released = released.clone();
         async move {
-            released.wait_for(|released| *released).await.expect("the test goes on");
-            to_bytes(request.into_body(), usize::MAX).await.expect("it arrives").len().to_string()
+            released.wait_for(|released| *released).await.expect("the test is still running");
+            to_bytes(request.into_body(), usize::MAX)
+                .await
+                .expect("the body arrives")
+                .len()
+                .to_string()
         }
     };
     let address = serve(Router::new().route("/", post(count))).await;
@@ -196,15 +200,18 @@ async fn unread_request_bytes_count_toward_the_budget() {
 async fn a_long_body_does_not_enlarge_the_buffer_of_an_http1_connection() {
     let measure = async |body: Body| {
         let chunks = body.into_data_stream().map_ok(|chunk| chunk.len());
-        let chunks: Vec<usize> = chunks.try_collect().await.expect("it arrives");
+        let chunks: Vec<usize> = chunks.try_collect().await.expect("the body arrives");
         let long = chunks.iter().filter(|bytes| **bytes > 16 << 10).count();
         format!("{} bytes, {long} long pieces, done", chunks.iter().sum::<usize>())
     };
     let router = Router::new().route("/", post(measure));
     let (address, _stop) = serve_with_budget(router, &Memory::new(512 << 20)).await;
-    let mut client = TcpStream::connect(address).await.expect("it listens");
+    let mut client = TcpStream::connect(address).await.expect("the server accepts");
     let head = b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\n";
-    client.write_all(&[head.to_vec(), vec![0; 1_000_000]].concat()).await.expect("written");
+    client
+        .write_all(&[head.to_vec(), vec![0; 1_000_000]].concat())
+        .await
+        .expect("the write succeeds");
     let response = read_response(&mut client).await;
     assert!(response.ends_with("1000000 bytes, 0 long pieces, done"), "{response}");
 }
@@ -221,28 +228,33 @@ async fn pings_may_come_at_any_rate() {
 async fn headers_may_be_long() {
     let length = async |headers: HeaderMap| headers["token"].len().to_string();
     let address = serve(Router::new().route("/", get(length))).await;
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("it is a URL");
-    let mut channel = endpoint.connect().await.expect("it listens");
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("the URL is valid");
+    let mut channel = endpoint.connect().await.expect("the server accepts");
     for bytes in [20 << 10, 500 << 10] {
-        poll_fn(|context| channel.poll_ready(context)).await.expect("it is connected");
+        poll_fn(|context| channel.poll_ready(context)).await.expect("the channel is ready");
         let request = Request::get("/").header("token", "x".repeat(bytes));
-        let request = request.body(tonic::body::Body::empty()).expect("it is valid");
-        let response = channel.call(request).await.expect("it is answered");
-        let body = to_bytes(Body::new(response.into_body()), usize::MAX).await.expect("it arrives");
+        let request = request.body(tonic::body::Body::empty()).expect("the request is valid");
+        let response = channel.call(request).await.expect("a response arrives");
+        let body =
+            to_bytes(Body::new(response.into_body()), usize::MAX).await.expect("the body arrives");
         assert_eq!(body, bytes.to_string());
     }
 }
 
 async fn send_get(client: &mut TcpStream) {
-    client.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("written");
+    client.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("the write succeeds");
 }
 
 async fn read_response(client: &mut TcpStream) -> String {
     let mut response = Vec::new();
     while !response.ends_with(b"done") {
-        assert_ne!(client.read_buf(&mut response).await.expect("it is open"), 0, "it is closed");
+        assert_ne!(
+            client.read_buf(&mut response).await.expect("the connection is open"),
+            0,
+            "the connection was closed"
+        );
     }
-    String::from_utf8(response).expect("it is text")
+    String::from_utf8(response).expect("the response is UTF-8")
 }
 
 #[tokio::test]
@@ -254,33 +266,33 @@ async fn a_client_may_half_close_after_its_request() {
     };
     let router = Router::new().route("/", get(slow)).route("/other", get(async || "done"));
     let address = serve(router).await;
-    let mut client = TcpStream::connect(address).await.expect("it listens");
+    let mut client = TcpStream::connect(address).await.expect("the server accepts");
     send_get(&mut client).await;
-    client.shutdown().await.expect("it is open");
+    client.shutdown().await.expect("the connection is open");
     // All connections share one thread. By the time the second client gets its response, the server
     // has seen the first client's half-close.
-    let mut other = TcpStream::connect(address).await.expect("it listens");
-    other.write_all(b"GET /other HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("written");
+    let mut other = TcpStream::connect(address).await.expect("the server accepts");
+    other.write_all(b"GET /other HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("the write succeeds");
     read_response(&mut other).await;
     release.send_replace(true);
     assert!(read_response(&mut client).await.starts_with("HTTP/1.1 200"));
 }
 
-/// Examples of such requests are watches, and calls that wait for a lock.
+/// Watches, and calls that wait for a lock, are examples of requests that never complete.
 #[tokio::test(start_paused = true)]
 async fn an_endless_request_is_dropped_when_its_client_disconnects() {
     let (started, mut requests) = mpsc::unbounded_channel();
     let endless = move || {
         // The request owns the sender, so the channel closes when the request is dropped.
         let (request, dropped) = oneshot::channel::<()>();
-        started.send(dropped).expect("the test goes on");
+        started.send(dropped).expect("the test is still running");
         async move {
             std::future::pending::<()>().await;
             drop(request);
         }
     };
     let address = serve(Router::new().route("/", get(endless))).await;
-    let mut client = TcpStream::connect(address).await.expect("it listens");
+    let mut client = TcpStream::connect(address).await.expect("the server accepts");
     send_get(&mut client).await;
     let dropped = requests.recv().await.expect("the request arrives");
     drop(client);
@@ -291,7 +303,7 @@ async fn an_endless_request_is_dropped_when_its_client_disconnects() {
 #[tokio::test(start_paused = true)]
 async fn a_connection_may_be_idle_between_two_requests() {
     let address = serve(Router::new().route("/", get(async || "done"))).await;
-    let mut client = TcpStream::connect(address).await.expect("it listens");
+    let mut client = TcpStream::connect(address).await.expect("the server accepts");
     for _ in 0..3 {
         send_get(&mut client).await;
         read_response(&mut client).await;
@@ -309,8 +321,8 @@ async fn is_closed(client: &mut TcpStream) -> bool {
 async fn trickle(client: &mut TcpStream) -> usize {
     let mut minutes = 0;
     loop {
-        client.write_all(b"x").await.expect("it is open");
-        assert!(!is_closed(client).await, "it is closed before the next minute is over");
+        client.write_all(b"x").await.expect("the connection is open");
+        assert!(!is_closed(client).await, "the connection was closed too early");
         time::advance(Duration::from_secs(60)).await;
         minutes += 1;
         if is_closed(client).await {
@@ -322,9 +334,9 @@ async fn trickle(client: &mut TcpStream) -> usize {
 #[tokio::test(start_paused = true)]
 async fn an_incomplete_request_head_times_out_after_five_minutes() {
     let address = serve(Router::new().route("/", get(async || "done"))).await;
-    let mut client = TcpStream::connect(address).await.expect("it listens");
+    let mut client = TcpStream::connect(address).await.expect("the server accepts");
     assert_eq!(trickle(&mut client).await, 5);
-    let mut client = TcpStream::connect(address).await.expect("it listens");
+    let mut client = TcpStream::connect(address).await.expect("the server accepts");
     send_get(&mut client).await;
     read_response(&mut client).await;
     time::advance(Duration::from_secs(3_600)).await;
@@ -341,7 +353,7 @@ async fn a_stream_flood_does_not_lock_out_other_clients() {
     let address =
         serve_with(router, Options { requests_max: GUARANTEED_REQUESTS, ..Options::PEERS }).await;
     let mut flood = RawH2Client::connect(address).await;
-    let last = 2 * u32::try_from(GUARANTEED_REQUESTS).expect("it is small") + 1;
+    let last = 2 * u32::try_from(GUARANTEED_REQUESTS).expect("the limit fits in a u32") + 1;
     let mut frames = Vec::new();
     for stream in (1..=last).step_by(2) {
         frames.extend(frame(HEADERS, END_HEADERS, stream, REQUEST));
@@ -350,7 +362,7 @@ async fn a_stream_flood_does_not_lock_out_other_clients() {
     let rejection = flood.read(HEADERS).await;
     assert!(rejection.ends_with(UNAVAILABLE), "{rejection:?}");
 
-    let mut other = TcpStream::connect(address).await.expect("it listens");
+    let mut other = TcpStream::connect(address).await.expect("the server accepts");
     send_get(&mut other).await;
     read_response(&mut other).await;
     let mut other = RawH2Client::connect(address).await;

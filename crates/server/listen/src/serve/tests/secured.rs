@@ -33,12 +33,12 @@ struct TlsFixture {
 /// Starts a server with three endpoints: a small response, a large one, and the name in the
 /// client's certificate.
 async fn serving(workers: ConnectionThreads, url: impl FnOnce(&TempDir) -> String) -> TlsFixture {
-    let directory = TempDir::new().expect("a folder can be created");
+    let directory = TempDir::new().expect("a temporary directory is created");
     let settings =
         Authority::new("an authority").settings(directory.path(), Subject::here("client"));
     let acceptor = Acceptor::new(&settings, &[b"h2", b"http/1.1"]);
     let connector = Connector::new(&settings, &[b"http/1.1"]);
-    let bound = listening_at(&url(&directory)).await.expect("it is free");
+    let bound = listening_at(&url(&directory)).await.expect("the address is free");
     let address = bound.address();
     let (stop, stopped) = watch::channel(false);
     let router = Router::new()
@@ -60,12 +60,12 @@ async fn start_on_tcp_port() -> TlsFixture {
 
 impl TlsFixture {
     fn address(&self) -> SocketAddr {
-        self.address.expect("it is bound to a port")
+        self.address.expect("the server has a TCP port")
     }
 
     async fn shut_down(self) {
         self.stop.send_replace(true);
-        self.serving.await.expect("it ends");
+        self.serving.await.expect("the server stops");
     }
 }
 
@@ -73,12 +73,14 @@ impl TlsFixture {
 async fn responses_arrive_complete_over_tls() {
     let fixture = start_on_tcp_port().await;
     let port = fixture.address().port();
-    let connect = async || fixture.connector.connect("127.0.0.1", port).await.expect("it is valid");
+    let connect = async || {
+        fixture.connector.connect("127.0.0.1", port).await.expect("the TLS handshake succeeds")
+    };
     let text = http_get(connect().await, "/").await;
     assert!(text.starts_with("HTTP/1.1 200") && text.ends_with("done"), "{text}");
     assert!(http_get(connect().await, "/name").await.ends_with("Some(\"client\")"));
     let text = http_get(connect().await, "/large").await;
-    let (_, body) = text.split_once("\r\n\r\n").expect("there is a head");
+    let (_, body) = text.split_once("\r\n\r\n").expect("the response has a head");
     assert_eq!(body.len(), LARGE_BYTES);
     fixture.shut_down().await;
 }
@@ -91,10 +93,11 @@ async fn silent_clients_delay_neither_other_clients_nor_shutdown() {
             .await;
     let mut silent = Vec::new();
     for _ in 0..100 {
-        silent.push(TcpStream::connect(fixture.address()).await.expect("it listens"));
+        silent.push(TcpStream::connect(fixture.address()).await.expect("the server accepts"));
     }
     let port = fixture.address().port();
-    let stream = fixture.connector.connect("localhost", port).await.expect("it is valid");
+    let stream =
+        fixture.connector.connect("localhost", port).await.expect("the TLS handshake succeeds");
     assert!(http_get(stream, "/").await.ends_with("done"));
     // A paused clock advances only when all tasks wait.
     time::pause();
@@ -106,8 +109,8 @@ async fn silent_clients_delay_neither_other_clients_nor_shutdown() {
 #[tokio::test]
 async fn clients_without_tls_or_certificate_are_disconnected() {
     let fixture = start_on_tcp_port().await;
-    let mut plain = TcpStream::connect(fixture.address()).await.expect("it listens");
-    plain.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("written");
+    let mut plain = TcpStream::connect(fixture.address()).await.expect("the server accepts");
+    plain.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("the write succeeds");
     let mut response = Vec::new();
     // The client gets a TLS alert or nothing, but never an HTTP response.
     drop(plain.read_to_end(&mut response).await);
@@ -117,7 +120,7 @@ async fn clients_without_tls_or_certificate_are_disconnected() {
     let anonymous = Connector::new(&anonymous, &[]).connect("127.0.0.1", port).await;
     // With TLS 1.3, the client completes its handshake before the server rejects it.
     if let Ok(mut stream) = anonymous {
-        let error = stream.read_u8().await.expect_err("it has no certificate").to_string();
+        let error = stream.read_u8().await.expect_err("the client has no certificate").to_string();
         assert!(error.contains("certificate required"), "{error}");
     }
     fixture.shut_down().await;
@@ -130,8 +133,9 @@ async fn tls_works_on_a_unix_socket() {
     });
     let fixture = fixture.await;
     let path = fixture.directory.path().join("socket");
-    let stream = UnixStream::connect(&path).await.expect("it listens");
-    let stream = fixture.connector.over(stream, "localhost").await.expect("it is valid");
+    let stream = UnixStream::connect(&path).await.expect("the server accepts");
+    let stream =
+        fixture.connector.over(stream, "localhost").await.expect("the TLS handshake succeeds");
     assert!(http_get(stream, "/").await.ends_with("done"));
     fixture.shut_down().await;
 }
@@ -144,13 +148,14 @@ async fn tls_is_optional_if_both_schemes_share_an_address() {
     })
     .await;
     let port = fixture.address().port();
-    let plain = TcpStream::connect(fixture.address()).await.expect("it listens");
+    let plain = TcpStream::connect(fixture.address()).await.expect("the server accepts");
     assert!(http_get(plain, "/name").await.ends_with("None"));
-    let stream = fixture.connector.connect("127.0.0.1", port).await.expect("it is valid");
+    let stream =
+        fixture.connector.connect("127.0.0.1", port).await.expect("the TLS handshake succeeds");
     assert!(http_get(stream, "/name").await.ends_with("Some(\"client\")"));
     // Like an unfinished handshake, a client that never sends its first byte does not delay
     // shutdown.
-    let silent = TcpStream::connect(fixture.address()).await.expect("it listens");
+    let silent = TcpStream::connect(fixture.address()).await.expect("the server accepts");
     fixture.shut_down().await;
     drop(silent);
 
@@ -160,9 +165,12 @@ async fn tls_is_optional_if_both_schemes_share_an_address() {
     };
     let fixture = serving(ConnectionThreads::per_core(), both).await;
     let connect = || UnixStream::connect(fixture.directory.path().join("socket"));
-    assert!(http_get(connect().await.expect("it listens"), "/name").await.ends_with("None"));
-    let stream = connect().await.expect("it listens");
-    let stream = fixture.connector.over(stream, "localhost").await.expect("it is valid");
+    assert!(
+        http_get(connect().await.expect("the server accepts"), "/name").await.ends_with("None")
+    );
+    let stream = connect().await.expect("the server accepts");
+    let stream =
+        fixture.connector.over(stream, "localhost").await.expect("the TLS handshake succeeds");
     assert!(http_get(stream, "/name").await.ends_with("Some(\"client\")"));
     fixture.shut_down().await;
 }
