@@ -1,4 +1,7 @@
-//! A builder for members with custom components or additional HTTP routes.
+//! [`Assembly`], a builder for members with custom components or additional HTTP routes.
+//!
+//! A *component*, which the public API calls a *part*, is an implementation of the Raft log, the
+//! storage engine, the peer transport or consensus.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,8 +15,8 @@ use crate::plan::CheckedConfig;
 use crate::serving::RoutesFactory;
 use crate::{BadConfig, Config, Error, Member, Parts};
 
-/// The inputs of a member other than its configuration: the available components, and the routes
-/// that it serves in addition to etcd's API. The `etcdd` binary uses [`Assembly::usual`]. An
+/// A builder for a [`Member`]. It specifies the available components, and the routes that the
+/// member serves in addition to etcd's API. The `etcdd` binary uses [`Assembly::usual`]. An
 /// application that embeds a member can choose other components and routes.
 pub struct Assembly {
     parts: Parts,
@@ -116,7 +119,7 @@ impl Assembly {
     }
 }
 
-/// Rejects a setting that needs a front end, or another feature, that is not compiled in.
+/// Rejects a setting that needs a Cargo feature that is not compiled in.
 fn check_front_ends(Config { cluster, http, diagnostics, .. }: &Config) -> Result<(), BadConfig> {
     let lacks_gateway = http.enable_grpc_gateway && !cfg!(feature = "front-gateway");
     let lacks_profiles = diagnostics.profiles && !cfg!(feature = "profile");

@@ -20,6 +20,7 @@ use crate::plan::MemberPlan;
 
 /// The autopilot state and background tasks of a running member. Dropping it aborts the tasks.
 pub(crate) struct AutopilotTasks {
+    /// The handle to the autopilot's shared state.
     pub(crate) pilot: Pilot,
     #[cfg(feature = "backups")]
     schedule: CurrentSchedule,
@@ -48,7 +49,8 @@ pub(crate) fn check_config(config: &Config, components: &ChosenParts) -> Result<
 }
 
 impl AutopilotTasks {
-    /// Starts applying certificate revocations. Must be called before the first peer connects.
+    /// Creates the autopilot state, and starts applying certificate revocations. Must be called
+    /// before the first peer connects.
     pub(crate) fn new(handle: &Handle, MemberPlan { config, security, .. }: &MemberPlan) -> Self {
         let [clients, metrics, peers] = [&security.clients, &security.metrics, &security.peers]
             .map(|it| it.as_ref().map(|it| it.revocations().clone()).unwrap_or_default());
@@ -98,8 +100,8 @@ impl AutopilotTasks {
         if !plan.config.cluster.autopilot.is_on {
             return;
         }
-        // Stop the member if the machine's credential is revoked, or if the cluster has removed the
-        // member while it was partitioned.
+        // Stop the member if the cluster has revoked the credential with which this host renews its
+        // certificates, or if the cluster has removed the member while it was partitioned.
         let (handle, plan, pilot) = (handle.clone(), Arc::clone(plan), self.pilot.clone());
         self.tasks.spawn(async move {
             let connector = plan.dialer().connector;

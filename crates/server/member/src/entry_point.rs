@@ -29,8 +29,8 @@ use crate::plan::CheckedConfig;
 use crate::serving::RoutesFactory;
 use crate::{Assembly, Member};
 
-/// The delay before the process restarts itself. Without it, a disk that corrupts every repaired
-/// copy would keep the other members constantly busy.
+/// The delay before the process restarts itself. Without it, a member whose disk keeps corrupting
+/// its data would request one repair after another, and keep the other members constantly busy.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// The exit code for an invalid flag, as in Go's `flag` package.
@@ -53,7 +53,7 @@ pub fn run(
     run_of(Assembly::usual(), arguments, environment)
 }
 
-/// Like [`run()`], with a member that is assembled from `assembly`.
+/// Like [`run()`], but the member uses the components and routes of `assembly`.
 #[must_use]
 pub fn run_of(
     assembly: Assembly,
@@ -143,8 +143,8 @@ fn exit_or_restart(MemberExit { error, next }: MemberExit, log: &Logger) -> Exit
     ExitCode::FAILURE
 }
 
-/// Logs a restart with a new ID. A restart that forces a new cluster has already been logged by the
-/// timeline monitor.
+/// Logs that the member restarts with a new ID. A restart that forces a new cluster is not logged
+/// here, because [`lifecycle::timeline_monitor`] has already logged it.
 fn log_restart(next: ExitAction) {
     if next == ExitAction::Rejoin {
         warn!("starting again as a new member");
@@ -165,8 +165,9 @@ fn reexec() -> io::Error {
 /// standard error in etcd's format, and notifies systemd when it is ready. Debug lines are logged
 /// if `level` includes them.
 ///
-/// `start` resolves to the future that serves. Its argument becomes true on SIGTERM or SIGINT, and
-/// the serving future must then complete.
+/// `start` initializes the service, and resolves to a second future, which serves requests. The
+/// watch channel that is passed to `start` changes to `true` on SIGTERM or SIGINT, and the second
+/// future must then complete.
 ///
 /// # Errors
 ///
@@ -230,6 +231,7 @@ fn fail_early(level: LogLevel, message: &str, field: (&str, &str)) -> ExitCode {
     ExitCode::FAILURE
 }
 
+/// Logs the notices and warnings that were collected while the settings were parsed.
 fn log_remarks(settings: &RawSettings, config: &Config) {
     for remark in &settings.notices {
         match remark {

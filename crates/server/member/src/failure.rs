@@ -32,8 +32,9 @@ impl MemberFailure {
         }
     }
 
-    /// Returns the error message without advice for the operator, to be stored in a repair note (a
-    /// marker file in the data directory).
+    /// Returns the error message without advice for the operator, to be stored in a repair note.
+    /// That is a file in the data directory from which the next start reads why the member has
+    /// failed.
     pub(crate) fn message(&self) -> String {
         match self {
             Self::Stopped(reason) => reason.to_string(),

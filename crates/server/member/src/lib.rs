@@ -11,16 +11,16 @@
 //! consensus implementation are pluggable components, which this API calls [`Parts`]. The `datadir`
 //! crate manages data directories and the components that write to them.
 //!
-//! # The path of a restart
+//! # How a member restarts
 //!
 //! 1. `lifecycle::start` decides each step from the data directory and the flags. `start.rs`
 //!    performs the file and network I/O for those steps.
-//! 2. `datadir` checks that the chosen components wrote the directory, or converts an etcd data
-//!    directory in place.
-//! 3. `pipeline::reconcile` compares the engine with the Raft log. The engine is ahead only after a
-//!    crash during a snapshot installation; the log is then reset to the snapshot's position.
-//!    `host` rejects a log that ends before the high-water mark, an index that the member is known
-//!    to have synced.
+//! 2. `datadir` checks that the directory was written by the configured Raft log and engine, or
+//!    converts an etcd data directory in place.
+//! 3. `pipeline::reconcile` compares the engine with the Raft log. The engine is ahead of the log
+//!    only after a crash during a snapshot installation; the log is then reset to the snapshot's
+//!    position. `host` rejects a log that ends before the high-water mark, an index that the member
+//!    is known to have synced.
 //! 4. This crate creates the transport, and `host` starts the node. Entries that the engine lacks
 //!    are applied again.
 //! 5. The member serves peers immediately, and clients once it has joined its cluster.
@@ -32,7 +32,7 @@
 //! - A new member creates its data only after its flags and its cluster have been checked.
 //!   Self-signed certificates are the only exception.
 //! - The member serves clients if, and only if, it has joined its cluster.
-//! - Only this crate and `datadir` know which components exist.
+//! - Only this crate and `datadir` depend on the implementations of the components.
 //!
 //! # Out of scope
 //!
@@ -43,7 +43,7 @@
 //! Read [`run()`], the binary's entry point, then [`Member`]. The `server` crate re-exports this
 //! crate with all front ends enabled. A module imports only modules in the rows below its own.
 //!
-//! | modules | job |
+//! | modules | purpose |
 //! |---|---|
 //! | `entry_point` | arguments, signals, logging and exit codes |
 //! | `assembly`, `member`, `conversion` | the embedding API |
@@ -51,7 +51,7 @@
 //! | `serving` | the servers, and the front ends that Cargo features enable |
 //! | `autopilot_tasks` | connects the `autopilot` crate to a running member |
 //! | `timelines` | executes the effects of [`lifecycle::timeline_monitor`] |
-//! | `plan` | creates the components from the configuration |
+//! | `context` | creates the components from the configuration |
 //! | `peer_client`, `security`, `failure` | HTTP requests to peers; TLS; why a member exits |
 //! | `parts` | the available components |
 

@@ -226,7 +226,7 @@ impl<'a> LogLine<'a> {
 impl Visit for LogLine<'_> {
     fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
         if field.name() == "message" {
-            write!(self.message, "{value:?}").expect("a string takes everything");
+            write!(self.message, "{value:?}").expect("writing to a string cannot fail");
             return;
         }
         let text = format!("{value:?}");

@@ -33,8 +33,9 @@ pub struct Member {
 }
 
 impl Member {
-    /// Starts a member. If a repeated `--force-new-cluster` takes effect during startup, starts it
-    /// a second time to force the new cluster.
+    /// Starts a member. If the previous start also had `--force-new-cluster`, the flag may be a
+    /// leftover, so the member first starts normally. If no other voter responds, this function
+    /// starts it a second time, and forces the new cluster.
     pub(crate) async fn assemble(
         checked: CheckedConfig,
         routes: Option<RoutesFactory>,
@@ -91,7 +92,7 @@ impl Member {
         };
         let time_sampler = TimeSampler::start(&running.handle, &plan);
         running.ensure_placeholder(&plan).await;
-        let api = running.api.as_ref().expect("it has started");
+        let api = running.api.as_ref().expect("the member has started");
         if let Some(password) = root_password {
             Box::pin(root_password::enable_auth(&running.handle, api, &password)).await;
         }
@@ -109,8 +110,8 @@ impl Member {
         })
     }
 
-    /// Returns the low-level interface for embedders, which proposes, reads, watches and queries
-    /// the member's state.
+    /// Returns the low-level interface, through which an embedding application can propose
+    /// commands, read and watch keys, and query the member's state.
     #[must_use]
     pub fn handle(&self) -> &Handle {
         &self.running.handle
@@ -138,7 +139,8 @@ impl Member {
         self.wait_for_exit().await.map_err(|exit| exit.error)
     }
 
-    /// Like [`ended`](Self::ended), but the error also says what the process must do next.
+    /// Like [`ended`](Self::ended), but the error also includes the action that the process must
+    /// take next.
     pub(crate) async fn wait_for_exit(&self) -> Result<(), MemberExit> {
         let reason = match self.running.handle.stopped().await {
             StopReason::Requested => return Ok(()),

@@ -109,7 +109,8 @@ impl Parts {
     ///
     /// # Errors
     ///
-    /// Returns an error if a named component is not available, or if there is none of some kind.
+    /// Returns an error if a flag selects a component that is not available, or if a required kind
+    /// of component has no implementation at all.
     pub(crate) fn choose(&self, config: &Config) -> Result<ChosenParts, BadConfig> {
         let stores = datadir::Parts::from(self);
         if let Some(make) =
@@ -146,7 +147,8 @@ impl Parts {
         let schemes = chosen.transport.schemes();
         let config = match schemes.first() {
             Some(scheme) if unsupported_url(schemes, &config).is_some() => {
-                // `choose` rejects unsupported URLs that a flag sets, so these are the defaults.
+                // The unsupported URLs must be the defaults, because `choose` rejects those that
+                // were set by a flag.
                 config.with_default_peer_urls(*scheme)?
             }
             _ => config,
@@ -158,8 +160,9 @@ impl Parts {
         Ok((config, chosen))
     }
 
-    /// Returns the transport that `--peer-transport` names, or else the first one that supports the
-    /// peer URLs. If no flag sets peer URLs, the default URLs are adapted to the transport later.
+    /// Returns the transport that `--peer-transport` selects, or else the first one that supports
+    /// the peer URLs. If no flag sets peer URLs, the default URLs are adapted to the transport
+    /// later.
     fn choose_transport(&self, config: &Config) -> Result<Arc<dyn TransportPart>, BadConfig> {
         let requested = match config.peer_transport.as_deref() {
             Some(requested) => Some(requested),
@@ -179,9 +182,9 @@ impl Parts {
         }
     }
 
-    /// Returns the name of the first transport that supports all peer URLs. If no available
-    /// transport supports them, returns the name of the built-in transport for their scheme, so
-    /// that the error names the missing feature.
+    /// Returns the name of the first transport that supports all peer URLs. Returns `None` if the
+    /// default transport should be used. Fails if the URLs need different transports, or one that
+    /// is not compiled in.
     fn infer_transport(&self, config: &Config) -> Result<Option<&str>, BadConfig> {
         let first_for = |url: &Url| {
             let found = self.transports.first_that(|part| part.schemes().contains(&url.scheme()));

@@ -1,8 +1,9 @@
-//! HTTP requests to the peer ports of other members: their member lists, the software that they run
-//! (etcd or etcdd), and their timelines.
+//! An HTTP client for the peer ports of other members. It fetches their member lists and their
+//! timelines, and *probes* whether they run etcd or etcdd. These requests do not need a running
+//! node, so they also work during startup.
 //!
-//! A timeline identifies one history of a cluster, which starts with a bootstrap, restore or forced
-//! start. These requests do not need a running node, so they also work during startup.
+//! A *timeline* identifies one history of a cluster. Each bootstrap, restore and
+//! `--force-new-cluster` starts a new one.
 
 use std::error::Error;
 use std::net::IpAddr;
@@ -171,8 +172,9 @@ pub(crate) async fn fetch_membership(urls: &[Url], dialer: &PeerDialer<'_>) -> O
     None
 }
 
-/// Fetches the member list from `member`. Returns `None` if that member does not respond, has no
-/// list yet, or is a leaderless remnant from before the restore that started the timeline `own`.
+/// Fetches the member list from `member`. Returns `None` if that member does not respond, or has no
+/// list yet. Also returns `None` if the list is stale: `local_timeline` was created by a restore or
+/// a forced start, and `member` is on a diverged timeline that has no leader.
 pub(crate) async fn fetch_current_membership(
     member: &Member,
     own: &Timeline,
@@ -208,8 +210,8 @@ pub(crate) async fn fetch_timeline(url: &str, dialer: &PeerDialer<'_>) -> Option
     fetch.await.inspect_err(|error| tracing::debug!("error" = %error, "found no timeline")).ok()
 }
 
-/// Sends this member's timeline report to a peer URL. Failures are only logged, because the
-/// timeline monitor sends the report again.
+/// Sends this member's timeline report to a peer URL. Failures are only logged, because
+/// [`lifecycle::timeline_monitor`] sends the report again.
 pub(crate) async fn announce_timeline(url: &str, report: &TimelineReport, dialer: &PeerDialer<'_>) {
     let sent = async {
         let url = url.parse::<Url>().map_err(error_text)?;
@@ -263,8 +265,9 @@ async fn probe(
         };
     }
     for url in urls {
-        // This transport lacks etcd's peer protocol, so the probe only serves to explain why peers
-        // are unreachable. A peer that does not serve that protocol responds with an error.
+        // This member's transport does not support etcd's peer protocol. Check whether the peer
+        // uses that protocol, only to explain why the peer is unreachable. Any other peer responds
+        // with an error.
         if let Ok(url) = url.parse::<Url>()
             && url.scheme() != Scheme::Quic
             && let Ok(Ok(version)) = time::timeout(timeout, fetch_etcd_version(&url, dialer)).await

@@ -1,8 +1,9 @@
 //! Turns a member's configuration into running components: the storage engine, the Raft log, the
 //! transport and the node.
 //!
-//! [`MemberPlan`] holds the settings that all startup steps share. Some settings differ for a
-//! member that uses a *journal*: an external database that replaces the Raft log.
+//! [`MemberContext`] contains the settings and resources that all startup steps share. Some
+//! settings differ for a member that uses a *journal*: an external database that replaces the Raft
+//! log.
 
 use std::net::UdpSocket;
 use std::num::NonZeroU64;
@@ -72,18 +73,20 @@ pub(crate) struct OpenedStorage {
 }
 
 /// The default interval between engine syncs. After a crash, a member replays about this much of
-/// its log. `host` waits longer in an idle cluster, or syncs incrementally.
+/// its log. The `host` crate defers syncs while there are few writes. If the cluster has a single
+/// voter, it still does a cheaper, incremental sync in every interval.
 const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How often the remaining TTL of long leases is checkpointed, if a feature gate enables that. The
 /// interval is etcd's.
 const LEASE_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
 
-/// The largest snapshot that a member accepts, in bytes. No engine should ever be larger.
+/// The largest snapshot that a member accepts, in bytes. It is far above the size of any realistic
+/// database.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 40;
 
-/// The maximum number of concurrent long reads. This many saturate a disk, and leave CPUs for other
-/// work.
+/// The maximum number of concurrent long-running reads. It is high enough to saturate a disk, and
+/// low enough to leave CPUs for other work.
 const READS_MAX: usize = 16;
 
 /// By default, every member retains as many log entries as etcd does, up to this many bytes. A
@@ -91,7 +94,8 @@ const READS_MAX: usize = 16;
 const RETAINED_ENTRIES: u64 = 5_000;
 const RETAINED_BYTES_MAX: u64 = 64 << 20;
 
-/// The bytes of Raft log per open file descriptor, with the default log implementation.
+/// The approximate size of a segment file of the default Raft log. Each segment uses one file
+/// descriptor.
 const LOG_BYTES_PER_DESCRIPTOR: u64 = 8_000_000;
 
 /// The log is also trimmed once this many bytes can be removed, even if that is fewer than
@@ -114,8 +118,9 @@ const FRAME_BYTES_MAX: usize = 64 << 20;
 const LIMITS: Limits = Limits {
     message_bytes_max: 1 << 20,
     inflight_messages_max: 512,
-    // If the window overflowed a transport's queue, the leader would resend the whole window after
-    // each dropped message, and a slow link would carry little else.
+    // Keep the in-flight window smaller than a transport's send queue. Otherwise the queue would
+    // drop messages, the leader would resend the whole window after each drop, and the
+    // retransmissions would saturate a slow link.
     inflight_bytes_max: links::LANE_BYTES_MAX / 2,
     uncommitted_bytes_max: 256 << 20,
     cached_bytes_max: 24 << 20,
@@ -139,8 +144,8 @@ pub(crate) struct PeerServices {
     /// Connections that the transport accepts on its own sockets. They are served like connections
     /// to the peer port.
     pub(crate) tunnels: Option<IncomingTunnels>,
-    /// The enrollment endpoints, which are the only routes that machines without a certificate can
-    /// reach. Set only with `--machine-dir`.
+    /// The endpoints at which a new machine requests its certificates. They are the only routes
+    /// that a machine without a certificate can reach. Set only with `--machine-dir`.
     pub(crate) enrollment_routes: Option<Router>,
 }
 
@@ -211,7 +216,7 @@ impl MemberPlan {
 
     /// Returns the journal connector. Panics if the member does not use a journal.
     pub(crate) fn journal(&self) -> &JournalConnector {
-        self.chosen.journal.as_ref().expect("only a journal's member uses a journal")
+        self.chosen.journal.as_ref().expect("the member is configured with a journal")
     }
 
     /// Builds the configuration for the `host` crate.
@@ -243,8 +248,8 @@ impl MemberPlan {
     }
 }
 
-/// Returns [`LIMITS`], lowered so that the entries that a leader with two peers buffers fit into
-/// `bytes`.
+/// Returns [`LIMITS`], lowered so that a leader with two followers buffers about `bytes` of entries
+/// at most.
 fn limits_within(bytes: usize) -> Limits {
     let uncommitted = (bytes / 2).max(UNCOMMITTED_BYTES_MIN);
     Limits {
@@ -264,7 +269,7 @@ fn host_config(
     host::Config {
         name: config.name.clone(),
         client_urls: config.advertise_client_urls.to_strings(),
-        version: api::VERSION.parse().expect("it has three numbers"),
+        version: api::VERSION.parse().expect("the API version is valid"),
         consensus: consensus::Config {
             // Placeholders: `host` sets the real ID and seed.
             id: NodeId(u64::MAX),
@@ -329,8 +334,9 @@ fn trim_policy(config: &Config) -> TrimPolicy {
     }
 }
 
-/// Returns whether the user has set `--snapshot-catchup-entries`. The value is compared too,
-/// because an embedding application sets only the field.
+/// Returns whether the user has set `--snapshot-catchup-entries`. A value other than the default
+/// also counts, because an embedding application sets the `Config` field directly, without the
+/// flag.
 fn has_custom_catchup_entries(config: &Config) -> bool {
     config.cluster.sets_catchup_entries || config.snapshot_catchup_entries != RETAINED_ENTRIES
 }
@@ -341,8 +347,8 @@ fn log_bytes_within_fd_limit() -> u64 {
 }
 
 /// Returns the interval between engine syncs. With a journal, `--backend-batch-interval` is
-/// ignored: the member has no durable log, so only its engine can reveal that the journal has lost
-/// entries.
+/// ignored. Such a member has no durable log, so it can detect that the journal has lost entries
+/// only if its engine has synced them.
 fn sync_interval(config: &Config) -> Duration {
     let requested =
         config.cluster.backend_batch_interval.filter(|_| config.cluster.journal.is_none());
@@ -389,8 +395,9 @@ fn defragment(engine: &dyn Backend, freed_bytes_min: u64) -> Result<(), Fault> {
 }
 
 impl MemberPlan {
-    /// Checks the disks, and then opens or creates the engine, which locks it. If a disk is nearly
-    /// full, its reserved space is released first, so that files on it can be opened.
+    /// Checks the free disk space, and then opens or creates the engine, and locks it. A member
+    /// reserves some space on each disk. If a disk is nearly full, that reserve is released first,
+    /// so that the engine and the log can still be opened.
     pub(crate) fn prepare_engine(&self) -> Result<OpenedEngine, Error> {
         let space = self.check_disks();
         Ok((self.open_engine().map_err(Error::Engine)?, space))
@@ -434,8 +441,10 @@ impl MemberPlan {
         PeerDialer::new(&self.config, &*self.chosen.transport, &self.security.peer_settings)
     }
 
-    /// Starts the transport and the node. Also returns the routes that the peer port must serve for
-    /// the transport. Must be called on a blocking thread of the member's runtime.
+    /// Starts the transport and the node. If `ignores_peers` is set, the node drops messages from
+    /// established peers until [`lifecycle::bootstrap_check`] has verified that this member was not
+    /// wiped. Also returns the routes that the peer port must serve for the transport. Must be
+    /// called on a blocking thread of the member's runtime.
     pub(crate) fn start(
         &self,
         storage: OpenedStorage,
@@ -642,7 +651,7 @@ mod tests {
     fn feature_gates_are_passed_to_the_host_config() {
         let settings = |gates: &str| {
             let flag = format!("--feature-gates={gates}");
-            let config = Config::from_flags([flag.as_str()]).expect("they are gates");
+            let config = Config::from_flags([flag.as_str()]).expect("the feature gates are valid");
             let host = host_config(&config, Path::new("spool"), None, Memory::unlimited().shares());
             let checkpoints = host.state.lease.checkpoint_every.is_some();
             let stored = host.state.store_checkpoints;

@@ -106,6 +106,8 @@ impl<'a> PortTls<'a> {
         }
     }
 
+    /// Checks the certificate files. Returns the port's effective settings, and an acceptor if one
+    /// of its URLs uses TLS.
     fn open(self, config: &Config) -> Result<(Option<Acceptor>, tls::Settings), Error> {
         let settings = self.effective_settings(config)?;
         if settings.own.is_some() {

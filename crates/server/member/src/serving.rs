@@ -52,7 +52,8 @@ pub(crate) struct BoundListeners {
 /// The running servers of a member.
 pub(crate) struct MemberServers {
     status: Option<StartupStatus>,
-    /// The inputs of the API, which are taken when the API is created.
+    /// The authentication settings and the embedder's routes. They are consumed when the API is
+    /// created.
     api_inputs: parking_lot::Mutex<Option<(Logins, Option<RoutesFactory>)>>,
     diagnostics: MemberDiagnostics,
     /// The servers for the client URLs, each with its service. The first one serves gRPC.
@@ -107,7 +108,7 @@ impl BoundListeners {
 }
 
 impl MemberServers {
-    /// Publishes what the member is waiting for. `None` starts serving clients.
+    /// Publishes what the member is waiting for. Passing `None` starts serving clients.
     pub(crate) fn set_wait_reason(&self, wait: Option<&WaitReason>) {
         self.status.iter().for_each(|status| status.set_reason(wait));
     }
@@ -119,8 +120,8 @@ impl MemberServers {
         (peers, mut peer_services, workers): (BoundSockets, PeerServices, ConnectionThreads),
         plan: &MemberPlan,
     ) -> Result<Api, Error> {
-        let (logins, routes) = self.api_inputs.get_mut().take().expect("the API is made once");
-        let status = self.status.as_ref().expect("the servers run");
+        let (logins, routes) = self.api_inputs.get_mut().take().expect("the API is built once");
+        let status = self.status.as_ref().expect("the servers are running");
         let channels = (self.clients[0].0.stop_signal.subscribe(), status.subscribe());
         let (api, port) = member_api::build_api(
             (handle, autopilot_tasks),
@@ -236,8 +237,9 @@ fn serve_clients(
     };
     let (stopping, drain) = (stop.subscribe(), config.request_timeout());
     let memory = plan.resources.memory.clone();
-    // With the default memory budget, spare memory of at least a third of the budget remains. Idle
-    // connections may use most of it, so that a small container can serve thousands of clients.
+    // The default memory budget leaves memory unused: at least a third of the budget's size. Idle
+    // connections may use most of that spare memory, so that a small container can serve thousands
+    // of clients.
     let spare = config.cluster.memory_limit.map_or(memory.limit() / 4, |_| 0);
     let listening = listening
         .with_memory_budget(memory)
@@ -287,9 +289,9 @@ impl Drop for ServerTask {
     }
 }
 
-/// Returns the options of a peer port, and a function that picks the router for each connection. If
-/// there are `enrollment` routes, machines without a certificate may connect, and can reach only
-/// those routes.
+/// Returns the options of a peer port, and a function that picks the router for each connection.
+/// New machines request their certificates at the `enrollment` routes. If those are set, a machine
+/// without a certificate may connect, but cannot reach any other route.
 pub(crate) fn peer_routes(
     served: Router,
     enrollment: Option<Router>,

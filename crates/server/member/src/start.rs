@@ -41,9 +41,9 @@ use crate::peer_client::{self, ProbeScope};
 use crate::plan::{MemberPlan, run_blocking};
 use crate::serving::{MemberServers, log_lines};
 
-/// The error for an autopilot machine that finds an etcd data directory. A conversion would drop
-/// the registry (the autopilot's replicated state, including revocations), because etcd does not
-/// keep it up to date.
+/// The error for a member with `--machine-dir` that finds an etcd data directory. etcd does not
+/// maintain the registry (the autopilot's replicated state, including certificate revocations), so
+/// a conversion would lose it.
 const REGISTRY_LOST_ERROR: &str = "the data directory was written by etcd or its etcdutl, so \
      revoked certificates would be valid again; restore the snapshot with etcdd's etcdutl";
 
@@ -91,7 +91,7 @@ pub(crate) async fn run(
                 return Ok((running, lifecycle));
             }
             Effect::Exit { refusal, next } => {
-                let refusal = refusal.expect("`conclude` takes the end after a failure");
+                let refusal = refusal.expect("`handle_failure` handles exits after a failure");
                 break MemberExit { error: errors::from_refusal(refusal, plan), next };
             }
             _ => driver.servers.set_wait_reason(lifecycle.wait_reason()),
@@ -118,8 +118,8 @@ pub(crate) async fn run(
     Err(exit)
 }
 
-/// Reports a failure to the state machine, and writes the records that it requests for the next
-/// start. Blocks on disk I/O.
+/// Reports a failure to the state machine, and writes the files that the state machine requests for
+/// the next start. Blocks on disk I/O.
 pub(crate) fn handle_failure(
     lifecycle: &mut Lifecycle,
     plan: &MemberPlan,
@@ -154,13 +154,15 @@ pub(crate) fn handle_failure(
     }
 }
 
+/// Writes a repair note: a file from which the next start reads why the member has failed.
 fn write_repair_note(
     plan: &MemberPlan,
     note: RepairNote,
     failure: &MemberFailure,
 ) -> Result<(), datadir::Error> {
     // A wiped member may have bootstrapped a new timeline (cluster history). That timeline has no
-    // data, so clear its record, and let a repair replace it.
+    // data worth keeping. Clear its record, so that a repair can copy the data from peers on the
+    // real timeline.
     if matches!(
         failure,
         MemberFailure::Stopped(StopReason::Emptied { .. } | StopReason::NotRestored(_))
@@ -199,7 +201,7 @@ impl StartupDriver<'_> {
                 self.peer_port.announce_conversion(status, plan.security.peers.as_ref())?;
             }
             Effect::Convert(others) => {
-                self.conversion.take().expect("it has begun").complete(others).await?;
+                self.conversion.take().expect("it is in progress").complete(others).await?;
             }
             Effect::Repair => {
                 repair::run(plan, self.peer_port.take().await?).await?;

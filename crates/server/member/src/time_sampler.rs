@@ -60,8 +60,8 @@ impl TimeSampler {
         Self { recorder, task }
     }
 
-    /// Stops sampling, and saves a final sample. The downtime then leaves a gap in the map only if
-    /// the cluster has writes meanwhile.
+    /// Stops sampling, and saves a final sample. With that sample, the map has no gap for the
+    /// member's downtime, unless the cluster accepts writes during it.
     pub(crate) async fn stop(mut self) {
         self.task.shutdown().await;
         let (recorder, second) = (&self.recorder, Timestamp::now().as_second() + 1);
@@ -94,8 +94,8 @@ impl TimeRecorder {
             let (now, now_instant) = (Timestamp::now(), Instant::now());
             let elapsed_s = (now_instant - previous_instant).as_secs_f64();
             let drift_s = now.duration_since(previous).as_secs_f64() - elapsed_s;
-            // Skip the sample after a clock jump or a process pause, because the read may be long
-            // past.
+            // Skip the sample after a clock jump or a process pause, because the linearizable read
+            // may have completed long ago.
             if drift_s.abs() > TOLERANCE_S as f64 {
                 follows_jump = true;
             } else if is_caught_up && elapsed_s < TOLERANCE_S as f64 {

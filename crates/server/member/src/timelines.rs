@@ -1,8 +1,8 @@
 //! Executes the effects of [`lifecycle::timeline_monitor`], and fetches timelines from peers.
 //!
-//! A timeline identifies one history of a cluster, which starts with a bootstrap, restore or forced
-//! start. The monitor detects peers on other timelines, and stops (*fences*) this member if its
-//! cluster has been replaced.
+//! A *timeline* identifies one history of a cluster. Each bootstrap, restore and
+//! `--force-new-cluster` starts a new one. The monitor detects peers on other timelines, and stops
+//! (*fences*) this member if its cluster has been replaced.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -86,13 +86,14 @@ impl MonitorTask {
                 }
                 Effect::CheckQuorum => Event::QuorumChecked(self.pilot.has_quorum().await),
                 Effect::Announce(url) => {
-                    // Omit the removed member IDs: they only matter for fencing, which an
-                    // announcement never causes, and the request size is limited.
+                    // Omit the IDs of removed members, because the request size is limited. The
+                    // receiver needs them only for fencing, and an announcement never fences a
+                    // member.
                     let report = TimelineReport { removed: None, ..self.pilot.timeline_report() };
                     peer_client::announce_timeline(&url, &report, &self.plan.dialer()).await;
                     return None;
                 }
-                effect => unreachable!("{effect:?} is no request"),
+                effect => unreachable!("{effect:?} is not a network request"),
             })
         }
         .boxed()
@@ -111,7 +112,8 @@ pub(crate) fn member_view(handle: &Handle) -> Box<MemberView> {
     Box::new(view)
 }
 
-/// Returns the members on which a restore counts as replacing the cluster.
+/// Returns which members' peer URLs a restored cluster must use to count as a replacement for this
+/// cluster, rather than as a recovery drill.
 pub(crate) fn restore_sites(config: &Config) -> RestoreScope {
     match config.cluster.autopilot.machine_dir {
         Some(_) => RestoreScope::AllMembers,

@@ -55,9 +55,9 @@ mod tests {
     fn readiness_is_sent_to_a_socket_with_a_path() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("notify");
-        let socket = path.to_str().expect("it is text");
+        let socket = path.to_str().expect("the path is UTF-8");
         send_ready(socket).expect_err("there is no listener");
-        let listener = UnixDatagram::bind(&path).expect("it is free");
+        let listener = UnixDatagram::bind(&path).expect("the address is free");
         send_ready(socket).expect("there is a listener");
         assert_eq!(receive(&listener), b"READY=1");
     }
@@ -66,9 +66,9 @@ mod tests {
     #[cfg(target_os = "linux")]
     fn readiness_is_sent_to_an_abstract_socket() {
         let socket = format!("@etcdd-notify-{}", std::process::id());
-        let address = address(&socket).expect("it is short enough");
+        let address = address(&socket).expect("the name is short enough");
         assert!(address.as_pathname().is_none());
-        let listener = UnixDatagram::bind_addr(&address).expect("it is free");
+        let listener = UnixDatagram::bind_addr(&address).expect("the address is free");
         send_ready(&socket).expect("there is a listener");
         assert_eq!(receive(&listener), b"READY=1");
     }

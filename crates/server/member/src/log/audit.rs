@@ -1,7 +1,8 @@
 //! Writes the audit log to its outputs, on background threads.
 //!
-//! Each output has a writer thread, which can block indefinitely. A second thread warns about
-//! dropped records, because the main log can block too.
+//! Each output has a writer thread, which can block indefinitely. A second thread per output warns
+//! about dropped records in the main log. It is separate from the writer, because the main log can
+//! block too.
 
 mod output;
 
@@ -40,6 +41,7 @@ pub(crate) struct AuditWriter {
     outputs: Vec<Arc<AuditOutputState>>,
 }
 
+/// The state that the writer thread and the drop reporter thread of one output share.
 #[derive(Default)]
 struct AuditOutputState {
     queue: Arc<AuditQueue>,

@@ -1,4 +1,4 @@
-//! Why a log output cannot be opened.
+//! The error type for opening log outputs.
 
 use std::io;
 use std::path::PathBuf;

@@ -134,13 +134,13 @@ mod tests {
         assert!(error.starts_with("can't find journal (dial unixgram /"), "{error}");
         assert!(error.ends_with("socket: connect: no such file or directory)"), "{error}");
 
-        let listener = UnixDatagram::bind(&path).expect("it is free");
+        let listener = UnixDatagram::bind(&path).expect("the address is free");
         let journal = SystemdJournal::open(&path).expect("there is a listener");
         journal.send(LogLevel::Warn, "server/run.rs:7", "{\"a\":1}\n").expect("it is sent");
         let mut buffer = [0; 512];
         let length = listener.recv(&mut buffer).expect("a message was sent");
         let text = String::from_utf8_lossy(&buffer[..length]);
-        let (fields, identifier) = text.split_once("SYSLOG_IDENTIFIER=").expect("it has a name");
+        let (fields, identifier) = text.split_once("SYSLOG_IDENTIFIER=").expect("it is present");
         assert_eq!(fields, "PRIORITY=4\nMESSAGE={\"a\":1}\nPACKAGE=server\n");
         assert!(identifier.len() > 1 && identifier.ends_with('\n'), "{identifier}");
 
@@ -148,7 +148,7 @@ mod tests {
         drop(listener);
         std::fs::remove_file(&path).expect("it exists");
         journal.send(LogLevel::Info, "a.rs:1", "lost").expect_err("no journal listens").to_string();
-        let listener = UnixDatagram::bind(&path).expect("it is free");
+        let listener = UnixDatagram::bind(&path).expect("the address is free");
         journal.send(LogLevel::Info, "a.rs:1", "arrives").expect("it is sent");
         let length = listener.recv(&mut buffer).expect("a message was sent");
         assert!(buffer[..length].starts_with(b"PRIORITY=6\nMESSAGE=arrives\nPACKAGE=.\n"));
@@ -163,7 +163,7 @@ mod tests {
 
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("socket");
-        let listener = UnixDatagram::bind(&path).expect("it is free");
+        let listener = UnixDatagram::bind(&path).expect("the address is free");
         let journal = SystemdJournal::open(&path).expect("there is a listener");
         let long = "x".repeat(16 << 20);
         journal.send(LogLevel::Info, "a.rs:1", &long).expect("it is sent");

@@ -1,8 +1,8 @@
 //! Log rotation: a log file is renamed when it reaches its size limit, and a new one is started.
 //!
-//! Rotated files are named as by lumberjack, the library that etcd uses: `etcd.log` becomes
-//! `etcd-2026-01-31T23-59-59.000.log`, with the time of the rotation. So tools and settings for
-//! etcd's log files work unchanged.
+//! Rotated files follow the naming scheme of lumberjack, the library that etcd uses: `etcd.log`
+//! becomes `etcd-2026-01-31T23-59-59.000.log`, with the time of the rotation. So tools and settings
+//! for etcd's log files work unchanged.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -53,7 +53,7 @@ impl RotatingFile {
             wakeups.iter().for_each(|()| drop(rotated.clean_up(Timestamp::now())));
         })?;
         // An earlier run may have exited before it compressed its rotated files.
-        wake.send(()).expect("the thread has just begun");
+        wake.send(()).expect("the cleanup thread is running");
         let (bytes_max, is_local_time) = (config.bytes_max, config.is_local_time);
         Ok(Self { path: path.to_owned(), file, bytes, bytes_max, is_local_time, wake })
     }
@@ -89,7 +89,7 @@ impl RotatingFile {
         options.create(true).append(true).mode(metadata.mode());
         self.file = options.open(&self.path)?;
         self.bytes = 0;
-        // This fails if a wakeup is already pending.
+        // Sending fails if a wakeup is already pending, which is harmless.
         let _ = self.wake.try_send(());
         chown(&self.path, Some(metadata.uid()), Some(metadata.gid()))
     }

@@ -1,3 +1,5 @@
+//! Tests of the JSON and console formats of the process log.
+
 use std::fs;
 use std::time::Duration;
 
@@ -17,7 +19,7 @@ fn capture(level: LogLevel, format: LogFormat, emit: impl FnOnce(Logger)) -> Str
     let path = dir.path().join("log");
     let outputs = vec![LogOutput::File(path.clone())];
     let config = LogConfig { level, format, outputs, rotation: None };
-    emit(Logger::open(&config).expect("the file can be made"));
+    emit(Logger::open(&config).expect("the log file can be created"));
     fs::read_to_string(path).expect("it is text")
 }
 
@@ -75,7 +77,7 @@ fn the_exit_reason_is_logged_at_any_level() {
     let line: Value = serde_json::from_str(&text).expect("it is JSON");
     assert_eq!((&line["level"], &line["why"]), (&"warn".into(), &"a reason".into()));
     let caller = line["caller"].as_str().expect("it is text");
-    assert!(caller.starts_with("member/tests.rs:"), "the line names its caller: {caller}");
+    assert!(caller.starts_with("member/tests.rs:"), "unexpected caller: {caller}");
 }
 
 #[test]

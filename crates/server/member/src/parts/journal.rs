@@ -7,8 +7,8 @@ use units::{ClusterId, Time};
 
 use crate::Config;
 
-/// The value of `--consensus` for this mode. It is not a [`ConsensusPart`](super::ConsensusPart),
-/// because it also needs a journal and the cluster ID.
+/// The value of `--consensus` for this mode. The mode is not a
+/// [`ConsensusPart`](super::ConsensusPart), because it also needs a journal and the cluster ID.
 const NAME: &str = "journal";
 
 /// Creates the consensus state machine.
@@ -23,7 +23,7 @@ const FACTORY: Option<JournalConsensusFactory> = Some(|now, config, start, clust
 #[cfg(not(feature = "consensus-journal"))]
 const FACTORY: Option<JournalConsensusFactory> = None;
 
-/// Why the flags do not describe a member with a journal.
+/// An invalid combination of the journal flags and other flags.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum JournalFlagError {
     #[error("--journal and its flags need --consensus=journal")]

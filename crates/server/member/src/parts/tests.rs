@@ -1,3 +1,6 @@
+//! Tests of how flags choose a member's components: the Raft log, storage engine, transport and
+//! consensus implementation.
+
 use std::sync::Arc;
 
 use super::{ConsensusPart, Parts};
@@ -6,7 +9,7 @@ use crate::Config;
 fn choice_error(parts: &Parts, flags: &[&str]) -> String {
     let config = Config::from_flags(flags.iter().copied()).expect("the flags are valid");
     match parts.choose(&config) {
-        Ok(_) => panic!("{flags:?} can be chosen"),
+        Ok(_) => panic!("{flags:?} should be rejected"),
         Err(error) => error.to_string(),
     }
 }

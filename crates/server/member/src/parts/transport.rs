@@ -33,9 +33,9 @@ pub trait TransportPart: Send + Sync {
     /// start.
     fn start(&self, site: TransportSite, sink: Arc<dyn Sink>) -> io::Result<Carrier>;
 
-    /// Like [`start`](Self::start), but the transport keeps no connection to a peer whose
-    /// certificate is revoked. Only the autopilot revokes certificates. The default implementation
-    /// ignores revocations.
+    /// Like [`start`](Self::start), but the transport must not stay connected to a peer whose
+    /// certificate is revoked. Only a cluster with `--autopilot` revokes certificates. The default
+    /// implementation ignores revocations.
     ///
     /// # Errors
     ///
@@ -62,8 +62,8 @@ pub trait TransportPart: Send + Sync {
     }
 
     /// Returns whether the transport supports etcd's peer protocol, like
-    /// [`Transport::speaks_etcd`]. A member needs that to join a mixed cluster with etcd, or to
-    /// convert its data directory for one.
+    /// [`Transport::speaks_etcd`]. A member needs that protocol to run in a mixed cluster, which
+    /// has both etcd and etcdd members.
     fn speaks_etcd(&self) -> bool {
         false
     }
@@ -121,7 +121,7 @@ pub trait TransportPart: Send + Sync {
 /// The future that [`TransportPart::open_tunnel`] returns.
 pub type OpeningTunnel<'a> = Pin<Box<dyn Future<Output = io::Result<Box<dyn Tunnel>>> + Send + 'a>>;
 
-/// The settings and resources that a transport needs to start.
+/// The arguments of [`TransportPart::start`]: the settings and resources that a transport needs.
 #[derive(Debug)]
 pub struct TransportSite {
     /// The identity of this member, and the limits and timeouts for its peers.
@@ -136,7 +136,8 @@ pub struct TransportSite {
     pub runtime: Runtime,
 }
 
-/// A started transport, with the routes and connections that the member must serve for it.
+/// The result of [`TransportPart::start`]: a running transport, with the routes and connections
+/// that the member must serve for it.
 pub struct Carrier {
     /// The transport.
     pub transport: Arc<dyn Transport>,
@@ -251,7 +252,8 @@ mod quic {
             self.open_tunnel(None, url, tls)
         }
 
-        // `open_tunnel` forwards here, so callers of the deprecated methods reach QUIC too.
+        // The default `open_tunnel` calls this deprecated method, so implementing it here covers
+        // callers of both methods.
         fn visit_from<'a>(
             &'a self,
             local_address: Option<IpAddr>,

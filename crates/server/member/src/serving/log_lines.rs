@@ -1,4 +1,5 @@
-//! The log lines that etcd writes during startup. External tools wait for some of them.
+//! Writes the same log lines as etcd during startup and shutdown. External tools wait for some of
+//! them.
 
 use config::Config;
 use host::Handle;
@@ -79,6 +80,7 @@ pub(crate) fn serving_peers(config: &Config, id: NodeId) {
     peer_traffic(config, "serving");
 }
 
+/// Logs a line for each peer URL, such as "stopping serving peer traffic".
 pub(crate) fn peer_traffic(config: &Config, doing: &str) {
     for url in config.listen_peer_urls.iter() {
         info!("address" = url.address(), "{doing} peer traffic");
@@ -116,7 +118,8 @@ pub(crate) fn serving_clients(config: &Config) {
     }
 }
 
-/// Logs that `--force-new-cluster` has finished.
+/// Logs that `--force-new-cluster` has finished. `previous_commit` is the commit index from before
+/// the forced start.
 pub(crate) fn forced(handle: &Handle, former_commit: Index) {
     info!(
         "cluster-id" = %handle.identity().cluster,

@@ -39,6 +39,7 @@ pub(super) fn build_api(
     let mut member_info = host::Introduction::default();
     member_info.release = release.to_owned();
     member_info.is_replica = config.cluster.learner_serves;
+    // Advertise this member's autopilot settings to its peers.
     let (autopilot, settings) =
         (member_info.steering.insert(Default::default()), &config.cluster.autopilot);
     autopilot.replace_after = settings.is_on.then_some(settings.replace_after);
@@ -66,7 +67,8 @@ pub(super) fn build_api(
         }
     });
     let mut options = port::Options::new(limits.message_bytes_max(), stopping);
-    // Timeout headers are not needed, because a member drops a call when its client cancels it.
+    // The `grpc-timeout` header need not be parsed, because a member drops a call when its client
+    // cancels it.
     options.reads_timeouts = false;
     options.slow_request = config.warning_request_duration;
     options.metrics =

@@ -10,8 +10,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-/// A startup that takes longer than this is logged, and fails the health checks that are waiting
-/// for it. A cluster's first election is shorter, so a script that checks only once still succeeds.
+/// How long startup may take before the member logs a warning, and fails pending health checks. A
+/// cluster's first election takes less time, so a script that checks the health only once, right
+/// after startup, still succeeds.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// The interval at which the warning is repeated.
@@ -26,6 +27,7 @@ pub(super) struct StartupStatus {
     /// The reason that the metrics URLs report; `None` once the member runs and serves its own
     /// health endpoints.
     until_running: watch::Sender<Option<String>>,
+    /// Advice for the operator, which is logged together with the reason.
     remedy: watch::Sender<Option<&'static str>>,
     _logging: JoinSet<()>,
 }
@@ -40,7 +42,7 @@ impl StartupStatus {
         Self { peer_urls, started_at, until_joined, until_running, remedy, _logging: logging }
     }
 
-    /// Updates the reason. `None` admits clients.
+    /// Updates the reason. Passing `None` lets client connections through.
     pub(super) fn set_reason(&self, wait: Option<&WaitReason>) {
         let text = wait.map(|wait| wait.describe(&self.peer_urls));
         self.remedy.send_replace(wait.and_then(WaitReason::remedy));
@@ -48,7 +50,7 @@ impl StartupStatus {
         self.until_joined.send_replace(text);
     }
 
-    /// Admits connections to the metrics URLs.
+    /// Lets connections to the metrics URLs through.
     pub(super) fn mark_running(&self) {
         self.until_running.send_replace(None);
     }

@@ -17,7 +17,8 @@ use urls::{Urls, ids};
 use super::early_peer_port::EarlyPeerPort;
 use crate::plan::MemberPlan;
 
-/// Executes one autopilot effect. Meanwhile, `port` tells other machines what data this one has.
+/// Executes one autopilot effect. While the effect runs, `port` publishes this machine's *presence*
+/// (whether it has data) to the other machines.
 pub(super) async fn execute(
     plan: &MemberPlan,
     port: &mut EarlyPeerPort,
@@ -73,7 +74,7 @@ pub(super) async fn execute(
                 .map_err(|why| Error::Bootstrap(why.to_string()))?;
             Event::Done
         }
-        effect => unreachable!("{effect:?} is not of the autopilot"),
+        effect => unreachable!("{effect:?} is not an autopilot effect"),
     })
 }
 

@@ -25,8 +25,8 @@ pub(super) async fn initial_cluster(config: &Config) -> Result<InitialCluster, E
     let unknown =
         || format!("couldn't find local name {name:?} in the initial cluster configuration");
     let own = cluster.get(name).ok_or_else(|| Error::Bootstrap(unknown()))?;
-    // As in etcd, only bootstrap members are checked. The cluster already knows the peer URLs of a
-    // joining member.
+    // As in etcd, only bootstrap members are checked. The peer URLs of a joining member are already
+    // registered in the cluster.
     if config.initial_cluster_state == ClusterState::New {
         check_advertised(config, own).await.map_err(|why| Error::Bootstrap(why.to_string()))?;
     }
@@ -101,7 +101,7 @@ async fn match_all(
     }
     let token = &config.initial_cluster_token;
     let mut listed: Vec<(&String, &Urls)> = config.initial_cluster.iter().collect();
-    // Sort as etcd does, because the error names the last mismatch.
+    // Sort as etcd does, because the error message includes the last mismatch.
     listed.sort_by_key(|(_, urls)| ids::bootstrap_member(urls, token));
     let mut own = None;
     for member in members {
@@ -127,7 +127,7 @@ async fn match_all(
             own = Some(NodeId(member.id));
         }
     }
-    Ok(own.expect("each listed member matches one of the cluster, and this one is listed"))
+    Ok(own.expect("every member in --initial-cluster has matched, including the local one"))
 }
 
 /// Formats a member list as it appears in etcd's error messages.
@@ -184,7 +184,7 @@ async fn check_advertised(config: &Config, listed: &Urls) -> Result<(), ClusterF
     Err(ClusterFlagMismatch::Unresolved { advertised: advertised.join(","), cluster, why })
 }
 
-/// Why two lists of URLs do not name the same addresses. The messages are etcd's.
+/// Why two lists of URLs do not resolve to the same addresses. The messages are etcd's.
 #[derive(Debug, thiserror::Error)]
 enum UrlMismatch {
     #[error(transparent)]

@@ -25,7 +25,7 @@ pub(super) async fn run(mut check: BootstrapCheck, plan: Arc<MemberPlan>, handle
             Effect::AwaitLeaderLoss => {
                 let mut leading = handle.watch_leading();
                 let lost = leading.wait_for(|current| current.leadership.leader.is_none()).await;
-                drop(lost.expect("the handle keeps the sender"));
+                drop(lost.expect("the handle keeps the channel open"));
             }
             Effect::FetchMembers(members) => {
                 let (dialer, timeline) =

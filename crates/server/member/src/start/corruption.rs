@@ -4,7 +4,8 @@
 //! A member responds to its peers only after this check, except over QUIC, which responds as soon
 //! as the transport starts.
 //!
-//! A member of a mixed cluster with etcd uses `Handle::compare_beside_etcd` instead.
+//! In a mixed cluster, which has both etcd and etcdd members, a member uses
+//! `Handle::compare_beside_etcd` instead.
 
 use std::sync::Arc;
 

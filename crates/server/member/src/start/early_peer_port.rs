@@ -3,11 +3,11 @@
 //! With `--autopilot`, the port reports this machine's *presence*: whether it has data. Other
 //! machines decide from that whether to bootstrap or join a cluster.
 //!
-//! The port also coordinates the conversion of etcd data directories. If all members have stopped
-//! etcd, none of them can distinguish that from a network failure. So each one announces that it
+//! The port also coordinates the conversion of etcd data directories. A member cannot distinguish a
+//! peer that has stopped etcd from one that is only unreachable. So each member announces that it
 //! has switched to etcdd, and the conversion starts once a majority has done so. A converting
-//! member announces whether it converts for a mixed or an etcdd-only cluster, so that the others
-//! choose the same.
+//! member also announces whether it converts for a mixed cluster (with etcd members) or an
+//! etcdd-only cluster, so that the others make the same choice.
 
 use std::future::ready;
 use std::time::Duration;
@@ -31,9 +31,10 @@ use crate::serving::{peer_routes, port_sharing};
 const GRPC_UNAVAILABLE_HEADERS: [(&str, &str); 2] =
     [("grpc-status", "14"), ("grpc-message", "it does not run yet")];
 
-/// Holds the peer sockets until the member runs. After an announcement, it responds to peer
-/// requests with status 503 and the conversion status. Both etcd and etcdd retry such requests.
-/// Dropping it stops the server.
+/// Owns the peer sockets until the member runs. Once it has a presence or a conversion status to
+/// publish, it starts a server, which responds to ordinary peer requests with HTTP 503 and the
+/// conversion status. Both etcd and etcdd retry such requests. Dropping this value stops the
+/// server.
 pub(super) struct EarlyPeerPort {
     urls: Urls,
     ports: PortSharing,

@@ -77,8 +77,8 @@ pub(super) fn from_refusal(refusal: StartRefusal, plan: &MemberPlan) -> Error {
     }
 }
 
-/// Converts a failure to an error. If the member's data is damaged, the message says how to salvage
-/// the rest.
+/// Converts a failure to an error. If the member's data is damaged, the message explains how to
+/// salvage what is still readable.
 pub(super) fn from_failure(failure: MemberFailure, plan: &MemberPlan) -> Error {
     if let MemberFailure::Stopped(StopReason::LogAndEngineMismatch(what)) = &failure {
         let (log, engine) = (plan.data.log.display(), plan.data.engine.display());
@@ -114,7 +114,8 @@ pub(super) fn emptied_message(id: NodeId, plan: &MemberPlan) -> String {
     format!("member {id} has already been bootstrapped, but {log} contains no raft log")
 }
 
-/// Returns the exit message of a fenced member: one whose cluster was restored or forced elsewhere.
+/// Returns the exit message of a *fenced* member. Such a member must not run, because a restore or
+/// `--force-new-cluster` on another machine has replaced its cluster with a *successor*.
 pub(super) fn fenced_message(fence: &FenceReason, plan: &MemberPlan) -> String {
     let flag = format!("--data-dir {}", shell_word(&plan.config.data_dir));
     let log = plan.config.wal_dir.iter().map(|path| format!(" --wal-dir {}", shell_word(path)));

@@ -20,9 +20,10 @@ use tracing::{info, warn};
 
 use crate::plan::{MemberPlan, run_blocking, run_detached};
 
-/// An in-place conversion that runs on a dedicated thread. The thread sends the list of other
-/// members, and then waits for a decision on how to convert. If this value is dropped before that
-/// decision, the directory remains etcd's.
+/// An in-place conversion that runs on a dedicated thread. The thread sends the list of the other
+/// members, and then waits for a decision on whether to convert for a mixed cluster with etcd, or
+/// for an etcdd-only cluster. If this value is dropped before that decision, the directory stays in
+/// etcd's format.
 pub(super) struct InPlaceConversion {
     members_rx: oneshot::Receiver<Vec<Member>>,
     decision_tx: oneshot::Sender<ConversionPeers>,
@@ -31,8 +32,7 @@ pub(super) struct InPlaceConversion {
 
 impl InPlaceConversion {
     pub(super) fn start(plan: &MemberPlan) -> Result<Self, Error> {
-        let settings =
-            plan.etcd_conversion().expect("only such a member finds a directory of etcd");
+        let settings = plan.etcd_conversion().expect("a member with a journal never converts");
         let ((members_tx, members_rx), (decision_tx, decision_rx)) =
             (oneshot::channel(), oneshot::channel());
         let result = run_detached("convert", move || {
@@ -42,7 +42,7 @@ impl InPlaceConversion {
             let mut channels = Some((members_tx, decision_rx));
             let mut decide = |members: &[Member]| -> Result<ConversionPeers, datadir::Error> {
                 let (members_tx, decision_rx) =
-                    channels.take().expect("the conversion asks only once");
+                    channels.take().expect("the conversion needs only one decision");
                 let members_rx = members_tx.send(members.to_vec()).ok();
                 let decision_tx = members_rx.and_then(|()| decision_rx.blocking_recv().ok());
                 decision_tx
@@ -66,7 +66,8 @@ impl InPlaceConversion {
     }
 
     pub(super) async fn complete(self, decision: ConversionPeers) -> Result<(), Error> {
-        // If the thread has already exited, its result has the reason.
+        // If the thread has already exited, sending fails, and the thread's result contains the
+        // error.
         drop(self.decision_tx.send(decision));
         Ok(self.result.await??)
     }
@@ -80,9 +81,9 @@ impl InPlaceConversion {
     }
 }
 
-/// Writes the placeholder. Older etcdd releases mistake that file for an etcd database, so they
-/// must be unable to run in this cluster: it must be a mixed cluster, or have reached
-/// [`Level::PLACEHOLDER`].
+/// Writes the placeholder. Older etcdd releases mistake that file for an etcd database. So call
+/// this only if those releases cannot run in the cluster anyway: in a mixed cluster with etcd, or
+/// once the cluster has reached [`Level::PLACEHOLDER`].
 pub(crate) async fn write_placeholder(plan: &Arc<MemberPlan>) {
     if let Err(error) =
         run_blocking::<_, Error>(plan, |plan| Ok(plan.data.write_placeholder()?)).await

@@ -20,12 +20,13 @@ use super::{errors, recovery_effects};
 use crate::plan::{MemberPlan, OpenedEngine, OpenedStorage};
 use crate::serving::log_lines;
 
-/// The storage engine and the Raft log, as far as startup has opened them.
+/// The storage engine and the Raft log during startup. Each is `None` until it is opened.
 #[derive(Default)]
 pub(super) struct StartupStorage {
     engine: Option<OpenedEngine>,
     log: Option<Opened>,
-    /// With `--consensus=journal`, the local copy of the state, until the cluster ID is known.
+    /// With `--consensus=journal`, the member's local copy of the state. It is converted to
+    /// `engine` and `log` once the cluster ID has been read from the journal.
     local_copy: Option<(JournalMemberData, SpaceMonitor)>,
 }
 
@@ -34,8 +35,8 @@ impl StartupStorage {
         match effect {
             Effect::Inspect => return inspect(plan).map(Event::Inspected),
             Effect::Open => {
-                // Open the engine first, because `MemberPlan::prepare_engine` releases the reserved
-                // space of a full disk.
+                // Open the engine first, because `MemberContext::prepare_engine` releases the
+                // reserved space on a full disk, which opening the log may need.
                 let log = plan.open_log_for(&*self.engine(plan)?.0)?;
                 return Ok(Event::Opened(LogSummary::of(self.log.insert(log))));
             }
@@ -90,7 +91,7 @@ impl StartupStorage {
                 let (backend, log) = copy.into_stores(cluster)?;
                 (self.engine, self.log) = (Some((backend, space)), Some(log));
             }
-            effect => unreachable!("{effect:?} uses no file"),
+            effect => unreachable!("{effect:?} is not a file effect"),
         }
         Ok(Event::Done)
     }
@@ -151,8 +152,9 @@ impl StartupStorage {
     }
 }
 
-/// Reads how far the stored data extends, so that a fenced member can report how many of its writes
-/// the cluster that replaced it lacks.
+/// Reads the position of the member's latest writes. A *fenced* member, whose cluster was replaced
+/// by a restore or a forced start, uses this to report how many of its writes are missing from the
+/// new cluster.
 fn measure_extent(plan: &MemberPlan, index: Index) -> Result<DataExtent, Error> {
     // Check first, because opening a missing engine would create it.
     if !plan.data.inspect(&plan.chosen.stores)?.has_engine {
@@ -171,6 +173,7 @@ pub(super) fn extent_or_warn(extent: Result<DataExtent, impl Display>) -> Option
     extent.inspect_err(|error| warn!("error" = %error, "failed to count this member's writes")).ok()
 }
 
+/// Determines whether the data directory is in etcd's or etcdd's format, and what it contains.
 fn inspect(plan: &MemberPlan) -> Result<DataDirKind, Error> {
     let data_dir = &plan.config.data_dir;
     if let Some(conversion) = plan.etcd_conversion() {
@@ -186,6 +189,8 @@ fn inspect(plan: &MemberPlan) -> Result<DataDirKind, Error> {
         }
     }
     let contents = plan.data.inspect(&plan.chosen.stores)?;
+    // This repair note applies to only one start, because the operator may put the current log back
+    // afterwards.
     if let Some((note @ RepairNote::BelowHighWaterMark, _)) = contents.note {
         plan.data.clear_repair_note(note)?;
     }

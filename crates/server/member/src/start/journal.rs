@@ -15,8 +15,8 @@ pub(super) async fn read_head(plan: &MemberPlan) -> Result<Event, Error> {
     call_journal(plan, |journal| Ok(journal.head()?.map(|head| head.cluster))).await
 }
 
-/// Creates the cluster with a random ID. If another member was faster, reads that cluster's ID
-/// instead.
+/// Creates the cluster with a random ID. If another member has created it first, reads that
+/// cluster's ID instead.
 pub(super) async fn create_cluster(plan: &MemberPlan) -> Result<Event, Error> {
     call_journal(plan, |journal| match journal.create(ClusterId(random_id()), None) {
         Ok(head) => {

@@ -1,7 +1,8 @@
 //! Performs the startup I/O for `--force-new-cluster` and for fencing.
 //!
-//! A member is *fenced*, and refuses to start, if its cluster was restored or forced elsewhere. It
-//! detects that by comparing *timelines*, which identify the histories of a cluster.
+//! A member is *fenced*, and refuses to start, if a restore or `--force-new-cluster` on another
+//! machine has replaced its cluster. It detects that by comparing *timelines*, which identify the
+//! histories of a cluster.
 
 use autopilot::{lineage, presence};
 use config::Error;
@@ -12,7 +13,7 @@ use lifecycle::{Effect, Event};
 use crate::plan::MemberPlan;
 use crate::timelines;
 
-/// Collects what the flags and the data directory say about forced starts and restores.
+/// Collects the flags and the stored records that concern forced starts and restores.
 pub(super) fn load_facts(plan: &MemberPlan) -> Result<RecoveryInputs, Error> {
     let (config, cluster, files) = (&plan.config, &plan.config.cluster, plan.recovery_files());
     // Ignore errors here. The inspection fails for an etcd data directory, and a later startup step
@@ -55,7 +56,8 @@ pub(super) async fn check_quorum_lost(plan: &MemberPlan) -> Event {
     Event::QuorumChecked(presence::check_quorum_lost(&plan.config, &connector).await)
 }
 
-/// Executes an effect that stores the timeline record or the force record. Blocks on disk I/O.
+/// Executes an effect that stores the member's timeline, or the record of how it has used
+/// `--force-new-cluster`. Blocks on disk I/O.
 pub(super) fn save_record(plan: &MemberPlan, effect: Effect) -> Result<(), datadir::Error> {
     match effect {
         Effect::SaveTimeline(record) => _ = timelines::save_record(plan, &record),
@@ -64,7 +66,7 @@ pub(super) fn save_record(plan: &MemberPlan, effect: Effect) -> Result<(), datad
             plan.data.clear_outdated_notes()?;
             plan.recovery_files().set_timeline(&record)?;
         }
-        effect => unreachable!("{effect:?} writes no record"),
+        effect => unreachable!("{effect:?} does not save a record"),
     }
     Ok(())
 }

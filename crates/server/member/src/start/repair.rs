@@ -15,7 +15,7 @@ use crate::plan::{MemberPlan, run_blocking};
 use crate::serving::{serve_peers, start_peer_thread};
 use crate::timelines;
 
-/// The advice for a damaged member of a mixed cluster with etcd.
+/// The advice for a damaged member of a mixed cluster, which may have both etcd and etcdd members.
 const MIXED_CLUSTER_REMEDY: &str = "a cluster that is open for etcd has no repairs, so replace \
      this member: remove it, and add it again with an empty data directory";
 
@@ -39,8 +39,8 @@ pub(crate) async fn run(plan: &Arc<MemberPlan>, peer_listeners: BoundSockets) ->
                 || host::reset_log_to_copy(&mut log, copy).map_err(datadir::Error::Raftlog);
             plan.data.install_repair_copy(fit_log)?;
         }
-        // Clean up even after a failure, so that the next start tries the old engine. The cluster
-        // may need this member's vote.
+        // Clean up even after a failure, so that the next start tries to run with the old engine,
+        // because the cluster may need this member's vote.
         plan.data.clean_up_repair()?;
         copy
     })
@@ -95,9 +95,9 @@ async fn check_etcdd_only(plan: &MemberPlan, identity: Identity) -> Result<(), E
     )))
 }
 
-/// Rejects a copy that cannot contain the log's committed entries. The rejection is persisted,
-/// because the index and term of a different history eventually overtake those of this log, and
-/// would then pass the check.
+/// Rejects a copy whose index and term show that it lacks entries that this member has committed.
+/// Such a copy comes from a diverged history. The rejection is persisted and blocks later repairs,
+/// because that history's index and term keep growing, and would eventually pass the check.
 fn check_history(data: &DataDir, log: &Opened, copy: &Marker) -> Result<(), Error> {
     if let Some(evidence) = host::find_history_conflict(log, copy) {
         data.refuse_repairs(&evidence)?;

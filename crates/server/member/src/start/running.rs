@@ -42,9 +42,10 @@ pub(crate) struct RunningMember {
     pending: Mutex<PendingStartup>,
 }
 
-/// The startup state of a running member. `ignores_peers` is set if the node ignores its peers
-/// until the bootstrap check trusts them.
+/// The state that a running member needs until it has finished starting.
 struct PendingStartup {
+    /// Whether the node drops messages from established peers until
+    /// [`lifecycle::bootstrap_check`] has verified that this member was not wiped.
     ignores_peers: bool,
     /// The inputs of the peer server, until it is started.
     peer_port: Option<(BoundSockets, PeerServices, ConnectionThreads)>,
@@ -88,8 +89,8 @@ impl RunningMember {
         plan: &Arc<MemberPlan>,
         servers: &mut MemberServers,
     ) -> Result<(), MemberFailure> {
-        // Peers can request the member's timeline report from here on, so load its fork history
-        // first.
+        // From here on, peers can ask which restores and forced starts this member has recorded, so
+        // load those records first.
         self.autopilot_tasks.pilot.set_forks(plan.recovery_files().timeline()?.forks);
         let pending = self.pending.get_mut();
         let port = pending.peer_port.take().expect("the peers are served once");
@@ -100,7 +101,8 @@ impl RunningMember {
         Ok(())
     }
 
-    /// Spawns the timeline monitor, which detects if the cluster is restored or forced elsewhere.
+    /// Spawns the timeline monitor, which detects when a restore or `--force-new-cluster` on
+    /// another machine has replaced this member's cluster.
     pub(super) fn start_monitor(
         &mut self,
         plan: &Arc<MemberPlan>,
@@ -136,13 +138,15 @@ impl RunningMember {
             Err(_) => false,
         };
         let view = *self.view();
-        // Use a timeout, so that a node that is blocked on its disk does not hide the wait reason.
+        // Use a timeout, so that the wait reason is still updated while the node is blocked on disk
+        // I/O.
         let status =
             timeout(OBSERVE_INTERVAL, self.handle.status()).await.ok().and_then(Result::ok);
         let last = status.map_or(view.last, |status| status.consensus.last);
         Ok(Event::Observed(Box::new(MemberView { has_joined, last, ..view })))
     }
 
+    /// Runs the initial corruption check of a mixed cluster, which has both etcd and etcdd members.
     pub(super) async fn compare_with_etcd(&self) -> Result<(), MemberFailure> {
         match self.handle.compare_beside_etcd().await {
             Ok(()) => Ok(()),
@@ -150,8 +154,8 @@ impl RunningMember {
         }
     }
 
-    /// Writes the file that keeps etcd from starting on the data directory, now or once the
-    /// cluster's command level allows it.
+    /// Writes the placeholder file that keeps etcd from starting on the data directory. The write
+    /// is deferred while the cluster may still have older etcdd releases, which misread that file.
     pub(crate) async fn ensure_placeholder(&mut self, plan: &Arc<MemberPlan>) {
         etcd_conversion::ensure_placeholder(plan, &self.handle, &mut self.tasks).await;
     }
@@ -162,7 +166,8 @@ impl RunningMember {
 async fn wait_until_joined(handle: Handle) -> Result<(), host::Error> {
     handle.ready().await?;
     loop {
-        // A restarted member already knows its cluster, but the cluster must also have a leader.
+        // A restarted member can be ready without a leader. A linearizable read confirms that there
+        // is one, and that this member has caught up.
         match handle.linearize().await {
             done @ (Ok(()) | Err(host::Error::Stopped)) => return done,
             Err(_) => sleep(JOIN_RETRY_DELAY).await,

@@ -83,9 +83,9 @@ fn corrupt_value(config: &Config, value: &[u8]) {
             engine.view().scan(table, all, Direction::Ascending, Projection::Records, &mut visit);
         scanned.expect("it can be read");
     }
-    assert!(!batch.is_empty(), "the value is there");
-    engine.write(batch).expect("there is room");
-    engine.sync().expect("there is room");
+    assert!(!batch.is_empty(), "the value was not found");
+    engine.write(batch).expect("the disk is writable");
+    engine.sync().expect("the disk is writable");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -105,7 +105,7 @@ async fn a_member_whose_data_differs_fails_the_initial_check() {
 
     corrupt_value(&config(1), b"a value to be spoilt");
     let refused =
-        within("the refusal", Member::start(config(1))).await.err().expect("the data differs");
+        within("the failed start", Member::start(config(1))).await.err().expect("the data differs");
     assert!(refused.to_string().ends_with("found data inconsistency with peers"), "{refused}");
     stop(first).await;
 }
@@ -124,7 +124,7 @@ async fn the_compact_hash_check_names_the_corrupt_member() {
     .await;
 }
 
-/// Corrupts a value on one of three members, and waits for a CORRUPT alarm that names that member.
+/// Corrupts a value on one of three members, and waits for a CORRUPT alarm with that member's ID.
 async fn assert_corrupt_member_is_named(flags: &[&str]) {
     let nodes = ["a", "b", "c"].map(TestNode::new);
     let cluster = initial_cluster(&nodes);
@@ -170,7 +170,7 @@ async fn the_peer_port_serves_hashkv() {
         let request = format!("GET /members/hashkv HTTP/1.0\r\n{head}\r\n\r\n{body}");
         stream.write_all(request.as_bytes()).await.expect("it is sent");
         let mut response = String::new();
-        stream.read_to_string(&mut response).await.expect("it is answered");
+        stream.read_to_string(&mut response).await.expect("the member responds");
         assert!(response.starts_with(&format!("HTTP/1.0 {code}")), "{response}");
         assert!(response.ends_with(&format!("\r\n{text}")), "{response}");
     }

@@ -76,7 +76,7 @@ fn convert(conversion: &Conversion) -> Result<Converted, Error> {
 
 /// Converts a data directory, retrying while a stopped member still holds its lock.
 async fn convert_when_unlocked(conversion: &Conversion) -> Converted {
-    within("the end of the former life", async {
+    within("the data directory's lock", async {
         loop {
             match convert(conversion) {
                 Ok(converted) => return converted,
@@ -110,8 +110,8 @@ fn config_at(node: &TestNode, data: &Path, cluster: &str, (log, engine): (&str, 
     Config { data_dir: data.to_owned(), ..node.config(cluster, &more) }
 }
 
-/// Runs a member, fills it with data, and stops it. Returns it with its keyspace hash, once its
-/// files are unlocked.
+/// Runs a member, fills it with data, and stops it. Returns the node and its keyspace hash, once
+/// the member's files are unlocked.
 async fn stopped_with_data(log: &str, engine: &str) -> (TestNode, u32) {
     let node = TestNode::new("one");
     let config = config_at(&node, &node.data_dir(), &node.initial_cluster_entry(), (log, engine));
@@ -119,6 +119,7 @@ async fn stopped_with_data(log: &str, engine: &str) -> (TestNode, u32) {
     fill(&node).await;
     let hash = hash(&node).await;
     stop(member).await;
+    // A conversion succeeds only once the stopped member has released its locks.
     let scratch = node.dir.path().join("scratch");
     convert_when_unlocked(&conversion(&node, &scratch, log, engine)).await;
     fs::remove_dir_all(scratch).expect("it can be removed");
@@ -208,12 +209,12 @@ async fn a_member_rejects_a_partially_converted_directory() {
             }
         };
         let running = AssertUnwindSafe(|| conversion.run(&Parts::compiled_in(), &mut abort));
-        let panic = catch_unwind(running).expect_err("it is abandoned");
+        let panic = catch_unwind(running).expect_err("the conversion is aborted");
         let aborted = panic.downcast_ref::<AbortAt>().expect("there is no other panic");
         assert_eq!(aborted.0, step);
         for parts in [("wal", "lsm"), ("sled", "redb")] {
             let config = config_at(&node, &output, &node.initial_cluster_entry(), parts);
-            let refused = Member::start(config).await.err().expect("it is not finished");
+            let refused = Member::start(config).await.err().expect("the output is incomplete");
             assert!(refused.to_string().contains("is not finished: remove it"), "{refused}");
         }
         assert_eq!(convert(&conversion).expect("it is converted").hash, expected_hash);
@@ -240,7 +241,7 @@ async fn a_conversion_detects_corruption_and_does_not_copy_it() {
         is_data && content.iter().filter(|byte| **byte != 0).count() > 4096
     });
     let large: Vec<&PathBuf> = large.map(|(path, _)| path).collect();
-    assert!(large.len() >= 2, "a segment and a table at least: {large:?}");
+    assert!(large.len() >= 2, "expected a log segment and an LSM table: {large:?}");
     for path in large {
         damage(path);
         let output = node.dir.path().join("output");
@@ -248,7 +249,7 @@ async fn a_conversion_detects_corruption_and_does_not_copy_it() {
         let error = convert(&conversion).expect_err("it is damaged");
         assert!(error.to_string().contains("damaged"), "{}: {error}", path.display());
         let config = config_at(&node, &output, &node.initial_cluster_entry(), ("sled", "redb"));
-        Member::start(config).await.err().expect("it is not finished");
+        Member::start(config).await.err().expect("the output is incomplete");
         fs::remove_dir_all(&output).expect("it can be removed");
         fs::write(path, &intact[path]).expect("it is written");
         assert_eq!(convert(&conversion).expect("the file is restored").hash, expected_hash);
@@ -260,7 +261,7 @@ async fn a_conversion_detects_corruption_and_does_not_copy_it() {
 async fn a_directory_in_use_is_not_converted() {
     let node = TestNode::new("one");
     for parts in [("wal", "lsm"), ("sled", "redb")] {
-        let data = TempDir::new().expect("there is room for a folder");
+        let data = TempDir::new().expect("a temporary directory");
         let member =
             start(config_at(&node, data.path(), &node.initial_cluster_entry(), parts)).await;
         let output = data.path().with_extension("output");
@@ -268,7 +269,7 @@ async fn a_directory_in_use_is_not_converted() {
         conversion.data_dir = data.path().to_owned();
         let error = convert(&conversion).expect_err("it is in use").to_string();
         assert!(error.ends_with("is in use by another process"), "{error}");
-        assert!(!output.exists(), "nothing is made");
+        assert!(!output.exists(), "no output is created");
         put(&node, "a", "1").await;
         stop(member).await;
     }

@@ -33,7 +33,8 @@ async fn an_embedded_client_needs_a_token_like_any_other() {
     let refused = client.get(Get::new("a")).await.expect_err("it has no token");
     assert_eq!(refused.reason(), Reason::UserEmpty);
 
-    // A compaction is protected only by its entry in the API's RPC table, so check it separately.
+    // Compactions are authorized only by the API layer's per-RPC checks, not by the state machine,
+    // so test them separately.
     let (mut caller, compaction) =
         (Caller::default(), CompactionRequest { revision: 2, physical: false });
     let refused = services.kv.compact(&caller, compaction).await.expect_err("it has no token");

@@ -26,7 +26,7 @@ async fn a_format_1_data_directory_opens_without_loss() {
     let archive = GzDecoder::new(fs::File::open(fixture).expect("the fixture exists"));
     tar::Archive::new(archive).unpack(node.dir.path()).expect("the fixture is an archive");
     fs::rename(node.dir.path().join("format-1"), node.dir.path().join("data"))
-        .expect("the archive holds the directory");
+        .expect("the archive contains the directory");
 
     let mut sizes = Vec::new();
     for _ in 0..2 {
@@ -38,18 +38,18 @@ async fn a_format_1_data_directory_opens_without_loss() {
         assert_eq!(get(&node, "key1").await.as_deref(), Some(&b"third"[..]));
         assert_eq!(get(&node, "key2").await, None);
         assert_eq!(get(&node, "leased").await.as_deref(), Some(&b"v"[..]));
-        let status = maintenance.status(StatusRequest {}).await.expect("it is known").into_inner();
+        let status = maintenance.status(StatusRequest {}).await.expect("it responds").into_inner();
         sizes.push(status.db_size_in_use);
         stop(member).await;
     }
-    assert_eq!(sizes[0], sizes[1], "a restart changes no size");
+    assert_eq!(sizes[0], sizes[1], "a restart must not change the size");
 
     let member = start(node.solo_config(&[])).await;
     put(&node, "new", "value").await;
     let compaction = CompactionRequest { revision: REVISION + 1, physical: true };
     KvClient::new(node.connect().await).compact(compaction).await.expect("it is compacted");
     let mut maintenance = MaintenanceClient::new(node.connect().await);
-    let status = maintenance.status(StatusRequest {}).await.expect("it is known").into_inner();
-    assert!(status.db_size_in_use < sizes[0], "history is gone: {status:?}");
+    let status = maintenance.status(StatusRequest {}).await.expect("it responds").into_inner();
+    assert!(status.db_size_in_use < sizes[0], "the compaction must free space: {status:?}");
     stop(member).await;
 }

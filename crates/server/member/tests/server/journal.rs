@@ -67,8 +67,8 @@ async fn corruption_after_a_reload_from_the_journal_schedules_no_second_repair()
         append_malformed_entry(journal.0.clone());
         let repair = node.solo_config(&[]).data_dir.join("member/repair");
         if is_repair {
-            fs::create_dir_all(&repair).expect("there is room");
-            fs::write(repair.join("damaged"), "an earlier start").expect("there is room");
+            fs::create_dir_all(&repair).expect("the disk is writable");
+            fs::write(repair.join("damaged"), "an earlier start").expect("the disk is writable");
         }
         let error = start(&node, &journal, &[]).await.err().expect("the entry is malformed");
         assert!(error.to_string().contains("log entry"), "{error}");
@@ -82,7 +82,7 @@ fn append_malformed_entry(mut journal: Shared) {
     // Retry, because the stopped member's last journal write can still be in flight.
     let (head, leader) = loop {
         let current = journal.head().expect("the journal works").expect("the cluster exists");
-        let leader = current.leader.expect("a member has led");
+        let leader = current.leader.expect("the journal records a leader");
         if let Ok(head) = journal.acquire(&current, current.term.next(), leader) {
             break (head, leader);
         }

@@ -40,9 +40,9 @@ async fn an_incomplete_etcd_data_directory_is_not_modified() {
     let node = TestNode::new("one");
     let config = node.solo_config(&[]);
     let snap = config.data_dir.join("member/snap");
-    std::fs::create_dir_all(&snap).expect("it can be made");
+    std::fs::create_dir_all(&snap).expect("it can be created");
     std::fs::write(snap.join("db"), "an etcd's").expect("it can be written");
-    let refused = Member::start(config.clone()).await.err().expect("the data is a genuine etcd's");
+    let refused = Member::start(config.clone()).await.err().expect("the etcd data is incomplete");
     assert!(matches!(refused, Error::DataDir(_)), "{refused}");
     assert_eq!(file_names(&config.data_dir.join("member")), ["snap"]);
 }
@@ -62,12 +62,12 @@ async fn a_rejected_first_start_creates_no_files() {
         assert_eq!(file_names(node.dir.path()), [""; 0], "{why}");
     }
     stop(member).await;
-    let refused = Member::start(joining).await.err().expect("no member answers");
+    let refused = Member::start(joining).await.err().expect("no member responds");
     assert!(refused.to_string().contains("cannot fetch cluster info"), "{refused}");
     assert_eq!(file_names(node.dir.path()), [""; 0]);
 }
 
-/// Without its log, a member does not know its votes, so it must not create a new log. That also
+/// Without its log, a member has no record of its votes, so it must not create a new log. That also
 /// applies if the log still exists in another directory.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_with_an_engine_but_no_raft_log_does_not_start() {
@@ -87,7 +87,7 @@ async fn a_member_with_an_engine_but_no_raft_log_does_not_start() {
     );
     assert!(refused.to_string().starts_with(&expected), "{refused}");
     assert!(!refused.to_string().contains("  "), "{refused}");
-    assert!(!log.exists(), "no stray log");
+    assert!(!log.exists(), "the failed start must not create a log");
 
     let member = start(node.solo_config(&[&flag])).await;
     assert_eq!(get(&node, "a").await.as_deref(), Some(&b"1"[..]));

@@ -48,13 +48,13 @@ struct MetricFamily {
 fn parse_families(exposition: &str) -> BTreeMap<String, MetricFamily> {
     let mut families = BTreeMap::<String, MetricFamily>::new();
     let mut name = String::new();
-    let (_, body) = exposition.split_once("\r\n\r\n").expect("a body follows the head");
+    let (_, body) = exposition.split_once("\r\n\r\n").expect("a body follows the headers");
     for line in body.lines() {
         if let Some(line) = line.strip_prefix("# HELP ") {
             let (family_name, help) = line.split_once(' ').expect("a text follows");
             family_name.clone_into(&mut name);
             let family = MetricFamily { help: help.to_owned(), ..MetricFamily::default() };
-            assert!(families.insert(name.clone(), family).is_none(), "{name} is there twice");
+            assert!(families.insert(name.clone(), family).is_none(), "{name} appears twice");
             continue;
         }
         let family = families.get_mut(&name).expect("the help comes first");
@@ -85,8 +85,8 @@ fn parse_families(exposition: &str) -> BTreeMap<String, MetricFamily> {
     families
 }
 
-/// Parses the bucket bounds in a line of the list: `first*2^count`, a comma-separated list, or `-`
-/// for none.
+/// Parses the bucket bounds in a line of `metrics.txt`: `first*2^count`, a comma-separated list, or
+/// `-` for none.
 fn parse_bounds(text: &str) -> Vec<f64> {
     let number = |text: &str| text.parse::<f64>().expect("it is a number");
     match text.split_once("*2^") {
@@ -119,7 +119,7 @@ async fn exercise_api(channel: Channel) -> Streaming<WatchResponse> {
     events.message().await.expect("it is open").expect("the watcher is created");
     let mut put = async |value: &'static str| {
         let put = PutRequest { key: "key".into(), value: value.into(), ..PutRequest::default() };
-        kv.put(put).await.expect("it is put").into_inner().header.expect("it has one").revision
+        kv.put(put).await.expect("it is put").into_inner().header.expect("it has a header").revision
     };
     let revision = [put("1").await, put("2").await, put("3").await][2];
     events.message().await.expect("it is open").expect("there is an event");
@@ -143,7 +143,7 @@ async fn exercise_api(channel: Channel) -> Streaming<WatchResponse> {
     let mut maintenance = MaintenanceClient::new(channel.clone());
     maintenance.hash(HashRequest {}).await.expect("it can be read");
     maintenance.hash_kv(HashKvRequest::default()).await.expect("it can be read");
-    maintenance.defragment(DefragmentRequest {}).await.expect("there is room");
+    maintenance.defragment(DefragmentRequest {}).await.expect("the defragmentation succeeds");
     let role = AuthRoleAddRequest { name: "role".into() };
     AuthClient::new(channel).role_add(role).await.expect("it is new");
     events
@@ -168,7 +168,7 @@ async fn add_and_promote_learner(
     let mut cluster = ClusterClient::new(node.connect().await);
     let add = MemberAddRequest { peer_urls: vec![learner.peer_url.clone()], is_learner: true };
     let added = cluster.member_add(add).await.expect("it is added").into_inner();
-    let id = added.member.expect("it is in the answer").id;
+    let id = added.member.expect("the response has the member").id;
     let refused = cluster.member_promote(MemberPromoteRequest { id }).await;
     refused.expect_err("it has not started");
     // The log is trimmed shortly after an engine sync, so two syncs guarantee one trim.
@@ -192,7 +192,7 @@ async fn every_etcd_metric_is_exported() {
     let flags = ["--metrics=extensive", "--snapshot-count=10", "--snapshot-catchup-entries=1"];
     let member = start(node.solo_config(&flags)).await;
     let channel = node.connect().await;
-    let watching = within("the work", exercise_api(channel.clone())).await;
+    let watching = within("the workload", exercise_api(channel.clone())).await;
     let (second, exposition) =
         within("the learner", add_and_promote_learner(&node, &learner, &flags)).await;
     for path in ["/health", "/livez", "/readyz"] {
@@ -205,7 +205,7 @@ async fn every_etcd_metric_is_exported() {
         .await;
 
     // Peer round-trip times are measured periodically, so wait for the first sample.
-    let mut scrapes = within("all figures", async {
+    let mut scrapes = within("the round-trip metrics", async {
         loop {
             let mut scrapes = Vec::new();
             for node in [&node, &learner] {
@@ -229,7 +229,7 @@ async fn every_etcd_metric_is_exported() {
     stop(member).await;
 }
 
-/// Describes how the scraped metrics differ from one line of the list. Returns `None` if they
+/// Describes how the scraped metrics differ from one line of `metrics.txt`. Returns `None` if they
 /// match.
 fn find_mismatch(line: &str, scrapes: &[BTreeMap<String, MetricFamily>]) -> Option<String> {
     let mut words = line.splitn(6, ' ');
@@ -255,5 +255,5 @@ fn find_mismatch(line: &str, scrapes: &[BTreeMap<String, MetricFamily>]) -> Opti
         return Some(format!("{name} has the bounds {:?}", family.bounds));
     }
     let is_used = found.iter().any(|family| family.sum != 0.0);
-    (mark == "+" && !is_used).then(|| format!("{name} counts nothing"))
+    (mark == "+" && !is_used).then(|| format!("{name} is zero"))
 }

@@ -1,4 +1,5 @@
-//! Tests of a member that joins a mixed cluster, against a fake of etcd's peer HTTP endpoints.
+//! Tests of a member that joins an etcd cluster, which makes it a *mixed* cluster. The tests use a
+//! fake of etcd's peer HTTP endpoints.
 
 use harness::until;
 use server::Member;
@@ -12,7 +13,7 @@ use crate::test_node::{TestNode, file_names, within};
 /// Returns the value for `--initial-cluster`.
 async fn spawn_fake_etcd(node: &TestNode, minor: u16) -> String {
     let etcd = TestNode::new("etcd");
-    let address = etcd.peer_url.strip_prefix("http://").expect("it is not secured");
+    let address = etcd.peer_url.strip_prefix("http://").expect("the URL uses plain HTTP");
     let listener = TcpListener::bind(address).await.expect("the port is free");
     let (own, other) = (&etcd.peer_url, &node.peer_url);
     let members = format!(r#"[{{"id":1,"peerURLs":["{own}"]}},{{"id":2,"peerURLs":["{other}"]}}]"#);
@@ -58,14 +59,15 @@ async fn joining_an_unsupported_etcd_fails_with_its_version_and_creates_no_files
     let node = TestNode::new("one");
     let flags = ["--initial-cluster-state=existing", LONG_TIMEOUT];
     let config = node.config(&spawn_fake_etcd(&node, 3).await, &flags);
-    let refused = within("the refusal", Member::start(config)).await.err();
+    let refused = within("the failed start", Member::start(config)).await.err();
     let refused = refused.expect("it is refused").to_string();
     assert!(refused.contains("runs etcd 3.3.9: etcdd can run only beside"), "{refused}");
     assert_eq!(file_names(node.dir.path()), [""; 0]);
 }
 
-/// The `member/snap/db` placeholder shows that the member is in mixed mode. In an etcdd-only
-/// cluster, it is written only after the member has joined.
+/// The test detects mixed mode by the `member/snap/db` placeholder file, which keeps etcd from
+/// starting on the directory. In an etcdd-only cluster, that file is written only after the member
+/// has joined.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_joins_etcd_enters_mixed_mode_before_it_receives_an_entry() {
     let node = TestNode::new("one");

@@ -27,8 +27,8 @@ fn component_flags(filter: impl Fn(&str) -> bool) -> Vec<String> {
     .concat()
 }
 
-/// Returns the transport that the flag `choice` names, or an empty string if it chooses another
-/// kind of component.
+/// Returns the transport that the flag `choice` selects, or an empty string if the flag selects
+/// another kind of component.
 fn transport_name(choice: &str) -> &str {
     choice.strip_prefix("--peer-transport=").unwrap_or_default()
 }
@@ -55,7 +55,7 @@ async fn every_durable_component_keeps_its_data_across_a_restart() {
         put(&node, "b", "2").await;
         // Dropping the member is like killing its process.
         drop(member);
-        let member = within("the end of the former one", start_when_released(&config)).await;
+        let member = within("the restart", start_when_released(&config)).await;
         assert_eq!(get(&node, "a").await.as_deref(), Some(&b"1"[..]), "{choice}");
         assert_eq!(get(&node, "b").await.as_deref(), Some(&b"2"[..]), "{choice}");
         stop(member).await;
@@ -113,7 +113,7 @@ async fn check_metrics(node: &TestNode, choice: &str) {
     }
     for family in families {
         let is_nonzero = |line: &str| line.starts_with(family) && !line.ends_with(" 0");
-        assert!(metrics.lines().any(is_nonzero), "{choice}: {family} counts nothing");
+        assert!(metrics.lines().any(is_nonzero), "{choice}: {family} is zero");
     }
 }
 
@@ -171,7 +171,7 @@ async fn solo_consensus_rejects_additional_members() {
         let peer_urls = vec![other.peer_url.clone()];
         let add = MemberAddRequest { peer_urls, is_learner };
         let status =
-            within("an answer", client.member_add(add)).await.expect_err("no member can be added");
+            within("a response", client.member_add(add)).await.expect_err("no member can be added");
         assert_eq!(
             (status.code(), status.message()),
             (Code::FailedPrecondition, "etcdserver: not capable")
@@ -187,7 +187,7 @@ async fn solo_consensus_rejects_additional_members() {
     }
 }
 
-/// Otherwise this member and its peers would commit different entries.
+/// With `--consensus=solo`, the member would commit entries on its own, and diverge from its peers.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_of_a_larger_cluster_cannot_restart_as_solo() {
     let nodes = ["a", "b"].map(TestNode::new);

@@ -21,7 +21,7 @@ fn config_error(peer_url: &str, more: &[&str]) -> String {
     }
 }
 
-/// No flag names the transport, because it is inferred from the peer URLs.
+/// The test does not pass `--peer-transport`, because the transport is inferred from the peer URLs.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_joins_and_restarts_over_quic() {
     let (first, second) =
@@ -67,7 +67,7 @@ async fn a_member_that_cannot_listen_for_peers_does_not_start() {
     let address = node.peer_url.trim_start_matches("quic://");
     let taken = UdpSocket::bind(address).expect("the address is free");
     let starting = Member::start(node.solo_config(&[]));
-    let refused = within("an end", starting).await.err().expect("it does not start");
+    let refused = within("the failure", starting).await.err().expect("it does not start");
     let why = format!("listen udp {address}: bind: address already in use");
     assert_eq!(refused.to_string(), why);
     drop(taken);
@@ -75,7 +75,7 @@ async fn a_member_that_cannot_listen_for_peers_does_not_start() {
     let mut parts = Parts::compiled_in();
     parts.transports.offer("quic", Arc::new(UnbindableTransport));
     let starting = Assembly::of(parts).start(node.solo_config(&[]));
-    let refused = within("an end", starting).await.err().expect("it does not start");
+    let refused = within("the failure", starting).await.err().expect("it does not start");
     assert_eq!(refused.to_string(), "listen udp somewhere: the address cannot be used");
     // A failed start releases all of its addresses.
     let member = start(node.solo_config(&[])).await;
@@ -103,7 +103,7 @@ async fn the_local_addr_feature_gate_dials_from_the_advertised_address() {
         let mut parts = Parts::compiled_in();
         parts.transports.offer("grpc", Arc::new(AddressReportingTransport));
         let config = node.config(&format!("a={advertised}"), &flags);
-        let refused = within("an end", Assembly::of(parts).start(config)).await.err();
+        let refused = within("the failure", Assembly::of(parts).start(config)).await.err();
         assert_eq!(refused.expect("it does not start").to_string(), expected);
     }
 }

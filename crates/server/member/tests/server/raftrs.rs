@@ -23,8 +23,7 @@ async fn a_cluster_of_raft_and_raftrs_members_loses_no_write_on_leader_failure()
         put(&nodes[(leader + 1) % 3], after, "v").await;
         choices[leader] = if choices[leader] == ours { theirs } else { ours };
         let config = || nodes[leader].config(&initial_cluster(&nodes), &[choices[leader]]);
-        members[leader] =
-            Some(within("the end of the former one", start_when_released(&config)).await);
+        members[leader] = Some(within("the restart", start_when_released(&config)).await);
         keys.extend([before, after]);
         for (node, choice) in nodes.iter().zip(choices) {
             for key in &keys {
@@ -57,10 +56,10 @@ async fn transfer_leadership(nodes: &[TestNode; 3], target: usize) {
     .await;
 }
 
-/// Returns the member's ID, and the ID of the leader that it knows.
+/// Returns the member's ID, and the leader ID that the member reports.
 async fn id_and_leader(node: &TestNode) -> (u64, u64) {
     let mut client = MaintenanceClient::new(node.connect().await);
     let status = within("the status", client.status(StatusRequest::default())).await;
-    let status = status.expect("the member answers").into_inner();
-    (status.header.expect("answers have a header").member_id, status.leader)
+    let status = status.expect("the member responds").into_inner();
+    (status.header.expect("responses have a header").member_id, status.leader)
 }

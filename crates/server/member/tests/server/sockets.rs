@@ -23,8 +23,8 @@ async fn peers_can_connect_over_unix_sockets() {
     stop(first_member).await;
 }
 
-/// With `--socket-reuse-port` on both, a member can start while another one is still bound to its
-/// ports.
+/// If both members have `--socket-reuse-port`, the second can start while the first is still bound
+/// to the same ports.
 #[tokio::test(flavor = "multi_thread")]
 async fn two_members_can_share_a_port() {
     const SHARED: &[&str] = &["--socket-reuse-port", "--socket-reuse-address"];

@@ -105,7 +105,7 @@ pub(crate) async fn start_together(configs: impl IntoIterator<Item = Config>) ->
 }
 
 pub(crate) async fn stop(member: Member) {
-    within("the stop", member.stop()).await.expect("it stops well");
+    within("the stop", member.stop()).await.expect("it stops cleanly");
 }
 
 pub(crate) async fn stop_all(members: impl IntoIterator<Item = Member>) {
@@ -131,14 +131,14 @@ pub(crate) async fn get(node: &TestNode, key: &'static str) -> Option<Vec<u8>> {
 pub(crate) async fn add_voter(node: &TestNode, peer_url: &str) -> Result<(), Status> {
     let add = MemberAddRequest { peer_urls: vec![peer_url.to_owned()], is_learner: false };
     let mut client = ClusterClient::new(node.connect().await);
-    within("an answer", client.member_add(add)).await.map(drop)
+    within("a response", client.member_add(add)).await.map(drop)
 }
 
 /// Retries a call that fails during a leader change, because the old leader drops requests.
 pub(crate) async fn retry_across_elections<T>(
     mut call: impl AsyncFnMut() -> Result<T, Status>,
 ) -> T {
-    within("an answer", async {
+    within("a response", async {
         loop {
             let status = match call().await {
                 Ok(response) => return response,
@@ -153,17 +153,17 @@ pub(crate) async fn retry_across_elections<T>(
 
 /// Sends a GET request, and returns the raw response, including its headers.
 pub(crate) async fn http_get(url: &str, path: &str) -> String {
-    let address = url.strip_prefix("http://").expect("it is not secured");
+    let address = url.strip_prefix("http://").expect("the URL uses plain HTTP");
     let mut stream = TcpStream::connect(address).await.expect("the member listens");
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.expect("it is sent");
     let mut response = String::new();
-    stream.read_to_string(&mut response).await.expect("it is answered");
+    stream.read_to_string(&mut response).await.expect("the member responds");
     response
 }
 
 pub(crate) fn file_names(dir: &Path) -> Vec<String> {
-    let entries = std::fs::read_dir(dir).expect("it is there");
+    let entries = std::fs::read_dir(dir).expect("the directory exists");
     let name = |entry: std::fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
     entries.map(|entry| name(entry.expect("it can be read"))).collect()
 }

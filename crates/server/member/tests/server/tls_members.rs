@@ -23,7 +23,7 @@ struct TestPki {
 
 impl TestPki {
     fn new() -> Self {
-        Self { files: TempDir::new().expect("there is room for a folder") }
+        Self { files: TempDir::new().expect("a temporary directory") }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -33,7 +33,7 @@ impl TestPki {
     /// Replaces the trusted CA bundle.
     fn trust(&self, cas: &[&Authority]) {
         let text: String = cas.iter().map(|ca| ca.certificate()).collect();
-        fs::write(self.path("ca.pem"), text).expect("there is room");
+        fs::write(self.path("ca.pem"), text).expect("the disk is writable");
     }
 
     /// Replaces all certificates with new ones from `ca`.

@@ -1,4 +1,5 @@
-//! One output of the audit log. A file always ends with a complete line, so that `jq` can parse it.
+//! Writes audit records to one output. After a failed write, a file is truncated to its last
+//! complete line, so that `jq` can still parse it.
 
 use std::fs::{File, Metadata, OpenOptions};
 use std::io;
@@ -37,6 +38,7 @@ impl AuditOutput {
         if let LogOutput::File(path) = &mut output.target
             && let Ok(metadata) = path.metadata()
         {
+            // Only regular files can be rotated.
             output.rotation.take_if(|_| !metadata.is_file());
             if metadata.file_type().is_fifo() {
                 return Ok(output);
@@ -78,7 +80,7 @@ impl AuditOutput {
         let before = regular_file(output).map(|(_, metadata)| metadata);
         let written = output.write(LogLevel::Info, "audit/", chunk);
         // After a failed write, truncate the file to its previous length. If it was rotated in
-        // between, the new file holds only the failed chunk.
+        // between, the new file contains only the failed chunk.
         let roll_back = |((file, after), before): ((&File, Metadata), Metadata)| {
             let length =
                 if after.ino() == before.ino() { before.len().min(after.len()) } else { 0 };
@@ -111,8 +113,8 @@ fn regular_file(output: &LogSink) -> Option<(&File, Metadata)> {
     Some((file, file.metadata().ok().filter(Metadata::is_file)?))
 }
 
-/// Returns whether the file ends with a partial line. An unreadable file is assumed to, because an
-/// extra empty line is harmless.
+/// Returns whether the file ends with a partial line. Returns true for an unreadable file, because
+/// an extra empty line is harmless.
 fn ends_mid_line(path: &Path, length: u64) -> bool {
     let mut last = [0];
     length > 0

@@ -1,3 +1,5 @@
+//! Tests of rotating, compressing and deleting log files.
+
 use std::fs;
 use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt as _;
@@ -33,7 +35,7 @@ fn a_file_is_rotated_at_its_size_limit() {
     let temp = tempfile::tempdir().expect("a temporary directory");
     let path = temp.path().join("logs/etcd.log");
     let mut log = RotatingFile::open(&path, &UNLIMITED).expect("it can be created");
-    fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).expect("it is ours");
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).expect("the test owns the file");
     for line in ["one\n", "two\n", "a line that is too long\n", "three\n"] {
         log.write(line.as_bytes()).expect("it can be written");
     }

@@ -18,8 +18,8 @@ use tracing::warn;
 
 use crate::TracingConfig;
 
-/// Longer trace context headers are ignored, because each buffered span keeps a copy. The W3C
-/// standard asks for half as much.
+/// Longer trace context headers are ignored, because each buffered span keeps a copy. The W3C Trace
+/// Context standard requires support for only 512 bytes.
 const HEADER_BYTES_MAX: usize = 1 << 10;
 
 /// The gRPC codes that mark a server span as failed. All other codes are client errors.

@@ -1,3 +1,5 @@
+//! Tests of validating `--initial-cluster` against the other flags, and against a running cluster.
+
 use lifecycle::{Event, Membership};
 use state::Member;
 use units::{ClusterId, NodeId};
@@ -5,7 +7,8 @@ use units::{ClusterId, NodeId};
 use super::{initial_cluster, match_members};
 use crate::Config;
 
-/// Builds the configuration of a member that advertises [`OWN`], unless `more` overrides that.
+/// Builds the configuration of a member that advertises [`LOCAL_URL`], unless `extra_flags`
+/// overrides that.
 fn config(name: &str, cluster: &str, more: &[&str]) -> Config {
     let flags =
         ["--name", name, "--initial-cluster", cluster, "--initial-advertise-peer-urls", OWN];
@@ -28,7 +31,7 @@ async fn bootstrap_members_compute_the_same_cluster() {
     let one = initial_cluster(&config("a", &uppercase, &[])).await;
     let advertised = ["--initial-advertise-peer-urls=http://127.0.0.1:2"];
     let two = initial_cluster(&config("b", &cluster, &advertised)).await;
-    let (Ok(one), Ok(two)) = (one, two) else { panic!("both found the cluster") };
+    let (Ok(one), Ok(two)) = (one, two) else { panic!("both configurations are valid") };
     assert_eq!((one.identity.cluster, &one.members), (two.identity.cluster, &two.members));
     assert_ne!(one.identity.node, two.identity.node);
     assert!(one.members.is_sorted_by_key(|member| member.id));
@@ -38,7 +41,7 @@ async fn bootstrap_members_compute_the_same_cluster() {
 async fn inconsistent_flags_are_rejected_with_etcds_errors() {
     let error_for = async |name, cluster: &str, advertised: &str| {
         let config = config(name, cluster, &["--initial-advertise-peer-urls", advertised]);
-        initial_cluster(&config).await.expect_err("they do not fit").to_string()
+        initial_cluster(&config).await.expect_err("the flags are inconsistent").to_string()
     };
     assert_eq!(
         error_for("x", "a=http://127.0.0.1:1", OWN).await,
@@ -86,7 +89,7 @@ async fn a_member_finds_itself_in_an_existing_cluster() {
         let Event::MembersMatched { local_id: own, mismatch, .. } =
             match_members(&config, known).await
         else {
-            panic!("the comparison has another result")
+            panic!("expected `Event::MembersMatched`")
         };
         (own, mismatch.unwrap_or_default())
     };

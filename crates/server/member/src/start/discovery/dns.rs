@@ -52,7 +52,7 @@ pub(super) async fn discover_members(
                 ));
                 continue;
             }
-            None => numbers.next().expect("an answer has fewer records than there are numbers"),
+            None => numbers.next().expect("a DNS response has fewer than 2^32 records"),
         };
         let node = format!("{name}={url}");
         info!("node" = node, "got bootstrap from DNS for etcd-server");

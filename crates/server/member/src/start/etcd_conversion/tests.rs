@@ -1,3 +1,5 @@
+//! Tests that members coordinate the in-place conversion of their etcd data directories.
+
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
@@ -33,7 +35,7 @@ async fn serve_and_stop(starting: [StartTask; 2]) {
         members.push(within("the start", member).await.expect("no panic").expect("it starts"));
     }
     for member in members {
-        within("the stop", member.stop()).await.expect("it stops well");
+        within("the stop", member.stop()).await.expect("it stops cleanly");
     }
 }
 
@@ -80,8 +82,8 @@ async fn conversion_waits_until_a_majority_has_started_etcdd() {
         || get_version(&setups[0].peer_url).is_ok_and(|response| response.contains(waiting));
     block_in_place(|| until("the first member waits", waits));
 
-    // The waiting member is live, so that no supervisor restarts it, and `/readyz` says why it is
-    // not ready.
+    // The waiting member is live, so that no supervisor restarts it, and `/readyz` reports why it
+    // is not ready.
     assert!(http_get(&setups[0].client_url, "/livez").unwrap().starts_with("HTTP/1.1 200 "));
     let ready = block_in_place(|| http_get(&setups[0].client_url, "/readyz")).unwrap();
     assert!(ready.contains(" 503 ") && ready.contains("a majority that has left etcd"), "{ready}");
@@ -93,7 +95,7 @@ async fn conversion_waits_until_a_majority_has_started_etcdd() {
     port.announce_conversion(ConversionStatus::ToMixed, None).expect("it listens");
     let is_withdrawn = |response: String| response.contains(" 503 ") && !response.contains(waiting);
     let withdraws = || get_version(&setups[0].peer_url).is_ok_and(is_withdrawn);
-    block_in_place(|| until("the first member withdraws its notice", withdraws));
+    block_in_place(|| until("the first member has stopped waiting", withdraws));
     port.close().await;
     assert!(former_files(&one).expect("it is readable").is_empty());
 
