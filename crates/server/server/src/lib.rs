@@ -4,8 +4,8 @@
 //! JSON gateway) enabled. Its Cargo features choose the components: the Raft log, storage engine,
 //! transport and consensus implementation. To leave out front ends, depend on `member` instead.
 //!
-//! The front end features are in `member`, because Cargo features are additive: an application that
-//! uses this crate with `default-features = false` must still get all front ends.
+//! This crate has no features for the front ends. If it had, an application that sets
+//! `default-features = false` to choose its components would lose the front ends too.
 //!
 //! # Where to start
 //!
