@@ -30,7 +30,7 @@ fn main() -> Result<(), String> {
 }
 
 /// Returns the commit from `ETCDD_COMMIT`, if set. Its characters are restricted, because it ends
-/// up in a header, a label and a log line.
+/// up in an HTTP header, a metric label and a log line.
 fn commit_from_env() -> Result<Option<String>, String> {
     let Some(commit) = env::var_os(COMMIT_ENV).filter(|commit| !commit.is_empty()) else {
         return Ok(None);
