@@ -15,16 +15,16 @@ macro_rules! traits {
     ($unsupported:ident, $methods:ident; $(
         $(#[$doc:meta])*
         $service:ident {
-            $($(#[$says:meta])* $method:ident $function:ident($request:ty) -> $answer:ty;)*
+            $($(#[$doc:meta])* $method:ident $function:ident($request:ty) -> $response:ty;)*
         }
     )+) => {$(
         $(#[$doc])*
         #[async_trait]
         pub trait $service: Send + Sync {
             $(
-                $(#[$says])*
+                $(#[$doc])*
                 async fn $function(&self, _caller: &Caller, _request: $request)
-                    -> Result<$answer, Status>
+                    -> Result<$response, Status>
                 {
                     Err($unsupported($methods::$method))
                 }

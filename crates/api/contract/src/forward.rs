@@ -18,14 +18,14 @@
 #[macro_export]
 macro_rules! forward {
     ($($field:ident).+;) => {};
-    ($($field:ident).+; $function:ident($request:ty) -> $answer:ty; $($rest:tt)*) => {
+    ($($field:ident).+; $function:ident($request:ty) -> $response:ty; $($rest:tt)*) => {
         // This is the signature that `async_trait` generates for each method.
         fn $function<'life0, 'life1, 'async_trait>(
             &'life0 self,
             caller: &'life1 $crate::Caller,
             request: $request,
         ) -> ::std::pin::Pin<
-            Box<dyn Future<Output = Result<$answer, $crate::Status>> + Send + 'async_trait>,
+            Box<dyn Future<Output = Result<$response, $crate::Status>> + Send + 'async_trait>,
         >
         where
             'life0: 'async_trait,

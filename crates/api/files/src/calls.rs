@@ -21,11 +21,11 @@ const NO_TTL: i64 = -1;
 /// Implements a service for [`ReadOnlyStore`]. The methods listed in brackets fail with a read-only
 /// error. Ordinary method definitions may follow the brackets.
 macro_rules! impl_read_only {
-    ($service:ident [$($function:ident($request:ty) -> $answer:ty;)*] $($others:tt)*) => {
+    ($service:ident [$($function:ident($request:ty) -> $response:ty;)*] $($others:tt)*) => {
         #[async_trait]
         impl $service for ReadOnlyStore {
             $(
-                async fn $function(&self, _: &Caller, _: $request) -> Result<$answer, Status> {
+                async fn $function(&self, _: &Caller, _: $request) -> Result<$response, Status> {
                     Err(self.read_only())
                 }
             )*

@@ -19,10 +19,10 @@ use services::{
     WatchPiece,
 };
 use tonic::codec::Codec;
-use tonic::server::Grpc as Library;
+use tonic::server::Grpc;
 use tonic::{Code, Status, Streaming};
 use tonic_prost::ProstCodec;
-use tower_service::Service as Tower;
+use tower_service::Service;
 
 use crate::codec::{CountingCodec, StreamCounters};
 use crate::compression::compress_response;
@@ -335,14 +335,14 @@ impl Dispatcher {
         &self,
         method: Method,
         caller: &Caller,
-    ) -> Library<CountingCodec<ProstCodec<A, M>>>
+    ) -> Grpc<CountingCodec<ProstCodec<A, M>>>
     where
         A: Message + 'static,
         M: Message + Default + 'static,
     {
         let bytes_max = self.options.message_bytes_max;
         let codec = CountingCodec::new(ProstCodec::default(), self.stream_counters(method, caller));
-        Library::new(codec).apply_max_message_size_config(Some(bytes_max), None)
+        Grpc::new(codec).apply_max_message_size_config(Some(bytes_max), None)
     }
 }
 
@@ -365,7 +365,7 @@ fn check_stream_status(
 /// Adapts an `FnOnce` to the tower service that tonic expects. tonic calls it only once.
 struct OneShotService<F>(Method, Option<F>);
 
-impl<F, M, A, Fut> Tower<tonic::Request<M>> for OneShotService<F>
+impl<F, M, A, Fut> Service<tonic::Request<M>> for OneShotService<F>
 where
     F: FnOnce(M) -> Fut,
     A: Send + 'static,

@@ -38,29 +38,29 @@ type StartCallFn =
 /// `$frame` builds the HTTP response. The request's memory stays reserved until then.
 macro_rules! unary {
     (
-        $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
-        $service:ident, $call:ident, $is_range:expr, $answer:ident => $frame:expr
+        $dispatcher:ident, $method:ident, $caller:ident, $request:ident, $stats:ident,
+        $service:ident, $call:ident, $is_range:expr, $response:ident => $frame:expr
     ) => {{
-        let (message, _grant) = $routes.read_request($caller, $request).await?;
-        $notes.request = message.clone();
-        let request = $routes.decode($method, $caller, message)?;
-        $notes.is_range = $is_range(&request);
-        $caller.connection.budget.to_send($notes.payload_kind()).await;
-        let $answer = $routes.services.$service.$call($caller, request).await?;
-        $notes.count = $answer.count();
+        let (message, _grant) = $dispatcher.read_request($caller, $request).await?;
+        $stats.request = message.clone();
+        let request = $dispatcher.decode($method, $caller, message)?;
+        $stats.is_range = $is_range(&request);
+        $caller.connection.budget.to_send($stats.payload_kind()).await;
+        let $response = $dispatcher.services.$service.$call($caller, request).await?;
+        $stats.count = $response.count();
         $frame
     }};
 }
 
 /// Serves a unary method on the hot path, without boxing.
-macro_rules! often {
+macro_rules! unary_hot {
     (
-        $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
+        $dispatcher:ident, $method:ident, $caller:ident, $request:ident, $stats:ident,
         $service:ident, $call:ident
     ) => {
-        unary!($routes, $method, $caller, $request, $notes, $service, $call, never, answer => {
-            let bytes = answer.encoded_len();
-            encode_response(bytes, move || unary::response(&answer), &$caller.connection).await
+        unary!($dispatcher, $method, $caller, $request, $stats, $service, $call, never, response => {
+            let bytes = response.encoded_len();
+            encode_response(bytes, move || unary::response(&response), &$caller.connection).await
         })
     };
 }
@@ -68,70 +68,70 @@ macro_rules! often {
 /// Serves `Range`, a unary method on the hot path whose records are sent without copying.
 macro_rules! range {
     (
-        $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
+        $dispatcher:ident, $method:ident, $caller:ident, $request:ident, $stats:ident,
         $service:ident, $call:ident
     ) => {
-        unary!($routes, $method, $caller, $request, $notes, $service, $call, has_end, answer => {
-            unary::spliced_range(answer)
+        unary!($dispatcher, $method, $caller, $request, $stats, $service, $call, has_end, response => {
+            unary::spliced_range(response)
         })
     };
 }
 
 /// Serves a unary method that is rarely called. These methods share one async function, at the cost
 /// of a few allocations.
-macro_rules! seldom {
+macro_rules! unary_cold {
     (
-        $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
+        $dispatcher:ident, $method:ident, $caller:ident, $request:ident, $stats:ident,
         $service:ident, $call:ident
     ) => {
-        $routes
-            .seldom($method, $caller, $request, |routes, method, caller, message| {
-                let request = routes.decode(method, caller, message)?;
-                Ok(Box::pin(routes.services.$service.$call(caller, request).map_ok(unencoded)))
+        $dispatcher
+            .serve_cold($method, $caller, $request, |dispatcher, method, caller, message| {
+                let request = dispatcher.decode(method, caller, message)?;
+                Ok(Box::pin(dispatcher.services.$service.$call(caller, request).map_ok(unencoded)))
             })
             .await
     };
 }
 
 /// Serves a server-streaming method.
-macro_rules! stream {
+macro_rules! server_stream {
     (
-        $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
+        $dispatcher:ident, $method:ident, $caller:ident, $request:ident, $stats:ident,
         $service:ident, $call:ident
     ) => {{
-        let (service, caller) = (Arc::clone(&$routes.services.$service), $caller.clone());
-        let answer = move |request| async move { service.$call(&caller, request).await };
-        $routes.serve_server_stream($method, $caller, $request, answer).await
+        let (service, caller) = (Arc::clone(&$dispatcher.services.$service), $caller.clone());
+        let call = move |request| async move { service.$call(&caller, request).await };
+        $dispatcher.serve_server_stream($method, $caller, $request, call).await
     }};
 }
 
 /// Serves a bidirectional streaming method.
-macro_rules! talk {
+macro_rules! bidi_stream {
     (
-        $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
+        $dispatcher:ident, $method:ident, $caller:ident, $request:ident, $stats:ident,
         $service:ident, $call:ident
     ) => {{
-        let (service, caller) = (Arc::clone(&$routes.services.$service), $caller.clone());
-        let answer = move |requests| async move { service.$call(&caller, requests).await };
-        $routes.serve_bidi_stream($method, $caller, $request, answer).await
+        let (service, caller) = (Arc::clone(&$dispatcher.services.$service), $caller.clone());
+        let call = move |requests| async move { service.$call(&caller, requests).await };
+        $dispatcher.serve_bidi_stream($method, $caller, $request, call).await
     }};
 }
 
 /// Serves `Watch`, a bidirectional streaming method whose large responses are sent in chunks.
-macro_rules! framed {
+macro_rules! watch_stream {
     (
-        $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
+        $dispatcher:ident, $method:ident, $caller:ident, $request:ident, $stats:ident,
         $service:ident, $call:ident
     ) => {{
-        let requests = $routes.watch_requests($method, $caller, $request)?;
-        let pieces = $routes.services.$service.$call($caller, requests).await?;
-        Ok($routes.watch_response($method, $caller, pieces))
+        let requests = $dispatcher.watch_requests($method, $caller, $request)?;
+        let chunks = $dispatcher.services.$service.$call($caller, requests).await?;
+        Ok($dispatcher.watch_response($method, $caller, chunks))
     }};
 }
 
 /// Defines `Dispatcher::serve` from the method table.
 macro_rules! define_serve {
-    ($($method:ident $how:ident $service:ident $call:ident;)*) => {
+    ($($method:ident $serve_macro:ident $service:ident $call:ident;)*) => {
         impl Dispatcher {
             /// Serves a call with the macro that the method table assigns to it.
             pub(crate) async fn serve(
@@ -139,11 +139,11 @@ macro_rules! define_serve {
                 method: Method,
                 caller: &Caller,
                 request: IncomingRequest,
-                notes: &mut RequestStats,
+                stats: &mut RequestStats,
             ) -> Result<Response<GrpcBody>, Status> {
                 match method {
                     $(Method::$method => {
-                        $how!(self, method, caller, request, notes, $service, $call)
+                        $serve_macro!(self, method, caller, request, stats, $service, $call)
                     })*
                 }
             }
@@ -165,8 +165,8 @@ impl Dispatcher {
         let (message, _grant) = self.read_request(caller, request).await?;
         macro_rules! call {
             ($service:ident.$function:ident) => {{
-                let called = self.services.$service.$function(caller, unary::decode(message)?);
-                unary::response(&called.await?)
+                let response = self.services.$service.$function(caller, unary::decode(message)?);
+                unary::response(&response.await?)
             }};
         }
         match method {
@@ -202,7 +202,7 @@ impl Dispatcher {
 
     /// Serves a rarely called unary method. The future is boxed so that it does not enlarge the
     /// future of calls on the hot path.
-    fn seldom<'a>(
+    fn serve_cold<'a>(
         &'a self,
         method: Method,
         caller: &'a Caller,

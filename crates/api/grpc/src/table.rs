@@ -7,82 +7,82 @@ use proto::Method;
 ///
 /// | Macro | Kind of call |
 /// |---|---|
-/// | `often` | Unary, on the hot path. |
+/// | `unary_hot` | Unary, on the hot path. |
 /// | `range` | Unary, on the hot path, and its records are sent without copying. |
-/// | `seldom` | Unary, rarely called. |
-/// | `stream` | Server streaming. |
-/// | `talk` | Bidirectional streaming. |
-/// | `framed` | The watch stream, whose large responses are sent in chunks. |
+/// | `unary_cold` | Unary, rarely called. |
+/// | `server_stream` | Server streaming. |
+/// | `bidi_stream` | Bidirectional streaming. |
+/// | `watch_stream` | The watch stream, whose large responses are sent in chunks. |
 ///
 /// A `_spliced` method returns key-value records that are already protobuf-encoded.
 macro_rules! with_methods {
     ($define:ident) => {
         $define! {
             KvRange range kv range_spliced;
-            KvRangeStream stream kv range_stream_spliced;
-            KvPut often kv put_spliced;
-            KvDeleteRange often kv delete_range_spliced;
-            KvTxn often kv txn_spliced;
-            KvCompact seldom kv compact;
+            KvRangeStream server_stream kv range_stream_spliced;
+            KvPut unary_hot kv put_spliced;
+            KvDeleteRange unary_hot kv delete_range_spliced;
+            KvTxn unary_hot kv txn_spliced;
+            KvCompact unary_cold kv compact;
 
-            WatchWatch framed watch watch_spliced;
+            WatchWatch watch_stream watch watch_spliced;
 
-            LeaseLeaseGrant seldom lease lease_grant;
-            LeaseLeaseRevoke seldom lease lease_revoke;
-            LeaseLeaseKeepAlive talk lease lease_keep_alive;
-            LeaseLeaseTimeToLive seldom lease lease_time_to_live;
-            LeaseLeaseLeases seldom lease lease_leases;
+            LeaseLeaseGrant unary_cold lease lease_grant;
+            LeaseLeaseRevoke unary_cold lease lease_revoke;
+            LeaseLeaseKeepAlive bidi_stream lease lease_keep_alive;
+            LeaseLeaseTimeToLive unary_cold lease lease_time_to_live;
+            LeaseLeaseLeases unary_cold lease lease_leases;
 
-            ClusterMemberAdd seldom cluster member_add;
-            ClusterMemberRemove seldom cluster member_remove;
-            ClusterMemberUpdate seldom cluster member_update;
-            ClusterMemberList seldom cluster member_list;
-            ClusterMemberPromote seldom cluster member_promote;
+            ClusterMemberAdd unary_cold cluster member_add;
+            ClusterMemberRemove unary_cold cluster member_remove;
+            ClusterMemberUpdate unary_cold cluster member_update;
+            ClusterMemberList unary_cold cluster member_list;
+            ClusterMemberPromote unary_cold cluster member_promote;
 
-            RepairMember seldom repair member_repair;
+            RepairMember unary_cold repair member_repair;
 
-            MaintenanceAlarm seldom maintenance alarm;
-            MaintenanceStatus seldom maintenance status;
-            MaintenanceDefragment seldom maintenance defragment;
-            MaintenanceHash seldom maintenance hash;
-            MaintenanceHashKV seldom maintenance hash_kv;
-            MaintenanceSnapshot stream maintenance snapshot;
-            MaintenanceMoveLeader seldom maintenance move_leader;
-            MaintenanceDowngrade seldom maintenance downgrade;
+            MaintenanceAlarm unary_cold maintenance alarm;
+            MaintenanceStatus unary_cold maintenance status;
+            MaintenanceDefragment unary_cold maintenance defragment;
+            MaintenanceHash unary_cold maintenance hash;
+            MaintenanceHashKV unary_cold maintenance hash_kv;
+            MaintenanceSnapshot server_stream maintenance snapshot;
+            MaintenanceMoveLeader unary_cold maintenance move_leader;
+            MaintenanceDowngrade unary_cold maintenance downgrade;
 
-            HealthCheck seldom health health_check;
-            HealthList seldom health health_list;
-            HealthWatch stream health health_watch;
+            HealthCheck unary_cold health health_check;
+            HealthList unary_cold health health_list;
+            HealthWatch server_stream health health_watch;
 
-            AuthAuthEnable seldom auth auth_enable;
-            AuthAuthDisable seldom auth auth_disable;
-            AuthAuthStatus seldom auth auth_status;
-            AuthAuthenticate seldom auth authenticate;
-            AuthUserAdd seldom auth user_add;
-            AuthUserGet seldom auth user_get;
-            AuthUserList seldom auth user_list;
-            AuthUserDelete seldom auth user_delete;
-            AuthUserChangePassword seldom auth user_change_password;
-            AuthUserGrantRole seldom auth user_grant_role;
-            AuthUserRevokeRole seldom auth user_revoke_role;
-            AuthRoleAdd seldom auth role_add;
-            AuthRoleGet seldom auth role_get;
-            AuthRoleList seldom auth role_list;
-            AuthRoleDelete seldom auth role_delete;
-            AuthRoleGrantPermission seldom auth role_grant_permission;
-            AuthRoleRevokePermission seldom auth role_revoke_permission;
+            AuthAuthEnable unary_cold auth auth_enable;
+            AuthAuthDisable unary_cold auth auth_disable;
+            AuthAuthStatus unary_cold auth auth_status;
+            AuthAuthenticate unary_cold auth authenticate;
+            AuthUserAdd unary_cold auth user_add;
+            AuthUserGet unary_cold auth user_get;
+            AuthUserList unary_cold auth user_list;
+            AuthUserDelete unary_cold auth user_delete;
+            AuthUserChangePassword unary_cold auth user_change_password;
+            AuthUserGrantRole unary_cold auth user_grant_role;
+            AuthUserRevokeRole unary_cold auth user_revoke_role;
+            AuthRoleAdd unary_cold auth role_add;
+            AuthRoleGet unary_cold auth role_get;
+            AuthRoleList unary_cold auth role_list;
+            AuthRoleDelete unary_cold auth role_delete;
+            AuthRoleGrantPermission unary_cold auth role_grant_permission;
+            AuthRoleRevokePermission unary_cold auth role_revoke_permission;
 
-            ElectionCampaign seldom election campaign;
-            ElectionProclaim seldom election proclaim;
-            ElectionLeader seldom election leader;
-            ElectionObserve stream election observe;
-            ElectionResign seldom election resign;
+            ElectionCampaign unary_cold election campaign;
+            ElectionProclaim unary_cold election proclaim;
+            ElectionLeader unary_cold election leader;
+            ElectionObserve server_stream election observe;
+            ElectionResign unary_cold election resign;
 
-            LockLock seldom lock lock;
-            LockUnlock seldom lock unlock;
+            LockLock unary_cold lock lock;
+            LockUnlock unary_cold lock unlock;
 
-            InspectUsage seldom inspect usage;
-            InspectTop stream inspect top;
+            InspectUsage unary_cold inspect usage;
+            InspectTop server_stream inspect top;
         }
     };
 }
@@ -101,16 +101,16 @@ pub(crate) enum StreamingKind {
 
 /// Maps the name of a macro in the method table to its [`StreamingKind`].
 macro_rules! streams_of {
-    (stream) => {
+    (server_stream) => {
         StreamingKind::FromServer
     };
-    (talk) => {
+    (bidi_stream) => {
         StreamingKind::Both
     };
-    (framed) => {
+    (watch_stream) => {
         StreamingKind::Both
     };
-    ($how:ident) => {
+    ($serve_macro:ident) => {
         StreamingKind::None
     };
 }
@@ -118,11 +118,11 @@ macro_rules! streams_of {
 /// Defines `streams` from the method table. A method that is missing from the table is a compile
 /// error.
 macro_rules! define_streams {
-    ($($method:ident $how:ident $service:ident $function:ident;)*) => {
+    ($($method:ident $serve_macro:ident $service:ident $function:ident;)*) => {
         /// Returns the directions in which `method` streams messages.
         pub(crate) fn streams(method: Method) -> StreamingKind {
             match method {
-                $(Method::$method => streams_of!($how),)*
+                $(Method::$method => streams_of!($serve_macro),)*
             }
         }
     };

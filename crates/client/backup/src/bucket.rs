@@ -282,8 +282,10 @@ fn error_message(error: &object_store::Error) -> String {
 /// Returns whether a conditional write failed because the object exists. Besides 412, Azure
 /// responds with 409, and some servers with 304.
 fn is_already_exists(error: &object_store::Error) -> bool {
-    use StatusCode as Is;
-    matches!(http_status(error), Some(Is::PRECONDITION_FAILED | Is::CONFLICT | Is::NOT_MODIFIED))
+    matches!(
+        http_status(error),
+        Some(StatusCode::PRECONDITION_FAILED | StatusCode::CONFLICT | StatusCode::NOT_MODIFIED)
+    )
 }
 
 /// Returns whether the server does not implement conditional writes. Some servers send the

@@ -10,15 +10,15 @@ use crate::error::Error;
 
 /// Defines one `Client` method per row, which forwards its request to the RPC of the same name.
 macro_rules! calls {
-    ($($(#[$says:meta])* $function:ident($request:ty) -> $answer:ty;)*) => {
+    ($($(#[$doc:meta])* $function:ident($request:ty) -> $response:ty;)*) => {
         impl Client {$(
-            $(#[$says])*
+            $(#[$doc])*
             ///
             /// # Errors
             ///
             /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or
             /// times out.
-            pub async fn $function(&self, request: $request) -> Result<$answer, Error> {
+            pub async fn $function(&self, request: $request) -> Result<$response, Error> {
                 self.call(request, send!(autopilot.$function)).await
             }
         )*}

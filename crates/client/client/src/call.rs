@@ -110,8 +110,8 @@ impl From<CallFailure> for Error {
 /// Builds a closure that makes one attempt with the given `Services` method: `send!(kv.put)`.
 macro_rules! send {
     ($service:ident . $function:ident) => {
-        |link, caller, request| async move {
-            link.services.$service.$function(&caller, request).await
+        |connection, caller, request| async move {
+            connection.services.$service.$function(&caller, request).await
         }
     };
 }

@@ -78,14 +78,14 @@ pub(crate) trait RequestPolicy {
 /// Implements [`RequestPolicy`] for request types whose policy does not depend on their fields.
 /// Each row is a [`RetryPolicy`], a [`ResponseTime`], and the request types that have them.
 macro_rules! rules {
-    ($($repeat:ident, $wait:ident: $($request:ty),+;)+) => {$($(
+    ($($policy:ident, $response_time:ident: $($request:ty),+;)+) => {$($(
         impl RequestPolicy for $request {
             fn retry_policy(&self) -> RetryPolicy {
-                RetryPolicy::$repeat
+                RetryPolicy::$policy
             }
 
             fn response_time(&self) -> ResponseTime {
-                ResponseTime::$wait
+                ResponseTime::$response_time
             }
         }
     )+)+};

@@ -31,13 +31,13 @@ macro_rules! calls {
     ($methods:ident; $($field:ident: $service:ident {
         $(
             $kind:ident $method:ident $function:ident($request:ty)
-                -> $answer:ty $(=> $convert:ident)?;
+                -> $response:ty $(=> $convert:ident)?;
         )*
     })*) => {$(
         #[async_trait]
         impl $service for MemberConnection {
             $(async fn $function(&self, caller: &Caller, request: $request)
-                -> Result<$answer, Status>
+                -> Result<$response, Status>
             {
                 self.$kind($methods::$method, caller, request).await $(.map($convert))?
             })*
@@ -46,7 +46,7 @@ macro_rules! calls {
         #[async_trait]
         impl $service for RemoteCluster {
             $(async fn $function(&self, caller: &Caller, request: $request)
-                -> Result<$answer, Status>
+                -> Result<$response, Status>
             {
                 self.$kind($methods::$method, caller, request, send!($field.$function)).await
             })*

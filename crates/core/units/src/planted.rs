@@ -31,29 +31,29 @@ macro_rules! planted {
 /// Defines [`PlantedBug`] from a list of names and descriptions. The bugs before the semicolon also
 /// form the smaller enum [`Bug`].
 macro_rules! bugs {
-    ($($bug:ident => $does:literal),*; $($later:ident => $later_does:literal,)*) => {
+    ($($bug:ident => $description:literal),*; $($later:ident => $later_description:literal,)*) => {
         bugs!(@enum
             /// A deliberate bug that can be switched on.
             #[non_exhaustive]
-            PlantedBug: $($bug => $does,)* $($later => $later_does,)*
+            PlantedBug: $($bug => $description,)* $($later => $later_description,)*
         );
         bugs!(@enum
             /// The first variants of [`PlantedBug`], as an exhaustive enum that stays for
             /// compatibility.
-            Bug: $($bug => $does,)*
+            Bug: $($bug => $description,)*
         );
     };
-    (@enum $(#[$attribute:meta])* $name:ident: $($bug:ident => $does:literal,)*) => {
+    (@enum $(#[$attribute:meta])* $name:ident: $($bug:ident => $description:literal,)*) => {
         $(#[$attribute])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[repr(u32)]
         pub enum $name {
-            $(#[doc = $does] $bug),*
+            $(#[doc = $description] $bug),*
         }
 
         impl $name {
             /// All bugs with their descriptions.
-            pub const ALL: &[(Self, &'static str)] = &[$((Self::$bug, $does)),*];
+            pub const ALL: &[(Self, &'static str)] = &[$((Self::$bug, $description)),*];
         }
     };
 }

@@ -11,7 +11,7 @@ use crate::etcdserverpb::{
 };
 
 /// Implements `Debug` for each message, showing only the listed fields.
-macro_rules! shown {
+macro_rules! impl_redacted_debug {
     ($($message:ident: $($field:ident)*;)*) => {
         $(impl fmt::Debug for $message {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -23,7 +23,7 @@ macro_rules! shown {
     };
 }
 
-shown! {
+impl_redacted_debug! {
     AuthUserAddRequest: name options;
     AuthUserChangePasswordRequest: name;
     AuthenticateRequest: name;

@@ -16,7 +16,7 @@ pub(crate) fn reachable_urls(listening: &Urls, own: impl Fn() -> Vec<IpAddr>) ->
             return Some(url.to_string());
         };
         // A listener on `[::]` accepts IPv4, too.
-        let is_usable = |own: &IpAddr| !own.is_loopback() && (own.is_ipv4() || listen_ip.is_ipv6());
+        let is_usable = |ip: &IpAddr| !ip.is_loopback() && (ip.is_ipv4() || listen_ip.is_ipv6());
         let address = SocketAddr::new(own().into_iter().find(is_usable)?, url.port());
         Some(format!("{}://{address}", url.scheme()))
     };

@@ -35,7 +35,7 @@
 //! - New directories, including their parents, are synced before anything inside them is used.
 //! - A [`Watermark`] never records more batches than were synced.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
 //! This crate does not interpret the database files in a content directory, and does not depend on
 //! any particular engine or log.

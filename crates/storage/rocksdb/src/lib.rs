@@ -21,7 +21,7 @@
 //!   `RUSTFLAGS=-Ctarget-cpu=native` enables it. The other files use XXH3 instead.
 //! - RocksDB reports the details of an error only as text, so this crate matches on the message.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
 //! This crate does not interpret the keys and values in the database.
 //!

@@ -18,7 +18,7 @@
 //! durable, but between two syncs, `sled`'s writes can reach the disk in any order. So a power
 //! failure can make the whole database unreadable.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
 //! This crate does not interpret the keys and values in the database.
 //!

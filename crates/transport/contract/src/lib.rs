@@ -21,7 +21,7 @@
 //! - Frames from another cluster, frames addressed to another member and frames from removed
 //!   members never reach the sink.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
 //! This crate treats frames, requests and snapshots as opaque bytes, and does not depend on any
 //! crate that implements the trait.

@@ -46,7 +46,7 @@
 //! - Every length and count from a peer is validated before memory is allocated for it.
 //! - A snapshot that cannot be read to the end never looks complete to its receiver.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
 //! This crate treats the payloads of entries and the contents of snapshots as opaque bytes.
 //!

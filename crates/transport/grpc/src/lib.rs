@@ -44,7 +44,7 @@
 //! - Without certificates, traffic is neither encrypted nor authenticated.
 //! - All members must run etcdd, because etcd uses a different peer protocol.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
 //! This crate does not parse frames, and does not depend on the server that owns the peer port or
 //! on the other services on that port.

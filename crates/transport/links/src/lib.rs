@@ -38,7 +38,7 @@
 //! - Traffic from another cluster, from a removed member, or addressed to another member never
 //!   reaches the sink.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
 //! This crate does not open sockets, verify certificates, or parse frames.
 //!

@@ -50,7 +50,7 @@
 //!   close its connections, and `quinn` does not deliver ICMP errors, which are easy to forge. A
 //!   killed leader is therefore replaced only after the election timeout, like a frozen one.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
 //! This crate does not parse frames, or the HTTP requests and responses in tunnels.
 //!

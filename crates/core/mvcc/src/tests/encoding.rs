@@ -11,7 +11,7 @@ use units::{LeaseId, Revision};
 use super::model::{TestRng, crc32c};
 use super::world::{World, delete, put};
 use crate::crc::Crc32c;
-use crate::record::{KeyValue as Parts, Record};
+use crate::record::{self, Record};
 use crate::revision::RevisionKey;
 use crate::tables::{history_key, history_revision};
 
@@ -27,7 +27,7 @@ fn records_encode_like_protobuf() {
             value: Bytes::from(vec![9; 150 * at]),
             lease: numbers[(at + 3) % 8],
         };
-        let fields = Parts {
+        let fields = record::KeyValue {
             key: &kv.key,
             create: Revision(kv.create_revision),
             modified: Revision(kv.mod_revision),

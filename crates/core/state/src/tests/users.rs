@@ -3,7 +3,7 @@
 use alloc::string::ToString;
 use alloc::vec;
 
-use auth::{Access, AuthRefusal as Denial, Caller};
+use auth::{Access, AuthRefusal, Caller};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use proto::authpb::permission::Type;
@@ -79,15 +79,15 @@ pub(super) fn put_command(request: PutRequest) -> Command {
 #[test]
 fn permissions_are_checked_at_apply_time() {
     let mut world = with_auth();
-    let denied = Err(Refusal::Auth(Denial::Denied));
+    let denied = Err(Refusal::Auth(AuthRefusal::Denied));
     let revision = world.published().auth.revision();
     let mut run =
         |user, revision, command| world.run(with_user(user, revision, command)).map(|_| ());
-    assert_eq!(run("", 0, put_command(put("a", "1"))), Err(Refusal::Auth(Denial::UserEmpty)));
+    assert_eq!(run("", 0, put_command(put("a", "1"))), Err(Refusal::Auth(AuthRefusal::UserEmpty)));
     assert_eq!(run("ann", revision, put_command(put("a", "1"))), Ok(()));
     assert_eq!(run("ann", revision, put_command(put("c", "1"))), denied);
     assert_eq!(run("root", revision, put_command(put("c", "1"))), Ok(()));
-    let old = Err(Refusal::Auth(Denial::OldRevision));
+    let old = Err(Refusal::Auth(AuthRefusal::OldRevision));
     assert_eq!(run("ann", revision - 1, put_command(put("a", "1"))), old);
     // `prev_kv` requires read permission.
     let with_prev_kv = PutRequest { prev_kv: true, ..put("a", "1") };
@@ -113,7 +113,7 @@ fn revoking_a_lease_requires_write_access_to_its_keys() {
     world.run(with_user("root", revision, attached)).expect("root can write it");
     let lease_revoke = Some(LeaseRevokeRequest { id: 5 });
     let revoke = Command { lease_revoke, ..Command::default() };
-    let denied = Err(Refusal::Auth(Denial::Denied));
+    let denied = Err(Refusal::Auth(AuthRefusal::Denied));
     assert_eq!(world.run(with_user("ann", revision, revoke.clone())).map(|_| ()), denied);
     let attach = put_command(PutRequest { lease: 5, ..put("a", "1") });
     assert_eq!(world.run(with_user("ann", revision, attach)).map(|_| ()), denied);
@@ -148,7 +148,7 @@ fn a_lease_permit_is_invalidated_by_a_new_key_or_a_role_change() {
     assert!(!permit.is_valid(world.published(), outdated), "its token is too old");
     put_by(&mut world, "root", attached("z"));
     assert!(!permit.is_valid(world.published(), ann(&world)), "the lease has another key");
-    let denied = Refusal::Auth(Denial::Denied);
+    let denied = Refusal::Auth(AuthRefusal::Denied);
     assert_eq!(check(&world).map(drop), Err(denied));
 
     put_by(&mut world, "root", put("z", "1"));
@@ -176,7 +176,7 @@ fn a_lease_is_shared_by_users_that_can_write_all_of_its_keys() {
         let attached = put_command(PutRequest { lease: 5, ..put(key, "1") });
         world.run(with_user(user, revision, attached)).map(drop)
     };
-    let denied = Err(Refusal::Auth(Denial::Denied));
+    let denied = Err(Refusal::Auth(AuthRefusal::Denied));
     assert_eq!(
         [attach("ann", "a"), attach("ann", "b"), attach("ann", "z")],
         [Ok(()), Ok(()), denied]
@@ -212,7 +212,7 @@ fn user_changes_are_reported_without_secrets() {
         with_user("root", 0, Command { auth_user_delete, ..Command::default() })
     };
     assert_eq!(run(delete("bob")), (roles("writer", ""), Ok(true)));
-    let refused = (roles("root", "root"), Err(Denial::InvalidManagement));
+    let refused = (roles("root", "root"), Err(AuthRefusal::InvalidManagement));
     assert_eq!(run(delete("root")), refused);
 }
 
@@ -256,7 +256,7 @@ fn revoking_a_permission_takes_effect_at_once() {
     world.run(with_user("root", 0, revoke)).expect("root can revoke it");
     let revision = world.published().auth.revision();
     let refused = world.run(with_user("ann", revision, put_command(put("a", "1"))));
-    assert_eq!(refused.map(|_| ()), Err(Refusal::Auth(Denial::Denied)));
+    assert_eq!(refused.map(|_| ()), Err(Refusal::Auth(AuthRefusal::Denied)));
 }
 
 /// A malformed hash is an error only where a hash is needed, and after the check of the name.
@@ -273,9 +273,9 @@ fn a_malformed_password_hash_is_refused_only_if_it_is_needed() {
         let command = Command { auth_user_add: Some(request), ..Command::default() };
         world.run(with_user("root", 0, command)).map(|_| ())
     };
-    assert_eq!(add("", false), Err(Refusal::Auth(Denial::UserEmpty)));
-    assert_eq!(add("ann", false), Err(Refusal::Auth(Denial::UserExists)));
-    assert_eq!(add("new", false), Err(Refusal::Auth(Denial::NoPassword)));
+    assert_eq!(add("", false), Err(Refusal::Auth(AuthRefusal::UserEmpty)));
+    assert_eq!(add("ann", false), Err(Refusal::Auth(AuthRefusal::UserExists)));
+    assert_eq!(add("new", false), Err(Refusal::Auth(AuthRefusal::NoPassword)));
     assert_eq!(add("new", true), Ok(()));
 }
 

@@ -78,14 +78,14 @@ fn delete_range() -> (etcdserverpb::DeleteRangeResponse, DeleteRangeResponse) {
 fn txn(
     nested: (etcdserverpb::TxnResponse, TxnResponse),
 ) -> (etcdserverpb::TxnResponse, TxnResponse) {
-    use response_op::Response as Plain;
+    use response_op::Response as OpResponse;
     let ((range, spliced_range), (put, spliced_put)) = (range(), put(None));
     let (delete, spliced_delete) = delete_range();
     let plain = [
-        Plain::ResponseRange(range),
-        Plain::ResponsePut(put),
-        Plain::ResponseDeleteRange(delete),
-        Plain::ResponseTxn(nested.0),
+        OpResponse::ResponseRange(range),
+        OpResponse::ResponsePut(put),
+        OpResponse::ResponseDeleteRange(delete),
+        OpResponse::ResponseTxn(nested.0),
     ];
     let spliced = [
         Response::ResponseRange(spliced_range),

@@ -2,13 +2,12 @@
 //! other members forward these requests to it.
 //!
 //! On the leader, the deadlines are in the state machine, which runs on its own thread. A query to
-//! that thread has a `ticket` (a request ID), and its response is a `MachineResponse`, imported
-//! here as `Reading`.
+//! that thread has a `ticket` (a request ID), and its response is a `MachineResponse`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use machine_etcd::{MachineRequest, MachineResponse as Reading};
+use machine_etcd::{MachineRequest, MachineResponse};
 use pipeline::OwnerQueue;
 use state::read::lease_keys;
 use state::{RenewalOutcome, TimeToLive};
@@ -128,7 +127,7 @@ impl LeaseRequests {
     /// Lists all leases that this member knows of.
     pub(crate) async fn list(&self) -> Result<Vec<LeaseId>, Error> {
         match self.requests.query_machine(|ticket| MachineRequest::Leases { ticket }).await? {
-            Reading::Leases(leases) => Ok(leases),
+            MachineResponse::Leases(leases) => Ok(leases),
             response => unreachable!("expected the leases, got {response:?}"),
         }
     }
@@ -220,7 +219,7 @@ impl LeaseRequests {
                 .requests
                 .query_machine(|ticket| MachineRequest::KeepAlive { ticket, id })
                 .await?;
-            let Reading::Renewal(renewal) = response else {
+            let MachineResponse::Renewal(renewal) = response else {
                 unreachable!("expected a renewal, got {response:?}");
             };
             match renewal {
@@ -256,7 +255,7 @@ impl LeaseRequests {
         self.catch_up().await?;
         let response =
             self.requests.query_machine(|ticket| MachineRequest::TimeToLive { ticket, id }).await?;
-        let Reading::Remaining(ttl_on_leader) = response else {
+        let MachineResponse::Remaining(ttl_on_leader) = response else {
             unreachable!("expected a remaining TTL, got {response:?}");
         };
         let Some(ttl) = ttl_on_leader.ok_or(Error::LeaderChanged)? else { return Ok(None) };

@@ -52,7 +52,11 @@ struct TransferHandle {
 
 enum TransferCommand {
     /// Continues the transfer on a new connection, whose content starts at `offset`.
-    Resume { offset: u64, messages: MessageStream, result_tx: TransferResultTx },
+    Resume {
+        offset: u64,
+        messages: MessageStream,
+        result_tx: TransferResultTx,
+    },
     Abort,
 }
 
