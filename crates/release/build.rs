@@ -17,13 +17,13 @@ const COMMIT_DIGITS: usize = 9;
 
 fn main() -> Result<(), String> {
     println!("cargo::rerun-if-env-changed={COMMIT_ENV}");
-    let number = env!("CARGO_PKG_VERSION");
+    let version = env!("CARGO_PKG_VERSION");
     let release = match commit_from_env()?
         .or_else(|| abbreviate(ARCHIVE_COMMIT))
         .or_else(commit_from_checkout)
     {
-        Some(commit) => format!("{number}+{commit}"),
-        None => number.to_owned(),
+        Some(commit) => format!("{version}+{commit}"),
+        None => version.to_owned(),
     };
     println!("cargo::rustc-env=ETCDD_RELEASE={release}");
     Ok(())
@@ -36,7 +36,10 @@ fn commit_from_env() -> Result<Option<String>, String> {
         return Ok(None);
     };
     let commit = commit.to_string_lossy().into_owned();
-    if !commit.chars().all(|letter| letter.is_ascii_alphanumeric() || ".-".contains(letter)) {
+    if !commit
+        .chars()
+        .all(|character| character.is_ascii_alphanumeric() || ".-".contains(character))
+    {
         return Err(format!("{COMMIT_ENV} may have letters, digits, dots and hyphens: {commit:?}"));
     }
     Ok(abbreviate(&commit).or(Some(commit)))

@@ -75,9 +75,9 @@ async fn config(flags: &ParsedArgs) -> Result<Config, String> {
     config.sync_interval = (!interval.is_zero()).then_some(interval);
     flags.string("namespace").clone_into(&mut config.namespace);
     flags.string("experimental-leasing-prefix").clone_into(&mut config.leasing_prefix);
-    config.advertised = non_empty_flag(flags, "advertise-client-url").map(str::to_owned);
+    config.advertised_url = non_empty_flag(flags, "advertise-client-url").map(str::to_owned);
     config.registration = registration;
-    config.orders_reads = flags.bool("experimental-serializable-ordering");
+    config.monotonic_reads = flags.bool("experimental-serializable-ordering");
     config.logs_calls = flags.bool("experimental-enable-grpc-logging");
     config.profiles = flags.bool("enable-pprof");
     Ok(config)

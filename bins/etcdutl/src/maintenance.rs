@@ -6,7 +6,7 @@ use std::path::Path;
 use cmdline::failure::{CliFailure, ExitKind};
 use cmdline::flags::{Flag, FlagType, ParsedArgs};
 use datadir::Parts;
-use datadir::etcd::{MigrationOutcome, StorageMigration, defragment, remove_former_files};
+use datadir::etcd::{MigrationOutcome, StorageMigration, defragment, remove_archived_etcd_dirs};
 
 use crate::support::{log, require, retry_while_locked};
 
@@ -31,7 +31,7 @@ pub(crate) fn cleanup(args: &ParsedArgs) -> Result<(), CliFailure> {
     }
     require(args, &["data-dir"])?;
     let data_dir = args.string("data-dir");
-    let directories = remove_former_files(Path::new(data_dir))?;
+    let directories = remove_archived_etcd_dirs(Path::new(data_dir))?;
     for directory in &directories {
         log("removed etcd's former files", &[("path", &directory.to_string_lossy())]);
     }

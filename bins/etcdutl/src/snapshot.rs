@@ -11,7 +11,8 @@ use cmdline::failure::{CliFailure, ExitKind, write_stdout};
 use cmdline::flags::{Flag, FlagType, ParsedArgs};
 use cmdline::table;
 use datadir::etcd::{
-    self, FileHashKv, JournalRestore, Restore, SalvageReport, Save, SavedSnapshot, SnapshotStatus,
+    self, FileHashKv, JournalRestore, SalvageReport, SavedSnapshot, SnapshotRestore, SnapshotSave,
+    SnapshotStatus,
 };
 use datadir::{JournalLocation, Journals, Parts, salvage_hint};
 use serde_json::json;
@@ -140,13 +141,13 @@ pub(crate) fn salvage(args: &ParsedArgs) -> Result<(), CliFailure> {
     write_stdout((lines.join("\n") + "\n").as_bytes())
 }
 
-fn save_arguments(args: &ParsedArgs, command: &str) -> Result<Save, CliFailure> {
+fn save_arguments(args: &ParsedArgs, command: &str) -> Result<SnapshotSave, CliFailure> {
     let usage =
         || CliFailure::bad_arguments(format!("snapshot {command} requires exactly one argument"));
     let file = file_argument(args).ok_or_else(usage)?.to_owned();
     require(args, &["data-dir"])?;
     let wal_dir = non_empty(args, "wal-dir").map(PathBuf::from);
-    Ok(Save { data_dir: args.string("data-dir").into(), wal_dir, file })
+    Ok(SnapshotSave { data_dir: args.string("data-dir").into(), wal_dir, file })
 }
 
 fn save_failure(error: datadir::Error) -> CliFailure {
@@ -232,7 +233,7 @@ pub(crate) fn restore(args: &ParsedArgs) -> Result<(), CliFailure> {
     let name = args.string("name");
     let data_dir =
         non_empty(args, "data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned);
-    let restore = Restore {
+    let restore = SnapshotRestore {
         snapshot: path.to_owned(),
         data_dir: PathBuf::from(&data_dir),
         wal_dir: non_empty(args, "wal-dir").map(PathBuf::from),
@@ -296,7 +297,7 @@ fn restore_into_journal(
 }
 
 /// Logs the members of the new cluster. Scripts read the new member IDs from these lines.
-fn log_members(restore: &Restore) -> Result<(), CliFailure> {
+fn log_members(restore: &SnapshotRestore) -> Result<(), CliFailure> {
     let (identity, members) = restore.members()?;
     for (id, member) in members.current {
         let fields = [

@@ -33,7 +33,7 @@ const ALLOWED_FILES: &[(&str, &str)] = &[
     ("crates/server/host/src/log_lines.rs", "logs openings"),
     ("crates/server/host/src/policy.rs", "chooses the host's policies"),
     ("crates/server/host/src/start.rs", "checks that the parts fit each other"),
-    ("crates/server/member/src/plan.rs", "reads the flags"),
+    ("crates/server/member/src/context.rs", "reads the flags"),
 ];
 
 pub(super) fn check(workspace: &Workspace) -> Vec<Violation> {

@@ -15,14 +15,14 @@ macro_rules! traits {
     ($unsupported:ident, $methods:ident; $(
         $(#[$doc:meta])*
         $service:ident {
-            $($(#[$doc:meta])* $method:ident $function:ident($request:ty) -> $response:ty;)*
+            $($(#[$method_doc:meta])* $method:ident $function:ident($request:ty) -> $response:ty;)*
         }
     )+) => {$(
         $(#[$doc])*
         #[async_trait]
         pub trait $service: Send + Sync {
             $(
-                $(#[$doc])*
+                $(#[$method_doc])*
                 async fn $function(&self, _caller: &Caller, _request: $request)
                     -> Result<$response, Status>
                 {

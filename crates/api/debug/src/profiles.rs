@@ -12,8 +12,8 @@ use axum::routing::any;
 use metrics::Page;
 use port::{QueryString, text_response};
 use profile::{
-    Allocations, CpuRecording, Profile, WaitRecording, Waits, functions, heap_profile,
-    thread_names, thread_stacks,
+    CpuRecording, HeapProfileView, Profile, WaitFilter, WaitRecording, heap_profile,
+    resolve_function_names, thread_names, thread_stacks,
 };
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
@@ -82,14 +82,14 @@ async fn serve_profile(
             StatusCode::BAD_REQUEST,
             "\"seconds\" is not supported for this profile: compare two profiles with -base",
         ),
-        "allocs" => profile_response(&query, || take_heap_profile(Allocations::All)).await,
-        "heap" => profile_response(&query, || take_heap_profile(Allocations::Live)).await,
+        "allocs" => profile_response(&query, || take_heap_profile(HeapProfileView::All)).await,
+        "heap" => profile_response(&query, || take_heap_profile(HeapProfileView::Live)).await,
         "cmdline" => text_response(StatusCode::OK, command_line.to_string()),
         "profile" => record_cpu(&query).await,
         "goroutine" => profile_response(&query, thread_stacks).await,
         "threadcreate" => profile_response(&query, thread_names).await,
-        "block" => record_waits(&query, Waits::All).await.unwrap_or_else(profile_failed),
-        "mutex" => record_waits(&query, Waits::Locks).await.unwrap_or_else(profile_failed),
+        "block" => record_waits(&query, WaitFilter::All).await.unwrap_or_else(profile_failed),
+        "mutex" => record_waits(&query, WaitFilter::Locks).await.unwrap_or_else(profile_failed),
         "trace" => pprof_error(
             StatusCode::NOT_IMPLEMENTED,
             "etcdd has no Go scheduler to trace: use profile, block or distributed tracing",
@@ -119,7 +119,7 @@ async fn record_cpu(query: &QueryString) -> Response {
     profile_response(query, || Ok(profile)).await
 }
 
-async fn record_waits(query: &QueryString, kind: Waits) -> io::Result<Response> {
+async fn record_waits(query: &QueryString, kind: WaitFilter) -> io::Result<Response> {
     let duration =
         Duration::from_secs(positive_param(query, "seconds").unwrap_or(WAIT_SECONDS_DEFAULT));
     let (mut recording, started) = (WaitRecording::start()?, Instant::now());
@@ -130,7 +130,7 @@ async fn record_waits(query: &QueryString, kind: Waits) -> io::Result<Response> 
     Ok(profile_response(query, move || Ok(recording.finish(kind))).await)
 }
 
-fn take_heap_profile(kind: Allocations) -> io::Result<Profile> {
+fn take_heap_profile(kind: HeapProfileView) -> io::Result<Profile> {
     let text = "this program has no heap profiles: its allocator is not a ProfiledAllocator";
     heap_profile(kind).ok_or_else(|| io::Error::new(io::ErrorKind::Unsupported, text))
 }
@@ -151,7 +151,7 @@ async fn symbol(RawQuery(query): RawQuery, body: String) -> Response {
     let resolved = run_exclusively(move || {
         // pprof only checks that `num_symbols` is not 0.
         let mut text = "num_symbols: 1\n".to_owned();
-        for (address, name) in functions(&addresses) {
+        for (address, name) in resolve_function_names(&addresses) {
             text += &format!("{address:#x} {name}\n");
         }
         Ok(text_response(StatusCode::OK, text))

@@ -159,7 +159,7 @@ async fn a_separate_wal_dir_is_read_and_a_missing_or_stale_one_is_rejected() {
     // A snapshot can be saved with either WAL, but the stale one is reported.
     let save_with = |wal_dir| {
         let file = setup.dir.path().join("saved.db");
-        let save_snapshot = datadir::etcd::Save { data_dir: root.clone(), wal_dir, file };
+        let save_snapshot = datadir::etcd::SnapshotSave { data_dir: root.clone(), wal_dir, file };
         save_snapshot.run(&Parts::compiled_in(), &mut |_| {}).expect("there is room")
     };
     assert_eq!(save_with(None).outdated_log, Some(root.join("member/wal")));

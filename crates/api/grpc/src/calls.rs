@@ -19,7 +19,7 @@ use services::{
     WatchPiece,
 };
 use tonic::codec::Codec;
-use tonic::server::Grpc;
+use tonic::server::Grpc as TonicGrpc;
 use tonic::{Code, Status, Streaming};
 use tonic_prost::ProstCodec;
 use tower_service::Service;
@@ -335,14 +335,14 @@ impl Dispatcher {
         &self,
         method: Method,
         caller: &Caller,
-    ) -> Grpc<CountingCodec<ProstCodec<A, M>>>
+    ) -> TonicGrpc<CountingCodec<ProstCodec<A, M>>>
     where
         A: Message + 'static,
         M: Message + Default + 'static,
     {
         let bytes_max = self.options.message_bytes_max;
         let codec = CountingCodec::new(ProstCodec::default(), self.stream_counters(method, caller));
-        Grpc::new(codec).apply_max_message_size_config(Some(bytes_max), None)
+        TonicGrpc::new(codec).apply_max_message_size_config(Some(bytes_max), None)
     }
 }
 

@@ -13,7 +13,7 @@ use std::{fs, mem, thread};
 use backend::flat::Within;
 use backend::{Batch, Records, Stats, View};
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode, Readable, Snapshot};
-use home::{BatchCounter, ContentDir, Fault, HomeKind, catch_damage, sync_recursively};
+use home::{BatchCounter, ContentDir, Fault, StorageDirKind, catch_damage, sync_recursively};
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -76,8 +76,8 @@ pub struct FjallContentStore {
 impl home::ContentStore for FjallContentStore {
     type Options = Options;
 
-    const KIND: HomeKind =
-        HomeKind { owner: "backend-fjall", format: 1, marker: "engine", content: "content" };
+    const KIND: StorageDirKind =
+        StorageDirKind { owner: "backend-fjall", format: 1, marker: "engine", content: "content" };
 
     fn create(
         dir: ContentDir,

@@ -6,7 +6,7 @@
 //! compactor's lag is the number of *runs*; a run is a sorted sequence of files that do not
 //! overlap.
 //!
-//! [`Home`] is the engine's locked directory. It has a numbered subdirectory for each tree, and a
+//! [`StorageDir`] is the engine's locked directory. It has a numbered subdirectory for each tree, and a
 //! marker file that points to the current one. A [`Fault`] is a disk or data failure.
 
 use std::path::Path;
@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use backend::{Backend, Batch, Fault, ImageWriter, Records, Stats, Table, View};
 use bytes::Bytes;
-use home::{Home, HomeKind, lower_priority};
+use home::{StorageDir, StorageDirKind, lower_priority};
 use lsm_tree::Cache;
 use parking_lot::{Condvar, Mutex};
 use scheduler::{Pacer, Priority};
@@ -32,8 +32,8 @@ use crate::runs::FileStats;
 use crate::tree::{LsmTree, MergeOutcome};
 
 /// The marker file and directory names that identify this engine on disk.
-const HOME_KIND: HomeKind =
-    HomeKind { owner: "backend-lsm", format: 1, marker: "engine", content: "tree" };
+const STORAGE_DIR_KIND: StorageDirKind =
+    StorageDirKind { owner: "backend-lsm", format: 1, marker: "engine", content: "tree" };
 /// The backlog, in full memtables, at which writes are delayed.
 const BACKLOG_SLOWDOWN: u64 = 2;
 /// The backlog, in full memtables, at which writes stall until the flusher catches up. This bounds
@@ -103,7 +103,7 @@ struct LsmShared {
     options: Options,
     cache: Arc<Cache>,
     /// The engine's locked directory. This mutex also serializes writes and tree replacements.
-    home: Mutex<Home>,
+    storage_dir: Mutex<StorageDir>,
     /// The current tree.
     tree: Mutex<Arc<LsmTree>>,
     workers: Mutex<WorkerState>,
@@ -156,23 +156,23 @@ impl LsmBackend {
         let (stop, throttle) = (StopFlag::default(), IoThrottle::default());
         let file_bytes = options.memtable_bytes.max(FILE_BYTES_MIN);
         let merge_context = MergeContext { stop, space, throttle, file_bytes };
-        let mut home = Home::open(directory, HOME_KIND)?;
+        let mut storage_dir = StorageDir::open(directory, STORAGE_DIR_KIND)?;
         let cache = Arc::new(Cache::with_capacity_bytes(options.cache_bytes));
-        let tree = match home.current() {
+        let tree = match storage_dir.current() {
             Some(place) => {
                 LsmTree::open(TreeDir::new(place, cache.clone()), merge_context.clone())?
             }
             None => {
-                let dir = TreeDir::new(home.create_next()?, cache.clone());
+                let dir = TreeDir::new(storage_dir.create_next()?, cache.clone());
                 let tree = LsmTree::create(dir, merge_context.clone())?;
-                home.advance()?;
+                storage_dir.advance()?;
                 tree
             }
         };
         let shared = Arc::new(LsmShared {
             options,
             cache,
-            home: Mutex::new(home),
+            storage_dir: Mutex::new(storage_dir),
             tree: Mutex::new(Arc::new(tree)),
             // The previous process may have left files to merge, so wake the compactor at once.
             workers: Mutex::new(WorkerState {
@@ -253,7 +253,7 @@ impl Backend for LsmBackend {
         if batch.is_empty() {
             return Ok(());
         }
-        let _write_guard = self.shared.home.lock();
+        let _write_guard = self.shared.storage_dir.lock();
         let (tree, bytes) = (self.shared.tree(), batch.bytes() as u64);
         tree.write(batch).map_err(|fault| self.shared.fail(fault))?;
         self.shared.apply_backpressure(&tree, bytes)
@@ -277,15 +277,15 @@ impl Backend for LsmBackend {
 
     fn replace(&self, records: &mut dyn Records) -> Result<(), Fault> {
         self.shared.check_not_failed()?;
-        let mut home = self.shared.home.lock();
-        let (tree_number, directory) = home.create_candidate()?;
+        let mut storage_dir = self.shared.storage_dir.lock();
+        let (tree_number, directory) = storage_dir.create_candidate()?;
         let dir = TreeDir::new(directory, self.shared.cache.clone());
         let new_tree = LsmTree::create(dir, self.shared.merge_context.clone())?;
         // Mark the new tree as obsolete for now, so that its directory is removed if this function
         // fails.
         new_tree.mark_obsolete();
         new_tree.bulk_load(records)?;
-        self.shared.switch_to(&mut home, tree_number, Arc::new(new_tree))
+        self.shared.switch_to(&mut storage_dir, tree_number, Arc::new(new_tree))
     }
 
     fn image_format(&self) -> Option<&'static str> {
@@ -294,7 +294,7 @@ impl Backend for LsmBackend {
 
     fn write_image(&self, tables: &'static [Table]) -> Result<Box<dyn ImageWriter>, Fault> {
         let shared = Arc::clone(&self.shared);
-        let (tree_number, directory) = shared.home.lock().create_candidate()?;
+        let (tree_number, directory) = shared.storage_dir.lock().create_candidate()?;
         let dir = TreeDir::new(directory, shared.cache.clone());
         let image = IncomingImage::new(dir, shared.merge_context.clone(), tables)?;
         Ok(Box::new(StagedImage { image, tree_number, shared }))
@@ -355,7 +355,7 @@ impl ImageWriter for StagedImage {
     fn install(mut self: Box<Self>) -> Result<(), Fault> {
         self.shared.check_not_failed()?;
         let tree = self.image.finish()?;
-        self.shared.switch_to(&mut self.shared.home.lock(), self.tree_number, tree)
+        self.shared.switch_to(&mut self.shared.storage_dir.lock(), self.tree_number, tree)
     }
 }
 
@@ -363,14 +363,14 @@ impl LsmShared {
     /// Makes `new_tree`, which must be durable, the current tree.
     fn switch_to(
         &self,
-        home: &mut Home,
+        storage_dir: &mut StorageDir,
         tree_number: u64,
         new_tree: Arc<LsmTree>,
     ) -> Result<(), Fault> {
         // Cancel the removal of the new tree's directory before the marker file points to it. If
         // the process crashes in between, the next open removes the directory.
         new_tree.cancel_removal();
-        home.advance_to(tree_number).map_err(|fault| self.fail(fault.into()))?;
+        storage_dir.advance_to(tree_number).map_err(|fault| self.fail(fault.into()))?;
         let previous = std::mem::replace(&mut *self.tree.lock(), new_tree);
         previous.mark_obsolete();
         self.wake_compactor();

@@ -365,7 +365,7 @@ impl LsmTree {
 
     /// Cancels [`mark_obsolete`](Self::mark_obsolete).
     pub(crate) fn cancel_removal(&self) {
-        self.dir.content_dir.keep();
+        self.dir.content_dir.unretire();
     }
 
     /// Returns the size of the active memtable, in bytes.

@@ -20,7 +20,7 @@ fn open_small(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
     Ok(Box::new(LsmBackend::open(directory, options)?))
 }
 
-home::power_cuts!(open_small, may_refuse: false);
+home::power_cuts!(open_small, may_fail_to_open: false);
 
 fn count_sst_files(directory: &Path) -> usize {
     let entries = fs::read_dir(directory.join("tree-1/tables")).expect("the directory exists");
@@ -97,6 +97,6 @@ fn an_engine_opens_on_a_full_disk() {
 }
 
 home::full_disks!(open;
-    a_replacement_without_room_leaves_the_old_content
-    a_defragmentation_without_room_changes_nothing
+    a_replacement_on_a_full_disk_keeps_the_old_data
+    a_defragmentation_on_a_full_disk_changes_nothing
 );

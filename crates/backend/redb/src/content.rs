@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use backend::flat::Flat;
 use backend::{Batch, Operation, Records, Stats, View};
-use home::{ContentDir, Fault, HomeKind, catch_damage};
+use home::{ContentDir, Fault, StorageDirKind, catch_damage};
 use redb::{
     Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, Table, TableDefinition,
     WriteTransaction,
@@ -60,8 +60,8 @@ pub(crate) struct RedbContentStore {
 impl home::ContentStore for RedbContentStore {
     type Options = RedbConfig;
 
-    const KIND: HomeKind =
-        HomeKind { owner: "backend-redb", format: 1, marker: "engine", content: "content" };
+    const KIND: StorageDirKind =
+        StorageDirKind { owner: "backend-redb", format: 1, marker: "engine", content: "content" };
 
     fn create(
         dir: ContentDir,

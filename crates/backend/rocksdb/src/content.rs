@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use backend::flat::Within;
 use backend::{Batch, Operation, Records, Stats, View};
-use home::{BatchCounter, ContentDir, Fault, HomeKind, sync_recursively};
+use home::{BatchCounter, ContentDir, Fault, StorageDirKind, sync_recursively};
 use rocksdb::properties::{BLOCK_CACHE_USAGE, CUR_SIZE_ALL_MEM_TABLES, LIVE_SST_FILES_SIZE};
 use rocksdb::{
     BlockBasedOptions, Cache, DB, DBCompressionType, IngestExternalFileOptions, SstFileWriter,
@@ -90,8 +90,12 @@ pub struct RocksdbContentStore {
 impl home::ContentStore for RocksdbContentStore {
     type Options = Options;
 
-    const KIND: HomeKind =
-        HomeKind { owner: "backend-rocksdb", format: 1, marker: "engine", content: "content" };
+    const KIND: StorageDirKind = StorageDirKind {
+        owner: "backend-rocksdb",
+        format: 1,
+        marker: "engine",
+        content: "content",
+    };
 
     fn create(
         dir: ContentDir,

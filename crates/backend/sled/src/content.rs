@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use backend::flat::{Changes, Within};
 use backend::{Batch, Records, Stats, View};
-use home::{BatchCounter, ContentDir, Fault, HomeKind, catch_damage, sync_recursively};
+use home::{BatchCounter, ContentDir, Fault, StorageDirKind, catch_damage, sync_recursively};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use store_sled::{SledDatabase, fault};
 
@@ -71,8 +71,8 @@ pub struct SledContentStore {
 impl home::ContentStore for SledContentStore {
     type Options = Options;
 
-    const KIND: HomeKind =
-        HomeKind { owner: "backend-sled", format: 1, marker: "engine", content: "content" };
+    const KIND: StorageDirKind =
+        StorageDirKind { owner: "backend-sled", format: 1, marker: "engine", content: "content" };
 
     fn create(
         dir: ContentDir,

@@ -6,7 +6,7 @@
 //! - *Engine*: the storage engine, which holds the applied state.
 //! - *Timeline*: one history of a cluster. Each bootstrap, restore and *forced start*
 //!   (`--force-new-cluster`) starts a new one.
-//! - *Repair*: replacing the engine with a copy from the peers. A *repair note* is a file that
+//! - *Repair*: replacing the engine with a copy from the peers. A *repair marker* is a file that
 //!   tells the next start that this is needed, and why.
 //! - *Conversion*: turning an etcd data directory into an etcdd one.
 //! - *Mixed cluster*: a cluster that can contain both etcd and etcdd members.
@@ -26,7 +26,7 @@ use state::{Member, Version};
 use units::{ClusterId, Index, NodeId};
 
 use crate::discovery::{DataDirState, DiscoveryRound};
-use crate::facts::{DataDirKind, InitialCluster, LogSummary, MemberView, Membership, RepairNote};
+use crate::facts::{DataDirKind, InitialCluster, LogSummary, MemberView, Membership, RepairMarker};
 use crate::fencing::{DataExtent, FenceReason, TimelineRecord, TimelineReport};
 use crate::force::{ForceRecord, ForceRefusal, ForceTiming};
 use crate::peer_versions::{ConversionPeers, ProbedPeer};
@@ -60,7 +60,7 @@ pub enum Effect {
     /// Durably store the record of `--force-new-cluster`, unless it is unchanged.
     SaveForce(ForceRecord),
     /// Complete a forced start: durably store the timeline record, and remove any
-    /// [`Outdated`](RepairNote::Outdated) or [`Forked`](RepairNote::Forked) repair note.
+    /// [`Outdated`](RepairMarker::Outdated) or [`Forked`](RepairMarker::Forked) repair marker.
     FinishForce(Box<TimelineRecord>),
     /// Log the message that etcd logs for a forced start, with the previous commit index.
     /// Operators' scripts may stop the member as soon as that message appears.
@@ -100,7 +100,7 @@ pub enum Effect {
     CreateLog(Identity),
     /// Durably write the missing bootstrap entries, which add these members, to the log.
     Bootstrap(Vec<Member>),
-    /// Durably write a repair note that says that this member has run before, but has lost its log.
+    /// Durably write a repair marker that says that this member has run before, but has lost its log.
     WriteWipedNote(NodeId),
 
     /// Read the member and cluster IDs from the log, close it again, and report
@@ -163,8 +163,8 @@ pub enum Effect {
     /// Serve clients. Only [`Event::Failed`] can follow, if the member later stops by itself.
     Serve,
 
-    /// Write this repair note, with the failure's error message.
-    WriteNote(RepairNote),
+    /// Write this repair marker, with the failure's error message.
+    WriteNote(RepairMarker),
     /// Shut the member down. No event follows.
     Exit {
         /// Why the member refuses to start; `None` if the cause in [`Event::Failed`] is the reason.
@@ -318,10 +318,10 @@ pub enum StartRefusal {
     /// `--force-new-cluster` is missing after an interrupted forced start, or the flag is set but
     /// is not safe to obey.
     Force(ForceRefusal),
-    /// An earlier run has left a [`Forked`](RepairNote::Forked) repair note with this text: the
+    /// An earlier run has left a [`Forked`](RepairMarker::Forked) repair marker with this text: the
     /// member has acted as a leader separately from its cluster.
     Forked(String),
-    /// An earlier run has left an [`Outdated`](RepairNote::Outdated) repair note with this text:
+    /// An earlier run has left an [`Outdated`](RepairMarker::Outdated) repair marker with this text:
     /// the log has lost acknowledged entries or votes.
     Outdated(String),
     /// There is a Raft log, but no engine.

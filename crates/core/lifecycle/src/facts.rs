@@ -84,14 +84,14 @@ pub struct DataDirContents {
     /// Whether there is a Raft log. With a journal, whether the directory that stands in for the
     /// log exists.
     pub has_log: bool,
-    /// The repair note that an earlier run has left, and its text.
-    pub note: Option<(RepairNote, String)>,
+    /// The repair marker that an earlier run has left, and its text.
+    pub repair_marker: Option<(RepairMarker, String)>,
 }
 
 /// A marker file in the data directory. It tells the next start that the engine must be replaced,
 /// and why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RepairNote {
+pub enum RepairMarker {
     /// The member has acted as a leader separately from its cluster. A repair could discard
     /// acknowledged writes.
     Forked,

@@ -86,7 +86,7 @@ pub use effect::{
     StartRefusal,
 };
 pub use facts::{
-    DataDirContents, DataDirKind, InitialCluster, LogSummary, MemberView, Membership, RepairNote,
+    DataDirContents, DataDirKind, InitialCluster, LogSummary, MemberView, Membership, RepairMarker,
     StartFlags,
 };
 pub use health::{PeerReports, ProbeGracePeriod, ServingHealth};

@@ -3,7 +3,7 @@
 //! These terms are specific to etcdd:
 //!
 //! - The *engine* is the storage engine, which holds the applied state. The *log* is the Raft log.
-//! - A *note* is a [`RepairNote`], a marker file that an earlier run has left.
+//! - A *note* is a [`RepairMarker`], a marker file that an earlier run has left.
 //! - A *repair* replaces the engine with a copy of the peers' data.
 //! - A *mixed cluster* can contain both etcd and etcdd members.
 //! - The *journal* is an external database that replaces Raft with `--consensus=journal`. The
@@ -62,7 +62,7 @@ use crate::effect::{
     ConversionStatus, Effect, Event, ExitAction, FailureCause, SetAsideReason, StartRefusal,
 };
 use crate::facts::{
-    DataDirContents, DataDirKind, InitialCluster, LogSummary, MemberView, Membership, RepairNote,
+    DataDirContents, DataDirKind, InitialCluster, LogSummary, MemberView, Membership, RepairMarker,
     StartFlags,
 };
 use crate::force::ForcePlan;
@@ -267,7 +267,8 @@ impl Lifecycle {
 
     fn on_inspected(&mut self, contents: DataDirContents) -> StartDecision {
         self.contents = contents.clone();
-        let (DataDirContents { has_engine, has_log, note }, flags) = (contents, self.flags);
+        let (DataDirContents { has_engine, has_log, repair_marker: note }, flags) =
+            (contents, self.flags);
         if flags.has_journal {
             self.stage = StartStage::SearchingJournal(JournalSearch::default());
             // Leave an empty directory untouched until the journal has responded.
@@ -278,18 +279,18 @@ impl Lifecycle {
             }]);
         }
         let needs_repair = match note {
-            Some((RepairNote::Forked, _)) if flags.force_new => false,
-            Some((RepairNote::Forked, reason)) => return Err(StartRefusal::Forked(reason)),
-            Some((RepairNote::Outdated, _)) if flags.should_repair() => true,
+            Some((RepairMarker::Forked, _)) if flags.force_new => false,
+            Some((RepairMarker::Forked, reason)) => return Err(StartRefusal::Forked(reason)),
+            Some((RepairMarker::Outdated, _)) if flags.should_repair() => true,
             // Lost acknowledgments and votes do not matter for the only member of a new cluster.
-            Some((RepairNote::Outdated, _)) if flags.force_new && has_engine => false,
-            Some((RepairNote::Outdated, _)) if injected_bug!(OutdatedNoteIgnored) => false,
-            Some((RepairNote::Outdated, reason)) => return Err(StartRefusal::Outdated(reason)),
-            Some((RepairNote::PeersAreEtcddOnly, _)) => flags.can_repair(),
-            Some((RepairNote::Damaged | RepairNote::BelowHighWaterMark, _)) => {
+            Some((RepairMarker::Outdated, _)) if flags.force_new && has_engine => false,
+            Some((RepairMarker::Outdated, _)) if injected_bug!(OutdatedNoteIgnored) => false,
+            Some((RepairMarker::Outdated, reason)) => return Err(StartRefusal::Outdated(reason)),
+            Some((RepairMarker::PeersAreEtcddOnly, _)) => flags.can_repair(),
+            Some((RepairMarker::Damaged | RepairMarker::BelowHighWaterMark, _)) => {
                 flags.should_repair()
             }
-            Some((RepairNote::Removed, _)) | None => !has_engine && flags.should_repair(),
+            Some((RepairMarker::Removed, _)) | None => !has_engine && flags.should_repair(),
         };
         match (has_engine, has_log) {
             (_, true) if needs_repair => {
@@ -402,7 +403,8 @@ impl Lifecycle {
         };
         let Identity { node, cluster } = initial.identity;
         // If this note exists without a log, a crash has interrupted `prepare_repair`.
-        let has_outdated_note = matches!(self.contents.note, Some((RepairNote::Outdated, _)));
+        let has_outdated_note =
+            matches!(self.contents.repair_marker, Some((RepairMarker::Outdated, _)));
         match membership {
             Some(membership) if self.flags.joins_existing => {
                 Ok(vec![Effect::MatchMembers(membership)])
@@ -642,8 +644,8 @@ impl Lifecycle {
         effects.into_iter().flatten().collect()
     }
 
-    /// Returns the repair note to leave for the next start, and what the process does next.
-    fn failure_policy(&self, cause: &FailureCause) -> (Option<RepairNote>, ExitAction) {
+    /// Returns the repair marker to leave for the next start, and what the process does next.
+    fn failure_policy(&self, cause: &FailureCause) -> (Option<RepairMarker>, ExitAction) {
         let flags = self.flags;
         let repair_if = |repairs: bool| if repairs { ExitAction::Repair } else { ExitAction::Fail };
         match cause {
@@ -651,12 +653,12 @@ impl Lifecycle {
                 (None, ExitAction::Rejoin)
             }
             FailureCause::Stopped(StopReason::Removed) if flags.autopilot => {
-                (Some(RepairNote::Removed), ExitAction::Rejoin)
+                (Some(RepairMarker::Removed), ExitAction::Rejoin)
             }
             FailureCause::Stopped(StopReason::Removed) => (None, ExitAction::Succeed),
             FailureCause::Stopped(StopReason::JournalLoss(_)) => (None, ExitAction::SyncAndFail),
             FailureCause::Stopped(StopReason::LeftOpen) if flags.can_repair() => {
-                (Some(RepairNote::PeersAreEtcddOnly), ExitAction::Repair)
+                (Some(RepairMarker::PeersAreEtcddOnly), ExitAction::Repair)
             }
             // A freshly restored member gets no note, because a repair would undo the restore. The
             // restored data is the data to keep once the old cluster's members have stopped.
@@ -665,13 +667,13 @@ impl Lifecycle {
                 | StopReason::Emptied { .. }
                 | StopReason::NotRestored(_),
             ) if !flags.has_volatile_log && !self.log.is_some_and(LogSummary::is_restored) => {
-                (Some(RepairNote::Outdated), repair_if(flags.should_repair()))
+                (Some(RepairMarker::Outdated), repair_if(flags.should_repair()))
             }
             FailureCause::Stopped(StopReason::RivalLeader { .. }) => {
-                (Some(RepairNote::Forked), ExitAction::Fail)
+                (Some(RepairMarker::Forked), ExitAction::Fail)
             }
             FailureCause::Stopped(StopReason::StaleLog { .. }) if flags.should_repair() => {
-                (Some(RepairNote::BelowHighWaterMark), ExitAction::Repair)
+                (Some(RepairMarker::BelowHighWaterMark), ExitAction::Repair)
             }
             FailureCause::Damage
             | FailureCause::Stopped(StopReason::Engine(backend::Fault::Corrupt { .. })) => {
@@ -681,7 +683,7 @@ impl Lifecycle {
                     error!("{RELOAD_CORRUPT_ADVICE}");
                 }
                 let repairs = !self.is_reloaded && (flags.has_journal || flags.should_repair());
-                (repairs.then_some(RepairNote::Damaged), repair_if(repairs))
+                (repairs.then_some(RepairMarker::Damaged), repair_if(repairs))
             }
             FailureCause::Stopped(_) | FailureCause::Other => (None, ExitAction::Fail),
         }

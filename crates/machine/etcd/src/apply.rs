@@ -34,7 +34,7 @@ use crate::upkeep_filter::UpkeepTriggers;
 
 /// If applying a group of entries takes at least this long, leases get a grace period, because
 /// keep-alives could not be processed meanwhile. The value is half of the minimum lease TTL.
-const PAUSE_MIN: Duration = Duration::from_secs(1);
+const SLOW_APPLY_MIN: Duration = Duration::from_secs(1);
 
 /// Applies committed entries, sends changes to watchers, and uses idle time for background work.
 /// `S` is the error type that stops the member.
@@ -43,7 +43,7 @@ pub struct EtcdMachine<S> {
     machine: Machine,
     /// The memory limit of the key cache. It is set again whenever the state is reopened.
     cache_bytes_max: Option<usize>,
-    hub: Hub,
+    watch_hub: Hub,
     /// The latest term in which this member was the leader.
     term: Term,
     /// Keep-alives whose outcome depends on a pending command, which either revokes the expired
@@ -53,7 +53,7 @@ pub struct EtcdMachine<S> {
     /// The base budget of one compaction step: how many versions and bytes it may process.
     compaction_budget: Budget,
     /// Adapts the step size to the load; `None` if every step uses the base budget.
-    compaction_growth: Option<CompactionStepSize>,
+    compaction_step_size: Option<CompactionStepSize>,
     /// When the next compaction step may start.
     compaction_due: Time,
     /// Throttles background work in favor of client requests. Without it, steps run back to back.
@@ -78,23 +78,23 @@ struct AppliedEntries {
     applied: AppliedBatch,
     started_at: Time,
     /// The values before the entries were applied. Upkeep is notified if they have changed.
-    facts_before: UpkeepTriggers,
+    triggers_before: UpkeepTriggers,
     /// Set if the last entry starts or ends a repair.
-    mark: Option<RepairMark>,
+    repair_mark: Option<RepairMark>,
 }
 
 impl<S> EtcdMachine<S> {
     /// Creates the state machine from a newly opened state and a hub without watchers.
     #[must_use]
-    pub fn new(machine: Machine, hub: Hub, compaction_budget: Budget) -> Self {
+    pub fn new(machine: Machine, watch_hub: Hub, compaction_budget: Budget) -> Self {
         Self {
             machine,
             cache_bytes_max: None,
-            hub,
+            watch_hub,
             term: Term(0),
             blocked_keep_alives: Vec::new(),
             compaction_budget,
-            compaction_growth: None,
+            compaction_step_size: None,
             compaction_due: Time::ZERO,
             pacer: None,
             compaction_pause: None,
@@ -127,8 +127,8 @@ impl<S> EtcdMachine<S> {
     /// Lets compaction steps exceed their base budget if they run fast, or if the write load is
     /// heavy.
     #[must_use]
-    pub fn with_growing_steps(self) -> Self {
-        Self { compaction_growth: Some(CompactionStepSize::new()), ..self }
+    pub fn with_adaptive_compaction_steps(self) -> Self {
+        Self { compaction_step_size: Some(CompactionStepSize::new()), ..self }
     }
 
     /// Returns whether any watchers have catch-up work to do.
@@ -190,9 +190,9 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
         verdicts: &mut Verdicts,
         take_urgent: &mut dyn FnMut() -> Vec<MachineRequest>,
     ) -> Result<UnpublishedChanges, S> {
-        let mark_position = entries.iter().position(|entry| RepairMark::of(entry).is_some());
-        let entries = mark_position.map_or(entries, |position| &entries[..=position]);
-        let (started_at, facts_before) =
+        let repair_mark_position = entries.iter().position(|entry| RepairMark::of(entry).is_some());
+        let entries = repair_mark_position.map_or(entries, |position| &entries[..=position]);
+        let (started_at, triggers_before) =
             (context.time(), UpkeepTriggers::capture(self.machine.published()));
         let (is_awaited, mut failure) = (&|id| context.awaits_response(id), None);
         let applied =
@@ -213,18 +213,20 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
                 }
             })?;
         failure.map_or(Ok(()), Err)?;
-        let last = applied.published.applied.index;
-        let entries = &entries[..entries.partition_point(|entry| entry.index <= last)];
+        let last_index = applied.published.applied.index;
+        let entries = &entries[..entries.partition_point(|entry| entry.index <= last_index)];
         let ended_at = context.time();
         let elapsed = ended_at.since(started_at);
         context.execute(Effect::Applied { entries, applied: &applied, took: elapsed })?;
-        if elapsed >= PAUSE_MIN {
+        if elapsed >= SLOW_APPLY_MIN {
             self.machine.record_pause(started_at, ended_at);
         }
-        verdicts.extend(applied.conf_changes.iter().map(|&(at, accepted)| (at, verdict(accepted))));
-        let mark = entries.last().and_then(RepairMark::of);
+        verdicts.extend(
+            applied.conf_changes.iter().map(|&(index, accepted)| (index, verdict(accepted))),
+        );
+        let repair_mark = entries.last().and_then(RepairMark::of);
         Ok(UnpublishedChanges {
-            entries: Some(AppliedEntries { applied, started_at, facts_before, mark }),
+            entries: Some(AppliedEntries { applied, started_at, triggers_before, repair_mark }),
         })
     }
 
@@ -259,22 +261,21 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
 
     fn handle(&mut self, context: &Self::Context, request: MachineRequest) -> Result<(), S> {
         let now = context.time();
-        let respond =
-            |ticket, respond| context.execute(Effect::Respond { ticket, response: respond });
+        let respond = |ticket, response| context.execute(Effect::Respond { ticket, response });
         match request {
             MachineRequest::AwaitIndex(index) => {
                 self.awaited_index = Some(index);
-                self.report_state(context);
+                self.report_state_to_upkeep(context);
             }
             MachineRequest::Barrier { ticket } => respond(ticket, MachineResponse::BarrierReached)?,
             MachineRequest::KeepAlive { ticket, id } => self.renew(context, now, ticket, id)?,
-            MachineRequest::Leases { ticket } => {
+            MachineRequest::ListLeases { ticket } => {
                 respond(ticket, MachineResponse::Leases(self.machine.leases()))?
             }
             MachineRequest::LeaveService(id, reason) => {
                 self.machine.leave_service(now, reason)?;
                 self.publish_state(context, &Arc::clone(self.machine.published()))?;
-                self.report_state(context);
+                self.report_state_to_upkeep(context);
                 self.retry_keep_alives(context)?;
                 context.notify_upkeep(upkeep::Event::TaskFinished {
                     id,
@@ -284,14 +285,14 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
             MachineRequest::BootstrapAsMixed(version) => {
                 self.machine.bootstrap_as_mixed(now, version)?;
                 self.publish_state(context, &Arc::clone(self.machine.published()))?;
-                self.report_state(context);
+                self.report_state_to_upkeep(context);
             }
-            MachineRequest::Replace(id) => {
+            MachineRequest::ReplaceData(id) => {
                 let result = self.switch_to_repaired_copy(context)?.map(|()| TaskOutput::Done);
                 context.notify_upkeep(upkeep::Event::TaskFinished { id, result });
             }
             MachineRequest::ReportState(id) => {
-                self.report_state(context);
+                self.report_state_to_upkeep(context);
                 context.notify_upkeep(upkeep::Event::TaskFinished {
                     id,
                     result: Ok(TaskOutput::Done),
@@ -300,17 +301,17 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
             MachineRequest::TimeToLive { ticket, id } => {
                 let is_leader = self.machine.is_primary();
                 let remaining = is_leader.then(|| self.machine.time_to_live(now, id));
-                respond(ticket, MachineResponse::Remaining(remaining))?;
+                respond(ticket, MachineResponse::TimeToLive(remaining))?;
             }
             MachineRequest::Watch(event) => {
-                self.hub.handle(now, event);
+                self.watch_hub.handle(now, event);
                 self.flush_watch_effects(context)?;
             }
-            MachineRequest::Watchers { ticket } => {
-                respond(ticket, MachineResponse::Watchers(self.hub.counts()))?
+            MachineRequest::CountWatchers { ticket } => {
+                respond(ticket, MachineResponse::Watchers(self.watch_hub.counts()))?
             }
             MachineRequest::CancelKeepAlive { ticket } => {
-                self.blocked_keep_alives.retain(|(waiting, _)| *waiting != ticket)
+                self.blocked_keep_alives.retain(|(blocked_ticket, _)| *blocked_ticket != ticket)
             }
         }
         Ok(())
@@ -354,7 +355,7 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
 
     /// Runs one catch-up step for the watchers that are behind.
     fn end_batch(&mut self, context: &Self::Context) -> Result<(), S> {
-        self.has_lagging_watchers = self.hub.catch_up();
+        self.has_lagging_watchers = self.watch_hub.catch_up();
         self.flush_watch_effects(context)
     }
 
@@ -363,7 +364,7 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
             return Some(Time::ZERO);
         }
         let compaction = self.machine.has_compaction().then_some(self.compaction_due);
-        let deadlines = [self.machine.deadline(), self.hub.deadline(), compaction];
+        let deadlines = [self.machine.deadline(), self.watch_hub.deadline(), compaction];
         deadlines.into_iter().flatten().min()
     }
 
@@ -371,14 +372,14 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
     fn handle_timeout(&mut self, context: &Self::Context) -> Result<(), S> {
         let now = context.time();
         if self.machine.deadline().is_some_and(|deadline| deadline <= now) {
-            let by_leader_of = Some(self.term);
+            let leader_term = Some(self.term);
             for command in self.machine.handle_timeout(now) {
                 let command = Box::new(command);
-                context.execute(Effect::Propose { command, leader_term: by_leader_of })?;
+                context.execute(Effect::Propose { command, leader_term })?;
             }
         }
-        if self.hub.deadline().is_some_and(|deadline| deadline <= now) {
-            self.hub.handle_timeout(now);
+        if self.watch_hub.deadline().is_some_and(|deadline| deadline <= now) {
+            self.watch_hub.handle_timeout(now);
         }
         if context.time() >= self.compaction_due {
             self.compact(context)?;
@@ -394,8 +395,8 @@ impl<S> EtcdMachine<S> {
         S: From<Fault>,
     {
         let (started_at, base_budget) = (context.time(), self.compaction_budget);
-        let (budget, priority) = match &mut self.compaction_growth {
-            Some(growth) => growth.next_budget(base_budget),
+        let (budget, priority) = match &mut self.compaction_step_size {
+            Some(step_size) => step_size.next_budget(base_budget),
             None => (base_budget, Priority::Background),
         };
         let Some(compacted) = self.machine.compaction_step(budget)? else { return Ok(()) };
@@ -403,18 +404,18 @@ impl<S> EtcdMachine<S> {
         context.execute(Effect::Compacted { step: &compacted, took: elapsed })?;
         context.execute(Effect::Publish(&compacted.published))?;
         if compacted.finished.is_some() {
-            context.execute(Effect::MergeSoon)?;
+            context.execute(Effect::MergeFilesSoon)?;
         }
         let ended_at = context.time();
         let step_time = ended_at.since(started_at);
-        let slice = self.pacer.as_ref().map_or(Turn::FREE, |pacer| {
+        let next_slice = self.pacer.as_ref().map_or(Turn::FREE, |pacer| {
             pacer.turn(priority.max(pacer.compaction_priority()), step_time)
         });
-        if let Some(growth) = &mut self.compaction_growth {
-            growth.record_step(step_time, slice.stretch);
+        if let Some(step_size) = &mut self.compaction_step_size {
+            step_size.record_step(step_time, next_slice.stretch);
         }
-        let configured = self.compaction_pause.filter(|_| compacted.finished.is_none());
-        self.compaction_due = ended_at + configured.unwrap_or(slice.rest);
+        let configured_pause = self.compaction_pause.filter(|_| compacted.finished.is_none());
+        self.compaction_due = ended_at + configured_pause.unwrap_or(next_slice.rest);
         Ok(())
     }
 
@@ -425,50 +426,53 @@ impl<S> EtcdMachine<S> {
         context: &dyn MachineContext<S>,
         entries: AppliedEntries,
     ) -> Result<(), S> {
-        let AppliedEntries { applied, started_at, facts_before, mark } = entries;
+        let AppliedEntries { applied, started_at, triggers_before, repair_mark } = entries;
         let AppliedBatch {
             completions,
             conf_changes: _,
             events,
-            large_revision: unlisted,
+            large_revision,
             published,
             compacted,
             compacted_before,
             proposals,
-            token_changes: tokens,
-            divergence_risks: doubts,
+            token_changes,
+            divergence_risks,
             auth_reports: _,
             stats: _,
         } = applied;
-        if let Some(growth) = &mut self.compaction_growth {
+        if let Some(step_size) = &mut self.compaction_step_size {
             let versions = events.iter().filter(|_| published.is_compacting());
-            growth.record_writes(
-                versions.flat_map(|all| &all.events).map(|event| event.encoded.len()),
+            step_size.record_writes(
+                versions.flat_map(|changes| &changes.events).map(|event| event.encoded.len()),
             );
         }
         if !events.is_empty() {
-            self.hub.handle(started_at, watch::Event::Changed { changes: events });
+            self.watch_hub.handle(started_at, watch::Event::Changed { changes: events });
         }
-        if let Some(unlisted) = unlisted {
+        if let Some(large_revision) = large_revision {
             let snapshot = published.snapshot.clone();
-            self.hub.handle(started_at, watch::Event::ChangedLarge { summary: unlisted, snapshot });
+            self.watch_hub.handle(
+                started_at,
+                watch::Event::ChangedLarge { summary: large_revision, snapshot },
+            );
         }
         if let Some(revision) = compacted {
-            self.hub.handle(started_at, watch::Event::Compacted { revision });
+            self.watch_hub.handle(started_at, watch::Event::Compacted { revision });
         }
-        if let Some(facts_before) = compacted_before {
+        if let Some(previous) = compacted_before {
             let published = &published;
-            context.execute(Effect::CompactionScheduled { published, previous: facts_before })?;
+            context.execute(Effect::CompactionScheduled { published, previous })?;
         }
-        if !tokens.is_empty() {
-            context.execute(Effect::Tokens(tokens))?;
+        if !token_changes.is_empty() {
+            context.execute(Effect::UpdateTokens(token_changes))?;
         }
         if injected_bug!(AnswerBeforePublish) {
             context.execute(Effect::Completed(completions.clone()))?;
         }
         self.publish_state(context, &published)?;
-        self.report_group(context, mark, &facts_before);
-        if !doubts.is_empty() {
+        self.report_group_to_upkeep(context, repair_mark, &triggers_before);
+        if !divergence_risks.is_empty() {
             context.notify_upkeep(upkeep::Event::EtcdMayDiverge);
         }
         // Complete the commands only after publishing, so that a client can read its write as soon
@@ -485,9 +489,9 @@ impl<S> EtcdMachine<S> {
     fn publish_snapshot(&mut self, context: &dyn MachineContext<S>) -> Result<(), S> {
         let published = Arc::clone(self.machine.published());
         let (revision, compacted) = (published.snapshot.revision(), published.snapshot.compacted());
-        self.hub.handle(context.time(), watch::Event::Restored { revision, compacted });
+        self.watch_hub.handle(context.time(), watch::Event::Restored { revision, compacted });
         // Any of the entries that the snapshot skips may have invalidated an auth token.
-        context.execute(Effect::Tokens(alloc::vec![TokenChange::AllEnded]))?;
+        context.execute(Effect::UpdateTokens(alloc::vec![TokenChange::AllEnded]))?;
         self.publish_state(context, &published)?;
         context.notify_upkeep(upkeep::Event::Replaced(published));
         self.retry_keep_alives(context)
@@ -513,10 +517,10 @@ impl<S> EtcdMachine<S> {
         }
         let published = Arc::clone(machine.published());
         self.machine = machine;
-        self.hub.reset(published.snapshot.revision(), published.snapshot.compacted());
+        self.watch_hub.reset(published.snapshot.revision(), published.snapshot.compacted());
         // The replaced data may have contained a wrong password, so no existing auth token can be
         // trusted.
-        context.execute(Effect::Tokens(alloc::vec![TokenChange::AllEnded]))?;
+        context.execute(Effect::UpdateTokens(alloc::vec![TokenChange::AllEnded]))?;
         self.publish_state(context, &published)?;
         context.notify_upkeep(upkeep::Event::Replaced(published));
         self.retry_keep_alives(context).map(Ok)
@@ -524,24 +528,27 @@ impl<S> EtcdMachine<S> {
 
     /// Notifies upkeep of the new state if the group started or ended a repair, reached the index
     /// that upkeep is waiting for, or changed one of the [`UpkeepTriggers`].
-    fn report_group(
+    fn report_group_to_upkeep(
         &mut self,
         context: &dyn MachineContext<S>,
-        mark: Option<RepairMark>,
-        facts_before: &UpkeepTriggers,
+        repair_mark: Option<RepairMark>,
+        triggers_before: &UpkeepTriggers,
     ) {
         let state = self.machine.published();
         let is_awaited =
             self.awaited_index.is_some_and(|awaited_index| awaited_index <= state.applied.index);
-        if let Some(mark) = mark {
-            context.notify_upkeep(upkeep::Event::MarkApplied { mark, state: Arc::clone(state) });
-        } else if is_awaited || facts_before.has_changed_in(state) {
-            self.report_state(context);
+        if let Some(repair_mark) = repair_mark {
+            context.notify_upkeep(upkeep::Event::MarkApplied {
+                mark: repair_mark,
+                state: Arc::clone(state),
+            });
+        } else if is_awaited || triggers_before.has_changed_in(state) {
+            self.report_state_to_upkeep(context);
         }
     }
 
     /// Reports the published state to upkeep.
-    fn report_state(&mut self, context: &dyn MachineContext<S>) {
+    fn report_state_to_upkeep(&mut self, context: &dyn MachineContext<S>) {
         let published = self.machine.published();
         self.awaited_index.take_if(|awaited_index| *awaited_index <= published.applied.index);
         context.notify_upkeep(upkeep::Event::Applied(Arc::clone(published)));
@@ -603,7 +610,7 @@ impl<S> EtcdMachine<S> {
         context: &dyn MachineContext<S>,
     ) -> Result<Vec<watch::ReadRequest>, S> {
         let mut reads = Vec::new();
-        while let Some(effect) = self.hub.poll() {
+        while let Some(effect) = self.watch_hub.poll() {
             match effect {
                 watch::Effect::Deliver { stream, item } => {
                     context.execute(Effect::Deliver { stream, item })?;

@@ -116,7 +116,7 @@ pub enum Effect<'a> {
         item: StreamItem,
     },
     /// Ask the engine to merge its files soon, because many records were deleted.
-    MergeSoon,
+    MergeFilesSoon,
     /// Propose the command. Lease checkpoints must reach the Raft node in order.
     Propose {
         /// The command.
@@ -131,5 +131,5 @@ pub enum Effect<'a> {
     ReadChanges(ReadRequest),
     /// Register or invalidate these auth tokens. This effect comes before the
     /// [`Publish`](Self::Publish) of the state that contains the change.
-    Tokens(Vec<TokenChange>),
+    UpdateTokens(Vec<TokenChange>),
 }

@@ -28,7 +28,7 @@ pub enum MachineRequest {
         id: LeaseId,
     },
     /// List all leases.
-    Leases {
+    ListLeases {
         /// Identifies the request in its response.
         ticket: Ticket,
     },
@@ -40,7 +40,7 @@ pub enum MachineRequest {
     /// [`state::Machine::bootstrap_as_mixed`].
     BootstrapAsMixed(state::Version),
     /// Replace the state with its repaired copy. See [`upkeep::Task::ReplaceData`].
-    Replace(TaskId),
+    ReplaceData(TaskId),
     /// Send the current state to upkeep. See [`upkeep::Task::ReportState`].
     ReportState(TaskId),
     /// Return the remaining TTL of a lease.
@@ -53,7 +53,7 @@ pub enum MachineRequest {
     /// Pass an event to the watch hub, which tracks all watchers.
     Watch(watch::Event),
     /// Count the watch streams and watchers.
-    Watchers {
+    CountWatchers {
         /// Identifies the request in its response.
         ticket: Ticket,
     },
@@ -73,7 +73,7 @@ pub enum MachineResponse {
     Leases(Vec<LeaseId>),
     /// The remaining TTL of a lease. It is `None` if this member is not the leader, and
     /// `Some(None)` if the lease does not exist.
-    Remaining(Option<Option<RemainingTtl>>),
+    TimeToLive(Option<Option<RemainingTtl>>),
     /// The result of a keep-alive. It is never `Expired` or `NeedsCheckpoint`, because the state
     /// machine delays such keep-alives until their outcome is final.
     Renewal(RenewalOutcome),

@@ -25,17 +25,18 @@ pub(crate) struct CompactionStepSize {
     /// The multiple of the base budget that fills a time slice, as a fixed-point number.
     scale: usize,
     /// The count and total size of the versions written since the last step.
-    written: (usize, usize),
+    recent_writes: (usize, usize),
 }
 
 impl CompactionStepSize {
     pub(crate) fn new() -> Self {
-        Self { scale: SCALE_ONE, written: (0, 0) }
+        Self { scale: SCALE_ONE, recent_writes: (0, 0) }
     }
 
     /// Records newly written versions of these sizes.
     pub(crate) fn record_writes(&mut self, sizes: impl Iterator<Item = usize>) {
-        self.written = sizes.fold(self.written, |(count, bytes), size| (count + 1, bytes + size));
+        self.recent_writes =
+            sizes.fold(self.recent_writes, |(count, bytes), size| (count + 1, bytes + size));
     }
 
     /// Adjusts the size, given how long the last step took and how long the next one may take.
@@ -51,15 +52,15 @@ impl CompactionStepSize {
     /// Returns the next step's budget and priority. The priority is urgent if even the largest step
     /// cannot outpace the writes.
     pub(crate) fn next_budget(&mut self, base: Budget) -> (Budget, Priority) {
-        let (versions, bytes) = mem::take(&mut self.written);
-        let grow = |base: usize, written: usize| {
+        let (versions, bytes) = mem::take(&mut self.recent_writes);
+        let grow = |base: usize, recent_writes: usize| {
             let max = base.saturating_mul(GROWTH_MAX);
             let scaled = base.saturating_mul(self.scale) / SCALE_ONE;
-            (max.min(scaled.saturating_add(2 * written)), 2 * written > max)
+            (max.min(scaled.saturating_add(2 * recent_writes)), 2 * recent_writes > max)
         };
-        let (versions_max, lacks_versions) = grow(base.versions_max, versions);
-        let (bytes_max, lacks_bytes) = grow(base.bytes_max, bytes);
-        let is_behind = lacks_versions || lacks_bytes;
+        let (versions_max, is_behind_on_versions) = grow(base.versions_max, versions);
+        let (bytes_max, is_behind_on_bytes) = grow(base.bytes_max, bytes);
+        let is_behind = is_behind_on_versions || is_behind_on_bytes;
         let priority = if is_behind { Priority::Urgent } else { Priority::Background };
         (Budget { versions_max, bytes_max }, priority)
     }

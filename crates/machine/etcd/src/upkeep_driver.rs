@@ -51,24 +51,26 @@ pub fn run_upkeep<S, E>(
         upkeep.handle(environment.now(), event);
     }
     upkeep.handle_timeout(environment.now());
-    let to_orderer = |work| environment.orderer().push_all(&mut vec![work]);
-    let to_applier = |request: MachineRequest| {
+    let send_to_orderer = |work| environment.orderer().push_all(&mut vec![work]);
+    let send_to_applier = |request: MachineRequest| {
         environment.applier().push_all(&mut vec![StateWork::Request(request)])
     };
     while let Some(effect) = upkeep.poll() {
         match effect {
-            Effect::AwaitIndex(index) => to_applier(MachineRequest::AwaitIndex(index)),
-            Effect::PinLog => to_orderer(OrderWork::HoldLog),
-            Effect::UnpinLog => to_orderer(OrderWork::ReleaseLog),
+            Effect::AwaitIndex(index) => send_to_applier(MachineRequest::AwaitIndex(index)),
+            Effect::PinLog => send_to_orderer(OrderWork::HoldLog),
+            Effect::UnpinLog => send_to_orderer(OrderWork::ReleaseLog),
             Effect::Run { id, task: Task::LeaveService(reason) } => {
-                to_applier(MachineRequest::LeaveService(id, reason))
+                send_to_applier(MachineRequest::LeaveService(id, reason))
             }
-            Effect::Run { id, task: Task::ReplaceData } => to_applier(MachineRequest::Replace(id)),
+            Effect::Run { id, task: Task::ReplaceData } => {
+                send_to_applier(MachineRequest::ReplaceData(id))
+            }
             Effect::Run { id, task: Task::ReportState } => {
-                to_applier(MachineRequest::ReportState(id))
+                send_to_applier(MachineRequest::ReportState(id))
             }
             Effect::Run { id, task: Task::ConsensusStatus } => {
-                to_orderer(OrderWork::ReportStatus(id.0))
+                send_to_orderer(OrderWork::ReportStatus(id.0))
             }
             effect => environment.machine_context().perform_upkeep(effect),
         }
@@ -86,9 +88,9 @@ pub fn replay(
     now: Time,
     copy: &mut Machine,
     log: &dyn LogReader,
-    to: &Marker,
+    target: &Marker,
 ) -> Result<(), TaskError> {
-    let last = to.position.index;
+    let last = target.position.index;
     while copy.published().applied.index < last {
         let first = copy.published().applied.index.next();
         let entries = log.read(first, last, REPLAY_BYTES_MAX).map_err(|error| match error {
@@ -97,5 +99,5 @@ pub fn replay(
         })?;
         copy.apply(now, &entries)?;
     }
-    if marker(copy.published()) == *to { Ok(()) } else { Err(TaskError::Mismatch) }
+    if marker(copy.published()) == *target { Ok(()) } else { Err(TaskError::Mismatch) }
 }

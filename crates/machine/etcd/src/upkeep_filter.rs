@@ -14,12 +14,12 @@ pub(crate) struct UpkeepTriggers {
     versions: (Option<Version>, Option<Version>, Level),
     /// The etcd version of a mixed cluster (one that etcd members can join), or `None` in an
     /// etcdd-only cluster.
-    open_version: Option<Version>,
+    mixed_version: Option<Version>,
     /// The version of the autopilot's replicated membership and certificate records.
     registry_version: u64,
     /// Whether the cluster has a timeline ID yet. That ID distinguishes this history of the data
     /// from others, such as one restored from a backup.
-    has_timeline: bool,
+    has_timeline_id: bool,
     /// The auth revision, and whether authentication is enabled. Tracked only in a mixed cluster.
     auth_state: Option<(u64, bool)>,
     /// Whether the member has stopped serving its data, because the data may be wrong.
@@ -31,14 +31,14 @@ impl UpkeepTriggers {
         let (members, alarms) = (Arc::clone(&state.members), Arc::clone(&state.alarms));
         let versions = (state.cluster_version, state.downgrade, state.level);
         let (auth_state, is_out_of_service) = (auth_state(state), state.out_of_service().is_some());
-        let (open_version, registry_version) = (state.open_version(), state.registry().version);
+        let (mixed_version, registry_version) = (state.open_version(), state.registry().version);
         Self {
             members,
             alarms,
             versions,
-            open_version,
+            mixed_version,
             registry_version,
-            has_timeline: state.timeline().id.is_some(),
+            has_timeline_id: state.timeline().id.is_some(),
             auth_state,
             is_out_of_service,
         }
@@ -50,9 +50,9 @@ impl UpkeepTriggers {
         !Arc::ptr_eq(&self.members, &state.members)
             || !Arc::ptr_eq(&self.alarms, &state.alarms)
             || self.versions != (state.cluster_version, state.downgrade, state.level)
-            || self.open_version != state.open_version()
+            || self.mixed_version != state.open_version()
             || self.registry_version != state.registry().version
-            || self.has_timeline != state.timeline().id.is_some()
+            || self.has_timeline_id != state.timeline().id.is_some()
             || self.auth_state != auth_state(state)
             || self.is_out_of_service != state.out_of_service().is_some()
     }

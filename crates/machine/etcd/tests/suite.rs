@@ -62,7 +62,7 @@ struct InMemoryMember {
     proposed: RefCell<Vec<Command>>,
     renewals: RefCell<Vec<RenewalOutcome>>,
     /// The published index at the time of the last renewal.
-    renewed_at: Cell<Index>,
+    index_at_renewal: Cell<Index>,
 }
 
 impl InMemoryMember {
@@ -89,7 +89,8 @@ impl MachineContext<Halt> for InMemoryMember {
         if let Effect::Respond { response: MachineResponse::Renewal(renewal), .. } = &effect {
             self.renewals.borrow_mut().push(*renewal);
             let published = self.published.borrow();
-            self.renewed_at.set(published.as_ref().expect("the engine is open").applied.index);
+            self.index_at_renewal
+                .set(published.as_ref().expect("the engine is open").applied.index);
         }
         if let Effect::Publish(published) = effect {
             self.published.replace(Some(Arc::clone(published)));
@@ -187,35 +188,35 @@ impl Subject for InMemoryMember {
 
 /// Returns the commands of the test log, which cover puts, a delete, leases and a compaction.
 fn commands() -> Vec<Command> {
-    let none = Command::default;
+    let empty_command = Command::default;
     let put = |key: &'static str, lease| {
         let value = Bytes::from_static(b"value");
         let put = PutRequest { key: key.into(), value, lease, ..PutRequest::default() };
-        Command { put: Some(put), ..none() }
+        Command { put: Some(put), ..empty_command() }
     };
     let delete = DeleteRangeRequest { key: "b".into(), ..DeleteRangeRequest::default() };
     let compaction = CompactionRequest { revision: 7, ..CompactionRequest::default() };
     vec![
         put("a", 0),
         put("b", 0),
-        Command { lease_grant: Some(LeaseGrantRequest { id: 7, ttl: 60 }), ..none() },
+        Command { lease_grant: Some(LeaseGrantRequest { id: 7, ttl: 60 }), ..empty_command() },
         put("c", 7),
         put("a", 0),
         // This put is refused, because its lease does not exist.
         put("d", 8),
-        Command { delete_range: Some(delete), ..none() },
+        Command { delete_range: Some(delete), ..empty_command() },
         put("a", 7),
         put("e", 0),
-        Command { compaction: Some(compaction), ..none() },
+        Command { compaction: Some(compaction), ..empty_command() },
         put("b", 0),
-        Command { lease_revoke: Some(LeaseRevokeRequest { id: 7 }), ..none() },
+        Command { lease_revoke: Some(LeaseRevokeRequest { id: 7 }), ..empty_command() },
         put("a", 0),
         put("e", 0),
     ]
 }
 
 #[test]
-fn etcds_machine_passes_the_suite() {
+fn the_etcd_state_machine_passes_the_contract_suite() {
     suite::run::<InMemoryMember>();
 }
 
@@ -244,7 +245,7 @@ fn apply(member: &InMemoryMember, machine: &mut EtcdMachine<Halt>, command: &Com
 
 /// Creates a new leader that has proposed a lease checkpoint, and has then received a keep-alive
 /// for that lease. The keep-alive is blocked until the checkpoint is cleared.
-fn with_blocked_keep_alive() -> (InMemoryMember, EtcdMachine<Halt>) {
+fn leader_with_blocked_keep_alive() -> (InMemoryMember, EtcdMachine<Halt>) {
     let mut member = InMemoryMember::create();
     let mut machine = member.open();
     let version = Version { major: 3, minor: 7, patch: 0 };
@@ -262,7 +263,7 @@ fn with_blocked_keep_alive() -> (InMemoryMember, EtcdMachine<Halt>) {
 
 #[test]
 fn a_keep_alive_completes_once_the_earlier_checkpoint_is_removed() {
-    let (member, mut machine) = with_blocked_keep_alive();
+    let (member, mut machine) = leader_with_blocked_keep_alive();
     let proposed = member.proposed.take();
     assert_eq!(proposed[1..], [Machine::clear_checkpoint(LeaseId(7))]);
     for command in &proposed {
@@ -274,7 +275,7 @@ fn a_keep_alive_completes_once_the_earlier_checkpoint_is_removed() {
 
 #[test]
 fn a_blocked_keep_alive_is_refused_when_the_leader_steps_down() {
-    let (member, mut machine) = with_blocked_keep_alive();
+    let (member, mut machine) = leader_with_blocked_keep_alive();
     machine.set_leading(member.context(), None).unwrap();
     assert_eq!(member.renewals.take(), [RenewalOutcome::NotPrimary]);
 }
@@ -395,7 +396,7 @@ fn run_with_keep_alive(
     run_applier(&environment, &mut applier, environment.applier.work.take()).expect("no faults");
     let renewals = environment.member.renewals.take();
     assert_eq!(renewals.len(), 1);
-    (renewals[0], environment.member.renewed_at.get().0)
+    (renewals[0], environment.member.index_at_renewal.get().0)
 }
 
 fn entries(indexes: RangeInclusive<u64>, command: &Command) -> Work {
@@ -417,7 +418,7 @@ fn keep_alive() -> Work {
 
 #[test]
 fn a_keep_alive_overtakes_puts_and_other_requests() {
-    let list_leases = Work::Request(MachineRequest::Leases { ticket: Ticket(2) });
+    let list_leases = Work::Request(MachineRequest::ListLeases { ticket: Ticket(2) });
     let batch = vec![puts(2..=3), list_leases, puts(4..=5), keep_alive()];
     assert_eq!(
         run_with_keep_alive(batch, Vec::new(), 0),
@@ -448,7 +449,7 @@ fn a_keep_alive_completes_during_a_large_delete_unless_its_lease_is_revoked_next
         let revoke =
             Command { lease_revoke: Some(LeaseRevokeRequest { id }), ..Command::default() };
         let mut batch = Vec::from_iter((2..=200).map(put));
-        batch.push(Work::Request(MachineRequest::Leases { ticket: Ticket(2) }));
+        batch.push(Work::Request(MachineRequest::ListLeases { ticket: Ticket(2) }));
         batch.push(entries(201..=201, &deletion));
         let queued = vec![entries(202..=202, &revoke), keep_alive()];
         assert_eq!(run_with_keep_alive(batch, queued, 0), expected);
@@ -485,8 +486,8 @@ fn only_key_writes_can_be_overtaken() {
         command.header.get_or_insert_default().id = 1;
         let data = state::encode(&command);
         let entry = Entry { kind: EntryKind::Normal, term: Term(2), index: Index(1), data };
-        let writes =
+        let is_key_write =
             command.put.is_some() || command.delete_range.is_some() || command.txn.is_some();
-        assert_eq!(EtcdMachine::<Halt>::can_be_overtaken(&entry), writes, "{command:?}");
+        assert_eq!(EtcdMachine::<Halt>::can_be_overtaken(&entry), is_key_write, "{command:?}");
     }
 }

@@ -191,22 +191,24 @@ impl<O: Owner> OwnerQueue<O> for BlockingQueue<O> {
         let mut state = self.state.lock();
         let deadline = owner.deadline();
         // An aborted queue does not take the owner back, and returns it to be dropped.
-        let broken = state.queue.put_back(owner);
+        let rejected_owner = state.queue.put_back(owner);
         // The worker thread sleeps until the deadline that it last saw. The thread that borrowed
         // the owner may have set an earlier one.
-        let is_sooner = match (deadline, state.asleep_until) {
+        let has_earlier_deadline = match (deadline, state.asleep_until) {
             (Some(deadline), Some(until)) => until.is_none_or(|until| deadline < until),
             _ => false,
         };
         // A closed queue also wakes the worker thread, which can exit only after the owner has been
         // put back.
-        if broken.is_none() && (is_sooner || state.queue.is_closed() || state.queue.has_work()) {
+        if rejected_owner.is_none()
+            && (has_earlier_deadline || state.queue.is_closed() || state.queue.has_work())
+        {
             self.notify(state);
         } else {
             drop(state);
         }
         // Dropping an owner may take time, so it happens after the lock is released.
-        drop(broken);
+        drop(rejected_owner);
     }
 }
 

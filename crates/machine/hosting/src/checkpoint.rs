@@ -58,7 +58,7 @@ pub fn store(
         checkpoint.bytes += chunk.len() as u64;
         Ok(())
     };
-    put(&encode(marker))?;
+    put(&encode_first_chunk(marker))?;
     let (mut content, mut buffer) = (SnapshotEncoder::new(records), BytesMut::new());
     while let Some(block) = content.next_chunk()? {
         buffer.put(block);
@@ -90,7 +90,7 @@ pub fn read(
         let detail = format!("its checkpoint has format {version}; upgrade this member");
         return Err(Fault::new(FaultKind::Refused, detail));
     }
-    let marker = decode(&first).filter(|marker| marker.position == checkpoint.position);
+    let marker = decode_first_chunk(&first).filter(|marker| marker.position == checkpoint.position);
     Ok((marker.ok_or_else(|| reader.damaged("its first piece has changed"))?, reader))
 }
 
@@ -129,9 +129,9 @@ impl CheckpointReader<'_> {
         Ok(Some(chunk))
     }
 
-    fn damaged(&self, what: &str) -> Fault {
+    fn damaged(&self, problem: &str) -> Fault {
         let index = self.checkpoint.position.index;
-        Fault::new(FaultKind::Damaged, format!("the checkpoint at index {index}: {what}"))
+        Fault::new(FaultKind::Damaged, format!("the checkpoint at index {index}: {problem}"))
     }
 }
 
@@ -142,7 +142,7 @@ impl Source for CheckpointReader<'_> {
 }
 
 /// Encodes the first chunk, which contains the checkpoint's log position and membership.
-fn encode(Marker { position, conf_state }: &Marker) -> Vec<u8> {
+fn encode_first_chunk(Marker { position, conf_state }: &Marker) -> Vec<u8> {
     let ConfState { voters, learners, voters_outgoing, learners_next, auto_leave } = conf_state;
     let mut chunk = MAGIC.to_vec();
     chunk.put_u8(VERSION);
@@ -159,23 +159,23 @@ fn encode(Marker { position, conf_state }: &Marker) -> Vec<u8> {
 }
 
 /// Decodes the first chunk. Returns `None` if it is corrupt or has another format version.
-fn decode(chunk: &[u8]) -> Option<Marker> {
-    let (checked, checksum) = chunk.split_last_chunk::<4>()?;
-    if crc32c::crc32c(checked) != u32::from_le_bytes(*checksum) {
+fn decode_first_chunk(chunk: &[u8]) -> Option<Marker> {
+    let (body, checksum) = chunk.split_last_chunk::<4>()?;
+    if crc32c::crc32c(body) != u32::from_le_bytes(*checksum) {
         return None;
     }
-    let mut rest = checked.strip_prefix(MAGIC)?.strip_prefix(&[VERSION])?;
+    let mut rest = body.strip_prefix(MAGIC)?.strip_prefix(&[VERSION])?;
     let (term, index) = (Term(rest.try_get_u64_le().ok()?), Index(rest.try_get_u64_le().ok()?));
     let auto_leave = rest.try_get_u8().ok()? != 0;
-    let mut list = || -> Option<Vec<NodeId>> {
+    let mut read_id_list = || -> Option<Vec<NodeId>> {
         let count = rest.try_get_u32_le().ok()?;
         (0..count).map(|_| rest.try_get_u64_le().ok().map(NodeId)).collect()
     };
     let conf_state = ConfState {
-        voters: list()?,
-        learners: list()?,
-        voters_outgoing: list()?,
-        learners_next: list()?,
+        voters: read_id_list()?,
+        learners: read_id_list()?,
+        voters_outgoing: read_id_list()?,
+        learners_next: read_id_list()?,
         auto_leave,
     };
     rest.is_empty().then_some(Marker { position: Position { term, index }, conf_state })

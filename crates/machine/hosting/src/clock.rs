@@ -26,8 +26,8 @@ impl Clock {
 /// Returns the wall-clock time in milliseconds since the Unix epoch. Unlike [`Clock`], it is
 /// comparable across restarts, but it can be wrong or jump.
 pub fn unix_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// An interruptible sleep between the rounds of a background thread. Closing it stops the thread's

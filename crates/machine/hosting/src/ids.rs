@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_a_millisecond_later_generates_higher_ids() {
+    fn a_generator_started_a_millisecond_later_generates_higher_ids() {
         let (first, second) =
             (RequestIdGenerator::new(NodeId(1), 5), RequestIdGenerator::new(NodeId(1), 6));
         let last = (0..255).map(|_| first.next_id()).last();

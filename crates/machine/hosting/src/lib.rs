@@ -23,16 +23,16 @@
 mod blocking;
 pub mod checkpoint;
 mod clock;
-mod glue;
 mod ids;
+mod pipeline_support;
 mod snapshot_format;
 mod spool;
 mod waiters;
 
 pub use blocking::{BlockingQueue, CLIENT_WORK_MAX, FRAME_WORK_MAX, STATE_WORK_MAX};
 pub use clock::{Clock, Sleeper, unix_ms};
-pub use glue::{catch_panic, panic_message, read_entries, transport_lane};
 pub use ids::{RequestIdGenerator, entropy};
+pub use pipeline_support::{catch_panic, panic_message, read_entries, transport_lane};
 pub use snapshot_format::{SnapshotDecoder, SnapshotEncoder};
 pub use spool::{ChunkReader, Spool, SpoolConversion};
 pub use waiters::Waiters;

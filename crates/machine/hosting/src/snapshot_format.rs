@@ -111,14 +111,14 @@ impl Source for SnapshotEncoder {
 }
 
 /// Reads snapshot content block by block, and verifies it.
-pub(crate) struct SnapshotBlocks<R> {
+pub(crate) struct SnapshotBlockReader<R> {
     reader: R,
     checksum: u32,
     count: u64,
     has_read_magic: bool,
 }
 
-impl<R: Read> SnapshotBlocks<R> {
+impl<R: Read> SnapshotBlockReader<R> {
     /// Creates a reader. `reader` must be at the start of the content.
     pub(crate) fn new(reader: R) -> Self {
         Self { reader, checksum: 0, count: 0, has_read_magic: false }
@@ -134,7 +134,7 @@ impl<R: Read> SnapshotBlocks<R> {
             let mut magic = [0; MAGIC.len()];
             self.reader.read_exact(&mut magic)?;
             if magic != MAGIC {
-                return Err(damaged("the content does not begin like a snapshot"));
+                return Err(invalid_data("the content does not begin like a snapshot"));
             }
             self.has_read_magic = true;
         }
@@ -143,24 +143,24 @@ impl<R: Read> SnapshotBlocks<R> {
         let mut header = &header[..];
         let (length, checksum) = (header.get_u32_le(), header.get_u32_le());
         if length > BLOCK_BYTES_MAX {
-            return Err(damaged("a block is larger than the limit"));
+            return Err(invalid_data("a block is larger than the limit"));
         }
-        let is_end = length == 0;
-        let body = self.read_body(if is_end { 8 } else { u64::from(length) })?;
+        let is_trailer = length == 0;
+        let body = self.read_body(if is_trailer { 8 } else { u64::from(length) })?;
         self.checksum = crc32c::crc32c_append(self.checksum, &body);
         if self.checksum != checksum {
-            return Err(damaged("a checksum does not match"));
+            return Err(invalid_data("a checksum does not match"));
         }
-        if !is_end {
+        if !is_trailer {
             // `count_records` also validates all record lengths. A received snapshot is read to its
             // end before the Raft node is notified, so a damaged one never reaches the engine.
-            self.count += count(&body)?;
+            self.count += count_records(&body)?;
             return Ok(Some(body.into()));
         }
         if (&body[..]).get_u64_le() == self.count {
             Ok(None)
         } else {
-            Err(damaged("records are missing"))
+            Err(invalid_data("records are missing"))
         }
     }
 
@@ -184,10 +184,10 @@ impl<R: Read> SnapshotBlocks<R> {
 }
 
 /// Counts the records in a block.
-fn count(mut block: &[u8]) -> io::Result<u64> {
+fn count_records(mut block: &[u8]) -> io::Result<u64> {
     let mut count = 0;
     while !block.is_empty() {
-        split_record(&mut block).ok_or_else(|| damaged("a record is cut off"))?;
+        split_record(&mut block).ok_or_else(|| invalid_data("a record is cut off"))?;
         count += 1;
     }
     Ok(count)
@@ -205,13 +205,13 @@ fn split_record<'a>(block: &mut &'a [u8]) -> Option<(u8, &'a [u8], &'a [u8])> {
     Some((table, key, value))
 }
 
-fn damaged(what: &'static str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
+fn invalid_data(problem: &'static str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, problem)
 }
 
 /// Decodes snapshot content into records, for installing them in an engine.
 pub struct SnapshotDecoder<R> {
-    blocks: SnapshotBlocks<R>,
+    blocks: SnapshotBlockReader<R>,
     /// The records of the current block that have not been returned yet.
     records: VecDeque<(Table, Bytes, Bytes)>,
     /// The tables that the snapshot may contain. A record of any other table is an error.
@@ -223,7 +223,7 @@ pub struct SnapshotDecoder<R> {
 impl<R: Read> SnapshotDecoder<R> {
     /// Creates a decoder. `reader` must be at the start of the content.
     pub fn new(name: String, reader: R, tables: &'static [Table]) -> Self {
-        Self { blocks: SnapshotBlocks::new(reader), records: VecDeque::new(), tables, name }
+        Self { blocks: SnapshotBlockReader::new(reader), records: VecDeque::new(), tables, name }
     }
 
     /// Decodes the records of a verified block, and appends them to `self.records`.
@@ -231,7 +231,8 @@ impl<R: Read> SnapshotDecoder<R> {
         let mut rest = &block[..];
         while let Some((id, key, value)) = split_record(&mut rest) {
             let table = self.tables.iter().find(|table| table.id == id);
-            let table = *table.ok_or_else(|| damaged("a record belongs to an unknown table"))?;
+            let table =
+                *table.ok_or_else(|| invalid_data("a record belongs to an unknown table"))?;
             self.records.push_back((table, block.slice_ref(key), block.slice_ref(value)));
         }
         Ok(())
@@ -247,8 +248,11 @@ impl<R: Read> Records for SnapshotDecoder<R> {
                 Ok(None) => return Ok(None),
                 Err(error) => Err(error),
             };
-            let what = |error: io::Error| error.to_string();
-            read.map_err(|error| Fault::Corrupt { file: self.name.clone(), what: what(error) })?;
+            let describe = |error: io::Error| error.to_string();
+            read.map_err(|error| Fault::Corrupt {
+                file: self.name.clone(),
+                what: describe(error),
+            })?;
         }
         Ok(self.records.pop_front())
     }

@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 use transport::{Source, UnreadableSnapshot};
 use units::Index;
 
-use crate::snapshot_format::{BlockEncoder, SnapshotBlocks, SnapshotDecoder};
+use crate::snapshot_format::{BlockEncoder, SnapshotBlockReader, SnapshotDecoder};
 
 /// The extension of a received snapshot's file. If such a file exists at startup, the member
 /// stopped before installing it, and the file is removed.
@@ -127,7 +127,7 @@ impl Spool {
         free_bytes: &dyn Fn() -> u64,
     ) -> Result<SpoolTicket, UnreadableSnapshot> {
         let ticket = self.acquire().map_err(|error| UnreadableSnapshot(error.to_string()))?;
-        match self.write(ticket, source, free_bytes) {
+        match self.write_snapshot(ticket, source, free_bytes) {
             Ok(()) => Ok(ticket),
             Err(error) => {
                 self.discard(ticket);
@@ -237,14 +237,15 @@ impl Spool {
     }
 
     /// Copies a snapshot from `source` to its file while verifying it, and makes the file durable.
-    fn write(
+    fn write_snapshot(
         &self,
         ticket: SpoolTicket,
         source: &mut dyn Source,
         free_bytes: &dyn Fn() -> u64,
     ) -> io::Result<()> {
         let copy = LimitedFile::create(&self.received_path(ticket), self.bytes_max, free_bytes)?;
-        let mut blocks = SnapshotBlocks::new(TeeReader { source: ChunkReader::new(source), copy });
+        let mut blocks =
+            SnapshotBlockReader::new(TeeReader { source: ChunkReader::new(source), copy });
         while blocks.next()?.is_some() {}
         let mut tee = blocks.into_inner();
         // The transport confirms that a snapshot is complete only when it is read to its end.
@@ -363,7 +364,7 @@ impl Drop for SpoolConversion<'_> {
 fn remove_directory(path: &Path) -> io::Result<()> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
+        result => result,
     }
 }
 

@@ -135,7 +135,7 @@ impl<T> Waiters<T> {
                 continue;
             };
             let response = (waiter.sender, response);
-            match batches.iter().position(|(known, _)| known.id() == runtime.id()) {
+            match batches.iter().position(|(batch_runtime, _)| batch_runtime.id() == runtime.id()) {
                 Some(position) => batches[position].1.0.push(response),
                 None => batches.push((runtime, ResponseBatch(vec![response]))),
             }

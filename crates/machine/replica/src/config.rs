@@ -75,7 +75,7 @@ impl Config {
     }
 
     /// Returns the consensus settings for the member `id`. `seed` randomizes election timeouts.
-    pub(crate) fn consensus(&self, id: NodeId, seed: u64) -> consensus::Config {
+    pub(crate) fn consensus_config(&self, id: NodeId, seed: u64) -> consensus::Config {
         consensus::Config {
             id,
             heartbeat: self.heartbeat,

@@ -70,7 +70,7 @@ impl<M: BasicMachine> Replica<M> {
         // Request IDs start at a random value. Otherwise an entry from before a restart could have
         // the ID of a new request, and complete that request when it is replayed.
         let (clock, ids) = (Clock::start(), RequestIdGenerator::random(id));
-        let consensus = consensus(clock.now(), config.consensus(id, entropy()), start);
+        let consensus = consensus(clock.now(), config.consensus_config(id, entropy()), start);
         assert!(!consensus.has_journal(), "a replica cannot run a consensus with a journal");
         let mut node = Node::new(
             node::Config { id, first_read: ReadTicket(ids.next_id()), trim: config.trim },
@@ -117,12 +117,8 @@ impl<M: BasicMachine> Replica<M> {
             return Err(RequestError::TooLarge);
         }
         let ticket = Ticket(self.shared.ids.next_id());
-        let (command, urgency) = (Command::encode(ticket.0, command), ProposalPriority::Normal);
-        self.submit(
-            ticket,
-            Event::Propose { ticket, command, priority: urgency, required_term: None },
-        )
-        .await
+        let (command, priority) = (Command::encode(ticket.0, command), ProposalPriority::Normal);
+        self.submit(ticket, Event::Propose { ticket, command, priority, required_term: None }).await
     }
 
     /// Waits until this member's state machine reflects every command that completed anywhere in

@@ -164,7 +164,7 @@ impl MemoryDiskState {
         })
     }
 
-    fn check_write(&self, generation: u64) -> Result<(), Fault> {
+    fn check_writable(&self, generation: u64) -> Result<(), Fault> {
         self.check_generation(generation)?;
         self.injected_fault.clone().map_or(Ok(()), Err)
     }
@@ -190,8 +190,8 @@ impl LogImage {
     }
 
     fn term(&self, index: Index) -> Option<Term> {
-        let after = index.0.checked_sub(self.marker.position.index.0)?;
-        match after.checked_sub(1) {
+        let offset_from_marker = index.0.checked_sub(self.marker.position.index.0)?;
+        match offset_from_marker.checked_sub(1) {
             None => Some(self.marker.position.term),
             Some(slot) => self.entries.get(usize::try_from(slot).ok()?).map(|entry| entry.term),
         }
@@ -202,7 +202,7 @@ impl LogImage {
             LogChange::Entry(entry) => {
                 let kept_count = entry.index.0 - self.marker.position.index.0 - 1;
                 self.entries
-                    .truncate(usize::try_from(kept_count).expect("entries in memory are counted"));
+                    .truncate(usize::try_from(kept_count).expect("the entry count fits in usize"));
                 self.entries.push_back(entry);
             }
             LogChange::HardState(hard_state) => self.hard_state = hard_state,
@@ -235,7 +235,7 @@ impl LogImage {
 impl RaftLog for MemoryLog {
     fn append(&mut self, entries: &[Entry], hard_state: Option<HardState>) -> Result<(), Fault> {
         let mut state = self.disk.state();
-        state.check_write(self.generation)?;
+        state.check_writable(self.generation)?;
         for (nth, entry) in entries.iter().enumerate() {
             let (last, image) = (state.visible.last(), &state.visible);
             assert!(
@@ -261,19 +261,19 @@ impl RaftLog for MemoryLog {
 
     fn sync(&mut self) -> Result<(), Fault> {
         let mut state = self.disk.state();
-        state.check_write(self.generation)?;
+        state.check_writable(self.generation)?;
         state.persist_unsynced();
         Ok(())
     }
 
     fn trim(&mut self, marker: &Marker) -> Result<(), Fault> {
         let mut state = self.disk.state();
-        state.check_write(self.generation)?;
+        state.check_writable(self.generation)?;
         let Position { term, index } = marker.position;
         if index <= state.visible.marker.position.index {
             return Ok(());
         }
-        assert_eq!(state.visible.term(index), Some(term), "a marker names an entry that is held");
+        assert_eq!(state.visible.term(index), Some(term), "the trim marker does not match the log");
         state.persist_unsynced();
         state.durable.trim(marker);
         state.visible.trim(marker);
@@ -282,7 +282,7 @@ impl RaftLog for MemoryLog {
 
     fn install(&mut self, marker: &Marker) -> Result<(), Fault> {
         let mut state = self.disk.state();
-        state.check_write(self.generation)?;
+        state.check_writable(self.generation)?;
         let commit = state.visible.hard_state.commit;
         assert!(marker.position.index >= commit, "{marker:?} is below the commit index {commit}");
         state.persist_unsynced();
@@ -311,28 +311,29 @@ impl Drop for MemoryLog {
 
 impl LogReader for MemoryLogReader {
     fn read(&self, first: Index, last: Index, bytes_max: usize) -> Result<Vec<Entry>, ReadError> {
-        assert!(first <= last, "{first} to {last} is no range");
+        assert!(first <= last, "invalid range: {first} to {last}");
         let state = self.disk.state();
         state.check_generation(self.generation)?;
         let image = &state.visible;
-        let begin = image.marker.position.index.next();
-        if first < begin {
-            return Err(ReadError::Trimmed { first: begin });
+        let first_readable = image.marker.position.index.next();
+        if first < first_readable {
+            return Err(ReadError::Trimmed { first: first_readable });
         }
         if first > image.last().index {
             return Err(ReadError::Missing { last: image.last().index });
         }
-        let skipped = usize::try_from(first.0 - begin.0).expect("entries in memory are counted");
-        let mut found = Vec::new();
+        let skipped =
+            usize::try_from(first.0 - first_readable.0).expect("the entry count fits in usize");
+        let mut entries = Vec::new();
         let mut bytes: usize = 0;
         for entry in image.entries.range(skipped..).take_while(|entry| entry.index <= last) {
             bytes = bytes.saturating_add(entry.data.len());
-            if bytes > bytes_max && !found.is_empty() {
+            if bytes > bytes_max && !entries.is_empty() {
                 break;
             }
-            found.push(entry.clone());
+            entries.push(entry.clone());
         }
-        Ok(found)
+        Ok(entries)
     }
 
     fn bounds(&self) -> (Index, Index) {
@@ -341,6 +342,6 @@ impl LogReader for MemoryLogReader {
     }
 }
 
-fn foreign_fault(what: &str) -> Fault {
-    Fault::Foreign { directory: "memory".to_string(), what: what.to_string() }
+fn foreign_fault(reason: &str) -> Fault {
+    Fault::Foreign { directory: "memory".to_string(), what: reason.to_string() }
 }

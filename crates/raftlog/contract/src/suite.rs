@@ -114,7 +114,7 @@ fn open_log(subject: &impl Subject) -> Opened {
 
 /// Appends the entries and the hard state, and syncs the log.
 #[track_caller]
-fn store(log: &mut dyn RaftLog, entries: &[Entry], hard_state: Option<HardState>) {
+fn append_and_sync(log: &mut dyn RaftLog, entries: &[Entry], hard_state: Option<HardState>) {
     log.append(entries, hard_state).expect("appends");
     log.sync().expect("syncs");
 }
@@ -156,7 +156,7 @@ fn marker(term: u64, index: u64) -> Marker {
 }
 
 /// Returns all readable entries.
-fn contents(reader: &dyn LogReader) -> Vec<Entry> {
+fn read_all_entries(reader: &dyn LogReader) -> Vec<Entry> {
     let (first, last) = reader.bounds();
     if first > last {
         return Vec::new();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
-use home::{Home, Watermark};
+use home::{StorageDir, Watermark};
 use parking_lot::{Mutex, MutexGuard};
 use raftlog::{Fault, Identity, LogReader, Marker, Opened, RaftLog, WriteCost};
 use units::{Entry, HardState, Index, Position};
@@ -62,7 +62,7 @@ pub(crate) struct SharedLog<S> {
     /// Locked only for in-memory operations and for reading one chunk, never during a sync.
     state: Mutex<KeyedLogState>,
     /// Keeps the log's directory locked. Declared last, so that it is dropped after the store.
-    _home: Home,
+    _storage_dir: StorageDir,
 }
 
 impl<S: KeyValueStore> KeyedLog<S> {
@@ -73,7 +73,7 @@ impl<S: KeyValueStore> KeyedLog<S> {
     /// Returns [`Fault::Foreign`] if the directory contains something else, and [`Fault::Corrupt`]
     /// or [`Fault::Io`] if its `log` file cannot be read.
     pub fn exists(directory: &Path) -> Result<bool, Fault> {
-        Home::has_content(directory, S::KIND).map_err(to_log_fault)
+        StorageDir::has_content(directory, S::KIND).map_err(to_log_fault)
     }
 
     /// Creates an empty log and opens it. The directory must be empty or not exist.
@@ -109,12 +109,12 @@ impl<S: KeyValueStore> KeyedLog<S> {
             watermark,
             store,
             store_dir,
-            home,
+            storage_dir,
         } = loaded;
         let (runs, last, end) = (state.term_runs(), state.last(), state.first_unwritten());
         let state = Mutex::new(state);
         let log = Self {
-            shared: Arc::new(SharedLog { store, store_dir, state, _home: home }),
+            shared: Arc::new(SharedLog { store, store_dir, state, _storage_dir: storage_dir }),
             watermark,
             group_count,
             marker: marker.clone(),
@@ -130,7 +130,7 @@ impl<S: KeyValueStore> KeyedLog<S> {
 
     /// Runs an operation unless an earlier one failed. After a fault, every operation returns that
     /// fault.
-    fn unless_failed(
+    fn run_unless_failed(
         &mut self,
         operation: impl FnOnce(&mut Self) -> Result<(), home::Fault>,
     ) -> Result<(), Fault> {
@@ -233,7 +233,7 @@ impl<S> SharedLog<S> {
 
 impl<S: KeyValueStore> RaftLog for KeyedLog<S> {
     fn append(&mut self, entries: &[Entry], hard_state: Option<HardState>) -> Result<(), Fault> {
-        self.unless_failed(|log| {
+        self.run_unless_failed(|log| {
             let mut state = log.shared.state();
             if let Some(first) = entries.first().map(|entry| entry.index) {
                 let (last, commit) = (state.last().index, log.hard_state.commit);
@@ -258,7 +258,7 @@ impl<S: KeyValueStore> RaftLog for KeyedLog<S> {
     }
 
     fn sync(&mut self) -> Result<(), Fault> {
-        self.unless_failed(|log| log.flush(None))
+        self.run_unless_failed(|log| log.flush(None))
     }
 
     fn trim(&mut self, marker: &Marker) -> Result<(), Fault> {
@@ -266,12 +266,12 @@ impl<S: KeyValueStore> RaftLog for KeyedLog<S> {
         if index <= self.marker.position.index {
             return Ok(());
         }
-        self.unless_failed(|log| {
+        self.run_unless_failed(|log| {
             let (stored_term, generation, first) = {
                 let state = log.shared.state();
                 (state.term(index), state.generation, state.first())
             };
-            assert_eq!(stored_term, Some(term), "a marker names an entry that is held");
+            assert_eq!(stored_term, Some(term), "the trim marker does not match the log");
             log.hard_state.commit = log.hard_state.commit.max(index);
             // The marker must be durable before entries are removed. Otherwise a crash could leave
             // a gap between the marker and the first entry.
@@ -285,7 +285,7 @@ impl<S: KeyValueStore> RaftLog for KeyedLog<S> {
     }
 
     fn install(&mut self, marker: &Marker) -> Result<(), Fault> {
-        self.unless_failed(|log| {
+        self.run_unless_failed(|log| {
             let (index, commit) = (marker.position.index, log.hard_state.commit);
             assert!(index >= commit, "{marker:?} is below the commit index {commit}");
             log.hard_state.commit = index;
@@ -321,6 +321,6 @@ impl<S: KeyValueStore> Drop for KeyedLog<S> {
             // The panic may have interrupted a change and left the state inconsistent.
             return;
         }
-        let _unacknowledged = self.unless_failed(|log| log.flush(None));
+        let _unacknowledged = self.run_unless_failed(|log| log.flush(None));
     }
 }

@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
-use home::{Fault, Home, Watermark, sync_recursively};
+use home::{Fault, StorageDir, Watermark, sync_recursively};
 use raftlog::{Identity, Marker};
 use units::{HardState, Index, Position, Term};
 
@@ -31,7 +31,7 @@ pub(crate) struct LoadedLog<S> {
     /// The directory of the store.
     pub(crate) store_dir: PathBuf,
     /// The log's directory, which stays locked until this value is dropped.
-    pub(crate) home: Home,
+    pub(crate) storage_dir: StorageDir,
 }
 
 /// Creates an empty log.
@@ -40,12 +40,12 @@ pub(crate) fn create<S: KeyValueStore>(
     identity: Identity,
     options: &S::Options,
 ) -> Result<LoadedLog<S>, Fault> {
-    let mut home = Home::open(directory, S::KIND)?;
-    if home.current().is_some() {
-        return Err(foreign(directory, "it already contains a log"));
+    let mut storage_dir = StorageDir::open(directory, S::KIND)?;
+    if storage_dir.current().is_some() {
+        return Err(foreign_fault(directory, "it already contains a log"));
     }
-    let dir = home.create_next()?;
-    let store_dir = dir.path().join(STORE_DIR);
+    let content_dir = storage_dir.create_next()?;
+    let store_dir = content_dir.path().join(STORE_DIR);
     let store = S::create(&store_dir, options)?;
     let (generation, marker) = (LogGeneration::default(), Marker::default());
     let puts = vec![
@@ -55,9 +55,9 @@ pub(crate) fn create<S: KeyValueStore>(
     ];
     store.write(WriteGroup { puts, deleted: None })?;
     sync_recursively(&store_dir)?;
-    let watermark = Watermark::create(&dir.path().join(WATERMARK_FILE), FIRST_GROUP)?;
+    let watermark = Watermark::create(&content_dir.path().join(WATERMARK_FILE), FIRST_GROUP)?;
     // This marks the log as complete, so everything in it must already be durable.
-    home.advance()?;
+    storage_dir.advance()?;
     let state = KeyedLogState::empty(generation, Position::default());
     let (hard_state, group_count) = (HardState::default(), FIRST_GROUP);
     Ok(LoadedLog {
@@ -69,7 +69,7 @@ pub(crate) fn create<S: KeyValueStore>(
         watermark,
         store,
         store_dir,
-        home,
+        storage_dir,
     })
 }
 
@@ -78,22 +78,22 @@ pub(crate) fn open<S: KeyValueStore>(
     directory: &Path,
     options: &S::Options,
 ) -> Result<LoadedLog<S>, Fault> {
-    // Check first, because `Home::open` would create a missing directory.
-    if !Home::has_content(directory, S::KIND)? {
-        return Err(foreign(directory, "it contains no log"));
+    // Check first, because `StorageDir::open` would create a missing directory.
+    if !StorageDir::has_content(directory, S::KIND)? {
+        return Err(foreign_fault(directory, "it contains no log"));
     }
-    let home = Home::open(directory, S::KIND)?;
-    let Some(dir) = home.current() else {
-        return Err(foreign(directory, "it contains no log"));
+    let storage_dir = StorageDir::open(directory, S::KIND)?;
+    let Some(content_dir) = storage_dir.current() else {
+        return Err(foreign_fault(directory, "it contains no log"));
     };
-    let watermark = Watermark::open(&dir.path().join(WATERMARK_FILE))?;
-    let store_dir = dir.path().join(STORE_DIR);
+    let watermark = Watermark::open(&content_dir.path().join(WATERMARK_FILE))?;
+    let store_dir = content_dir.path().join(STORE_DIR);
     let store = S::open(&store_dir, options)?;
     let metadata = LogMetadata::read(&store, &store_dir, &watermark)?;
     let state = load_terms(&store, &store_dir, &metadata)?;
     let LogMetadata { group_count, identity, marker, hard_state, .. } = metadata;
     check_consistency(&state, &marker, hard_state)
-        .map_err(|what| Fault::corrupt(&store_dir, what))?;
+        .map_err(|reason| Fault::corrupt(&store_dir, reason))?;
     // Delete any entries of earlier generations that an interrupted install left behind.
     let start = Index(0);
     store.remove(
@@ -109,12 +109,12 @@ pub(crate) fn open<S: KeyValueStore>(
         watermark,
         store,
         store_dir,
-        home,
+        storage_dir,
     })
 }
 
-fn foreign(directory: &Path, what: &str) -> Fault {
-    Fault::Foreign { directory: directory.display().to_string(), what: what.to_string() }
+fn foreign_fault(directory: &Path, reason: &str) -> Fault {
+    Fault::Foreign { directory: directory.display().to_string(), what: reason.to_string() }
 }
 
 /// Everything that a log stores apart from its entries.
@@ -134,14 +134,14 @@ impl LogMetadata {
     ) -> Result<Self, Fault> {
         let group_count =
             watermark.check(store_dir, store.get(codec::GROUP_COUNT_KEY)?.as_deref())?;
-        let missing = |name: &[u8]| {
+        let missing_key_fault = |name: &[u8]| {
             let name = String::from_utf8_lossy(name);
             Fault::corrupt(store_dir, format!("its record `{name}` is missing"))
         };
         let identity = read_metadata(store, store_dir, codec::IDENTITY_KEY, codec::parse_identity)?;
-        let identity = identity.ok_or_else(|| missing(codec::IDENTITY_KEY))?;
+        let identity = identity.ok_or_else(|| missing_key_fault(codec::IDENTITY_KEY))?;
         let marker = read_metadata(store, store_dir, codec::MARKER_KEY, codec::parse_marker)?;
-        let (generation, marker) = marker.ok_or_else(|| missing(codec::MARKER_KEY))?;
+        let (generation, marker) = marker.ok_or_else(|| missing_key_fault(codec::MARKER_KEY))?;
         let hard_state =
             read_metadata(store, store_dir, codec::HARD_STATE_KEY, codec::parse_hard_state)?;
         let hard_state = hard_state.unwrap_or_default();
@@ -156,7 +156,7 @@ fn load_terms(
     store_dir: &Path,
     metadata: &LogMetadata,
 ) -> Result<KeyedLogState, Fault> {
-    let corrupt = |what: String| Fault::corrupt(store_dir, what);
+    let corrupt = |reason: String| Fault::corrupt(store_dir, reason);
     let mut state = KeyedLogState::empty(metadata.generation, metadata.marker.position);
     let mut is_first = true;
     store.scan(&codec::entry_key(metadata.generation, Index(0)), &mut |key, value| {

@@ -53,7 +53,7 @@ impl<S: KeyValueStore> KeyedLogReader<S> {
             state.check_readable(index)?;
             let entry = match index.0.checked_sub(state.first_unwritten().0) {
                 Some(offset) => state.unwritten_entries()
-                    [usize::try_from(offset).expect("counted in memory")]
+                    [usize::try_from(offset).expect("fits in usize")]
                 .clone(),
                 None => {
                     let term = state.term(index).expect("every entry in the log has a term");
@@ -78,15 +78,15 @@ impl<S: KeyValueStore> KeyedLogReader<S> {
         let entry = value.and_then(|bytes| codec::parse_entry(position.index, &bytes));
         entry.filter(|entry| entry.term == position.term).ok_or_else(|| {
             let Position { term, index } = position;
-            let what = format!("entry {index} of term {term} cannot be read back");
-            to_log_fault(home::Fault::corrupt(&self.shared.store_dir, what)).into()
+            let reason = format!("entry {index} of term {term} cannot be read back");
+            to_log_fault(home::Fault::corrupt(&self.shared.store_dir, reason)).into()
         })
     }
 }
 
 impl<S: KeyValueStore> LogReader for KeyedLogReader<S> {
     fn read(&self, first: Index, last: Index, bytes_max: usize) -> Result<Vec<Entry>, ReadError> {
-        assert!(first <= last, "{first} to {last} is no range");
+        assert!(first <= last, "invalid range: {first} to {last}");
         loop {
             let mut progress = ReadProgress { first, entries: Vec::new(), bytes: 0, bytes_max };
             let epoch = {

@@ -77,8 +77,8 @@ impl KeyedLogState {
         if index < self.first || index > self.last().index {
             return None;
         }
-        let after = self.term_runs.partition_point(|run| run.first <= index);
-        Some(self.term_runs[after - 1].term)
+        let next_run = self.term_runs.partition_point(|run| run.first <= index);
+        Some(self.term_runs[next_run - 1].term)
     }
 
     /// Registers the next entry found in the store while the log is being opened. The first call
@@ -152,7 +152,7 @@ impl KeyedLogState {
         assert!(from >= self.first, "a truncation at {from} is below entry {}", self.first);
         self.epoch += 1;
         let kept_count = from.0.saturating_sub(self.first_unwritten.0);
-        self.unwritten_entries.truncate(usize::try_from(kept_count).expect("counted in memory"));
+        self.unwritten_entries.truncate(usize::try_from(kept_count).expect("fits in usize"));
         self.first_unwritten = self.first_unwritten.min(from);
         while self.term_runs.back().is_some_and(|run| run.first >= from) {
             self.term_runs.pop_back();

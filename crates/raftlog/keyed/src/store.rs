@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::path::Path;
 
-use home::{Fault, HomeKind};
+use home::{Fault, StorageDirKind};
 
 use crate::codec::KEY_BYTES;
 
@@ -37,7 +37,7 @@ pub trait KeyValueStore: Send + Sync + Sized + 'static {
 
     /// The implementation's name and format version as stored on disk, and the file names to use in
     /// the log's directory.
-    const KIND: HomeKind;
+    const KIND: StorageDirKind;
 
     /// Whether a power failure can lose groups that the store had synced. If so, the log fsyncs its
     /// own group count after each write, so that it detects every such loss.

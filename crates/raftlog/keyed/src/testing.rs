@@ -35,13 +35,13 @@ macro_rules! suite {
         raftlog::suite!($crate::testing::Subject::<$store>::new($options));
 
         #[test]
-        fn a_directory_without_a_log_is_foreign() {
-            $crate::testing::a_directory_without_a_log_is_foreign::<$store>(&$options);
+        fn a_directory_without_a_log_is_rejected() {
+            $crate::testing::a_directory_without_a_log_is_rejected::<$store>(&$options);
         }
 
         #[test]
-        fn a_log_is_made_once() {
-            $crate::testing::a_log_is_made_once::<$store>(&$options);
+        fn a_log_cannot_be_created_twice() {
+            $crate::testing::a_log_cannot_be_created_twice::<$store>(&$options);
         }
 
         #[test]
@@ -50,8 +50,8 @@ macro_rules! suite {
         }
 
         #[test]
-        fn damage_is_never_shown() {
-            $crate::testing::damage_is_never_shown::<$store>(&$options);
+        fn corrupt_entries_are_never_returned() {
+            $crate::testing::corrupt_entries_are_never_returned::<$store>(&$options);
         }
     };
 }
@@ -62,17 +62,17 @@ macro_rules! suite {
 macro_rules! power_cuts {
     ($store:ty, $options:expr) => {
         #[test]
-        fn power_cuts_lose_no_synced_group_without_notice() {
+        fn power_cuts_never_silently_lose_synced_writes() {
             let disk = powercut::Disk::temporary();
             let (path, syncs) = (disk.path().join("member/log"), || disk.syncs());
             disk.record();
             let history = $crate::testing::LogHistory::record::<$store>(&path, &$options, &syncs);
             let crash = |log| disk.crash(powercut::LOSE_ALL, || drop(log));
-            let may_refuse = <$store as $crate::KeyValueStore>::CAN_LOSE_SYNCED_DATA;
+            let may_fail_to_open = <$store as $crate::KeyValueStore>::CAN_LOSE_SYNCED_DATA;
             powercut::check_recovery(&disk, |cut| {
                 match history.check::<$store>(&path, &$options, cut.image.syncs, &crash) {
                     Ok(()) => Ok(()),
-                    Err(raftlog::Fault::Corrupt { what, .. }) if may_refuse => Err(what),
+                    Err(raftlog::Fault::Corrupt { what, .. }) if may_fail_to_open => Err(what),
                     Err(fault) => panic!("{fault}"),
                 }
             });
@@ -159,7 +159,7 @@ fn expect_open_fault<S: KeyValueStore>(directory: &Path, options: &S::Options) -
 }
 
 /// A directory without a log is rejected with [`Fault::Foreign`], and left unmodified.
-pub fn a_directory_without_a_log_is_foreign<S: KeyValueStore>(options: &S::Options) {
+pub fn a_directory_without_a_log_is_rejected<S: KeyValueStore>(options: &S::Options) {
     let temp_dir = tempfile::tempdir().expect("creates a temporary directory");
     let directory = temp_dir.path().join("log");
     assert_eq!(KeyedLog::<S>::exists(&directory), Ok(false));
@@ -172,7 +172,7 @@ pub fn a_directory_without_a_log_is_foreign<S: KeyValueStore>(options: &S::Optio
 }
 
 /// A log cannot be created over an existing one.
-pub fn a_log_is_made_once<S: KeyValueStore>(options: &S::Options) {
+pub fn a_log_cannot_be_created_twice<S: KeyValueStore>(options: &S::Options) {
     let log = PopulatedLog::new::<S>(options);
     assert_eq!(KeyedLog::<S>::exists(&log.directory), Ok(true));
     let created = KeyedLog::<S>::create(&log.directory, IDENTITY, options);
@@ -194,7 +194,7 @@ pub fn a_reader_keeps_the_lock<S: KeyValueStore>(options: &S::Options) {
 }
 
 /// After a bit flip in any file, the log either reports a fault or returns correct entries.
-pub fn damage_is_never_shown<S: KeyValueStore>(options: &S::Options) {
+pub fn corrupt_entries_are_never_returned<S: KeyValueStore>(options: &S::Options) {
     let log = PopulatedLog::new::<S>(options);
     let intact = read_files(&log.directory);
     let mut detected = 0;
@@ -224,7 +224,7 @@ fn is_fully_readable<S: KeyValueStore>(directory: &Path, options: &S::Options) -
     let reader = opened.log.reader();
     for index in (1..=LAST_INDEX.0).map(Index) {
         match reader.read(index, index, 0) {
-            Ok(found) => assert_eq!(found, [entry(index)], "read a corrupt entry"),
+            Ok(entries) => assert_eq!(entries, [entry(index)], "read a corrupt entry"),
             Err(ReadError::Fault(Fault::Corrupt { .. })) => return false,
             Err(error) => panic!("{error}"),
         }
@@ -234,23 +234,23 @@ fn is_fully_readable<S: KeyValueStore>(directory: &Path, options: &S::Options) -
 
 /// Returns the path and content of every file under `directory`, recursively.
 fn read_files(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
-    let mut found = Vec::new();
+    let mut files = Vec::new();
     for entry in fs::read_dir(directory).expect("lists the directory") {
         let path = entry.expect("reads the directory entry").path();
         if path.is_dir() {
-            found.extend(read_files(&path));
+            files.extend(read_files(&path));
         } else {
             let content = fs::read(&path).expect("reads the file");
-            found.push((path, content));
+            files.push((path, content));
         }
     }
-    found
+    files
 }
 
 /// Restores the files in `intact`, and removes all other files under `directory`.
 fn restore(directory: &Path, intact: &[(PathBuf, Vec<u8>)]) {
     for (path, _) in read_files(directory) {
-        if intact.iter().all(|(known, _)| *known != path) {
+        if intact.iter().all(|(intact_path, _)| *intact_path != path) {
             fs::remove_file(path).expect("removes the file");
         }
     }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use home::{Fault, HomeKind};
+use home::{Fault, StorageDirKind};
 use keyedlog::{EntryKey, ScanCallback, WriteGroup};
 use rocksdb::{
     BlockBasedOptions, Cache, DB, DBCompressionType, ReadOptions, WriteBatch, WriteOptions,
@@ -56,8 +56,8 @@ pub struct RocksdbStore {
 impl keyedlog::KeyValueStore for RocksdbStore {
     type Options = Options;
 
-    const KIND: HomeKind =
-        HomeKind { owner: "raftlog-rocksdb", format: 1, marker: "log", content: "content" };
+    const KIND: StorageDirKind =
+        StorageDirKind { owner: "raftlog-rocksdb", format: 1, marker: "log", content: "content" };
 
     fn create(directory: &Path, options: &Options) -> Result<Self, Fault> {
         let database = store_rocksdb::create(directory, options.rocksdb_options())?;
@@ -87,26 +87,26 @@ impl keyedlog::KeyValueStore for RocksdbStore {
     }
 
     fn write(&self, group: WriteGroup) -> Result<(), Fault> {
-        let mut writes = WriteBatch::default();
+        let mut batch = WriteBatch::default();
         if let Some(keys) = group.deleted {
-            writes.delete_range(keys.start, keys.end);
+            batch.delete_range(keys.start, keys.end);
         }
         for (key, value) in group.puts {
-            writes.put(key, value);
+            batch.put(key, value);
         }
-        self.commit(writes)
+        self.commit(batch)
     }
 
     fn remove(&self, keys: Range<EntryKey>) -> Result<(), Fault> {
         if keys.is_empty() {
             return Ok(());
         }
-        let mut writes = WriteBatch::default();
-        writes.delete_range(keys.start, keys.end);
+        let mut batch = WriteBatch::default();
+        batch.delete_range(keys.start, keys.end);
         // Deleting files is durable immediately, so the range tombstone must be durable first.
         // Otherwise a power failure could bring back entries that precede a deleted file, and leave
         // a gap in the log.
-        self.commit(writes)?;
+        self.commit(batch)?;
         // This call treats the end key as inclusive, so stop just before the first key to keep.
         let removed = self.database.delete_file_in_range(keys.start, predecessor(keys.end));
         removed.map_err(|error| fault("removing files in", &self.path, &error))
@@ -126,10 +126,10 @@ fn predecessor(mut key: EntryKey) -> EntryKey {
 }
 
 impl RocksdbStore {
-    fn commit(&self, writes: WriteBatch) -> Result<(), Fault> {
+    fn commit(&self, batch: WriteBatch) -> Result<(), Fault> {
         let mut options = WriteOptions::default();
         options.set_sync(!self.skips_syncs);
-        store_rocksdb::write(&self.database, &self.path, writes, options)
+        store_rocksdb::write(&self.database, &self.path, batch, options)
     }
 }
 

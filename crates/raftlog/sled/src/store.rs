@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::path::Path;
 
-use home::{Fault, HomeKind, catch_damage};
+use home::{Fault, StorageDirKind, catch_damage};
 use keyedlog::{EntryKey, ScanCallback, WriteGroup};
 use store_sled::{SledDatabase, fault};
 
@@ -43,8 +43,8 @@ pub struct SledStore(SledDatabase);
 impl keyedlog::KeyValueStore for SledStore {
     type Options = Options;
 
-    const KIND: HomeKind =
-        HomeKind { owner: "raftlog-sled", format: 2, marker: "log", content: "content" };
+    const KIND: StorageDirKind =
+        StorageDirKind { owner: "raftlog-sled", format: 2, marker: "log", content: "content" };
 
     const CAN_LOSE_SYNCED_DATA: bool = true;
 

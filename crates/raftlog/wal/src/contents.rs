@@ -37,7 +37,7 @@ pub(crate) struct LogContents {
     segments: VecDeque<(Arc<Segment>, u64)>,
     first: Index,
     /// The position directly before `first`.
-    before: Position,
+    previous: Position,
     locations: VecDeque<EntryLocation>,
     /// Entries that are appended and not yet on disk.
     pending: Vec<Entry>,
@@ -91,11 +91,11 @@ impl SharedContents {
 
 impl LogContents {
     /// Creates a log without entries, whose next entry follows `previous`.
-    pub(crate) fn empty(before: Position) -> Self {
+    pub(crate) fn empty(previous: Position) -> Self {
         Self {
             segments: VecDeque::new(),
-            first: before.index.next(),
-            before,
+            first: previous.index.next(),
+            previous,
             locations: VecDeque::new(),
             pending: Vec::new(),
             term_runs: VecDeque::new(),
@@ -110,7 +110,7 @@ impl LogContents {
         let length = (self.locations.len() + self.pending.len()) as u64;
         match self.term_runs.back() {
             Some(run) => Position { term: run.term, index: Index(self.first.0 + length - 1) },
-            None => self.before,
+            None => self.previous,
         }
     }
 
@@ -123,8 +123,8 @@ impl LogContents {
         if index < self.first || index > self.last().index {
             return None;
         }
-        let after = self.term_runs.partition_point(|run| run.first <= index);
-        Some(self.term_runs[after - 1].term)
+        let next_run = self.term_runs.partition_point(|run| run.first <= index);
+        Some(self.term_runs[next_run - 1].term)
     }
 
     pub(crate) fn term_runs(&self) -> Vec<TermRun> {
@@ -162,21 +162,21 @@ impl LogContents {
 
     /// Removes the first segment and its entries.
     pub(crate) fn pop_segment(&mut self) -> Arc<Segment> {
-        assert!(self.segments.len() > 1, "the last segment is written to");
-        let (removed, _) = self.segments.pop_front().expect("there are several");
+        assert!(self.segments.len() > 1, "cannot remove the active segment");
+        let (removed, _) = self.segments.pop_front().expect("checked above");
         let in_segment = self
             .locations
             .iter()
             .take_while(|location| location.sequence() == removed.name.sequence);
-        let dropped = in_segment.count();
-        if dropped == 0 {
+        let dropped_count = in_segment.count();
+        if dropped_count == 0 {
             return removed;
         }
-        let last = Index(self.first.0 + dropped as u64 - 1);
+        let last = Index(self.first.0 + dropped_count as u64 - 1);
         let term = self.term(last).expect("the removed segment's last entry is still indexed");
-        self.before = Position { term, index: last };
+        self.previous = Position { term, index: last };
         self.first = last.next();
-        self.locations.drain(..dropped);
+        self.locations.drain(..dropped_count);
         if self.locations.is_empty() && self.pending.is_empty() {
             self.term_runs.clear();
         }
@@ -242,9 +242,9 @@ impl LogContents {
         }
         let last = last.min(end).min(Index(first.0.saturating_add(ENTRIES_MAX)));
         let (begin, end) = (self.slot_of(first), self.slot_of(last) + 1);
-        let written = self.locations.len();
+        let written_count = self.locations.len();
         let (mut spans, mut data_bytes_min): (Vec<ReadSpan>, u64) = (Vec::new(), 0);
-        for slot in begin..end.min(written) {
+        for slot in begin..end.min(written_count) {
             let (location, index) = (self.locations[slot], Index(self.first.0 + slot as u64));
             let term = self.term(index).expect("every entry in the log has a term");
             let (segment, segment_end) = self.segment(location.sequence());
@@ -268,14 +268,14 @@ impl LogContents {
                 return Ok((spans, Vec::new()));
             }
         }
-        let in_memory = begin.saturating_sub(written)..end.saturating_sub(written);
+        let in_memory = begin.saturating_sub(written_count)..end.saturating_sub(written_count);
         Ok((spans, self.pending[in_memory].to_vec()))
     }
 
     fn truncate(&mut self, from: Index) {
-        let kept = self.slot_of(from);
-        self.pending.truncate(kept.saturating_sub(self.locations.len()));
-        self.locations.truncate(kept);
+        let kept_count = self.slot_of(from);
+        self.pending.truncate(kept_count.saturating_sub(self.locations.len()));
+        self.locations.truncate(kept_count);
         while self.term_runs.back().is_some_and(|run| run.first >= from) {
             self.term_runs.pop_back();
         }
@@ -289,13 +289,13 @@ impl LogContents {
 
     fn segment(&self, sequence: u64) -> (&Arc<Segment>, u64) {
         let slot = sequence - self.segments[0].0.name.sequence;
-        let (segment, end) = &self.segments[usize::try_from(slot).expect("counted in memory")];
+        let (segment, end) = &self.segments[usize::try_from(slot).expect("fits in usize")];
         (segment, *end)
     }
 
     /// Returns the number of entries in this log before `index`, which must be at least
     /// `self.first`.
     fn slot_of(&self, index: Index) -> usize {
-        usize::try_from(index.0 - self.first.0).expect("entries are counted in memory")
+        usize::try_from(index.0 - self.first.0).expect("the entry count fits in usize")
     }
 }

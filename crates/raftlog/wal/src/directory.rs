@@ -103,8 +103,8 @@ impl WalDirectory {
     }
 
     /// Returns a [`Fault::Foreign`], which reports that the directory has unexpected content.
-    pub(crate) fn foreign_fault(&self, what: impl Display) -> Fault {
-        Fault::Foreign { directory: self.path.display().to_string(), what: what.to_string() }
+    pub(crate) fn foreign_fault(&self, reason: impl Display) -> Fault {
+        Fault::Foreign { directory: self.path.display().to_string(), what: reason.to_string() }
     }
 }
 

@@ -18,11 +18,11 @@
 use home::EngineProgress;
 use raftlog::Fault;
 
-use crate::checked::CheckedLog;
 use crate::directory::WalDirectory;
 use crate::record::{ParseStop, WalFrame};
 use crate::replay::WalReplay;
 use crate::segment::SegmentName;
+use crate::validation::ValidatedLog;
 
 /// Segments with consecutive sequence numbers and linked checksums.
 struct SegmentChain {
@@ -37,13 +37,13 @@ pub(crate) fn find_log(
     directory: &WalDirectory,
     names: &[SegmentName],
     engine: Option<&EngineProgress>,
-) -> Result<Option<CheckedLog>, Fault> {
+) -> Result<Option<ValidatedLog>, Fault> {
     let mut chains = chains(directory, names)?;
     if let Some(engine) = engine
         && let Some(last) = names.iter().rfind(|name| engine.log_files.contains(&name.to_string()))
         && let Some(chain) = chains.iter().find(|chain| chain.names.contains(last))
         && let Some(log) =
-            read_chain(directory, &chain.names)?.filter(|log| log.covers_engine(engine))
+            read_chain(directory, &chain.names)?.filter(|log| log.is_resumable_by(engine))
     {
         return Ok(Some(log));
     }
@@ -53,10 +53,10 @@ pub(crate) fn find_log(
     // A crash right after a snapshot is installed leaves the previous log behind. That case is not
     // ambiguous.
     let is_fresh_snapshot =
-        |engine| log.as_ref().is_some_and(|it| it.ends_at_marker() && it.covers_engine(engine));
+        |engine| log.as_ref().is_some_and(|it| it.ends_at_marker() && it.is_resumable_by(engine));
     let Some(engine) = engine.filter(|engine| !is_fresh_snapshot(engine)) else { return Ok(log) };
     for chain in older {
-        if read_chain(directory, &chain.names)?.is_some_and(|other| other.covers_engine(engine)) {
+        if read_chain(directory, &chain.names)?.is_some_and(|other| other.is_resumable_by(engine)) {
             return Err(ambiguity_fault(directory, names, &chain.names));
         }
     }
@@ -95,8 +95,8 @@ fn chains(directory: &WalDirectory, names: &[SegmentName]) -> Result<Vec<Segment
 fn read_chain(
     directory: &WalDirectory,
     names: &[SegmentName],
-) -> Result<Option<CheckedLog>, Fault> {
-    match CheckedLog::read(directory, names) {
+) -> Result<Option<ValidatedLog>, Fault> {
+    match ValidatedLog::read(directory, names) {
         Err(Fault::Corrupt { .. }) => Ok(None),
         result => result.map(Some),
     }

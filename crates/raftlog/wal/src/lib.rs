@@ -61,19 +61,19 @@
 //! Start with [`Wal`]. `record.rs` defines the format, and `replay.rs`, `torn.rs` and
 //! `leftovers.rs` show how a log is opened.
 
-mod checked;
 mod contents;
 mod directory;
 pub mod files;
-mod history;
 mod leftovers;
 mod open;
 mod reader;
+mod rebuild;
 mod record;
 mod replay;
 mod salvage;
 mod segment;
 mod torn;
+mod validation;
 mod wal;
 
 pub use wal::{SEGMENT_BYTES, Wal};

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use home::EngineProgress;
 use raftlog::{Fault, Opened};
 
-use crate::checked::CheckedLog;
 use crate::directory::WalDirectory;
 use crate::leftovers;
 use crate::segment::SegmentName;
+use crate::validation::ValidatedLog;
 use crate::wal::Wal;
 
 /// Opens a log. Locks, reads and checks every segment, and changes files only after all checks
@@ -27,22 +27,24 @@ pub(crate) fn open(
         return Err(directory.foreign_fault("it contains no segments"));
     }
     let log = select_log(&directory, &names, engine)?;
-    let mut others = names;
+    let mut other_segments = names;
     // Collect the segments that are not part of the log. If the storage engine cannot resume from
     // the log, the caller rejects it. Those segments may then still be needed, so none of them is
     // removed or renamed.
-    let matches_engine = engine.is_none_or(|engine| log.covers_engine(engine));
-    others
+    let matches_engine = engine.is_none_or(|engine| log.is_resumable_by(engine));
+    other_segments
         .retain(|name| matches_engine && !log.segments.iter().any(|segment| segment.name == *name));
-    let CheckedLog { mut segments, record_ends: ends, tail, replay, mut contents, marker } = log;
-    let (stale, newer) = others.split_at(others.partition_point(|it| *it < segments[0].name));
+    let ValidatedLog { mut segments, record_ends: ends, tail, replay, mut contents, marker } = log;
+    let (stale, newer) =
+        other_segments.split_at(other_segments.partition_point(|it| *it < segments[0].name));
     let last = segments.last_mut().expect("there is at least one segment");
 
     let repaired = tail.is_torn.then(|| tail.repair(&directory, last)).transpose()?;
     last.allocate(segment_bytes)?;
     tail.make_durable(last)?;
-    remove_leftovers(&directory, stale)?;
-    let repairs = Vec::from_iter(repaired.into_iter().chain(set_aside(&directory, newer)?));
+    remove_obsolete_files(&directory, stale)?;
+    let repairs =
+        Vec::from_iter(repaired.into_iter().chain(rename_newer_segments(&directory, newer)?));
     directory.sync()?;
     directory.sync_parent()?;
 
@@ -61,18 +63,18 @@ fn select_log(
     directory: &WalDirectory,
     names: &[SegmentName],
     engine: Option<&EngineProgress>,
-) -> Result<CheckedLog, Fault> {
+) -> Result<ValidatedLog, Fault> {
     let newest = &names[after_last_gap(names)..];
-    match CheckedLog::read(directory, newest) {
+    match ValidatedLog::read(directory, newest) {
         Ok(log) if newest.len() == names.len() || engine.is_none() => Ok(log),
         Ok(log) => {
             // Release the file locks, because `find_log` opens and locks the segments again.
             drop(log);
-            let found = leftovers::find_log(directory, names, engine)?;
-            found.map_or_else(|| CheckedLog::read(directory, newest), Ok)
+            let chain_log = leftovers::find_log(directory, names, engine)?;
+            chain_log.map_or_else(|| ValidatedLog::read(directory, newest), Ok)
         }
-        Err(damage @ Fault::Corrupt { .. }) if names.len() > 1 => {
-            leftovers::find_log(directory, names, engine)?.ok_or(damage)
+        Err(corruption @ Fault::Corrupt { .. }) if names.len() > 1 => {
+            leftovers::find_log(directory, names, engine)?.ok_or(corruption)
         }
         Err(fault) => Err(fault),
     }
@@ -80,13 +82,17 @@ fn select_log(
 
 /// Renames leftover segments that are newer than the log, instead of removing them, because they
 /// may hold the only copy of some writes. Returns a message for the operator.
-fn set_aside(directory: &WalDirectory, newer: &[SegmentName]) -> Result<Option<String>, Fault> {
+fn rename_newer_segments(
+    directory: &WalDirectory,
+    newer: &[SegmentName],
+) -> Result<Option<String>, Fault> {
     for name in newer {
         directory.rename(&name.to_string(), format_args!("{name}.leftover"))?;
     }
     let names = Vec::from_iter(newer.iter().map(SegmentName::to_string)).join(", ");
-    let what = "belong to another state of this directory, and now have the suffix .leftover";
-    Ok((!newer.is_empty()).then(|| format!("{names} {what}")))
+    let explanation =
+        "belong to another state of this directory, and now have the suffix .leftover";
+    Ok((!newer.is_empty()).then(|| format!("{names} {explanation}")))
 }
 
 /// Returns the position in `names` of the first segment after the last gap in the sequence numbers.
@@ -97,7 +103,7 @@ fn after_last_gap(names: &[SegmentName]) -> usize {
 }
 
 /// Removes the segments that precede the log, and all temporary files.
-fn remove_leftovers(directory: &WalDirectory, stale: &[SegmentName]) -> Result<(), Fault> {
+fn remove_obsolete_files(directory: &WalDirectory, stale: &[SegmentName]) -> Result<(), Fault> {
     if !stale.is_empty() {
         // The previous process may have exited before the directory entry of the segment that
         // replaces the stale ones was durable.

@@ -25,7 +25,7 @@ impl WalReader {
 
 impl LogReader for WalReader {
     fn read(&self, first: Index, last: Index, bytes_max: usize) -> Result<Vec<Entry>, ReadError> {
-        assert!(first <= last, "{first} to {last} is no range");
+        assert!(first <= last, "invalid range: {first} to {last}");
         let (spans, in_memory) = self.contents.lock().plan_read(first, last, bytes_max)?;
         let mut collector = EntryCollector { entries: Vec::new(), bytes: 0, bytes_max };
         for span in spans {
@@ -73,8 +73,8 @@ impl EntryCollector {
                 let Some(entry) = decode_entry(&image, at, *location, *position) else {
                     let offset = usize::try_from(location.offset()).expect("a segment fits");
                     let Position { term, index } = position;
-                    let what = format!("entry {index} of term {term} cannot be read back");
-                    return Err(span.segment.corruption_fault(offset, what).into());
+                    let reason = format!("entry {index} of term {term} cannot be read back");
+                    return Err(span.segment.corruption_fault(offset, reason).into());
                 };
                 if !self.try_push(entry) {
                     return Ok(false);
@@ -107,8 +107,9 @@ fn decode_entry(
     position: Position,
 ) -> Option<Entry> {
     let frame = WalFrame::parse(image, at).ok()?;
-    let follows = frame.is_chained_to(location.checksum()) || injected_bug!(UncheckedRead);
-    if frame.kind != RecordType::Entry || !follows {
+    let is_checksum_valid =
+        frame.is_chained_to(location.checksum()) || injected_bug!(UncheckedRead);
+    if frame.kind != RecordType::Entry || !is_checksum_valid {
         return None;
     }
     let entry = record::entry(&frame.data)?;

@@ -147,12 +147,12 @@ impl RecordEncoder {
 
     /// Writes the frame of a record with the current checksum. The record's data is `self.data`
     /// followed by `data_suffix`.
-    fn frame(&mut self, kind: RecordType, tail: &[u8]) {
+    fn frame(&mut self, kind: RecordType, data_suffix: &[u8]) {
         const KIND_KEY: u8 = 1 << 3;
         const CHECKSUM_KEY: u8 = 2 << 3;
         const DATA_KEY: u8 = 3 << 3 | 2;
         let checksum = u64::from(self.checksum);
-        let data_bytes = self.data.len() + tail.len();
+        let data_bytes = self.data.len() + data_suffix.len();
         let mut length = 2 + 1 + encoded_len_varint(checksum);
         if kind != RecordType::Checksum {
             length += 1 + encoded_len_varint(data_bytes as u64) + data_bytes;
@@ -165,7 +165,7 @@ impl RecordEncoder {
             self.bytes.push(DATA_KEY);
             encode_varint(data_bytes as u64, &mut self.bytes);
             self.bytes.extend_from_slice(&self.data);
-            self.bytes.extend_from_slice(tail);
+            self.bytes.extend_from_slice(data_suffix);
         }
         assert_eq!(self.bytes.len() - begin, length, "the length field matches the record");
         // As in etcd, records are aligned to 8 bytes, so that no length field spans two sectors.

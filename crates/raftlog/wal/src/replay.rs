@@ -65,17 +65,17 @@ impl WalReplay {
                 Err(stop) => break stop,
             };
             if (offset == 0) != (frame.kind == RecordType::Checksum) {
-                let what = "a checksum record is missing here or out of place: it must be the \
+                let reason = "a checksum record is missing here or out of place: it must be the \
                             first record of a segment and nowhere else";
-                return Err(segment.corruption_fault(offset, what));
+                return Err(segment.corruption_fault(offset, reason));
             }
             if frame.kind == RecordType::Checksum {
                 // Earlier segments may have been removed, so the first remaining one may begin with
                 // any checksum.
                 if self.checksum != 0 && self.checksum != frame.checksum {
-                    let what = "the checksum does not continue the previous segment: that segment \
+                    let reason = "the checksum does not continue the previous segment: that segment \
                                 lost records, or this one belongs to another log";
-                    return Err(segment.corruption_fault(offset, what));
+                    return Err(segment.corruption_fault(offset, reason));
                 }
                 self.checksum = frame.checksum;
             } else if !frame.is_chained_to(self.checksum) && !injected_bug!(UncheckedRead) {
@@ -89,7 +89,7 @@ impl WalReplay {
                     );
                 }
                 self.apply_record(segment.name.sequence, offset, &frame)
-                    .map_err(|what| segment.corruption_fault(offset, what))?;
+                    .map_err(|reason| segment.corruption_fault(offset, reason))?;
                 self.checksum = frame.checksum;
             }
             if frame.kind == RecordType::State {
@@ -135,8 +135,8 @@ impl WalReplay {
             }
             RecordType::State => {
                 let hard_state = record::hard_state(data).ok_or(INVALID_RECORD)?;
-                let before = mem::replace(&mut self.hard_state, hard_state);
-                if hard_state.term < before.term || hard_state.commit < before.commit {
+                let previous = mem::replace(&mut self.hard_state, hard_state);
+                if hard_state.term < previous.term || hard_state.commit < previous.commit {
                     return Err("the hard state is older than the previous one");
                 }
             }

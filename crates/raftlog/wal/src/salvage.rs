@@ -43,13 +43,13 @@ fn push_entry(entries: &mut Vec<Entry>, frame: &WalFrame, first: Index) -> bool 
     let Some(entry) = record::entry(&frame.data) else { return false };
     // A record with the index of an earlier entry overwrites that entry. In Raft, the two must then
     // have different terms.
-    let kept = entries.partition_point(|earlier| earlier.index < entry.index);
+    let kept_count = entries.partition_point(|earlier| earlier.index < entry.index);
     let is_after_gap =
         entries.last().is_some_and(|last| last.index.0 < entry.index.0.saturating_sub(1));
-    if is_after_gap || entries.get(kept).is_some_and(|replaced| replaced.term == entry.term) {
+    if is_after_gap || entries.get(kept_count).is_some_and(|replaced| replaced.term == entry.term) {
         return false;
     }
-    entries.truncate(kept);
+    entries.truncate(kept_count);
     entries.extend((entry.index >= first).then_some(entry));
     true
 }

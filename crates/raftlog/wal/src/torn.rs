@@ -25,7 +25,7 @@ pub(crate) enum TailState {
     /// An incomplete write follows, which was never synced.
     Torn,
     /// Corrupt data follows. The string describes the corruption.
-    Damaged(&'static str),
+    Corrupt(&'static str),
 }
 
 /// Classifies the data after the last complete record of the last segment. `image` is the segment's
@@ -40,10 +40,12 @@ pub(crate) fn classify_tail(
         return TailState::Clean;
     }
     if was_synced(image, offset, last) {
-        return TailState::Damaged("a synced record is incomplete: later records follow it");
+        return TailState::Corrupt("a synced record is incomplete: later records follow it");
     }
     match stop {
-        ParseStop::Invalid(what) if !has_empty_sector(image, offset) => TailState::Damaged(what),
+        ParseStop::Invalid(reason) if !has_empty_sector(image, offset) => {
+            TailState::Corrupt(reason)
+        }
         // The record's first sector, its end, or a sector between them was not written.
         ParseStop::End | ParseStop::Truncated | ParseStop::Invalid(_) => TailState::Torn,
     }

@@ -58,7 +58,7 @@ const SMALL_GROUP_BYTES: usize = 8 << 10;
 
 /// The temporary file name of the next segment while it is being preallocated. etcd uses the same
 /// name, and both etcd and etcdd ignore this file when they open a log.
-const PREPARED_NAME: &str = "0.tmp";
+const TEMP_SEGMENT_NAME: &str = "0.tmp";
 
 /// A Raft log in etcd's WAL format, in a directory of its own.
 ///
@@ -76,7 +76,7 @@ pub struct Wal {
     segment: Arc<Segment>,
     end: u64,
     /// The offset up to which the segment has been written, including zero-filling.
-    filled: u64,
+    filled_end: u64,
     encoder: RecordEncoder,
     marker: Marker,
     /// The newest appended hard state.
@@ -90,7 +90,7 @@ pub struct Wal {
     /// its memory.
     locations: Vec<EntryLocation>,
     /// Receives the next segment from the background task that preallocates it, if one was started.
-    prepared: Option<Receiver<Segment>>,
+    next_segment_receiver: Option<Receiver<Segment>>,
     /// The size and duration of the last write, until [`RaftLog::last_write`] returns them.
     last_write: Option<WriteCost>,
     fault: Option<Fault>,
@@ -136,13 +136,16 @@ impl Wal {
             sibling.create_dir()?;
         }
         for name in target.file_names()?.unwrap_or_default() {
-            if sibling.is_some() || name == PREPARED_NAME {
+            if sibling.is_some() || name == TEMP_SEGMENT_NAME {
                 target.remove(&name)?;
             }
         }
         let name = SegmentName::FIRST;
-        let mut segment =
-            Segment::new(name, target.path().join(PREPARED_NAME), target.create(PREPARED_NAME)?);
+        let mut segment = Segment::new(
+            name,
+            target.path().join(TEMP_SEGMENT_NAME),
+            target.create(TEMP_SEGMENT_NAME)?,
+        );
         segment.lock()?;
         segment.allocate(segment_bytes)?;
         let mut encoder = RecordEncoder::new(0);
@@ -150,7 +153,7 @@ impl Wal {
         encoder.marker(&Marker::default());
         segment.write(encoder.bytes(), 0)?;
         segment.sync()?;
-        target.rename(PREPARED_NAME, name)?;
+        target.rename(TEMP_SEGMENT_NAME, name)?;
         target.sync()?;
         if let Some(sibling) = &sibling {
             sibling.rename_to(&directory)?;
@@ -220,10 +223,10 @@ impl Wal {
         Self {
             directory,
             segment_bytes,
-            identity: replay.identity.expect("every segment has a head"),
+            identity: replay.identity.expect("every segment has a header"),
             segment: Arc::clone(segment),
             end,
-            filled: end,
+            filled_end: end,
             encoder: RecordEncoder::new(replay.checksum),
             marker,
             hard_state: replay.hard_state,
@@ -231,7 +234,7 @@ impl Wal {
             group: Vec::new(),
             group_bytes: 0,
             locations: Vec::new(),
-            prepared: None,
+            next_segment_receiver: None,
             last_write: None,
             fault: None,
             contents: SharedContents::new(contents),
@@ -276,7 +279,7 @@ impl Wal {
         }
         let sequence = self.segment.name.sequence + 1;
         let first = self.contents.lock().first_unwritten();
-        let next = self.next_segment(SegmentName { sequence, first })?;
+        let next = self.next_segment_if_due(SegmentName { sequence, first })?;
         let has_rotated = next.is_some();
         self.write_group(marker, next)?;
         // Switch the readers from the group's entries in memory to their locations on disk.
@@ -288,8 +291,8 @@ impl Wal {
         drop(contents);
         self.group.clear();
         self.group_bytes = 0;
-        if self.end >= self.full_length() / 2 && self.prepared.is_none() {
-            self.prepare_in_background();
+        if self.end >= self.full_length() / 2 && self.next_segment_receiver.is_none() {
+            self.preallocate_in_background();
         }
         Ok(())
     }
@@ -297,14 +300,15 @@ impl Wal {
     /// Returns a new segment with this name if it is time to rotate, or `None` if the group should
     /// be written to the current segment. A write beyond the preallocated length would fail on a
     /// full disk, so the log rotates while the segment still has space.
-    fn next_segment(&mut self, name: SegmentName) -> Result<Option<Segment>, Fault> {
+    fn next_segment_if_due(&mut self, name: SegmentName) -> Result<Option<Segment>, Fault> {
         let full_length = self.full_length();
         if self.end >= full_length {
-            return self.take_prepared(name).map(Some);
+            return self.take_preallocated_segment(name).map(Some);
         }
         let is_nearly_full =
             self.end + self.group_bytes as u64 + full_length / RESERVE_DIVISOR >= full_length;
-        let allocated = self.prepared.take_if(|_| is_nearly_full).and_then(|it| it.recv().ok());
+        let allocated =
+            self.next_segment_receiver.take_if(|_| is_nearly_full).and_then(|it| it.recv().ok());
         Ok(allocated.map(|segment| segment.with_name(name, self.directory.path())))
     }
 
@@ -323,8 +327,8 @@ impl Wal {
     ) -> Result<(), Fault> {
         debug_assert!(self.fault.is_none(), "writing to the WAL after the fault {:?}", self.fault);
         let next_name = new_segment.as_ref().map(|segment| segment.name);
-        let (segment, begin, filled) = match new_segment {
-            None => (Arc::clone(&self.segment), self.end, self.filled),
+        let (segment, begin, filled_end) = match new_segment {
+            None => (Arc::clone(&self.segment), self.end, self.filled_end),
             Some(segment) => (Arc::new(segment), 0, 0),
         };
         self.encoder.clear();
@@ -350,8 +354,9 @@ impl Wal {
         let end = begin + length as u64;
         let started = Instant::now();
         segment.write(self.encoder.bytes(), begin)?;
-        let is_small_and_new = end > filled && length < SMALL_GROUP_BYTES;
-        let filled = if is_small_and_new { zero_fill(&segment, end)? } else { filled.max(end) };
+        let is_small_and_new = end > filled_end && length < SMALL_GROUP_BYTES;
+        let filled_end =
+            if is_small_and_new { zero_fill(&segment, end)? } else { filled_end.max(end) };
         let writing = started.elapsed();
         if !injected_bug!(SkippedSync) {
             segment.sync()?;
@@ -360,8 +365,10 @@ impl Wal {
         let writing = Some(writing);
         self.last_write = Some(WriteCost { bytes: length as u64, writing, syncing });
         if let Some(name) = next_name {
-            self.directory.rename(PREPARED_NAME, name)?;
-            self.directory.files().create_placeholder(&self.directory.path().join(PREPARED_NAME));
+            self.directory.rename(TEMP_SEGMENT_NAME, name)?;
+            self.directory
+                .files()
+                .create_placeholder(&self.directory.path().join(TEMP_SEGMENT_NAME));
             if !injected_bug!(MissingDirectorySync) {
                 self.directory.sync()?;
             }
@@ -371,15 +378,18 @@ impl Wal {
         }
         self.segment = segment;
         self.end = end;
-        self.filled = filled;
+        self.filled_end = filled_end;
         self.is_hard_state_dirty = false;
         Ok(())
     }
 
     /// Preallocates the next segment in the background, so that no sync has to wait for the
     /// allocation.
-    fn prepare_in_background(&mut self) {
-        debug_assert!(self.prepared.is_none(), "the next segment is already being preallocated");
+    fn preallocate_in_background(&mut self) {
+        debug_assert!(
+            self.next_segment_receiver.is_none(),
+            "the next segment is already being preallocated"
+        );
         let (sender, receiver) = sync_channel(1);
         let (directory, bytes) = (self.directory.clone(), self.segment_bytes);
         self.directory.files().run_in_background(Box::new(move || {
@@ -388,16 +398,16 @@ impl Wal {
             // segment is not needed.
             match create_temp_segment(&directory, bytes) {
                 Ok(segment) if segment.allocated_bytes == bytes => drop(sender.send(segment)),
-                _ => drop(directory.remove(PREPARED_NAME)),
+                _ => drop(directory.remove(TEMP_SEGMENT_NAME)),
             }
         }));
-        self.prepared = Some(receiver);
+        self.next_segment_receiver = Some(receiver);
     }
 
     /// Waits for the segment that is being preallocated, and returns it. Creates the segment on
     /// this thread if preallocation was not started or has failed.
-    fn take_prepared(&mut self, name: SegmentName) -> Result<Segment, Fault> {
-        let received = self.prepared.take().and_then(|receiver| receiver.recv().ok());
+    fn take_preallocated_segment(&mut self, name: SegmentName) -> Result<Segment, Fault> {
+        let received = self.next_segment_receiver.take().and_then(|receiver| receiver.recv().ok());
         let segment = match received {
             Some(segment) => segment,
             None => create_temp_segment(&self.directory, self.segment_bytes)?,
@@ -436,7 +446,7 @@ fn zero_fill(segment: &Segment, mut at: u64) -> Result<u64, Fault> {
     let end = segment.allocated_bytes.min(at + ZERO_FILL_BYTES);
     while at < end {
         let next = (at + 1).next_multiple_of(ZEROS.len() as u64).min(segment.allocated_bytes);
-        segment.write(&ZEROS[..usize::try_from(next - at).expect("a piece is short")], at)?;
+        segment.write(&ZEROS[..usize::try_from(next - at).expect("fits in ZEROS")], at)?;
         at = next;
     }
     Ok(at)
@@ -445,8 +455,9 @@ fn zero_fill(segment: &Segment, mut at: u64) -> Result<u64, Fault> {
 /// Creates and preallocates an empty segment under a temporary name. If the file is never renamed,
 /// the next `open` removes it.
 fn create_temp_segment(directory: &WalDirectory, bytes: u64) -> Result<Segment, Fault> {
-    let file = directory.create(PREPARED_NAME)?;
-    let mut segment = Segment::new(SegmentName::FIRST, directory.path().join(PREPARED_NAME), file);
+    let file = directory.create(TEMP_SEGMENT_NAME)?;
+    let mut segment =
+        Segment::new(SegmentName::FIRST, directory.path().join(TEMP_SEGMENT_NAME), file);
     segment.lock()?;
     segment.allocate(bytes)?;
     segment.sync()?;
@@ -497,7 +508,7 @@ impl RaftLog for Wal {
         }
         self.run_unless_failed(|wal| {
             let stored_term = wal.contents.lock().term(index);
-            assert_eq!(stored_term, Some(term), "a marker names an entry that is held");
+            assert_eq!(stored_term, Some(term), "the trim marker does not match the log");
             wal.hard_state.commit = wal.hard_state.commit.max(index);
             wal.flush(Some(marker))?;
             wal.marker = marker.clone();
@@ -516,7 +527,7 @@ impl RaftLog for Wal {
             // The gap in the sequence numbers separates the new log from the old segments. etcd
             // uses the index in the file name to find the segment at which to start reading.
             let sequence = wal.segment.name.sequence + 2;
-            let segment = wal.take_prepared(SegmentName { sequence, first: index })?;
+            let segment = wal.take_preallocated_segment(SegmentName { sequence, first: index })?;
             wal.write_group(Some(marker), Some(segment))?;
             wal.marker = marker.clone();
             let mut contents = LogContents::empty(marker.position);
@@ -550,9 +561,9 @@ impl Drop for Wal {
             return;
         }
         let _unacknowledged = self.run_unless_failed(|wal| wal.flush(None));
-        if self.prepared.take().is_some_and(|receiver| receiver.recv().is_ok()) {
+        if self.next_segment_receiver.take().is_some_and(|receiver| receiver.recv().is_ok()) {
             // If this fails, the next `open` removes the file.
-            let _best_effort = self.directory.remove(PREPARED_NAME);
+            let _best_effort = self.directory.remove(TEMP_SEGMENT_NAME);
         }
     }
 }

@@ -31,9 +31,9 @@ const IDENTITY: Identity =
     Identity { node: NodeId(0x8e9e_05c5_2164_694d), cluster: ClusterId(0xcdf8_181e_3227_2e4d) };
 
 /// A data directory on which etcd 3.5.1 runs.
-struct Etcd(MemberSetup);
+struct EtcdDataDir(MemberSetup);
 
-impl Etcd {
+impl EtcdDataDir {
     fn new() -> Self {
         let setup = MemberSetup::new("m1");
         for dir in [setup.data_dir(), setup.data_dir().join("member")] {
@@ -70,7 +70,7 @@ fn files() -> Arc<dyn Files> {
 }
 
 /// Returns the entries that etcd writes during bootstrap and its first term, followed by some puts.
-fn bootstrap_entries(member: &Etcd) -> Vec<Entry> {
+fn bootstrap_entries(member: &EtcdDataDir) -> Vec<Entry> {
     let json =
         format!(r#"{{"id":{},"peerURLs":["{}"],"name":"m1"}}"#, IDENTITY.node.0, member.0.peer_url);
     let change = raftpb::ConfChange {
@@ -118,7 +118,7 @@ fn request(id: u64, fill: impl FnOnce(&mut InternalRaftRequest)) -> Bytes {
 }
 
 /// Appends, commits and syncs the entries one at a time.
-fn write(log: &mut dyn RaftLog, entries: &[Entry]) {
+fn append_committed(log: &mut dyn RaftLog, entries: &[Entry]) {
     for entry in entries {
         let hard_state =
             HardState { term: entry.term, vote: Some(IDENTITY.node), commit: entry.index };
@@ -129,11 +129,11 @@ fn write(log: &mut dyn RaftLog, entries: &[Entry]) {
 
 fn append_and_close(mut opened: Opened, data: Bytes) {
     let (term, index) = (opened.hard_state.term, opened.last.index.next());
-    write(&mut *opened.log, &[Entry { kind: EntryKind::Normal, term, index, data }]);
+    append_committed(&mut *opened.log, &[Entry { kind: EntryKind::Normal, term, index, data }]);
 }
 
 /// Reads all keys and values from etcd.
-fn all_key_values(member: &Etcd) -> Vec<(String, String)> {
+fn all_key_values(member: &EtcdDataDir) -> Vec<(String, String)> {
     let stdout = member.etcdctl(&["get", "", "--prefix"]);
     let lines: Vec<&str> = stdout.lines().collect();
     lines.chunks(2).map(|pair| (pair[0].to_owned(), pair[1].to_owned())).collect()
@@ -146,10 +146,10 @@ fn count_segments(wal: &Path) -> usize {
 
 #[test]
 fn etcd_and_this_crate_continue_each_others_logs() {
-    let member = Etcd::new();
+    let member = EtcdDataDir::new();
     let mut log =
         Wal::create(files(), &member.wal_dir(), IDENTITY, SEGMENT_BYTES).expect("creates").log;
-    write(&mut *log, &bootstrap_entries(&member));
+    append_committed(&mut *log, &bootstrap_entries(&member));
     drop(log);
 
     let etcd = member.start();
@@ -182,7 +182,7 @@ fn etcd_and_this_crate_continue_each_others_logs() {
 
 #[test]
 fn etcd_starts_from_a_trimmed_multi_segment_log_with_its_own_snapshot() {
-    let member = Etcd::new();
+    let member = EtcdDataDir::new();
     let mut log = Wal::create(files(), &member.wal_dir(), IDENTITY, 1000).expect("creates").log;
     let mut entries = bootstrap_entries(&member);
     for nth in 20..200 {
@@ -194,7 +194,7 @@ fn etcd_starts_from_a_trimmed_multi_segment_log_with_its_own_snapshot() {
             data: put(3 + nth, &format!("key-{nth:03}"), &value),
         });
     }
-    write(&mut *log, &entries);
+    append_committed(&mut *log, &entries);
     drop(log);
     let before = count_segments(&member.wal_dir());
     assert!(before > 10, "{before}");
@@ -219,18 +219,18 @@ fn etcd_starts_from_a_trimmed_multi_segment_log_with_its_own_snapshot() {
     append_and_close(opened, put(9999, "key-01", "by us"));
 
     let _etcd = member.start();
-    let found = all_key_values(&member);
-    assert_eq!(found.len(), 200);
-    assert_eq!(found[0], ("key-00".to_owned(), "by etcd".to_owned()));
-    assert_eq!(found[1], ("key-01".to_owned(), "by us".to_owned()));
-    assert_eq!(found[199], ("key-199".to_owned(), "v".repeat(199)));
+    let key_values = all_key_values(&member);
+    assert_eq!(key_values.len(), 200);
+    assert_eq!(key_values[0], ("key-00".to_owned(), "by etcd".to_owned()));
+    assert_eq!(key_values[1], ("key-01".to_owned(), "by us".to_owned()));
+    assert_eq!(key_values[199], ("key-199".to_owned(), "v".repeat(199)));
 }
 
 #[test]
 fn etcd_does_not_start_from_a_trimmed_log_without_a_snapshot() {
-    let member = Etcd::new();
+    let member = EtcdDataDir::new();
     let mut log = Wal::create(files(), &member.wal_dir(), IDENTITY, 1000).expect("creates").log;
-    write(&mut *log, &bootstrap_entries(&member));
+    append_committed(&mut *log, &bootstrap_entries(&member));
     let before = count_segments(&member.wal_dir());
     log.trim(&Marker {
         position: Position { term: Term(2), index: Index(20) },

@@ -100,11 +100,11 @@ impl AuditQueue {
     pub fn take(&self, lines: &mut Vec<u8>, wait: Duration) {
         lines.clear();
         lines.shrink_to(BUFFER_BYTES_MAX);
-        let mut waiting = self.lines.lock();
-        if waiting.is_empty() {
-            self.has_lines.wait_for(&mut waiting, wait);
+        let mut buffered = self.lines.lock();
+        if buffered.is_empty() {
+            self.has_lines.wait_for(&mut buffered, wait);
         }
-        mem::swap(&mut *waiting, lines);
+        mem::swap(&mut *buffered, lines);
     }
 
     /// Adds to the count of lost records.

@@ -40,7 +40,7 @@ use services::{
 };
 use tonic::Status;
 
-use crate::admission::diversion::demand::{self, RequestDemand};
+use crate::admission::diversion::classify::{self, ClassifiedRequest};
 use crate::error;
 use crate::service::cluster::ClusterService;
 use crate::service::compat::{self, DowngradeDispatcher};
@@ -63,11 +63,11 @@ use crate::shared::ApiContext;
 pub enum RequiredPermission {
     /// The state machine checks the permission when it applies the command. For a query about users
     /// or roles, the handler checks the permission by the same rules.
-    Applied,
+    OnApply,
     /// The caller must be authenticated as any user. The handler may check more: raising or
     /// clearing an alarm needs [`Root`](Self::Root), and a lease call needs permission for the keys
     /// that are attached to the lease.
-    Identity,
+    AnyUser,
     /// The caller needs permission for the keys in the request.
     Keys,
     /// No permission is needed.
@@ -118,14 +118,14 @@ pub(crate) enum CallOrigin {
 /// learners serve the method, and it must have a leader if the client requires one.
 pub(crate) fn requirements(method: Method, caller: &Caller) -> Requirements {
     Requirements {
-        voter: !is_for_learners(method),
+        voter: !is_served_by_learners(method),
         leader: caller.requires_leader,
         ..Requirements::DATA
     }
 }
 
 /// Returns the reason why the member cannot serve a client's call, or `None` if it can.
-pub(crate) fn obstacle(
+pub(crate) fn unavailable_reason(
     shared: &ApiContext,
     method: Method,
     caller: &Caller,
@@ -133,11 +133,13 @@ pub(crate) fn obstacle(
     // With client failover, this call may be reopening a stream that another member has closed.
     // etcd would have kept that stream open until the leader had been missing for three election
     // timeouts. So the call must not fail with `no leader` any earlier than that.
-    let may_have_moved = || {
+    let may_be_reopened_stream = || {
         caller.moves_streams && shared.health_probe.is_some() && !shared.terminator.is_leader_lost()
     };
-    let obstacle = shared.unavailable_reason(requirements(method, caller));
-    obstacle.filter(|obstacle| *obstacle != UnavailableReason::NoLeader || !may_have_moved())
+    let unavailable_reason = shared.unavailable_reason(requirements(method, caller));
+    unavailable_reason.filter(|unavailable_reason| {
+        *unavailable_reason != UnavailableReason::NoLeader || !may_be_reopened_stream()
+    })
 }
 
 impl RpcTable {
@@ -147,30 +149,32 @@ impl RpcTable {
         &self,
         method: Method,
         caller: &Caller,
-        demand: Option<RequestDemand>,
+        classified: Option<ClassifiedRequest>,
     ) -> Result<(), Status> {
-        let obstacle = match self.origin {
-            CallOrigin::Client => obstacle(&self.shared, method, caller),
+        let unavailable_reason = match self.origin {
+            CallOrigin::Client => unavailable_reason(&self.shared, method, caller),
             CallOrigin::Locks => self.shared.unavailable_reason(Requirements::DATA),
         };
-        match obstacle {
+        match unavailable_reason {
             // A member is out of service if its data is corrupt. Its `Status` response explains how
             // to replace it, and no user can log in to it, so skip the permission check.
             Some(UnavailableReason::OutOfService) if method == Method::MaintenanceStatus => {
                 return Ok(());
             }
-            Some(obstacle) => return Err(error::of_obstacle(obstacle)),
+            Some(unavailable_reason) => {
+                return Err(error::from_unavailable_reason(unavailable_reason));
+            }
             None => {}
         }
         // The next two futures are boxed to keep the future of every call small.
-        if let Some(demand) = demand {
+        if let Some(classified) = classified {
             let timeout = self.shared.handle.config().request_timeout;
-            Box::pin(self.shared.diversion.admit(method, caller, demand, timeout)).await?;
+            Box::pin(self.shared.diversion.admit(method, caller, classified, timeout)).await?;
         }
         if self.is_rate_limited(method) {
             Box::pin(self.shared.check_caller_rate(caller)).await?;
         }
-        self.check_permission(needed(method), caller).await
+        self.check_permission(required_permission(method), caller).await
     }
 
     /// Checks the permissions that do not depend on the request. Key permissions are checked where
@@ -183,8 +187,8 @@ impl RpcTable {
         match permission {
             RequiredPermission::Nothing
             | RequiredPermission::Keys
-            | RequiredPermission::Applied => Ok(()),
-            RequiredPermission::Identity => self.shared.require_user(caller).await.map(drop),
+            | RequiredPermission::OnApply => Ok(()),
+            RequiredPermission::AnyUser => self.shared.require_user(caller).await.map(drop),
             RequiredPermission::Root => self.shared.require_root(caller).await,
             RequiredPermission::VerifiedRoot => {
                 Box::pin(self.shared.require_verified_root(caller)).await
@@ -231,8 +235,8 @@ impl RpcTable {
 /// # use api::RequiredPermission;
 /// enum Method { Put, Compact }
 /// api::permissions! { Put Keys; Compact Root; }
-/// assert_eq!(needed(Method::Put), RequiredPermission::Keys);
-/// assert_eq!(needed(Method::Compact), RequiredPermission::Root);
+/// assert_eq!(required_permission(Method::Put), RequiredPermission::Keys);
+/// assert_eq!(required_permission(Method::Compact), RequiredPermission::Root);
 /// ```
 ///
 /// A method that declares no permission does not compile:
@@ -241,7 +245,7 @@ impl RpcTable {
 /// # use api::RequiredPermission;
 /// enum Method { Put, Compact }
 /// api::permissions! { Put Keys; }
-/// assert_eq!(needed(Method::Put), RequiredPermission::Keys);
+/// assert_eq!(required_permission(Method::Put), RequiredPermission::Keys);
 /// ```
 #[doc(hidden)]
 #[macro_export]
@@ -249,7 +253,7 @@ macro_rules! permissions {
     ($($method:ident $permission:ident;)*) => {
         /// Returns the permission that a caller of `method` needs.
         #[must_use]
-        pub fn needed(method: Method) -> RequiredPermission {
+        pub fn required_permission(method: Method) -> RequiredPermission {
             match method {
                 $(Method::$method => RequiredPermission::$permission,)*
             }
@@ -263,13 +267,13 @@ macro_rules! calls {
     ($(
         $service:ident {
             $(
-                $method:ident $learner:ident $permission:ident $($handler:ident).+
-                    $(needs $demand:ident)? $(after $check:ident)?:
-                    $function:ident($request:ty) -> $answer:ty;
+                $method:ident $served_by:ident $permission:ident $($handler:ident).+
+                    $(class $classifier:ident)? $(after $check:ident)?:
+                    $function:ident($request:ty) -> $response:ty;
             )*
         }
         $(plain {
-            $($plain:ident($asked:ty) -> $decoded:ty = $decode:ident($spliced:ident);)*
+            $($plain:ident($plain_request:ty) -> $decoded:ty = $decode:ident($spliced:ident);)*
         })?
         ;
     )*) => {
@@ -277,9 +281,9 @@ macro_rules! calls {
 
         /// Returns whether learners serve the method by default. A learner that is started with
         /// `--learner-serves` serves all methods.
-        fn is_for_learners(method: Method) -> bool {
+        fn is_served_by_learners(method: Method) -> bool {
             match method {
-                $($(Method::$method => learner!($learner),)*)*
+                $($(Method::$method => includes_learners!($served_by),)*)*
             }
         }
 
@@ -288,16 +292,16 @@ macro_rules! calls {
             impl services::$service for RpcTable {
                 $(
                     async fn $function(&self, caller: &Caller, request: $request)
-                        -> Result<$answer, Status>
+                        -> Result<$response, Status>
                     {
                         $(self.$check(&request)?;)?
-                        let demand = None $(.or_else(|| {
-                            let is_concerned = self.shared.diversion.applies_to(caller);
-                            is_concerned.then(|| demand::$demand(&request))?
+                        let classified = None $(.or_else(|| {
+                            let may_divert = self.shared.diversion.applies_to(caller);
+                            may_divert.then(|| classify::$classifier(&request))?
                         }))?;
                         let path = Method::$method.path();
                         let mut record = self.shared.audit(path, caller, &request);
-                        let result = match self.admit(Method::$method, caller, demand).await {
+                        let result = match self.admit(Method::$method, caller, classified).await {
                             Ok(()) => self.$($handler).+(caller, request).await,
                             Err(status) => Err(status),
                         };
@@ -307,7 +311,7 @@ macro_rules! calls {
                 )*
 
                 $($(
-                    async fn $plain(&self, caller: &Caller, request: $asked)
+                    async fn $plain(&self, caller: &Caller, request: $plain_request)
                         -> Result<$decoded, Status>
                     {
                         $decode(self.$spliced(caller, request).await?).await
@@ -319,7 +323,7 @@ macro_rules! calls {
 }
 
 /// Converts the `any` or `voter` column of a row to whether learners serve the method.
-macro_rules! learner {
+macro_rules! includes_learners {
     (any) => {
         true
     };
@@ -332,14 +336,15 @@ calls! {
     // The module documentation explains the columns.
 
     Kv {
-        KvRange any Keys kv.send_range needs range: range_spliced(pb::RangeRequest) -> SplicedRange;
-        KvRangeStream voter Keys kv.range_stream needs range:
+        KvRange any Keys kv.send_range class range: range_spliced(pb::RangeRequest) -> SplicedRange;
+        KvRangeStream voter Keys kv.range_stream class range:
             range_stream_spliced(pb::RangeRequest) -> Messages<spliced::RangeStreamResponse>;
-        KvPut voter Keys kv.put needs space: put_spliced(pb::PutRequest) -> spliced::PutResponse;
-        KvDeleteRange voter Keys kv.delete_range needs write:
+        KvPut voter Keys kv.put class growing_write:
+            put_spliced(pb::PutRequest) -> spliced::PutResponse;
+        KvDeleteRange voter Keys kv.delete_range class write:
             delete_range_spliced(pb::DeleteRangeRequest) -> spliced::DeleteRangeResponse;
-        KvTxn voter Keys kv.txn needs txn: txn_spliced(pb::TxnRequest) -> spliced::TxnResponse;
-        KvCompact voter Root kv.compact needs write:
+        KvTxn voter Keys kv.txn class txn: txn_spliced(pb::TxnRequest) -> spliced::TxnResponse;
+        KvCompact voter Root kv.compact class write:
             compact(pb::CompactionRequest) -> pb::CompactionResponse;
     } plain {
         range(pb::RangeRequest) -> pb::RangeResponse = decode_range(range_spliced);
@@ -360,16 +365,16 @@ calls! {
     };
 
     Lease {
-        LeaseLeaseGrant voter Identity lease.lease_grant needs space:
+        LeaseLeaseGrant voter AnyUser lease.lease_grant class growing_write:
             lease_grant(pb::LeaseGrantRequest) -> pb::LeaseGrantResponse;
-        LeaseLeaseRevoke voter Identity lease.lease_revoke needs write:
+        LeaseLeaseRevoke voter AnyUser lease.lease_revoke class write:
             lease_revoke(pb::LeaseRevokeRequest) -> pb::LeaseRevokeResponse;
         LeaseLeaseKeepAlive voter Keys lease.lease_keep_alive:
             lease_keep_alive(Messages<pb::LeaseKeepAliveRequest>)
             -> Messages<pb::LeaseKeepAliveResponse>;
-        LeaseLeaseTimeToLive voter Identity lease.lease_time_to_live needs time_to_live:
+        LeaseLeaseTimeToLive voter AnyUser lease.lease_time_to_live class time_to_live:
             lease_time_to_live(pb::LeaseTimeToLiveRequest) -> pb::LeaseTimeToLiveResponse;
-        LeaseLeaseLeases voter Identity lease.lease_leases:
+        LeaseLeaseLeases voter AnyUser lease.lease_leases:
             lease_leases(pb::LeaseLeasesRequest) -> pb::LeaseLeasesResponse;
     };
 
@@ -380,7 +385,7 @@ calls! {
             member_remove(pb::MemberRemoveRequest) -> pb::MemberRemoveResponse;
         ClusterMemberUpdate voter Root cluster.member_update:
             member_update(pb::MemberUpdateRequest) -> pb::MemberUpdateResponse;
-        ClusterMemberList voter Identity cluster.member_list needs members:
+        ClusterMemberList voter AnyUser cluster.member_list class member_list:
             member_list(pb::MemberListRequest) -> pb::MemberListResponse;
         ClusterMemberPromote voter Root cluster.member_promote:
             member_promote(pb::MemberPromoteRequest) -> pb::MemberPromoteResponse;
@@ -392,9 +397,9 @@ calls! {
     };
 
     Maintenance {
-        MaintenanceAlarm voter Identity maintenance.alarm:
+        MaintenanceAlarm voter AnyUser maintenance.alarm:
             alarm(pb::AlarmRequest) -> pb::AlarmResponse;
-        MaintenanceStatus any Identity maintenance.status:
+        MaintenanceStatus any AnyUser maintenance.status:
             status(pb::StatusRequest) -> pb::StatusResponse;
         MaintenanceDefragment voter Root maintenance.defragment:
             defragment(pb::DefragmentRequest) -> pb::DefragmentResponse;
@@ -419,67 +424,67 @@ calls! {
     };
 
     Auth {
-        AuthAuthEnable voter Applied users.auth_enable needs write:
+        AuthAuthEnable voter OnApply users.auth_enable class write:
             auth_enable(pb::AuthEnableRequest) -> pb::AuthEnableResponse;
-        AuthAuthDisable voter Applied users.auth_disable needs write:
+        AuthAuthDisable voter OnApply users.auth_disable class write:
             auth_disable(pb::AuthDisableRequest) -> pb::AuthDisableResponse;
-        AuthAuthStatus voter Nothing users.auth_status needs read:
+        AuthAuthStatus voter Nothing users.auth_status class read:
             auth_status(pb::AuthStatusRequest) -> pb::AuthStatusResponse;
-        AuthAuthenticate voter Nothing users.authenticate needs write:
+        AuthAuthenticate voter Nothing users.authenticate class write:
             authenticate(pb::AuthenticateRequest) -> pb::AuthenticateResponse;
-        AuthUserAdd voter Applied users.user_add needs write:
+        AuthUserAdd voter OnApply users.user_add class write:
             user_add(pb::AuthUserAddRequest) -> pb::AuthUserAddResponse;
-        AuthUserGet voter Applied users.user_get needs read:
+        AuthUserGet voter OnApply users.user_get class read:
             user_get(pb::AuthUserGetRequest) -> pb::AuthUserGetResponse;
-        AuthUserList voter Applied users.user_list needs read:
+        AuthUserList voter OnApply users.user_list class read:
             user_list(pb::AuthUserListRequest) -> pb::AuthUserListResponse;
-        AuthUserDelete voter Applied users.user_delete needs write:
+        AuthUserDelete voter OnApply users.user_delete class write:
             user_delete(pb::AuthUserDeleteRequest) -> pb::AuthUserDeleteResponse;
-        AuthUserChangePassword voter Applied users.user_change_password needs write:
+        AuthUserChangePassword voter OnApply users.user_change_password class write:
             user_change_password(pb::AuthUserChangePasswordRequest)
             -> pb::AuthUserChangePasswordResponse;
-        AuthUserGrantRole voter Applied users.user_grant_role needs write:
+        AuthUserGrantRole voter OnApply users.user_grant_role class write:
             user_grant_role(pb::AuthUserGrantRoleRequest) -> pb::AuthUserGrantRoleResponse;
-        AuthUserRevokeRole voter Applied users.user_revoke_role needs write:
+        AuthUserRevokeRole voter OnApply users.user_revoke_role class write:
             user_revoke_role(pb::AuthUserRevokeRoleRequest) -> pb::AuthUserRevokeRoleResponse;
-        AuthRoleAdd voter Applied users.role_add needs write:
+        AuthRoleAdd voter OnApply users.role_add class write:
             role_add(pb::AuthRoleAddRequest) -> pb::AuthRoleAddResponse;
-        AuthRoleGet voter Applied users.role_get needs read:
+        AuthRoleGet voter OnApply users.role_get class read:
             role_get(pb::AuthRoleGetRequest) -> pb::AuthRoleGetResponse;
-        AuthRoleList voter Applied users.role_list needs read:
+        AuthRoleList voter OnApply users.role_list class read:
             role_list(pb::AuthRoleListRequest) -> pb::AuthRoleListResponse;
-        AuthRoleDelete voter Applied users.role_delete needs write:
+        AuthRoleDelete voter OnApply users.role_delete class write:
             role_delete(pb::AuthRoleDeleteRequest) -> pb::AuthRoleDeleteResponse;
-        AuthRoleGrantPermission voter Applied users.role_grant_permission needs write:
+        AuthRoleGrantPermission voter OnApply users.role_grant_permission class write:
             role_grant_permission(pb::AuthRoleGrantPermissionRequest)
             -> pb::AuthRoleGrantPermissionResponse;
-        AuthRoleRevokePermission voter Applied users.role_revoke_permission needs write:
+        AuthRoleRevokePermission voter OnApply users.role_revoke_permission class write:
             role_revoke_permission(pb::AuthRoleRevokePermissionRequest)
             -> pb::AuthRoleRevokePermissionResponse;
     };
 
     Election {
-        ElectionCampaign voter Keys extensions.election.campaign needs space:
+        ElectionCampaign voter Keys extensions.election.campaign class growing_write:
             campaign(v3electionpb::CampaignRequest) -> v3electionpb::CampaignResponse;
-        ElectionProclaim voter Keys extensions.election.proclaim needs space:
+        ElectionProclaim voter Keys extensions.election.proclaim class growing_write:
             proclaim(v3electionpb::ProclaimRequest) -> v3electionpb::ProclaimResponse;
-        ElectionLeader voter Keys extensions.election.leader needs read:
+        ElectionLeader voter Keys extensions.election.leader class read:
             leader(v3electionpb::LeaderRequest) -> v3electionpb::LeaderResponse;
         ElectionObserve voter Keys extensions.election.observe:
             observe(v3electionpb::LeaderRequest) -> Messages<v3electionpb::LeaderResponse>;
-        ElectionResign voter Keys extensions.election.resign needs write:
+        ElectionResign voter Keys extensions.election.resign class write:
             resign(v3electionpb::ResignRequest) -> v3electionpb::ResignResponse;
     };
 
     Lock {
-        LockLock voter Keys extensions.lock.lock needs space:
+        LockLock voter Keys extensions.lock.lock class growing_write:
             lock(v3lockpb::LockRequest) -> v3lockpb::LockResponse;
-        LockUnlock voter Keys extensions.lock.unlock needs write:
+        LockUnlock voter Keys extensions.lock.unlock class write:
             unlock(v3lockpb::UnlockRequest) -> v3lockpb::UnlockResponse;
     };
 
     Inspect {
-        InspectUsage voter Keys inspect.usage needs read:
+        InspectUsage voter Keys inspect.usage class read:
             usage(inspectpb::UsageRequest) -> inspectpb::UsageResponse;
         InspectTop any Root inspect.top:
             top(inspectpb::TopRequest) -> Messages<inspectpb::TopResponse>;
@@ -491,17 +496,17 @@ calls! {
 ///
 /// These calls are not diverted. They also skip the rate limit check, so that an administrator can
 /// always change the limits.
-macro_rules! own_calls {
+macro_rules! etcdd_calls {
     ($($service:ident {
-        $($method:ident $learner:ident $permission:ident $($field:ident).+:
-            $function:ident($request:ty) -> $answer:ty;)*
+        $($method:ident $served_by:ident $permission:ident $($field:ident).+:
+            $function:ident($request:ty) -> $response:ty;)*
     })*) => {$(
         #[async_trait]
         impl services::$service for RpcTable {
             $(async fn $function(&self, caller: &Caller, request: $request)
-                -> Result<$answer, Status>
+                -> Result<$response, Status>
             {
-                let (voter, leader) = (!learner!($learner), caller.requires_leader);
+                let (voter, leader) = (!includes_learners!($served_by), caller.requires_leader);
                 self.shared.require(Requirements { voter, leader, ..Requirements::DATA })?;
                 let mut record = self.shared.audit(OwnMethod::$method.path(), caller, &request);
                 let required = RequiredPermission::$permission;
@@ -516,7 +521,7 @@ macro_rules! own_calls {
     )*};
 }
 
-own_calls! {
+etcdd_calls! {
     Autopilot {
         AutopilotStatus any Root secrets:
             autopilot_status(autopilotpb::StatusRequest) -> autopilotpb::StatusResponse;
@@ -550,7 +555,7 @@ own_calls! {
             revoke_with_report(autopilotpb::RevokeRequest) -> autopilotpb::RevocationReport;
     }
     History {
-        HistoryTimes any Identity history:
+        HistoryTimes any AnyUser history:
             revision_times(historypb::TimesRequest) -> historypb::TimesResponse;
         HistoryCachedHash voter Root maintenance:
             cached_hash(pb::HashKvRequest) -> pb::HashKvResponse;
@@ -572,7 +577,7 @@ own_calls! {
             migrate_reopen(migratepb::ReopenRequest) -> migratepb::ReopenResponse;
     }
     Upgrade {
-        UpgradeStatus any Identity upgrade:
+        UpgradeStatus any AnyUser upgrade:
             upgrade_status(upgradepb::StatusRequest) -> upgradepb::StatusResponse;
         UpgradeFinish any Root upgrade:
             upgrade_finish(upgradepb::FinishRequest) -> upgradepb::FinishResponse;

@@ -23,7 +23,7 @@ use urls::{Scheme, Url};
 use crate::policy::ApiPolicy;
 
 /// Defines a constructor for each error that has a named constant in etcd.
-macro_rules! known {
+macro_rules! named_errors {
     ($($name:ident => $reason:ident,)*) => {
         $(pub(crate) fn $name() -> Status {
             services::status(Reason::$reason)
@@ -31,7 +31,7 @@ macro_rules! known {
     };
 }
 
-known! {
+named_errors! {
     auth_failed => AuthFailed,
     auth_not_enabled => AuthNotEnabled,
     auth_old_revision => AuthOldRevision,
@@ -94,15 +94,15 @@ known! {
 
 /// Defines a constructor for each error that has no named constant in etcd, from a name, a code and
 /// a message.
-macro_rules! others {
-    ($($name:ident => $code:ident $words:literal,)*) => {
+macro_rules! unnamed_errors {
+    ($($name:ident => $code:ident $message:literal,)*) => {
         $(pub(crate) fn $name() -> Status {
-            Status::new(Code::$code, $words)
+            Status::new(Code::$code, $message)
         })*
     };
 }
 
-others! {
+unnamed_errors! {
     busy => Unavailable "etcdserver: too many requests are waiting, try again",
     cluster_changed =>
         FailedPrecondition "the cluster has changed while it was examined: repeat the command",
@@ -137,21 +137,21 @@ others! {
 pub(crate) fn unsupported_peer_url(url: &Url, schemes: &[Scheme]) -> Status {
     let supported: Vec<String> = schemes.iter().map(|scheme| format!("{scheme}://")).collect();
     let (bad_urls, supported) = (member_bad_urls(), supported.join(" or "));
-    let why = format!("{url}: this cluster needs peer URLs with {supported}");
-    Status::new(bad_urls.code(), format!("{} ({why})", bad_urls.message()))
+    let reason = format!("{url}: this cluster needs peer URLs with {supported}");
+    Status::new(bad_urls.code(), format!("{} ({reason})", bad_urls.message()))
 }
 
 /// Returns the status for a write that was rejected before it was proposed.
-pub(crate) fn of_rejection(rejection: WriteRejection) -> Status {
+pub(crate) fn from_write_rejection(rejection: WriteRejection) -> Status {
     match rejection {
-        WriteRejection::MixedCluster(why) => forbidden(why),
+        WriteRejection::MixedCluster(reason) => forbidden_in_mixed_cluster(reason),
         WriteRejection::BackendQuota | WriteRejection::DiskLow => no_space(),
     }
 }
 
 /// Returns the status for a request that is not allowed in a mixed cluster.
-pub(crate) fn forbidden(why: Forbidden) -> Status {
-    Status::failed_precondition(format!("etcdd: {why}"))
+pub(crate) fn forbidden_in_mixed_cluster(reason: Forbidden) -> Status {
+    Status::failed_precondition(format!("etcdd: {reason}"))
 }
 
 /// Returns the status for an attempt to enable authentication while a member runs an outdated etcd
@@ -186,10 +186,10 @@ pub(crate) fn ambiguous_grant() -> Status {
 }
 
 /// Returns the status for a command that the state machine has refused.
-pub(crate) fn of_refusal(refusal: Refusal) -> Status {
+pub(crate) fn from_refusal(refusal: Refusal) -> Status {
     match refusal {
         Refusal::AlarmAction | Refusal::Unsupported => unknown_action(),
-        Refusal::Auth(refusal) => of_auth(refusal),
+        Refusal::Auth(refusal) => from_auth_refusal(refusal),
         Refusal::Compacted => compacted(),
         Refusal::Corrupt => corrupt(),
         Refusal::Future => future_revision(),
@@ -228,15 +228,15 @@ pub(crate) fn is_response_dropped(status: &Status) -> bool {
 const RESPONSE_DROPPED: &str = "the request was executed, but its answer is";
 
 /// Builds the status for an oversized response, with a code that clients do not retry.
-fn exceeds_response_limit(what: &str) -> Status {
+fn exceeds_response_limit(subject: &str) -> Status {
     let limit = state::RESPONSE_BYTES_MAX >> 20;
     Status::resource_exhausted(format!(
-        "etcdserver: {what} larger than {limit} MiB; read the keys with a range request"
+        "etcdserver: {subject} larger than {limit} MiB; read the keys with a range request"
     ))
 }
 
 /// Returns the status for a refusal that concerns users, roles or permissions.
-fn of_auth(refusal: auth::AuthRefusal) -> Status {
+fn from_auth_refusal(refusal: auth::AuthRefusal) -> Status {
     match refusal {
         auth::AuthRefusal::Denied => permission_denied(),
         auth::AuthRefusal::InvalidManagement => invalid_auth_management(),
@@ -259,7 +259,7 @@ fn of_auth(refusal: auth::AuthRefusal) -> Status {
 }
 
 /// Returns the status for an invalid request.
-pub(crate) fn of_invalid(invalid: InvalidRequest) -> Status {
+pub(crate) fn from_invalid_request(invalid: InvalidRequest) -> Status {
     match invalid {
         InvalidRequest::DuplicateKey => duplicate_key(),
         InvalidRequest::EmptyKey => empty_key(),
@@ -278,7 +278,7 @@ pub(crate) fn of_invalid(invalid: InvalidRequest) -> Status {
 /// clients retry. That is the closest match to etcd, which would let the request wait. etcd's
 /// `too many requests` error is unsuitable here: the Go client would cancel all its watches, and
 /// would not retry a read.
-pub fn of_host(error: host::Error) -> Status {
+pub fn from_host_error(error: host::Error) -> Status {
     match error {
         host::Error::BadTransferee => bad_leader_transferee(),
         host::Error::LeaderChanged => leader_changed(),
@@ -288,7 +288,7 @@ pub fn of_host(error: host::Error) -> Status {
         host::Error::NotEnoughStarted => not_enough_started(),
         host::Error::NotLeader => not_leader(),
         host::Error::NotPrimary => not_primary_lessor(),
-        host::Error::Refused(refusal) => of_refusal(refusal),
+        host::Error::Refused(refusal) => from_refusal(refusal),
         host::Error::Stopped => stopped(),
         host::Error::TimedOut(cause) => match cause {
             TimeoutCause::Applying => timed_out_waiting_for_applied(),
@@ -305,31 +305,31 @@ pub fn of_host(error: host::Error) -> Status {
 /// Returns the status for a failed proposal. etcd's proposals wait for a leader until their
 /// deadline, so a missing leader is reported as an exceeded deadline. As in etcd,
 /// `too_many_requests` reports that too many entries are committed but not yet applied.
-pub(crate) fn of_proposal(error: host::Error) -> Status {
+pub(crate) fn from_proposal_error(error: host::Error) -> Status {
     match error {
         host::Error::NoLeader => deadline_exceeded(),
         host::Error::TooManyRequests => too_many_requests(),
-        error => of_host(error),
+        error => from_host_error(error),
     }
 }
 
 /// Returns the status for a failed linearizable read. etcd reports a timeout whether or not there
 /// was a leader.
-pub(crate) fn of_read(error: host::Error) -> Status {
+pub(crate) fn from_read_error(error: host::Error) -> Status {
     match error {
         host::Error::NoLeader => timed_out(),
-        error => of_host(error),
+        error => from_host_error(error),
     }
 }
 
 /// Returns the status for a write that failed because of a journal fault, or `None` if it failed
 /// for another reason. A write that was proposed before the fault may still be applied.
-pub(crate) fn of_journal(handle: &Handle, error: host::Error) -> Option<Status> {
+pub(crate) fn from_journal_fault(handle: &Handle, error: host::Error) -> Option<Status> {
     let fault = handle.journal_refusal()?;
     match error {
         // Avoid `Unavailable`: clients would retry until their deadline, and never show the
         // message.
-        host::Error::NoLeader => Some(of_obstacle(UnavailableReason::Journal(fault))),
+        host::Error::NoLeader => Some(from_unavailable_reason(UnavailableReason::Journal(fault))),
         host::Error::TimedOut(_) => {
             Some(Status::unavailable(format!("etcdd: {fault}; the write may still be applied")))
         }
@@ -349,8 +349,8 @@ pub(crate) fn out_of_service() -> Status {
 }
 
 /// Returns the status for a call that the member currently cannot serve.
-pub(crate) fn of_obstacle(obstacle: UnavailableReason) -> Status {
-    match obstacle {
+pub(crate) fn from_unavailable_reason(reason: UnavailableReason) -> Status {
+    match reason {
         UnavailableReason::Journal(fault) => Status::failed_precondition(format!("etcdd: {fault}")),
         UnavailableReason::Learner => not_supported_for_learner(),
         UnavailableReason::NoLeader => no_leader(),
@@ -360,26 +360,26 @@ pub(crate) fn of_obstacle(obstacle: UnavailableReason) -> Status {
 
 /// Like [`from_proposal_error`], but with a more specific message if the cause is a journal fault,
 /// or a command level that is too low.
-pub(crate) fn of_write(handle: &Handle, error: host::Error) -> Status {
-    if error == host::Error::NotCapable && ApiPolicy::of(handle).has_command_levels {
+pub(crate) fn from_write_error(handle: &Handle, error: host::Error) -> Status {
+    if error == host::Error::NotCapable && ApiPolicy::for_member(handle).has_command_levels {
         let is_bootstrapping = handle.peek(state::Published::is_undecided);
         return if is_bootstrapping { needs_bootstrap_members() } else { needs_upgrade() };
     }
-    of_journal(handle, error).unwrap_or_else(|| of_proposal(error))
+    from_journal_fault(handle, error).unwrap_or_else(|| from_proposal_error(error))
 }
 
 /// Like [`from_read_error`], but with a more specific message if the cause is a journal fault.
-pub(crate) fn of_linearize(handle: &Handle, error: host::Error) -> Status {
+pub(crate) fn from_linearize_error(handle: &Handle, error: host::Error) -> Status {
     let is_timeout = matches!(error, host::Error::TimedOut(_));
     let cause = if is_timeout { host::Error::NoLeader } else { error };
-    of_journal(handle, cause).unwrap_or_else(|| of_read(error))
+    from_journal_fault(handle, cause).unwrap_or_else(|| from_read_error(error))
 }
 
 /// Returns the status for a failed leadership transfer.
-pub(crate) fn of_transfer(error: host::Error) -> Status {
+pub(crate) fn from_transfer_error(error: host::Error) -> Status {
     match error {
         host::Error::TimedOut(_) => leader_transfer_timed_out(),
-        error => of_host(error),
+        error => from_host_error(error),
     }
 }
 
@@ -393,7 +393,7 @@ mod tests {
     use host::{Error, TimeoutCause};
     use tonic::Code;
 
-    use super::{of_host, of_proposal, of_read};
+    use super::{from_host_error, from_proposal_error, from_read_error};
 
     /// Errors that clear up on their own: overload, shutdown, or a missing leader.
     const TRANSIENT: [Error; 9] = [
@@ -414,7 +414,7 @@ mod tests {
     #[test]
     fn transient_errors_get_a_status_that_clients_retry() {
         for error in TRANSIENT {
-            for status in [of_host(error), of_read(error)] {
+            for status in [from_host_error(error), from_read_error(error)] {
                 assert_eq!(status.code(), Code::Unavailable, "{error:?}");
                 assert_ne!(status.message(), "etcdserver: too many requests", "{error:?}");
             }
@@ -424,13 +424,13 @@ mod tests {
     /// A command that may already be in the log must not be retried, so the statuses match etcd's.
     #[test]
     fn proposal_errors_match_etcd() {
-        let refused = |error| {
-            let status = of_proposal(error);
+        let code_and_message = |error| {
+            let status = from_proposal_error(error);
             (status.code(), status.message().to_owned())
         };
         let too_many = (Code::Unknown, "etcdserver: too many requests".to_owned());
-        assert_eq!(refused(Error::TooManyRequests), too_many);
+        assert_eq!(code_and_message(Error::TooManyRequests), too_many);
         let leaderless = (Code::DeadlineExceeded, "context deadline exceeded".to_owned());
-        assert_eq!(refused(Error::NoLeader), leaderless);
+        assert_eq!(code_and_message(Error::NoLeader), leaderless);
     }
 }

@@ -74,8 +74,8 @@ mod telemetry;
 
 pub use crate::http::metrics_endpoint::{BuildInfo, FeatureGate};
 pub use audit::{AuditFilter, AuditLog, AuditQueue};
-pub use calls::{RequiredPermission, needed};
-pub use error::of_host as status_of;
+pub use calls::{RequiredPermission, required_permission};
+pub use error::from_host_error as status_of;
 pub use member::Api;
 pub use proto::ETCD_VERSION as VERSION;
 pub use shared::Options;

@@ -24,7 +24,7 @@ use tonic::Status;
 
 use crate::admission::gate;
 use crate::audit::AuditLog;
-use crate::calls::{CallOrigin, RpcTable, obstacle};
+use crate::calls::{CallOrigin, RpcTable, unavailable_reason};
 use crate::http::metrics_endpoint::{BuildInfo, HttpState, metrics_text};
 use crate::http::raft_status::raft_status;
 use crate::http::routes;
@@ -60,7 +60,7 @@ const LOCK_STOP_DELAY: Duration = Duration::from_secs(5);
 pub struct Api {
     http: HttpState,
     renewal_permits: RenewalPermitCache,
-    downloads: Arc<Semaphore>,
+    download_permits: Arc<Semaphore>,
     extensions: Services,
     times: Arc<Mutex<TimeMap>>,
 }
@@ -87,7 +87,7 @@ impl Api {
         Self {
             http,
             renewal_permits,
-            downloads: Arc::new(Semaphore::new(DOWNLOADS_MAX)),
+            download_permits: Arc::new(Semaphore::new(DOWNLOADS_MAX)),
             extensions,
             times,
         }
@@ -95,7 +95,7 @@ impl Api {
 
     /// Sets the build information and feature gates that the metrics report.
     #[must_use]
-    pub fn with_facts(mut self, build_info: BuildInfo) -> Self {
+    pub fn with_build_info(mut self, build_info: BuildInfo) -> Self {
         self.http.build_info = Arc::new(build_info);
         self
     }
@@ -103,7 +103,7 @@ impl Api {
     /// Adds `startup_status` to the output of failed health checks. While the member is starting,
     /// that message describes the step that it is waiting for.
     #[must_use]
-    pub fn with_wait(mut self, startup_status: watch::Receiver<Option<String>>) -> Self {
+    pub fn with_startup_status(mut self, startup_status: watch::Receiver<Option<String>>) -> Self {
         self.http.startup_status = Some(startup_status);
         self
     }
@@ -149,7 +149,7 @@ impl Api {
 
     /// Sets the map from revisions to wall-clock times, which the `History` service reports.
     #[must_use]
-    pub fn with_times(mut self, times: Arc<Mutex<TimeMap>>) -> Self {
+    pub fn with_revision_times(mut self, times: Arc<Mutex<TimeMap>>) -> Self {
         self.times = times;
         self
     }
@@ -229,12 +229,12 @@ impl Api {
     }
 
     /// Returns the HTTP router for monitoring: the health checks and the metrics.
-    pub fn checks(&self) -> Router {
+    pub fn monitoring_router(&self) -> Router {
         routes::monitoring_router(self.http.clone())
     }
 
     /// Returns the HTTP router for the peer port. It does not include the transport's own services.
-    pub fn peers(&self) -> Router {
+    pub fn peer_router(&self) -> Router {
         routes::peer_router(self.http.shared.clone())
     }
 
@@ -278,7 +278,10 @@ impl Api {
                 shared: shared(),
                 autopilot: Arc::clone(&self.extensions.autopilot),
             },
-            snapshots: SnapshotService { shared: shared(), downloads: Arc::clone(&self.downloads) },
+            snapshots: SnapshotService {
+                shared: shared(),
+                downloads: Arc::clone(&self.download_permits),
+            },
             upgrade: UpgradeService { shared: shared() },
             users: AuthService { shared: shared() },
             watch: WatchService { shared: shared() },
@@ -288,9 +291,9 @@ impl Api {
 
 impl Hooks for ApiContext {
     fn precheck(&self, method: Method, caller: &Caller, headers: &HeaderMap) -> Result<(), Status> {
-        let unavailable_reason = obstacle(self, method, caller);
+        let unavailable_reason = unavailable_reason(self, method, caller);
         if self.diversion.applies_to(caller) {
-            self.diversion.redirect(caller, unavailable_reason);
+            self.diversion.request_reconnect_if_needed(caller, unavailable_reason);
         }
         gate::admit(method, headers, unavailable_reason)
     }
@@ -304,6 +307,6 @@ impl Hooks for ApiContext {
     }
 
     fn identifies_by_certificate(&self) -> bool {
-        self.logins.by_certificate && self.handle.published().auth.is_enabled()
+        self.logins.uses_client_certs && self.handle.published().auth.is_enabled()
     }
 }

@@ -12,7 +12,7 @@ use state::{Published, Version};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ApiPolicy {
     /// The etcd version that may join the cluster, or `None` in an etcdd-only cluster.
-    pub(crate) admitted_etcd: Option<Version>,
+    pub(crate) allowed_etcd_version: Option<Version>,
     /// Whether all members apply auth commands identically. A mixed cluster cannot guarantee this,
     /// because etcd releases differ in how they apply these commands.
     pub(crate) has_uniform_auth: bool,
@@ -32,12 +32,12 @@ pub(crate) struct ApiPolicy {
 }
 
 impl ApiPolicy {
-    pub(crate) fn of(handle: &Handle) -> Self {
+    pub(crate) fn for_member(handle: &Handle) -> Self {
         // `open_version` is the etcd version that may join. It is `Some` only in a mixed cluster.
-        let admitted_etcd = handle.peek(Published::open_version);
-        let is_etcdd_only = admitted_etcd.is_none();
+        let allowed_etcd_version = handle.peek(Published::open_version);
+        let is_etcdd_only = allowed_etcd_version.is_none();
         Self {
-            admitted_etcd,
+            allowed_etcd_version,
             has_uniform_auth: is_etcdd_only,
             has_exact_token_index: is_etcdd_only,
             has_v2_history: is_etcdd_only,

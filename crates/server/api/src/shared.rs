@@ -161,8 +161,9 @@ impl ApiContext {
 
     /// Fails if this member currently cannot meet `requirements`.
     pub(crate) fn require(&self, requirements: Requirements) -> Result<(), Status> {
-        self.unavailable_reason(requirements)
-            .map_or(Ok(()), |unavailable_reason| Err(error::of_obstacle(unavailable_reason)))
+        self.unavailable_reason(requirements).map_or(Ok(()), |unavailable_reason| {
+            Err(error::from_unavailable_reason(unavailable_reason))
+        })
     }
 
     /// Returns whether this member is a learner.
@@ -173,7 +174,7 @@ impl ApiContext {
 
     /// Returns the API behavior for the current kind of cluster, such as one with etcd members.
     pub(crate) fn policy(&self) -> ApiPolicy {
-        ApiPolicy::of(&self.handle)
+        ApiPolicy::for_member(&self.handle)
     }
 
     /// Returns the current leader, or `None` if this member has none.
@@ -185,12 +186,12 @@ impl ApiContext {
     pub(crate) fn header(&self) -> ResponseHeader {
         let published = self.handle.published();
         let revision = published.snapshot.revision().0;
-        ResponseHeader { revision, ..self.header_of(&published) }
+        ResponseHeader { revision, ..self.header_at(&published) }
     }
 
     /// Returns a response header with the Raft term of the last entry applied to `published`, and
     /// no revision.
-    fn header_of(&self, published: &Published) -> ResponseHeader {
+    fn header_at(&self, published: &Published) -> ResponseHeader {
         let identity = self.handle.identity();
         ResponseHeader {
             cluster_id: identity.cluster.0,
@@ -202,7 +203,7 @@ impl ApiContext {
 
     /// Returns a response header without a revision, as used for membership changes.
     pub(crate) fn header_without_revision(&self) -> ResponseHeader {
-        self.handle.peek(|state| self.header_of(state))
+        self.handle.peek(|state| self.header_at(state))
     }
 
     /// Adds the cluster ID, the member ID and the term to a header that has only a revision.
@@ -220,34 +221,36 @@ impl ApiContext {
     ) -> impl Future<Output = Result<Verdict, Status>> + Send {
         // This uses combinators, because an `async` block would store the proposal's future twice,
         // and so enlarge the future of every write.
-        self.handle.write(command).then(move |written| match written {
+        self.handle.write(command).then(move |result| match result {
             Ok(Verdict::OverQuota(quota)) => {
                 Either::Left(ready(Err(self.tenants.reject_write(&quota))))
             }
             Ok(outcome) => Either::Left(ready(Ok(outcome))),
             // Boxed, because this path is rare and its future is large.
-            Err(error) => Either::Right(Box::pin(async move { Err(self.fail_write(error).await) })),
+            Err(error) => {
+                Either::Right(Box::pin(async move { Err(self.handle_write_error(error).await) }))
+            }
         })
     }
 
     /// Returns the status for a failed write. If the write exceeded the backend quota, raises the
     /// NOSPACE alarm first.
-    async fn fail_write(&self, error: WriteError) -> Status {
+    async fn handle_write_error(&self, error: WriteError) -> Status {
         match error {
             WriteError::Rejected(rejection) => {
                 if rejection == WriteRejection::BackendQuota {
                     self.raise_no_space_alarm().await;
                 }
-                error::of_rejection(rejection)
+                error::from_write_rejection(rejection)
             }
-            WriteError::Failed(error) => error::of_write(&self.handle, error),
+            WriteError::Failed(error) => error::from_write_error(&self.handle, error),
         }
     }
 
     /// Checks whether the cluster would accept a write, without proposing it. A handler calls this
     /// first if such a rejection must take precedence over its own validation errors.
     pub(crate) fn check_admission(&self, write: ProposedWrite<'_>) -> Result<(), Status> {
-        self.handle.peek(|state| admit(state, write)).map_err(error::of_rejection)
+        self.handle.peek(|state| admit(state, write)).map_err(error::from_write_rejection)
     }
 
     /// Raises the NOSPACE alarm, which tells all members that this member has exceeded its quota. A
@@ -266,13 +269,16 @@ impl ApiContext {
 
     /// Waits until reads on this member see every write that completed before this call.
     pub(crate) async fn linearize(&self) -> Result<(), Status> {
-        self.handle.linearize().await.map_err(|cause| error::of_linearize(&self.handle, cause))
+        self.handle
+            .linearize()
+            .await
+            .map_err(|cause| error::from_linearize_error(&self.handle, cause))
     }
 
     /// Like [`linearize`](Self::linearize), but diverts the call if this member stops making
     /// progress during the wait. Use this only in read-only calls, which are safe to retry.
-    pub(crate) async fn linearize_for(&self, caller: &Caller) -> Result<(), Status> {
-        self.diversion.unless_stuck(caller, self.linearize()).await
+    pub(crate) async fn linearize_or_divert(&self, caller: &Caller) -> Result<(), Status> {
+        self.diversion.divert_if_stuck(caller, self.linearize()).await
     }
 
     /// Runs a read on the blocking thread pool, because it may wait for the disk. This bypasses the
@@ -283,7 +289,7 @@ impl ApiContext {
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault> + Send + 'static,
     ) -> Result<T, Status> {
         let result = self.handle.read(read).await;
-        result.map_err(error::of_read)?.map_err(error::of_refusal)
+        result.map_err(error::from_read_error)?.map_err(error::from_refusal)
     }
 
     /// Runs a read on the calling thread. Use this only to read a few records, for which switching
@@ -292,7 +298,7 @@ impl ApiContext {
         &self,
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault>,
     ) -> Result<T, Status> {
-        self.handle.glance(read).map_err(error::of_read)?.map_err(error::of_refusal)
+        self.handle.glance(read).map_err(error::from_read_error)?.map_err(error::from_refusal)
     }
 }
 
@@ -304,7 +310,7 @@ impl ApiContext {
 macro_rules! expect_outcome {
     ($outcome:expr, $kind:ident) => {
         match $outcome {
-            state::Verdict::$kind(answer) => answer,
+            state::Verdict::$kind(response) => response,
             state::Verdict::Done => return Err($crate::error::response_dropped()),
             other => panic!(concat!("asked for ", stringify!($kind), ", got {:?}"), other),
         }

@@ -9,7 +9,10 @@ use urls::{Url, Urls};
 /// Returns the comma-separated URLs at which other machines can reach `listen_urls`. A wildcard
 /// host is replaced by one of the addresses that `local_ips` returns. Returns `None` if a wildcard
 /// must be replaced, but none of those addresses is reachable from other machines.
-pub(crate) fn reachable_urls(listening: &Urls, own: impl Fn() -> Vec<IpAddr>) -> Option<String> {
+pub(crate) fn reachable_urls(
+    listen_urls: &Urls,
+    local_ips: impl Fn() -> Vec<IpAddr>,
+) -> Option<String> {
     let advertised_url = |url: &Url| {
         let Some(listen_ip) = url.host().parse::<IpAddr>().ok().filter(IpAddr::is_unspecified)
         else {
@@ -17,10 +20,10 @@ pub(crate) fn reachable_urls(listening: &Urls, own: impl Fn() -> Vec<IpAddr>) ->
         };
         // A listener on `[::]` accepts IPv4, too.
         let is_usable = |ip: &IpAddr| !ip.is_loopback() && (ip.is_ipv4() || listen_ip.is_ipv6());
-        let address = SocketAddr::new(own().into_iter().find(is_usable)?, url.port());
+        let address = SocketAddr::new(local_ips().into_iter().find(is_usable)?, url.port());
         Some(format!("{}://{address}", url.scheme()))
     };
-    Some(listening.iter().map(advertised_url).collect::<Option<Vec<_>>>()?.join(","))
+    Some(listen_urls.iter().map(advertised_url).collect::<Option<Vec<_>>>()?.join(","))
 }
 
 /// Like [`reachable_urls`], but follows the addressing scheme of the bootstrap members
@@ -28,20 +31,21 @@ pub(crate) fn reachable_urls(listening: &Urls, own: impl Fn() -> Vec<IpAddr>) ->
 /// address that belongs to this machine. Otherwise it is replaced by the host name `name`, followed
 /// by the domain of the bootstrap members.
 pub(crate) fn urls_like_bootstrap_members(
-    listening: &Urls,
+    listen_urls: &Urls,
     bootstrap_urls: &Urls,
     name: &str,
 ) -> Option<String> {
     let Err(_) = bootstrap_urls.iter().next()?.host().parse::<IpAddr>() else {
         let addresses = || bootstrap_urls.iter().filter_map(|url| url.host().parse().ok());
-        return reachable_urls(listening, || {
+        return reachable_urls(listen_urls, || {
             // Binding succeeds only for an address of this machine.
-            addresses().filter(|it| UdpSocket::bind((*it, 0)).is_ok()).collect()
+            addresses().filter(|address| UdpSocket::bind((*address, 0)).is_ok()).collect()
         });
     };
     let name = name.split('.').next()?;
-    let is_own = |url: &&Url| url.host().split('.').next() == Some(name);
-    let template_host = bootstrap_urls.iter().find(is_own).or(bootstrap_urls.iter().next())?.host();
+    let is_this_host = |url: &&Url| url.host().split('.').next() == Some(name);
+    let template_host =
+        bootstrap_urls.iter().find(is_this_host).or(bootstrap_urls.iter().next())?.host();
     let domain = template_host.find('.').map_or("", |dot| &template_host[dot..]);
     let with_host_name = |url: &Url| match url.host().parse::<IpAddr>() {
         Ok(listen_ip) if listen_ip.is_unspecified() => {
@@ -49,7 +53,7 @@ pub(crate) fn urls_like_bootstrap_members(
         }
         _ => url.to_string(),
     };
-    Some(listening.iter().map(with_host_name).collect::<Vec<_>>().join(","))
+    Some(listen_urls.iter().map(with_host_name).collect::<Vec<_>>().join(","))
 }
 
 /// Returns this machine's host name.
@@ -87,14 +91,16 @@ mod tests {
 
     #[test]
     fn a_wildcard_listener_is_advertised_with_a_reachable_address() {
-        for (listening, own, expected) in [
+        for (listen_urls, local_ips, expected) in [
             ("https://10.0.0.2:1", "::1", Some("https://10.0.0.2:1")),
             ("http://0.0.0.0:1", "127.0.1.1 fd00::1 10.0.0.1", Some("http://10.0.0.1:1")),
             ("quic://[::]:1", "::1 fd00::1", Some("quic://[fd00::1]:1")),
             ("http://0.0.0.0:1", "127.0.1.1", None),
         ] {
-            let own: Vec<IpAddr> = own.split(' ').map(|text| text.parse().unwrap()).collect();
-            let advertised = reachable_urls(&Urls::parse_list(listening).unwrap(), || own.clone());
+            let local_ips: Vec<IpAddr> =
+                local_ips.split(' ').map(|text| text.parse().unwrap()).collect();
+            let advertised =
+                reachable_urls(&Urls::parse_list(listen_urls).unwrap(), || local_ips.clone());
             assert_eq!(advertised.as_deref(), expected);
         }
     }

@@ -29,9 +29,9 @@ impl AuditConfig {
             return Ok(Self::default());
         }
         let log = LogConfig::from_settings(settings)?;
-        let is_shared =
+        let is_main_log_file =
             |it: &LogOutput| matches!(it, LogOutput::File(_)) && log.outputs.contains(it);
-        if log.rotation.is_some() && outputs.iter().any(is_shared) {
+        if log.rotation.is_some() && outputs.iter().any(is_main_log_file) {
             let message =
                 "with rotation, --audit-log-outputs and --log-outputs need different files";
             return Err(BadConfig::Log(message.to_owned()));

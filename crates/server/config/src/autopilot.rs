@@ -135,20 +135,21 @@ pub enum AutopilotFlagError {
 impl AutopilotConfig {
     pub(crate) fn from_settings(settings: &RawSettings) -> Result<Self, BadConfig> {
         check_combinations(settings)
-            .and_then(|()| Self::read(settings))
+            .and_then(|()| Self::parse_flags(settings))
             .map_err(|error| BadConfig::Cluster(error.to_string()))
     }
 
     /// Parses the flags without checking how they are combined.
-    pub(crate) fn read(settings: &RawSettings) -> Result<Self, AutopilotFlagError> {
-        let path = |flag| Some(settings.text(flag)).filter(|it| !it.is_empty()).map(PathBuf::from);
-        let at_least = |flag, min| {
-            let duration = settings.value(flag).positive_duration().filter(|it| *it >= min);
+    pub(crate) fn parse_flags(settings: &RawSettings) -> Result<Self, AutopilotFlagError> {
+        let path =
+            |flag| Some(settings.text(flag)).filter(|value| !value.is_empty()).map(PathBuf::from);
+        let duration_at_least = |flag, min| {
+            let duration = settings.value(flag).positive_duration().filter(|value| *value >= min);
             duration.ok_or_else(|| AutopilotFlagError::TooShort(flag, go::format_duration(min)))
         };
         let recipients = settings.text(RECIPIENTS_FLAG).split_terminator(',');
-        let text = |flag| Some(settings.text(flag).to_owned()).filter(|it| !it.is_empty());
-        let number = |flag| Some(settings.int(flag)).filter(|it| *it != 0);
+        let text = |flag| Some(settings.text(flag).to_owned()).filter(|value| !value.is_empty());
+        let number = |flag| Some(settings.int(flag)).filter(|value| *value != 0);
         let restore = RestoreConfig {
             source: text("autopilot-restore-from"),
             number: number("autopilot-restore-number"),
@@ -159,13 +160,13 @@ impl AutopilotConfig {
         };
         let backups = BackupConfig {
             target: text("backup-target").or(restore.source.clone()).unwrap_or_default(),
-            interval: at_least("backup-interval", PERIOD_MIN)?,
-            keep_for: at_least("backup-keep-for", PERIOD_MIN)?,
-            recipients: recipients.map(|one| one.trim().to_owned()).collect(),
+            interval: duration_at_least("backup-interval", PERIOD_MIN)?,
+            keep_for: duration_at_least("backup-keep-for", PERIOD_MIN)?,
+            recipients: recipients.map(|recipient| recipient.trim().to_owned()).collect(),
             identity_file: path("backup-identity-file"),
             saves: text("backup-target").is_some(),
         };
-        if backups.recipients.iter().any(|one| !one.starts_with("age1")) {
+        if backups.recipients.iter().any(|recipient| !recipient.starts_with("age1")) {
             // The error omits the value, because it may be a private key.
             return Err(AutopilotFlagError::NotAPublicKey);
         }
@@ -173,11 +174,11 @@ impl AutopilotConfig {
             is_on: settings.bool("autopilot"),
             founders: peer_urls(settings, "autopilot-founders")?,
             peers: peer_urls(settings, "autopilot-peers")?,
-            replace_after: at_least("autopilot-replace-after", PERIOD_MIN)?,
+            replace_after: duration_at_least("autopilot-replace-after", PERIOD_MIN)?,
             restores: settings.bool("autopilot-restore"),
             restore,
             backups: (!backups.target.is_empty()).then_some(backups),
-            certificate_life: at_least("certificate-life", CERTIFICATE_LIFETIME_MIN)?,
+            certificate_life: duration_at_least("certificate-life", CERTIFICATE_LIFETIME_MIN)?,
             leader_priority: settings.int("leader-priority"),
             machine_dir: path("machine-dir"),
             backup_spill_dir: path("backup-spill-dir"),
@@ -202,14 +203,14 @@ fn parse_sans(list: &str) -> Result<BTreeSet<String>, AutopilotFlagError> {
     if list.len() > BYTES_MAX {
         return Err(AutopilotFlagError::SansTooLong(BYTES_MAX));
     }
-    let check = |given: &str| {
-        let san = canonical_host(given.trim_end_matches('.'));
+    let check = |item: &str| {
+        let san = canonical_host(item.trim_end_matches('.'));
         let is_valid = san.parse::<IpAddr>().is_ok()
             || DnsName::try_from(san.strip_prefix("*.").unwrap_or(&san)).is_ok();
-        let why = || AutopilotFlagError::InvalidSan(given.to_string());
-        is_valid.then_some(san).ok_or_else(why)
+        let invalid_san = || AutopilotFlagError::InvalidSan(item.to_string());
+        is_valid.then_some(san).ok_or_else(invalid_san)
     };
-    list.split(',').map(str::trim).filter(|it| !it.is_empty()).map(check).collect()
+    list.split(',').map(str::trim).filter(|item| !item.is_empty()).map(check).collect()
 }
 
 /// Rejects flags that are set without a flag that they require, or together with a conflicting one.
@@ -256,7 +257,7 @@ fn check_combinations(settings: &RawSettings) -> Result<(), AutopilotFlagError> 
 fn peer_urls(settings: &RawSettings, flag: &str) -> Result<Vec<Url>, AutopilotFlagError> {
     let mut urls: Vec<Url> =
         settings.urls_if_any(flag).iter().flat_map(Urls::iter).cloned().collect();
-    urls.sort_by(|one, other| one.as_str().cmp(other.as_str()));
+    urls.sort_by(|left, right| left.as_str().cmp(right.as_str()));
     urls.dedup();
     match urls.iter().find(|url| !matches!(url.scheme(), Scheme::Http | Scheme::Https)) {
         Some(url) => Err(AutopilotFlagError::UrlScheme(flag.to_string(), url.to_string())),

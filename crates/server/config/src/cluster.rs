@@ -65,7 +65,7 @@ pub struct ClusterConfig {
     /// directory.
     pub force_id: Option<String>,
     /// Whether `--force-new-cluster-on` is set.
-    force_names_member: bool,
+    has_force_target: bool,
     /// Whether this start is one step of `etcdd join --force-new-cluster`. The forced recovery then
     /// counts as interrupted until that command has finished its remaining steps.
     pub force_has_more_steps: bool,
@@ -124,11 +124,11 @@ impl ClusterConfig {
     #[doc(hidden)]
     #[must_use]
     pub fn is_force_one_shot(&self) -> bool {
-        self.autopilot.is_on || self.force_names_member
+        self.autopilot.is_on || self.has_force_target
     }
 
     pub(crate) fn from_settings(settings: &RawSettings) -> Result<Self, BadConfig> {
-        check_discovery(settings).map_err(|why| BadConfig::Cluster(why.to_owned()))?;
+        check_discovery(settings).map_err(|error| BadConfig::Cluster(error.to_owned()))?;
         let duration = |flag| settings.value(flag).positive_duration();
         let [name, suffix, discovery_token] =
             ["discovery-srv", "discovery-srv-name", "discovery-token"]
@@ -152,12 +152,12 @@ impl ClusterConfig {
                 name => name.split('@').next() == Some(settings.text("name")),
             },
             force_id: settings.text("force-new-cluster-on").split_once('@').map(|it| it.1.into()),
-            force_names_member: !settings.text("force-new-cluster-on").is_empty(),
+            has_force_target: !settings.text("force-new-cluster-on").is_empty(),
             force_has_more_steps: false,
             force_again: settings.text("force-new-cluster-again").to_owned(),
-            corrupt_check_interval: check_interval(settings, "corrupt-check-time")?,
+            corrupt_check_interval: parse_check_interval(settings, "corrupt-check-time")?,
             compact_hash_check: settings.gates().is_on("CompactHashCheck"),
-            compact_hash_check_interval: check_interval(settings, "compact-hash-check-time")?
+            compact_hash_check_interval: parse_check_interval(settings, "compact-hash-check-time")?
                 .ok_or_else(|| not_positive("compact-hash-check-time", "0s"))?,
             downgrade_check_interval: duration("downgrade-check-time"),
             discovery_srv: (!name.is_empty()).then_some(Domain { name, suffix }),
@@ -167,7 +167,7 @@ impl ClusterConfig {
             journal: journal(settings),
             learner_serves: settings.bool("learner-serves"),
             memory_limit: memory_limit(settings.text("memory-limit"))
-                .map_err(|why| BadConfig::Cluster(why.to_string()))?,
+                .map_err(|error| BadConfig::Cluster(error.to_string()))?,
             upkeep_slowdown: u32::try_from(settings.uint("upkeep-slowdown")).unwrap_or(u32::MAX),
             sets_catchup_entries: settings.is_set_explicitly("snapshot-catchup-entries"),
             snapshot_rate_limit: snapshot_rate_limit(settings.text("snapshot-rate-limit"))?,
@@ -251,9 +251,10 @@ fn check_discovery(settings: &RawSettings) -> Result<(), &'static str> {
             "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"",
         );
     }
-    let listed = settings.text("initial-cluster");
-    let is_listed = !listed.is_empty() && listed != RawSettings::defaults().text("initial-cluster");
-    if discovery_method_count(settings) + usize::from(is_listed) > 1 {
+    let member_list = settings.text("initial-cluster");
+    let has_initial_cluster =
+        !member_list.is_empty() && member_list != RawSettings::defaults().text("initial-cluster");
+    if discovery_method_count(settings) + usize::from(has_initial_cluster) > 1 {
         return Err("multiple discovery or bootstrap flags are set. Choose one of \
                     \"initial-cluster\", \"discovery-endpoints\" or \"discovery-srv\"");
     }
@@ -261,13 +262,13 @@ fn check_discovery(settings: &RawSettings) -> Result<(), &'static str> {
     if endpoints.is_empty() != settings.text("discovery-token").is_empty() {
         return Err("both --discovery-token and --discovery-endpoints must be set");
     }
-    if !endpoints.is_empty() && endpoints.split(',').any(|one| one.trim().is_empty()) {
+    if !endpoints.is_empty() && endpoints.split(',').any(|endpoint| endpoint.trim().is_empty()) {
         return Err("--discovery-endpoints must not contain empty endpoints");
     }
     // Without `--discovery-srv`, the flag would be ignored, and each member would bootstrap a
     // separate cluster.
     if discovery_method_count(settings) == 0
-        && !is_listed
+        && !has_initial_cluster
         && !settings.text("discovery-srv-name").is_empty()
     {
         return Err("--discovery-srv-name needs --discovery-srv");
@@ -276,11 +277,11 @@ fn check_discovery(settings: &RawSettings) -> Result<(), &'static str> {
 }
 
 /// Reads the interval of a periodic check. Returns `None` for 0, and an error for a negative value.
-fn check_interval(settings: &RawSettings, flag: &str) -> Result<Option<Duration>, BadConfig> {
+fn parse_check_interval(settings: &RawSettings, flag: &str) -> Result<Option<Duration>, BadConfig> {
     match settings.value(flag) {
         SettingValue::Duration { nanoseconds } if *nanoseconds < 0 => {
-            let length = go::format_duration(Duration::from_nanos(nanoseconds.unsigned_abs()));
-            Err(not_positive(flag, &format!("-{length}")))
+            let magnitude = go::format_duration(Duration::from_nanos(nanoseconds.unsigned_abs()));
+            Err(not_positive(flag, &format!("-{magnitude}")))
         }
         value => Ok(value.positive_duration()),
     }
@@ -302,7 +303,7 @@ fn discovery_client(settings: &RawSettings) -> Result<client::Options, BadConfig
     let is_secure =
         tls != tls::Settings::default() || !settings.bool("discovery-insecure-transport");
     let (name, password) = match text("user").split_once(':') {
-        Some(both) if text("password").is_empty() => both,
+        Some(name_and_password) if text("password").is_empty() => name_and_password,
         _ => (text("user"), text("password")),
     };
     let user = Credentials::User { name: name.to_owned(), password: password.to_owned() };
@@ -327,7 +328,7 @@ pub fn format_initial_cluster<'a>(
     let urls = |(name, urls): (&String, &Urls)| {
         urls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>()
     };
-    let mut listed: Vec<String> = members.into_iter().flat_map(urls).collect();
-    listed.sort_unstable();
-    listed.join(",")
+    let mut entries: Vec<String> = members.into_iter().flat_map(urls).collect();
+    entries.sort_unstable();
+    entries.join(",")
 }

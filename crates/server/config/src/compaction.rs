@@ -42,7 +42,7 @@ impl AutoCompaction {
             // future revision.
             Ok(..0) => Err(BadConfig::AutoCompactionRetention(format!("{text} is negative"))),
             Ok(nanoseconds) => Ok(nanoseconds),
-            Err(why) => Err(BadConfig::AutoCompactionRetention(why.to_string())),
+            Err(error) => Err(BadConfig::AutoCompactionRetention(error.to_string())),
         };
         Ok(match (settings.text("auto-compaction-mode"), count) {
             ("periodic", Some(hours)) => {

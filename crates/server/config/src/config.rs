@@ -210,7 +210,7 @@ impl Config {
         match parse(flags.into_iter().map(str::to_owned), []) {
             Ok(Invocation::Run(settings)) => Ok(Self::from_settings(&settings)?),
             Ok(Invocation::Help | Invocation::Version) => Err(Error::Usage(usage(&[]))),
-            Err(misuse) => Err(Error::Usage(misuse.to_string())),
+            Err(error) => Err(Error::Usage(error.to_string())),
         }
     }
 
@@ -308,9 +308,9 @@ impl Config {
 
     /// Validates the URLs, the Raft timeouts and the TLS settings.
     fn check(&self) -> Result<(), BadConfig> {
-        let all = [&self.listen_peer_urls, &self.listen_client_urls];
-        let others = self.http.listen_urls.iter().chain(&self.listen_metrics_urls);
-        for urls in all.into_iter().chain(others) {
+        let grpc_and_peer_urls = [&self.listen_peer_urls, &self.listen_client_urls];
+        let other_urls = self.http.listen_urls.iter().chain(&self.listen_metrics_urls);
+        for urls in grpc_and_peer_urls.into_iter().chain(other_urls) {
             if let Some(url) = urls.iter().find(|url| !url.is_bindable()) {
                 return Err(BadConfig::Listen(url.to_string()));
             }
@@ -334,8 +334,8 @@ impl Config {
             return Err(BadConfig::ElectionTooLong(election_ms));
         }
         self.check_security()?;
-        let mut others = self.http.listen_urls.iter().flat_map(Urls::iter);
-        match others.find(|url| self.listen_client_urls.iter().any(|other| other == *url)) {
+        let mut other_urls = self.http.listen_urls.iter().flat_map(Urls::iter);
+        match other_urls.find(|url| self.listen_client_urls.iter().any(|other| other == *url)) {
             Some(url) => Err(BadConfig::SameClientUrl(url.to_string())),
             None => Ok(()),
         }
@@ -356,16 +356,17 @@ impl Config {
             return Err(BadConfig::NoPeerCertificate(url.address()));
         }
         let metrics = || self.listen_metrics_urls.iter().flat_map(Urls::iter);
-        let listening = || {
-            let others = self.http.listen_urls.iter().flat_map(Urls::iter);
-            self.listen_client_urls.iter().chain(others)
+        let client_listen_urls = || {
+            let http_urls = self.http.listen_urls.iter().flat_map(Urls::iter);
+            self.listen_client_urls.iter().chain(http_urls)
         };
-        let mut urls = listening().chain(self.advertise_client_urls.iter()).chain(metrics());
+        let mut urls =
+            client_listen_urls().chain(self.advertise_client_urls.iter()).chain(metrics());
         if let Some(url) = urls.find(|url| !url.scheme().is_for_clients()) {
             return Err(BadConfig::Scheme(url.to_string()));
         }
         let lacks_certificate = self.client_tls.own.is_none() && !self.client_auto_tls;
-        if lacks_certificate && let Some(url) = listening().find(|url| url.is_secure()) {
+        if lacks_certificate && let Some(url) = client_listen_urls().find(|url| url.is_secure()) {
             return Err(BadConfig::NoCertificate(url.to_string()));
         }
         if lacks_certificate && metrics().any(Url::is_secure) {
@@ -408,8 +409,11 @@ impl Config {
     /// Returns the peer URLs of all members, including this one.
     #[doc(hidden)]
     pub fn peer_urls(&self) -> impl Iterator<Item = &Url> {
-        let named = self.initial_cluster.values().flat_map(Urls::iter);
-        self.listen_peer_urls.iter().chain(self.advertise_peer_urls.iter()).chain(named)
+        let initial_cluster_urls = self.initial_cluster.values().flat_map(Urls::iter);
+        self.listen_peer_urls
+            .iter()
+            .chain(self.advertise_peer_urls.iter())
+            .chain(initial_cluster_urls)
     }
 
     /// Returns whether the peer URLs are etcd's defaults, and no flag sets them.

@@ -10,13 +10,13 @@ use state::Halt;
 use crate::invalid::BadConfig;
 
 /// Advice for the operator of a member whose Raft log has lost acknowledged entries.
-pub const OUTDATED_REMEDY: &str = "it may have forgotten its votes, so start it with its newest \
+pub const OUTDATED_LOG_REMEDY: &str = "it may have forgotten its votes, so start it with its newest \
      data directory or with --auto-repair, or remove it from the cluster and add it again with an \
      empty data directory; if it was just restored from a snapshot, stop all members of the old \
      cluster instead, and start it again";
 
 /// Advice for the operator when the journal (the log in PostgreSQL) has lost acknowledged entries.
-pub const LOSS_REMEDY: &str = "stop all members of this cluster; to keep their data, run \
+pub const JOURNAL_LOSS_REMEDY: &str = "stop all members of this cluster; to keep their data, run \
      etcdutl snapshot save --data-dir on each directory, and restore the file with the highest \
      revision under a new name with etcdutl snapshot restore --journal --journal-cluster; to \
      accept the loss, remove the data directories of all members and start them again";
@@ -74,9 +74,9 @@ pub enum Error {
 
 fn describe(reason: &Ending) -> String {
     if reason.is_outdated() {
-        format!("{reason}; {OUTDATED_REMEDY}")
+        format!("{reason}; {OUTDATED_LOG_REMEDY}")
     } else if reason.is_journal_loss() {
-        format!("{reason}; {LOSS_REMEDY}")
+        format!("{reason}; {JOURNAL_LOSS_REMEDY}")
     } else {
         reason.to_string()
     }

@@ -146,7 +146,7 @@ const ETCD_LIST_FLAGS: [&str; 7] = [
 ];
 
 /// Flags that keep their default if the file sets them to an empty string.
-const NEVER_EMPTY: [&str; 2] = ["cors", "host-whitelist"];
+const DEFAULT_IF_EMPTY_FLAGS: [&str; 2] = ["cors", "host-whitelist"];
 
 /// Why a configuration file cannot be used. The messages are etcd's.
 #[derive(Debug, thiserror::Error)]
@@ -165,14 +165,14 @@ pub(crate) enum ConfigFileError {
 impl ConfigFile {
     /// Reads and parses the file at `path`.
     pub(crate) fn read(path: &str) -> Result<Self, ConfigFileError> {
-        let failed = |step: &'static str, error: io::Error| ConfigFileError::Io {
+        let io_error = |step: &'static str, error: io::Error| ConfigFileError::Io {
             step,
             path: path.to_string(),
             error: go::os_error_message(&error),
         };
         let mut bytes = Vec::new();
-        let mut file = File::open(path).map_err(|error| failed("open", error))?;
-        file.read_to_end(&mut bytes).map_err(|error| failed("read", error))?;
+        let mut file = File::open(path).map_err(|error| io_error("open", error))?;
+        file.read_to_end(&mut bytes).map_err(|error| io_error("read", error))?;
         Self::parse(&bytes)
     }
 
@@ -210,20 +210,25 @@ impl ConfigFile {
         value: Yaml,
     ) -> Result<(), ConfigFileError> {
         let (name, go_type) = (section.name, section.go_type);
-        let owner = if name.ends_with("-security") { "configJSON" } else { "Config" };
+        let embedded_struct = if name.ends_with("-security") { "configJSON" } else { "Config" };
         let entries = match value {
             Yaml::Map(entries) => entries,
             Yaml::Null => return Ok(()),
             other => {
-                let field = format!("struct field {parent}.{owner}.{name} of type {go_type}");
+                let field =
+                    format!("struct field {parent}.{embedded_struct}.{name} of type {go_type}");
                 return Err(unmarshal_error(json_type_name(&other), &field));
             }
         };
         let go_struct = go_type.rsplit('.').next().unwrap_or(go_type);
         for (key, value) in entries {
-            match section.keys.iter().find(|(known, _)| key_matches(known, &key)) {
-                Some((known, flag)) => {
-                    self.read_value(flag, &format!("{go_struct}.{owner}.{name}.{known}"), value)?;
+            match section.keys.iter().find(|(section_key, _)| key_matches(section_key, &key)) {
+                Some((section_key, flag)) => {
+                    self.read_value(
+                        flag,
+                        &format!("{go_struct}.{embedded_struct}.{name}.{section_key}"),
+                        value,
+                    )?;
                 }
                 // etcdd never checks a client's address against the SANs of its certificate, so
                 // there is nothing to skip.
@@ -277,9 +282,9 @@ impl ConfigFile {
             }
             return Ok(());
         }
-        let row = find(flag).expect("the tables name flags that exist");
-        let text = flag_text(row, &value)
-            .map_err(|WrongType(found_type)| type_error(found_type, go_type(row)))?;
+        let definition = find(flag).expect("the tables name flags that exist");
+        let text = flag_text(definition, &value)
+            .map_err(|WrongType(found_type)| type_error(found_type, go_type(definition)))?;
         self.values.extend(text.map(|text| (flag, text)));
         Ok(())
     }
@@ -289,7 +294,8 @@ impl ConfigFile {
 fn top_level_flag(key: &str) -> Option<&'static str> {
     let has_key = |flag: &&str| {
         let mut section_keys = SECTIONS.iter().flat_map(|section| section.keys);
-        !FLAGS_WITHOUT_KEY.contains(flag) && !section_keys.any(|(_, known)| known == flag)
+        !FLAGS_WITHOUT_KEY.contains(flag)
+            && !section_keys.any(|(_, section_flag)| section_flag == flag)
     };
     let flag = find(key).or_else(|| find(&key.to_lowercase()));
     flag.map(|flag| flag.name).filter(has_key)
@@ -299,15 +305,18 @@ fn top_level_flag(key: &str) -> Option<&'static str> {
 /// keys, so an invalid value is not an error: the key is reported as unknown instead.
 fn legacy_setting(key: &str, value: &Yaml) -> Option<(LegacyFlag, String)> {
     let legacy = LegacyFlag::find_by_file_key(key)?;
-    let given = match (legacy.gate, value) {
+    let value_text = match (legacy.gate, value) {
         (Some(_), Yaml::Bool(is_on)) => is_on.to_string(),
         (Some(_), _) => return None,
         (None, _) => {
             let flag = find(legacy.flag)?;
-            flag_text(flag, value).ok().flatten().filter(|given| flag.kind.parse(given).is_ok())?
+            flag_text(flag, value)
+                .ok()
+                .flatten()
+                .filter(|value_text| flag.kind.parse(value_text).is_ok())?
         }
     };
-    Some((legacy, given))
+    Some((legacy, value_text))
 }
 
 fn key_matches(a: &str, b: &str) -> bool {
@@ -323,7 +332,7 @@ struct WrongType(String);
 fn flag_text(flag: &FlagDefinition, value: &Yaml) -> Result<Option<String>, WrongType> {
     let keeps_default =
         matches!(flag.kind, SettingType::Gates | SettingType::OneOf(_) | SettingType::Urls)
-            || NEVER_EMPTY.contains(&flag.name);
+            || DEFAULT_IF_EMPTY_FLAGS.contains(&flag.name);
     Ok(match (flag.kind, value) {
         (_, Yaml::Null) => None,
         (SettingType::Bool, Yaml::Bool(value)) => Some(value.to_string()),
@@ -339,8 +348,8 @@ fn flag_text(flag: &FlagDefinition, value: &Yaml) -> Result<Option<String>, Wron
         (_, Yaml::Text(text)) if text.is_empty() && keeps_default => None,
         // `v2-deprecation` is the only flag of this type. etcd accepts any value for it in a file,
         // so replace an invalid value with a valid one.
-        (SettingType::SomeOf(words), Yaml::Text(text)) if flag.kind.parse(text).is_err() => {
-            words.first().map(|word| (*word).to_owned())
+        (SettingType::SomeOf(choices), Yaml::Text(text)) if flag.kind.parse(text).is_err() => {
+            choices.first().map(|choice| (*choice).to_owned())
         }
         (_, Yaml::Text(text)) => Some(text.clone()),
         (_, other) => return Err(WrongType(json_type_name(other).to_owned())),
@@ -384,8 +393,8 @@ fn go_field_path(flag: &str) -> String {
         "listen-client-urls",
         "listen-peer-urls",
     ];
-    let owner = if CONFIG_JSON_FIELDS.contains(&flag) { "configJSON" } else { "Config" };
-    format!("configYAML.{owner}.{flag}")
+    let embedded_struct = if CONFIG_JSON_FIELDS.contains(&flag) { "configJSON" } else { "Config" };
+    format!("configYAML.{embedded_struct}.{flag}")
 }
 
 fn go_type(flag: &FlagDefinition) -> &'static str {

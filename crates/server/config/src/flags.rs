@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::secrets::{HIDDEN, SECRET_FLAGS, redact_url_credentials};
+use crate::secrets::{REDACTED, SECRET_FLAGS, redact_url_credentials};
 
 use crate::advertise::{host_name, local_addresses, reachable_urls, urls_like_bootstrap_members};
 use crate::file::ConfigFile;
@@ -18,7 +18,7 @@ use crate::table::{FLAGS, FlagDefinition, FlagSupport, IGNORED, find};
 use crate::value::{SettingType, SettingValue, ValueError};
 
 impl FlagParseError {
-    fn refused(error: impl std::error::Error) -> Self {
+    fn invalid(error: impl std::error::Error) -> Self {
         Self::Invalid(error.to_string())
     }
 }
@@ -94,7 +94,7 @@ pub enum StartupNotice {
     /// A flag that etcd ignores, too.
     IgnoredFlag(String),
     /// An informational environment variable that etcd's container images set.
-    SpecialVariable {
+    InformationalVariable {
         /// Its name.
         name: String,
         /// Its value.
@@ -123,7 +123,7 @@ pub enum FlagParseError {
     #[error("{0}")]
     Invalid(String),
     /// Both a flag and its environment variable are set. Contains the variable's name.
-    #[error("{SHADOWED}: {0}")]
+    #[error("{SHADOWED_ENV_VAR_MESSAGE}: {0}")]
     Shadowed(String),
 }
 
@@ -132,7 +132,7 @@ pub(crate) const AUTOPILOT_DEFAULTS: [(&str, &str); 2] =
     [("auto-repair", "true"), ("max-learners", "64")];
 
 /// etcd's error message for a flag that is set together with its environment variable.
-pub const SHADOWED: &str = "conflicting environment variable is shadowed by corresponding \
+pub const SHADOWED_ENV_VAR_MESSAGE: &str = "conflicting environment variable is shadowed by corresponding \
      command-line flag (either unset environment variable or disable flag))";
 
 /// Parses the arguments (without the binary's name) and the environment variables.
@@ -147,7 +147,7 @@ pub fn parse(
     if settings.bool("version") {
         return Ok(Invocation::Version);
     }
-    let variables = variables.into_iter().filter(|(name, _)| name.starts_with(PREFIX));
+    let variables = variables.into_iter().filter(|(name, _)| name.starts_with(ENV_VAR_PREFIX));
     let variables: BTreeMap<String, String> = variables.collect();
     let files = [
         settings.text("config-file"),
@@ -161,7 +161,7 @@ pub fn parse(
             settings.apply_derived_defaults()?;
         }
     }
-    settings.note_ineffective_settings();
+    settings.add_no_effect_notices();
     Ok(Invocation::Run(settings))
 }
 
@@ -192,9 +192,9 @@ impl RawSettings {
     /// Loads the settings from a configuration file. `notices` are those from parsing the command
     /// line.
     fn from_file(path: &str, mut notices: Vec<StartupNotice>) -> Result<Self, FlagParseError> {
-        let file = ConfigFile::read(path).map_err(FlagParseError::refused)?;
+        let file = ConfigFile::read(path).map_err(FlagParseError::invalid)?;
         notices.push(StartupNotice::File(path.to_owned()));
-        let mut settings = Self::with_values_of(file, notices)?;
+        let mut settings = Self::from_parsed_file(file, notices)?;
         settings.apply_derived_defaults()?;
         // Without a file, setting `--listen-client-urls` requires `--advertise-client-urls`. With a
         // file, etcd advertises the default instead, so mark the flag as set.
@@ -203,7 +203,7 @@ impl RawSettings {
     }
 
     /// Returns the defaults, overridden by the values in a file.
-    pub(crate) fn with_values_of(
+    pub(crate) fn from_parsed_file(
         file: ConfigFile,
         mut notices: Vec<StartupNotice>,
     ) -> Result<Self, FlagParseError> {
@@ -214,7 +214,7 @@ impl RawSettings {
         for (legacy, text) in file.legacy {
             settings
                 .set_legacy(legacy, &text, SettingSource::File)
-                .map_err(FlagParseError::refused)?;
+                .map_err(FlagParseError::invalid)?;
         }
         for (name, text) in file.values {
             let flag = find(name).expect("the file's keys are flags");
@@ -342,7 +342,7 @@ impl RawSettings {
         // `ETCD_VERSION` must not set `--version`, because etcd's container images store their
         // version in it.
         if let Some((name, value)) = variables.remove_entry("ETCD_VERSION") {
-            self.notices.push(StartupNotice::SpecialVariable { name, value });
+            self.notices.push(StartupNotice::InformationalVariable { name, value });
         }
         let shadowed = self.sources.keys().map(|flag| env_var_name(flag));
         if let Some(name) = shadowed.into_iter().find(|name| variables.contains_key(name)) {
@@ -358,7 +358,7 @@ impl RawSettings {
             match self.set(flag, &value, SettingSource::EnvVar) {
                 Ok(()) => {
                     let value =
-                        if SECRET_FLAGS.contains(&flag.name) { HIDDEN.to_owned() } else { value };
+                        if SECRET_FLAGS.contains(&flag.name) { REDACTED.to_owned() } else { value };
                     self.notices.push(StartupNotice::UsedVariable { name, value });
                 }
                 Err(error) => {
@@ -383,7 +383,7 @@ impl RawSettings {
             // etcd container images have their own variables, such as `ETCD_ROOT_PASSWORD`, whose
             // values must not be logged.
             let is_secret = ["JOURNAL", "PASS", "SECRET"].iter().any(|word| name.contains(word));
-            format!("{name}={}", redact_url_credentials(if is_secret { HIDDEN } else { &value }))
+            format!("{name}={}", redact_url_credentials(if is_secret { REDACTED } else { &value }))
         });
         self.notices.extend(unknown.map(StartupNotice::UnknownVariable));
         last_error.map_or(Ok(()), |last_error| Err(FlagParseError::Invalid(last_error)))
@@ -395,7 +395,7 @@ impl RawSettings {
         &mut self,
         flag: &FlagDefinition,
         text: &str,
-        origin: SettingSource,
+        source: SettingSource,
     ) -> Result<(), ValueError> {
         // etcd ignores an empty URL list, but still treats the flag as set.
         if flag.kind != SettingType::Urls || !text.is_empty() {
@@ -407,7 +407,7 @@ impl RawSettings {
             };
             self.values.insert(flag.name, value);
         }
-        self.sources.insert(flag.name, origin);
+        self.sources.insert(flag.name, source);
         self.raw_values.insert(flag.name, text.to_owned());
         Ok(())
     }
@@ -423,7 +423,7 @@ impl RawSettings {
                 if !self.is_set_explicitly(name) {
                     let flag = find(name).expect("the table has these flags");
                     self.set(flag, value, self.sources["autopilot"])
-                        .map_err(FlagParseError::refused)?;
+                        .map_err(FlagParseError::invalid)?;
                 }
             }
         } else if self.text("journal").is_empty() {
@@ -433,21 +433,21 @@ impl RawSettings {
             ("listen-client-urls", "advertise-client-urls"),
             ("listen-peer-urls", "initial-advertise-peer-urls"),
         ] {
-            let source = if self.is_set_explicitly(advertise) { advertise } else { listen };
-            let Some(origin) = self.sources.get(source).copied() else { continue };
-            let (listening, bootstrap_urls) =
-                (self.urls(source), self.urls_if_any("autopilot-founders"));
+            let base_flag = if self.is_set_explicitly(advertise) { advertise } else { listen };
+            let Some(origin) = self.sources.get(base_flag).copied() else { continue };
+            let (listen_urls, bootstrap_urls) =
+                (self.urls(base_flag), self.urls_if_any("autopilot-founders"));
             let urls = bootstrap_urls.and_then(|bootstrap_urls| {
-                urls_like_bootstrap_members(&listening, &bootstrap_urls, &host_name())
+                urls_like_bootstrap_members(&listen_urls, &bootstrap_urls, &host_name())
             });
-            let urls = urls.or_else(|| reachable_urls(&listening, local_addresses)).ok_or_else(|| {
+            let urls = urls.or_else(|| reachable_urls(&listen_urls, local_addresses)).ok_or_else(|| {
                 FlagParseError::Invalid(format!(
                     "--{advertise} must name an address, because the host name of this machine has \
                      none that others can reach"
                 ))
             })?;
             let flag = find(advertise).expect("the table has both flags");
-            self.set(flag, &urls, origin).map_err(FlagParseError::refused)?;
+            self.set(flag, &urls, origin).map_err(FlagParseError::invalid)?;
         }
         Ok(())
     }
@@ -457,18 +457,18 @@ impl RawSettings {
         &mut self,
         legacy: LegacyFlag,
         text: &str,
-        origin: SettingSource,
+        source: SettingSource,
     ) -> Result<(), ValueError> {
         let (name, value) = (legacy.name(), legacy.translate(text));
-        self.set(find(legacy.flag).expect("the tables name flags that exist"), &value, origin)?;
-        let setting = origin.describe(&name);
+        self.set(find(legacy.flag).expect("the tables name flags that exist"), &value, source)?;
+        let setting = source.describe(&name);
         let replacement = format!("--{}={value}", legacy.flag);
         self.notices.push(StartupNotice::LegacyFlag { setting, replacement });
         Ok(())
     }
 
     /// Adds a notice for each explicit setting that has no effect.
-    fn note_ineffective_settings(&mut self) {
+    fn add_no_effect_notices(&mut self) {
         let is_ineffective = |flag: &&FlagDefinition| {
             flag.support == FlagSupport::WithoutEffect && self.is_set_explicitly(flag.name)
         };
@@ -579,12 +579,12 @@ fn not_a_flag(argument: &str) -> FlagParseError {
 }
 
 /// The prefix of all environment variables that set flags.
-const PREFIX: &str = "ETCD_";
+const ENV_VAR_PREFIX: &str = "ETCD_";
 
 const CONFIG_FILE_ENV_VAR: &str = "ETCD_CONFIG_FILE";
 
 fn env_var_name(flag: &str) -> String {
-    format!("{PREFIX}{}", flag.replace('-', "_").to_uppercase())
+    format!("{ENV_VAR_PREFIX}{}", flag.replace('-', "_").to_uppercase())
 }
 
 #[cfg(test)]

@@ -25,5 +25,5 @@ pub fn read_flags(
 
 /// Parses the contents of a configuration file. Returns `None` if they are invalid.
 pub fn read_file(bytes: &[u8]) -> Option<RawSettings> {
-    RawSettings::with_values_of(ConfigFile::parse(bytes).ok()?, Vec::new()).ok()
+    RawSettings::from_parsed_file(ConfigFile::parse(bytes).ok()?, Vec::new()).ok()
 }

@@ -140,7 +140,7 @@ pub(crate) type GateState = (&'static str, &'static str, bool);
 
 /// Returns the state of every gate. `setting` looks up whether a gate is enabled. If it returns
 /// `None`, as for a gate without effect, the default is used.
-pub(crate) fn states(setting: impl Fn(&str) -> Option<bool>) -> Vec<GateState> {
+pub(crate) fn gate_states(setting: impl Fn(&str) -> Option<bool>) -> Vec<GateState> {
     let to_state = |gate: &GateDefinition| {
         (gate.name, gate.stage.label(), setting(gate.name).unwrap_or(gate.is_on_by_default()))
     };

@@ -32,7 +32,7 @@ const MACHINE_LOCAL_FLAGS: &str = "advertise-client-urls audit-log-outputs \
 /// its URLs have a wildcard host.
 #[must_use]
 pub fn is_inherited(name: &str, value: &str) -> bool {
-    let is_wildcard = |host: &str| host.parse::<IpAddr>().is_ok_and(|it| it.is_unspecified());
+    let is_wildcard = |host: &str| host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
     let has_only_wildcard_urls =
         || Urls::parse_list(value).is_ok_and(|urls| urls.iter().all(|url| is_wildcard(url.host())));
     !MACHINE_LOCAL_FLAGS.split(' ').any(|pattern| matches(pattern, name))
@@ -44,8 +44,9 @@ pub fn is_inherited(name: &str, value: &str) -> bool {
 #[must_use]
 pub fn suggest_env_var(name: &str) -> Option<String> {
     let lower = name.to_lowercase().replace('_', "-");
-    let flag =
-        ["etcdd-", "etcd-", "-"].iter().fold(&*lower, |it, prefix| it.trim_start_matches(prefix));
+    let flag = ["etcdd-", "etcd-", "-"]
+        .iter()
+        .fold(&*lower, |rest, prefix| rest.trim_start_matches(prefix));
     let variable = format!("ETCD_{}", find(flag)?.name.to_uppercase().replace('-', "_"));
     (variable != name).then_some(variable)
 }
@@ -55,10 +56,10 @@ pub fn suggest_env_var(name: &str) -> Option<String> {
 pub(crate) fn inherited_flags(settings: &RawSettings) -> BTreeMap<String, String> {
     // If one of the `INIT_DEFAULTS` is not set here, pass on the flag's ordinary default. Otherwise
     // `etcdd join` would apply its own default.
-    let plain_defaults =
+    let ordinary_defaults =
         INIT_DEFAULTS.iter().filter_map(|(name, _)| Some((*name, find(name)?.default)));
     let explicit = settings.raw_values.iter().map(|(name, text)| (*name, text.as_str()));
-    let flags = BTreeMap::from_iter(plain_defaults.chain(explicit)).into_iter().filter(|flag| {
+    let flags = BTreeMap::from_iter(ordinary_defaults.chain(explicit)).into_iter().filter(|flag| {
         is_inherited(flag.0, flag.1)
             && !INIT_DEFAULTS.contains(flag)
             && !AUTOPILOT_DEFAULTS.contains(flag)

@@ -124,7 +124,7 @@ fn describe_compaction_mode(mode: &str) -> String {
 }
 
 impl From<datadir::Unavailable> for BadConfig {
-    fn from(datadir::Unavailable(why): datadir::Unavailable) -> Self {
-        Self::Part(why)
+    fn from(datadir::Unavailable(reason): datadir::Unavailable) -> Self {
+        Self::Part(reason)
     }
 }

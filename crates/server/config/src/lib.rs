@@ -64,8 +64,10 @@ pub use autopilot::{
 pub use cluster::{ClusterConfig, JournalConfig, format_initial_cluster};
 pub use compaction::{AutoCompaction, CompactionSteps};
 pub use diagnostics::{DiagnosticsConfig, TracingConfig};
-pub use error::{Error, LOSS_REMEDY, OUTDATED_REMEDY};
-pub use flags::{FlagParseError, Invocation, RawSettings, SHADOWED, StartupNotice, parse};
+pub use error::{Error, JOURNAL_LOSS_REMEDY, OUTDATED_LOG_REMEDY};
+pub use flags::{
+    FlagParseError, Invocation, RawSettings, SHADOWED_ENV_VAR_MESSAGE, StartupNotice, parse,
+};
 pub use help::{help, reference, usage};
 pub use http::HttpConfig;
 pub use inheritance::{INIT_DEFAULTS, is_inherited, suggest_env_var};

@@ -48,17 +48,17 @@ impl Config {
             AutoCompaction::Revision(revisions) => ("revision", revisions.to_string()),
         };
         let autopilot = &self.cluster.autopilot;
-        let backups = autopilot.backups.as_ref().filter(|it| it.saves);
+        let backups = autopilot.backups.as_ref().filter(|value| value.saves);
         let values = [
             ("auto-compaction-mode", Some(mode.to_owned())),
             ("auto-compaction-retention", Some(retention)),
-            ("backup-encrypt-to", backups.map(|it| join_sorted(&it.recipients))),
-            ("backup-interval", backups.map(|it| format_duration(it.interval))),
-            ("backup-keep-for", backups.map(|it| format_duration(it.keep_for))),
-            ("backup-target", backups.map(|it| it.target.clone())),
+            ("backup-encrypt-to", backups.map(|value| join_sorted(&value.recipients))),
+            ("backup-interval", backups.map(|value| format_duration(value.interval))),
+            ("backup-keep-for", backups.map(|value| format_duration(value.keep_for))),
+            ("backup-target", backups.map(|value| value.target.clone())),
             (
                 "quota-backend-bytes",
-                Some(self.quota_bytes.map_or("-1".into(), |it| it.to_string())),
+                Some(self.quota_bytes.map_or("-1".into(), |value| value.to_string())),
             ),
             ("tls-san", Some(join_sorted(&autopilot.sans))),
         ];
@@ -69,21 +69,21 @@ impl Config {
     /// settings](Self::live_settings).
     pub fn with_live_settings(
         &self,
-        changed: &BTreeMap<String, String>,
+        changes: &BTreeMap<String, String>,
     ) -> Result<Self, SharedSettingError> {
         let (mut values, mut config) = (self.live_settings(), self.clone());
-        if changed.is_empty() {
+        if changes.is_empty() {
             return Ok(config);
         }
-        self.check_live_names(changed.keys())?;
+        self.check_live_names(changes.keys())?;
         values.retain(|_, value| !value.is_empty());
-        values.extend(changed.clone());
+        values.extend(changes.clone());
         let mut settings = RawSettings::defaults();
         let arguments = values.iter().map(|(name, value)| format!("--{name}={value}"));
         settings.parse_arguments(arguments)?;
         config.quota_bytes = quota(settings.int("quota-backend-bytes"));
         config.auto_compaction = AutoCompaction::from_settings(&settings)?;
-        let AutopilotConfig { backups, sans, .. } = AutopilotConfig::read(&settings)?;
+        let AutopilotConfig { backups, sans, .. } = AutopilotConfig::parse_flags(&settings)?;
         (config.cluster.autopilot.backups, config.cluster.autopilot.sans) = (backups, sans);
         Ok(config)
     }
@@ -93,11 +93,13 @@ impl Config {
         &self,
         mut names: impl Iterator<Item = &'a String>,
     ) -> Result<(), SharedSettingError> {
-        let known = self.live_settings();
-        let Some(name) = names.find(|name| !known.contains_key(*name)) else { return Ok(()) };
+        let current_settings = self.live_settings();
+        let Some(name) = names.find(|name| !current_settings.contains_key(*name)) else {
+            return Ok(());
+        };
         Err(SharedSettingError::Unknown(
             name.to_string(),
-            join_sorted(known.keys()).replace(',', ", ").to_string(),
+            join_sorted(current_settings.keys()).replace(',', ", ").to_string(),
         ))
     }
 
@@ -114,8 +116,9 @@ impl Config {
 /// Rejects a retention such as `1h` in `revision` mode, where etcd would interpret its nanoseconds
 /// as a number of revisions.
 pub fn check_retention(flags: &BTreeMap<String, String>) -> Result<(), SharedSettingError> {
-    let is_count =
-        flags.get("auto-compaction-retention").is_some_and(|it| it.parse::<u64>().is_ok());
+    let is_count = flags
+        .get("auto-compaction-retention")
+        .is_some_and(|retention| retention.parse::<u64>().is_ok());
     if flags.get("auto-compaction-mode").is_some_and(|mode| mode == "revision") && !is_count {
         return Err(SharedSettingError::RetentionNotACount);
     }

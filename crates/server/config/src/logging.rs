@@ -76,8 +76,8 @@ pub enum LogOutput {
 }
 
 impl LogOutput {
-    pub(crate) fn from_name(word: &str) -> Self {
-        match word {
+    pub(crate) fn from_name(name: &str) -> Self {
+        match name {
             "default" | "stderr" => Self::Stderr,
             "stdout" => Self::Stdout,
             JOURNAL => Self::Journal,
@@ -148,7 +148,7 @@ impl LogConfig {
                 check_rotation_outputs(&outputs)?;
             }
             let options = Rotation::parse(settings.text("log-rotation-config-json"));
-            Some(options.map_err(|why| BadConfig::Log(why.to_string()))?)
+            Some(options.map_err(|error| BadConfig::Log(error.to_string()))?)
         } else {
             None
         };
@@ -259,23 +259,23 @@ fn unmarshal_error(value: &Json, target: &str) -> RotationConfigError {
 const JOURNAL: &str = "systemd/journal";
 
 /// Parses the items of `--log-outputs`, and removes duplicates.
-fn outputs(words: &[&str]) -> Result<Vec<LogOutput>, BadConfig> {
-    if words.len() > 1 && words.contains(&JOURNAL) {
-        let words = go::quote_each(words);
+fn outputs(names: &[&str]) -> Result<Vec<LogOutput>, BadConfig> {
+    if names.len() > 1 && names.contains(&JOURNAL) {
+        let names = go::quote_each(names);
         return Err(BadConfig::Log(format!(
-            "running with {JOURNAL} but other '--log-outputs' values ({words}) are configured with \
+            "running with {JOURNAL} but other '--log-outputs' values ({names}) are configured with \
              'default'; override 'default' value with something else"
         )));
     }
     let mut outputs = Vec::new();
-    for word in words {
-        let output = match *word {
-            "default" if words.len() > 1 => {
+    for name in names {
+        let output = match *name {
+            "default" if names.len() > 1 => {
                 return Err(BadConfig::Log(
                     "multi logoutput for \"default\" is not supported yet".to_owned(),
                 ));
             }
-            word => LogOutput::from_name(word),
+            name => LogOutput::from_name(name),
         };
         if !outputs.contains(&output) {
             outputs.push(output);

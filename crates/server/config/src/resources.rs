@@ -64,7 +64,9 @@ fn cgroup_bytes(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
             // cgroup v2. Above `memory.high`, the kernel throttles the process until it nearly
             // stops.
             Some(("", group)) => ("/sys/fs/cgroup", &["memory.high", "memory.max"], group),
-            Some((controllers, group)) if controllers.split(',').any(|one| one == "memory") => {
+            Some((controllers, group))
+                if controllers.split(',').any(|controller| controller == "memory") =>
+            {
                 ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"], group)
             }
             _ => continue,
@@ -87,8 +89,8 @@ mod tests {
     fn the_memory_limit_must_be_a_size_of_at_least_the_minimum() {
         assert_eq!(memory_limit(""), Ok(None));
         assert_eq!(memory_limit("512MiB"), Ok(Some(512 << 20)));
-        let why = memory_limit("512").unwrap_err().to_string();
-        assert_eq!(why, "--memory-limit=512: a member needs at least 256MiB");
+        let message = memory_limit("512").unwrap_err().to_string();
+        assert_eq!(message, "--memory-limit=512: a member needs at least 256MiB");
         assert!(memory_limit("much").is_err());
     }
 

@@ -4,7 +4,7 @@
 pub const SECRET_FLAGS: [&str; 3] = ["discovery-password", "discovery-user", "journal"];
 
 /// The placeholder for a redacted value.
-pub const HIDDEN: &str = "(hidden)";
+pub const REDACTED: &str = "(hidden)";
 
 /// Returns the arguments with all passwords redacted.
 #[must_use]
@@ -12,8 +12,8 @@ pub fn redact_arguments(arguments: &[String]) -> Vec<String> {
     let is_secret =
         |flag: &str| flag.starts_with('-') && SECRET_FLAGS.contains(&flag.trim_start_matches('-'));
     let redacted = |(index, argument): (usize, &String)| match argument.split_once('=') {
-        _ if index > 0 && is_secret(&arguments[index - 1]) => HIDDEN.to_owned(),
-        Some((flag, _)) if is_secret(flag) => format!("{flag}={HIDDEN}"),
+        _ if index > 0 && is_secret(&arguments[index - 1]) => REDACTED.to_owned(),
+        Some((flag, _)) if is_secret(flag) => format!("{flag}={REDACTED}"),
         _ => redact_url_credentials(argument),
     };
     arguments.iter().enumerate().map(redacted).collect()
@@ -25,7 +25,7 @@ pub fn redact_arguments(arguments: &[String]) -> Vec<String> {
 pub fn redact_url_credentials(text: &str) -> String {
     match text.split_once("://") {
         Some((scheme, rest)) if rest.contains('@') || rest.contains("password=") => {
-            format!("{scheme}://{HIDDEN}")
+            format!("{scheme}://{REDACTED}")
         }
         _ => text.to_owned(),
     }
@@ -34,7 +34,7 @@ pub fn redact_url_credentials(text: &str) -> String {
 /// Returns this process's arguments, with passwords redacted.
 #[must_use]
 pub fn command_line() -> Vec<String> {
-    let arguments = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+    let arguments = std::env::args_os().map(|argument| argument.to_string_lossy().into_owned());
     redact_arguments(&arguments.collect::<Vec<_>>())
 }
 

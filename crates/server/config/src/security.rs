@@ -60,11 +60,11 @@ pub(crate) fn peer_tls(
 /// Reads the settings that clients and peers both have, whose flags differ only by `prefix`.
 fn common(settings: &RawSettings, prefix: &str) -> Result<tls::Settings, BadConfig> {
     let text = |flag: &str| settings.text(&format!("{prefix}{flag}"));
-    let own = Pair::of(text("cert-file"), text("key-file"));
-    let client = Pair::of_client(text("client-cert-file"), text("client-key-file"));
+    let certificate_pair = Pair::of(text("cert-file"), text("key-file"));
+    let client_pair = Pair::of_client(text("client-cert-file"), text("client-key-file"));
     Ok(tls::Settings {
-        own: own.map_err(BadConfig::Tls)?,
-        client: client.map_err(BadConfig::Tls)?,
+        own: certificate_pair.map_err(BadConfig::Tls)?,
+        client: client_pair.map_err(BadConfig::Tls)?,
         trusted: file(settings, &format!("{prefix}trusted-ca-file")),
         asks_clients: settings.bool(&format!("{prefix}client-cert-auth")),
         ..tls::Settings::default()

@@ -12,7 +12,7 @@ use urls::Urls;
 
 use crate::build_info::{GO_VERSION, architecture, git_sha};
 use crate::cluster::format_initial_cluster;
-use crate::gates::{GateState, states};
+use crate::gates::{GateState, gate_states};
 use crate::{ClusterState, Config, LeaseCheckpoints};
 
 type StartupLogField = (&'static str, Json);
@@ -21,7 +21,7 @@ impl Config {
     /// Returns the state of every feature gate, for metrics.
     #[doc(hidden)]
     pub fn feature_gate_states(&self) -> Vec<GateState> {
-        states(|gate| {
+        gate_states(|gate| {
             Some(match gate {
                 "CompactHashCheck" => self.cluster.compact_hash_check,
                 "FastLeaseKeepAlive" => self.fast_lease_keep_alive,
@@ -55,7 +55,7 @@ impl Config {
     /// Returns the settings that should be equal on all members, as flag names and values. The
     /// [live settings](Self::live_settings) are not included.
     #[doc(hidden)]
-    pub fn shared_settings(&self) -> Vec<(&'static str, String)> {
+    pub fn cross_checked_settings(&self) -> Vec<(&'static str, String)> {
         let mut settings = vec![
             (
                 "audit-log-outputs",
@@ -155,7 +155,7 @@ impl Config {
     fn discovery_fields(&self) -> [StartupLogField; 12] {
         let client = &self.cluster.discovery_client;
         let tls = client.tls.clone().unwrap_or_default();
-        let (cert, key) = tls.own.map(|own| (own.certificate, own.key)).unwrap_or_default();
+        let (cert, key) = tls.own.map(|pair| (pair.certificate, pair.key)).unwrap_or_default();
         let user = match &client.credentials {
             Some(Credentials::User { name, .. }) => name,
             _ => "",

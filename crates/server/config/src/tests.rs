@@ -39,7 +39,7 @@ fn the_default_is_a_single_member_on_the_standard_ports() {
 }
 
 #[test]
-fn a_name_alone_makes_a_cluster_of_one() {
+fn a_name_without_initial_cluster_creates_a_single_member_cluster() {
     let config = config(&["--name=a", "--initial-advertise-peer-urls=http://10.0.0.1:2380"]);
     assert_eq!(config.initial_cluster["a"].to_string(), "http://10.0.0.1:2380");
     assert_eq!(config.data_dir, Path::new("a.etcd"));
@@ -181,7 +181,7 @@ fn keepalive_settings_follow_grpc_go() {
 fn compaction_retention_accepts_hours_durations_and_revisions() {
     use AutoCompaction::{Periodic, Revision};
     let (hour, none) = (Duration::from_secs(3_600), Duration::ZERO);
-    for (mode, retention, compaction, shown) in [
+    for (mode, retention, compaction, logged) in [
         ("periodic", "", Periodic(none), "0s"),
         ("periodic", "0", Periodic(none), "0s"),
         ("periodic", "24", Periodic(24 * hour), "24h0m0s"),
@@ -200,9 +200,11 @@ fn compaction_retention_accepts_hours_durations_and_revisions() {
         let config = Config::from_settings(&settings).expect("the variables are valid");
         assert_eq!(config.auto_compaction, compaction);
         let fields = config.startup_log_fields(false, "0.1.3");
-        let field = |name| &fields.iter().find(|(known, _)| *known == name).expect("it is shown").1;
+        let field = |name| {
+            &fields.iter().find(|(field_name, _)| *field_name == name).expect("it is shown").1
+        };
         assert_eq!(field("auto-compaction-mode"), mode);
-        assert_eq!(field("auto-compaction-retention"), shown);
+        assert_eq!(field("auto-compaction-retention"), logged);
     }
 }
 
@@ -237,7 +239,7 @@ fn feature_gates_select_the_lease_checkpoint_mode() {
 }
 
 #[test]
-fn the_local_address_is_the_first_advertised_one_that_others_can_reach() {
+fn the_local_address_is_the_first_routable_advertised_ip() {
     let local = |gate: &str, urls: &str| {
         let gate = format!("--feature-gates=SetMemberLocalAddr={gate}");
         let urls = format!("--initial-advertise-peer-urls={urls}");
@@ -262,11 +264,14 @@ fn the_local_address_is_the_first_advertised_one_that_others_can_reach() {
 
 #[test]
 fn http_flags_are_parsed_and_validated() {
-    let all = config(&[]).http;
-    assert_eq!([all.cors, all.host_whitelist], [["*".to_owned()].into(), ["*".to_owned()].into()]);
-    let some = config(&["--cors=http://b:80,http://a:80", "--host-whitelist=b,a,b"]).http;
-    assert_eq!(some.cors, ["http://a:80", "http://b:80"].map(String::from).into());
-    assert_eq!(some.host_whitelist, ["a", "b"].map(String::from).into());
+    let defaults = config(&[]).http;
+    assert_eq!(
+        [defaults.cors, defaults.host_whitelist],
+        [["*".to_owned()].into(), ["*".to_owned()].into()]
+    );
+    let custom = config(&["--cors=http://b:80,http://a:80", "--host-whitelist=b,a,b"]).http;
+    assert_eq!(custom.cors, ["http://a:80", "http://b:80"].map(String::from).into());
+    assert_eq!(custom.host_whitelist, ["a", "b"].map(String::from).into());
     assert_rejected(&[(
         &["--listen-client-http-urls=http://localhost:2379"],
         "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url \
@@ -301,8 +306,8 @@ fn the_startup_log_line_has_etcds_fields() {
     ]);
     let fields = config.startup_log_fields(false, "0.1.3");
     assert_eq!(fields.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(" "), names);
-    let shown = |fields: &[(&str, serde_json::Value)], name: &str| {
-        let field = fields.iter().find(|(known, _)| *known == name);
+    let logged = |fields: &[(&str, serde_json::Value)], name: &str| {
+        let field = fields.iter().find(|(field_name, _)| *field_name == name);
         field.map(|(_, value)| value.to_string())
     };
     for (name, value) in [
@@ -320,10 +325,10 @@ fn the_startup_log_line_has_etcds_fields() {
         ("quota-backend-bytes", "-1"),
         ("feature-gates", "\"FastLeaseKeepAlive=false,SetMemberLocalAddr=true\""),
     ] {
-        assert_eq!(shown(&fields, name).as_deref(), Some(value), "{name}");
+        assert_eq!(logged(&fields, name).as_deref(), Some(value), "{name}");
     }
     assert_eq!(
-        shown(&config.startup_log_fields(true, "0.1.3"), "initial-cluster").as_deref(),
+        logged(&config.startup_log_fields(true, "0.1.3"), "initial-cluster").as_deref(),
         Some("\"\"")
     );
 }

@@ -92,8 +92,8 @@ impl SettingType {
             Self::OneOf(_) => Err(ValueError::NotAChoice),
             Self::Origins if text != "*" => Self::Urls.parse(text),
             Self::Origins | Self::Text => Ok(SettingValue::Text(text.to_owned())),
-            Self::SomeOf(choices) => match text.split(',').find(|word| !choices.contains(word)) {
-                Some(word) => Err(ValueError::UnknownListItem { item: go::quote(word.as_bytes()) }),
+            Self::SomeOf(choices) => match text.split(',').find(|item| !choices.contains(item)) {
+                Some(item) => Err(ValueError::UnknownListItem { item: go::quote(item.as_bytes()) }),
                 None => Ok(SettingValue::Text(text.to_owned())),
             },
             Self::Uint => go::parse_uint(text, NumberBase::FromPrefix)

@@ -18,7 +18,7 @@ const DEPRECATED: [(&str, &str); 2] = [
 
 impl RawSettings {
     /// Logs the warnings for these settings. `config` must have been built from them.
-    pub fn warn(&self, config: &Config) {
+    pub fn log_warnings(&self, config: &Config) {
         for (_, warning) in DEPRECATED.iter().filter(|(flag, _)| self.is_set_explicitly(flag)) {
             warn!("{warning}");
         }

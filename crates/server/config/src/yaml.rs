@@ -41,7 +41,9 @@ const MERGE_KEY: &str = "<<";
 pub(crate) fn parse(text: &str) -> Result<Yaml, YamlError> {
     let mut builder = YamlTreeBuilder::default();
     for (event, anchor, line) in syntax::events(text)? {
-        builder.handle_event(event, anchor).map_err(|why| YamlError::Structure { line, why })?;
+        builder
+            .handle_event(event, anchor)
+            .map_err(|cause| YamlError::Structure { line, cause })?;
     }
     Ok(builder.root.unwrap_or(Yaml::Null))
 }
@@ -55,7 +57,7 @@ struct YamlTreeBuilder {
     /// The anchored values, by anchor name.
     anchored: BTreeMap<String, Yaml>,
     /// The number of values that aliases have copied so far.
-    copies: usize,
+    alias_copies: usize,
 }
 
 /// A list or map whose end has not been parsed yet.
@@ -92,8 +94,8 @@ impl YamlTreeBuilder {
                 let value = self.anchored.get(&name).cloned();
                 let value = value
                     .ok_or_else(|| YamlStructureError::UnknownAnchor { name: name.to_string() })?;
-                self.copies += node_count(&value);
-                if self.copies > ALIAS_COPIES_MAX {
+                self.alias_copies += node_count(&value);
+                if self.alias_copies > ALIAS_COPIES_MAX {
                     return Err(YamlStructureError::ExcessiveAliasing);
                 }
                 self.add(value, None)

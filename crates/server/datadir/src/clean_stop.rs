@@ -20,7 +20,7 @@ use units::Index;
 use crate::Error;
 
 /// The file's name in the `member` directory.
-pub(crate) const STOPPED: &str = "stopped";
+pub(crate) const CLEAN_STOP_FILE: &str = "stopped";
 
 /// The last line of the file. A file without it is truncated, and its list may be incomplete.
 const END_LINE: &str = "end\n";
@@ -32,12 +32,12 @@ pub(crate) fn write(member: &Path, log: &Path, applied: Index) -> io::Result<()>
     for entry in log.is_dir().then(|| fs::read_dir(log)).transpose()?.into_iter().flatten() {
         text += &format!("{}\n", entry?.file_name().display());
     }
-    fs::write(member.join(STOPPED), text + END_LINE)
+    fs::write(member.join(CLEAN_STOP_FILE), text + END_LINE)
 }
 
 /// Truncates the file to zero length, and syncs it.
 pub(crate) fn clear(member: &Path) -> io::Result<()> {
-    let path = member.join(STOPPED);
+    let path = member.join(CLEAN_STOP_FILE);
     match fs::File::create(&path).and_then(|file| file.sync_all()) {
         // Creating a file can fail on a full disk, which must not prevent the member from starting.
         Err(error) if is_disk_full(&error) && !path.exists() => Ok(()),
@@ -53,7 +53,7 @@ pub(crate) fn engine_progress(
     let applied = state::applied_position(&*engine.view()).map_err(Error::Engine)?;
     // A missing or invalid record is safe: without the list, the Raft log only checks its files
     // more strictly. A record with a different applied index is stale, and is ignored.
-    let text = fs::read_to_string(member.join(STOPPED)).unwrap_or_default();
+    let text = fs::read_to_string(member.join(CLEAN_STOP_FILE)).unwrap_or_default();
     let names =
         text.strip_prefix(&format!("{}\n", applied.index)).and_then(|it| it.strip_suffix(END_LINE));
     Ok(EngineProgress {

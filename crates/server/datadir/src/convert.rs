@@ -98,9 +98,9 @@ impl Conversion {
         on_progress: &mut dyn FnMut(Progress),
     ) -> Result<Converted, Error> {
         let parts = parts.into();
-        let stopped =
+        let member =
             StoppedMember::find_convertible(&parts, &self.data_dir, self.wal_dir.as_deref())?;
-        let from = stopped.chosen.names.clone();
+        let from = member.stores.names.clone();
         let to = StoreNames {
             log: self.raft_log.clone().unwrap_or_else(|| from.log.clone()),
             engine: self.backend.clone().unwrap_or_else(|| from.engine.clone()),
@@ -108,35 +108,35 @@ impl Conversion {
         if to.uses_journal() {
             return Err(Error::DataDir(format!("--raft-log={}: there is no such log", to.log)));
         }
-        let new_stores = choose(&parts, &to)?;
+        let new_stores = choose_stores(&parts, &to)?;
         check_durable(&new_stores)?;
         // Lock the source first, so that no output is left behind if it is in use.
-        let source = stopped.lock()?;
+        let source = member.lock()?;
         let target =
-            TargetDir::create(&self.output_dir, &[&self.data_dir, &stopped.root, source.log()])?;
+            TargetDir::create(&self.output_dir, &[&self.data_dir, &member.root, source.log()])?;
         let log = target.member.join(log_dir_name(&to.log));
         let engine = target.member.join(&to.engine);
         let (before, repaired) = {
-            let (opened, backend) = stopped.open_copy(&source, &target, on_progress)?;
+            let (opened_log, backend) = member.open_copy(&source, &target, on_progress)?;
             let summary =
-                DataDirSummary::read((&opened, &backend), (Step::Hash, None), on_progress)?;
+                DataDirSummary::read((&opened_log, &backend), (Step::Hash, None), on_progress)?;
             summary.keyspace.copy_records(
                 &backend,
                 &*new_stores.engine.open(&engine)?,
                 on_progress,
             )?;
             summary.log.copy_entries(
-                &opened,
-                new_stores.log.create(&log_site(&log), opened.identity)?,
+                &opened_log,
+                new_stores.log.create(&log_site(&log), opened_log.identity)?,
                 on_progress,
             )?;
-            (summary, opened.repaired)
+            (summary, opened_log.repaired)
         };
         // Reopen the new directory, to verify what has actually reached the disk.
         let after = {
-            let (opened, backend) = open_stores(&new_stores, &log, &engine)?;
+            let (opened_log, backend) = open_stores(&new_stores, &log, &engine)?;
             DataDirSummary::read(
-                (&opened, &backend),
+                (&opened_log, &backend),
                 (Step::Check, Some(before.keyspace.records)),
                 on_progress,
             )?
@@ -163,7 +163,7 @@ pub(crate) struct StoppedMember {
     /// The data directory.
     pub(crate) root: PathBuf,
     /// The components that wrote the directory.
-    pub(crate) chosen: ChosenStores,
+    pub(crate) stores: ChosenStores,
     /// The Raft log's directory.
     pub(crate) log: PathBuf,
     /// The engine's directory.
@@ -195,7 +195,12 @@ impl StoppedMember {
         let (member, names) = (root.join("member"), StoreNames::of(&root)?);
         let log = wal_dir.map_or_else(|| member.join(log_dir_name(&names.log)), Path::to_owned);
         separate_dir::check_log(&member, &member.join(log_dir_name(&names.log)), &log)?;
-        Ok(Self { chosen: choose(parts, &names)?, log, engine: member.join(&names.engine), root })
+        Ok(Self {
+            stores: choose_stores(parts, &names)?,
+            log,
+            engine: member.join(&names.engine),
+            root,
+        })
     }
 
     /// Like [`find`](Self::find), but rejects a member that uses a journal, which has no Raft log.
@@ -204,8 +209,8 @@ impl StoppedMember {
         root: &Path,
         wal_dir: Option<&Path>,
     ) -> Result<Self, Error> {
-        let stopped = Self::find(parts, root, wal_dir)?;
-        if stopped.chosen.names.uses_journal() {
+        let member = Self::find(parts, root, wal_dir)?;
+        if member.stores.names.uses_journal() {
             return Err(Error::DataDir(format!(
                 "{} belongs to a journal's member, and cannot be converted: to change the engine, \
                  start the member with an empty directory; to leave the journal, run etcdutl \
@@ -213,12 +218,12 @@ impl StoppedMember {
                 root.display()
             )));
         }
-        Ok(stopped)
+        Ok(member)
     }
 
     /// Locks the log and the engine.
     pub(crate) fn lock(&self) -> Result<LockedSource, Error> {
-        check_stores_exist(&self.chosen, &self.log, &self.engine)?;
+        check_stores_exist(&self.stores, &self.log, &self.engine)?;
         LockedSource::lock([self.log.clone(), self.engine.clone()])
     }
 
@@ -235,12 +240,12 @@ impl StoppedMember {
         target: &TargetDir,
         on_progress: ProgressFn<'_>,
     ) -> Result<(Opened, Arc<dyn Backend>), Error> {
-        let (opened, backend) = self.open_copy_unchecked(source, target, on_progress)?;
-        let (synced, last) = (self.high_water_mark()?, opened.last.index);
+        let (opened_log, backend) = self.open_copy_unchecked(source, target, on_progress)?;
+        let (synced, last) = (self.high_water_mark()?, opened_log.last.index);
         if last < synced {
             return Err(Error::DataDir(StopReason::StaleLog { synced, last }.to_string()));
         }
-        Ok((opened, backend))
+        Ok((opened_log, backend))
     }
 
     /// Copies the log and the engine to the target's scratch directory, and opens them there.
@@ -252,10 +257,10 @@ impl StoppedMember {
     ) -> Result<(Opened, Arc<dyn Backend>), Error> {
         let copies = ["log", "engine"].map(|name| target.scratch.join(name));
         source.copy(&copies, on_progress)?;
-        let backend = self.chosen.engine.open_for_tools(&copies[1]).map_err(Error::Engine)?;
+        let backend = self.stores.engine.open_for_tools(&copies[1]).map_err(Error::Engine)?;
         let progress = engine_progress(&self.root.join("member"), &*backend)?;
-        let opened = self.chosen.log.open_for_engine(&log_site(&copies[0]), &progress);
-        Ok((opened.map_err(Error::Raftlog)?, backend))
+        let opened_log = self.stores.log.open_for_engine(&log_site(&copies[0]), &progress);
+        Ok((opened_log.map_err(Error::Raftlog)?, backend))
     }
 
     /// Checks that the member that wrote the log belongs to the engine's cluster. Call this after
@@ -263,7 +268,7 @@ impl StoppedMember {
     pub(crate) fn check_log_owner(&self, owner: Identity, machine: &Machine) -> Result<(), Error> {
         let (members, id) = (&machine.published().members, owner.node);
         let is_known = members.current.contains_key(&id) || members.removed.contains(&id);
-        if is_known || members.current.is_empty() || self.chosen.names.uses_journal() {
+        if is_known || members.current.is_empty() || self.stores.names.uses_journal() {
             return Ok(());
         }
         Err(Error::DataDir(format!(
@@ -283,20 +288,20 @@ impl StoppedMember {
         target: &TargetDir,
         on_progress: ProgressFn<'_>,
     ) -> Result<ReplayedState, Error> {
-        let (opened, backend) = self.open_copy_unchecked(source, target, on_progress)?;
+        let (opened_log, backend) = self.open_copy_unchecked(source, target, on_progress)?;
         let mut machine = machine::open(&backend, learners_max)?;
         let applied = machine::marker(machine.published());
-        let is_log_stale = match Start::of(&opened, &applied) {
+        let is_log_stale = match Start::of(&opened_log, &applied) {
             Ok(_) => {
-                for_each_chunk(&opened, applied.position.index, &mut |chunk| {
+                for_each_chunk(&opened_log, applied.position.index, &mut |chunk| {
                     machine.apply(Time::default(), &chunk)?;
                     Ok(())
                 })?;
-                self.check_log_owner(opened.identity, &machine)?;
-                opened.last.index < self.high_water_mark()?
+                self.check_log_owner(opened_log.identity, &machine)?;
+                opened_log.last.index < self.high_water_mark()?
             }
             // A member that uses a journal has no entries on disk, so its engine is always ahead.
-            Err(StartMismatch::EngineAhead) => !self.chosen.names.uses_journal(),
+            Err(StartMismatch::EngineAhead) => !self.stores.names.uses_journal(),
             Err(StartMismatch::LogAhead) => {
                 return Err(Error::DataDir(format!(
                     "the raft log in {} begins after the engine's last entry: use a copy that \
@@ -305,19 +310,19 @@ impl StoppedMember {
                 )));
             }
         };
-        Ok(ReplayedState { machine, identity: opened.identity, is_log_stale })
+        Ok(ReplayedState { machine, identity: opened_log.identity, is_log_stale })
     }
 }
 
 /// The name of the in-memory engine, and of the in-memory Raft log.
 const IN_MEMORY: &str = "memory";
 
-fn not_durable_error(part: &str) -> Error {
-    Error::DataDir(format!("{part} stores nothing on disk, and cannot be converted from or to"))
+fn not_durable_error(flag: &str) -> Error {
+    Error::DataDir(format!("{flag} stores nothing on disk, and cannot be converted from or to"))
 }
 
 /// Looks up the components with these names.
-fn choose(parts: &Parts, names: &StoreNames) -> Result<ChosenStores, Error> {
+fn choose_stores(parts: &Parts, names: &StoreNames) -> Result<ChosenStores, Error> {
     // If the in-memory components are not compiled in, `Parts::choose` would suggest enabling their
     // feature, although they cannot be converted anyway.
     if names.log == IN_MEMORY && parts.logs.get(IN_MEMORY).is_none() {
@@ -333,39 +338,39 @@ fn choose(parts: &Parts, names: &StoreNames) -> Result<ChosenStores, Error> {
 }
 
 /// Fails unless both the Raft log and the engine store their data on disk.
-pub(crate) fn check_durable(chosen: &ChosenStores) -> Result<(), Error> {
-    let StoreNames { log, engine } = &chosen.names;
-    let forgets = match (chosen.log.is_durable(), chosen.engine.is_durable()) {
+pub(crate) fn check_durable(stores: &ChosenStores) -> Result<(), Error> {
+    let StoreNames { log, engine } = &stores.names;
+    let volatile_flag = match (stores.log.is_durable(), stores.engine.is_durable()) {
         (false, _) => format!("--raft-log={log}"),
         (_, false) => format!("--backend={engine}"),
         _ => return Ok(()),
     };
-    Err(not_durable_error(&forgets))
+    Err(not_durable_error(&volatile_flag))
 }
 
-fn check_stores_exist(chosen: &ChosenStores, log: &Path, engine: &Path) -> Result<(), Error> {
-    let missing = if !chosen.log.is_there(&log_site(log)).map_err(Error::Raftlog)? {
+fn check_stores_exist(stores: &ChosenStores, log: &Path, engine: &Path) -> Result<(), Error> {
+    let problem = if !stores.log.is_there(&log_site(log)).map_err(Error::Raftlog)? {
         format!(
             "the raft log in {} is missing: if it is in another directory, set --wal-dir to that",
             log.display()
         )
-    } else if !chosen.engine.is_there(engine) {
+    } else if !stores.engine.is_there(engine) {
         format!("database file ({}) of the backend is missing", engine.display())
     } else {
         return Ok(());
     };
-    Err(Error::DataDir(format!("{missing}; etcdutl snapshot salvage saves the data that is left")))
+    Err(Error::DataDir(format!("{problem}; etcdutl snapshot salvage saves the data that is left")))
 }
 
 /// Opens the Raft log and the engine, which locks both.
 fn open_stores(
-    chosen: &ChosenStores,
+    stores: &ChosenStores,
     log: &Path,
     engine: &Path,
 ) -> Result<(Opened, Arc<dyn Backend>), Error> {
-    let opened = chosen.log.open(&log_site(log)).map_err(Error::Raftlog)?;
-    let backend = chosen.engine.open_for_tools(engine).map_err(Error::Engine)?;
-    Ok((opened, backend))
+    let opened_log = stores.log.open(&log_site(log)).map_err(Error::Raftlog)?;
+    let backend = stores.engine.open_for_tools(engine).map_err(Error::Engine)?;
+    Ok((opened_log, backend))
 }
 
 /// Hashes and counts of a data directory's content, used to compare the output with the source.
@@ -378,14 +383,14 @@ struct DataDirSummary {
 impl DataDirSummary {
     /// Reads all data, and checks that a member could start from it.
     fn read(
-        (opened, backend): (&Opened, &Arc<dyn Backend>),
+        (opened_log, backend): (&Opened, &Arc<dyn Backend>),
         (step, total): (Step, Option<u64>),
         on_progress: ProgressFn<'_>,
     ) -> Result<Self, Error> {
         let published = machine::published(backend)?;
-        check_log_matches_engine(opened, &published)?;
+        check_log_matches_engine(opened_log, &published)?;
         let keyspace = KeyspaceSummary::read(&published, (step, total), on_progress)?;
-        Ok(Self { keyspace, log: LogDigest::read(opened)? })
+        Ok(Self { keyspace, log: LogDigest::read(opened_log)? })
     }
 
     /// Checks that the converted data equals the source.
@@ -407,16 +412,16 @@ pub(crate) fn log_site(directory: &Path) -> LogSite<'_> {
 
 /// Checks that the log continues from the engine's applied index, so that a member could start.
 pub(crate) fn check_log_matches_engine(
-    opened: &Opened,
+    opened_log: &Opened,
     published: &Published,
 ) -> Result<(), Error> {
-    Start::of(opened, &machine::marker(published)).map_err(|mismatch| {
-        let how = match mismatch {
+    Start::of(opened_log, &machine::marker(published)).map_err(|mismatch| {
+        let relation = match mismatch {
             StartMismatch::EngineAhead => "ends before",
             StartMismatch::LogAhead => "begins after",
         };
         Error::DataDir(format!(
-            "the raft log {how} entry {}, the last one that the engine has applied: start the \
+            "the raft log {relation} entry {}, the last one that the engine has applied: start the \
                  member with its present raft log and engine, stop it, and convert it then",
             published.applied.index
         ))

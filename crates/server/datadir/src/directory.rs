@@ -38,23 +38,25 @@ use units::Index;
 
 use self::owner::check_owned_by_etcdd;
 use self::parts_file::not_a_journal_member_error;
-use crate::clean_stop::{self, STOPPED};
+use crate::clean_stop::{self, CLEAN_STOP_FILE};
 use crate::etcd::separate_dir;
 use crate::{ChosenStores, Error, LogSite};
 
-pub use self::owner::shell_word;
-pub(crate) use self::owner::{COMMITTED, CONVERTING, DirOwner, LEAVING, write_placeholder};
+pub use self::owner::shell_quote;
+pub(crate) use self::owner::{
+    COMMIT_MARKER_FILE, DirOwner, FROM_ETCD_WORK_DIR, TO_ETCD_WORK_DIR, write_placeholder,
+};
 pub use self::parts_file::StoreNames;
-pub(crate) use self::parts_file::{FILE as NOTE, IN_JOURNAL};
+pub(crate) use self::parts_file::{FILE as PARTS_FILE, JOURNAL_LOG_NAME};
 pub(crate) use home::fsync_dir as sync_directory;
 
 /// The names of the files in `member` that [`RecoveryFiles`](crate::RecoveryFiles) manages.
-pub(crate) const TIMELINE: &str = "timeline.json";
-pub(crate) const FORCE_TOKEN: &str = "forced";
-pub(crate) const FORCE_IDS: &str = "forced-ids";
+pub(crate) const TIMELINE_FILE: &str = "timeline.json";
+pub(crate) const FORCE_TOKEN_FILE: &str = "forced";
+pub(crate) const FORCE_IDS_FILE: &str = "forced-ids";
 
 /// The name of the file in `member` that [`TimesFile`](crate::TimesFile) manages.
-pub(crate) const TIMES: &str = "times";
+pub(crate) const TIMES_FILE: &str = "times";
 
 /// The permissions of new directories: owner only, as in etcd.
 pub(crate) const DIR_MODE: u32 = 0o700;
@@ -88,11 +90,11 @@ pub struct DataDir {
 impl DataDir {
     /// Computes the paths for the chosen components, without accessing the disk.
     #[must_use]
-    pub fn at(location: &DataLocation<'_>, chosen: &ChosenStores) -> Self {
+    pub fn at(location: &DataLocation<'_>, stores: &ChosenStores) -> Self {
         let member = location.root.join("member");
-        let default_log_dir = || member.join(log_dir_name(&chosen.names.log));
+        let default_log_dir = || member.join(log_dir_name(&stores.names.log));
         let log = location.wal_dir.map_or_else(default_log_dir, Path::to_path_buf);
-        let (engine, spool) = (member.join(&chosen.names.engine), member.join("spool"));
+        let (engine, spool) = (member.join(&stores.names.engine), member.join("spool"));
         Self {
             member,
             log,
@@ -108,19 +110,19 @@ impl DataDir {
     /// # Errors
     ///
     /// Fails if the directory was written by etcd, or by different components.
-    pub fn inspect(&self, chosen: &ChosenStores) -> Result<DataDirContents, Error> {
-        if chosen.names.log == IN_JOURNAL && DirOwner::of(&self.root)? == DirOwner::Etcd {
+    pub fn inspect(&self, stores: &ChosenStores) -> Result<DataDirContents, Error> {
+        if stores.names.log == JOURNAL_LOG_NAME && DirOwner::of(&self.root)? == DirOwner::Etcd {
             return Err(not_a_journal_member_error(&self.root));
         }
         check_owned_by_etcdd(&self.root)?;
-        chosen.names.check(&self.member)?;
-        let has_log = chosen.log.is_there(&self.log_site()).map_err(Error::Raftlog)?;
-        let default_log_dir = self.member.join(log_dir_name(&chosen.names.log));
+        stores.names.check(&self.member)?;
+        let has_log = stores.log.is_there(&self.log_site()).map_err(Error::Raftlog)?;
+        let default_log_dir = self.member.join(log_dir_name(&stores.names.log));
         separate_dir::check_log(&self.member, &default_log_dir, &self.log)?;
         Ok(DataDirContents {
-            has_engine: chosen.engine.is_there(&self.engine),
+            has_engine: stores.engine.is_there(&self.engine),
             has_log,
-            note: self.most_severe_note()?,
+            repair_marker: self.most_severe_repair_marker()?,
         })
     }
 
@@ -149,26 +151,26 @@ impl DataDir {
     /// # Errors
     ///
     /// Fails on an I/O error, or if another process has concurrently recorded different components.
-    pub fn create(&self, chosen: &ChosenStores) -> Result<(), Error> {
-        make(&self.root, "cannot access data directory")?;
-        make(&self.member, "cannot access member directory")?;
+    pub fn create(&self, stores: &ChosenStores) -> Result<(), Error> {
+        ensure_dir(&self.root, "cannot access data directory")?;
+        ensure_dir(&self.member, "cannot access member directory")?;
         // Write the placeholder only in a new directory. Older releases reject it, so writing it to
         // an existing directory would prevent a rollback. Such a directory gets it later, once the
         // cluster has enabled the features of `state::Level::PLACEHOLDER`.
         if StoreNames::read(&self.member)?.is_none() {
             // Create `spool` first: a directory with only a placeholder counts as a failed restore.
-            make(&self.spool, "cannot access the directory for snapshots")?;
+            ensure_dir(&self.spool, "cannot access the directory for snapshots")?;
             sync_ancestors(&self.spool)?;
             self.write_placeholder()?;
         }
         // Write the `parts` file before any data. Without that file, a later start would assume
         // that the default components, `wal` and `lsm`, wrote the data.
-        chosen.names.write(&self.member)?;
+        stores.names.write(&self.member)?;
         // The log creates its own directory, so only its parent is created here.
         let Some(parent) = self.log.parent().filter(|parent| *parent != self.member) else {
             return Ok(());
         };
-        make(parent, "cannot access the directory of the log")?;
+        ensure_dir(parent, "cannot access the directory of the log")?;
         sync_ancestors(parent)
     }
 
@@ -190,7 +192,8 @@ impl DataDir {
     /// Fails on an I/O error.
     pub fn record_clean_stop(&self, applied: Index) -> Result<(), Error> {
         let written = clean_stop::write(&self.member, &self.log, applied);
-        written.map_err(|error| io_error("cannot write", &self.member.join(STOPPED), &error))
+        written
+            .map_err(|error| io_error("cannot write", &self.member.join(CLEAN_STOP_FILE), &error))
     }
 
     /// Durably clears the clean shutdown record. Call this before the first write to the log.
@@ -200,7 +203,8 @@ impl DataDir {
     /// Fails on an I/O error.
     pub fn clear_clean_stop(&self) -> Result<(), Error> {
         let cleared = clean_stop::clear(&self.member);
-        cleared.map_err(|error| io_error("cannot write", &self.member.join(STOPPED), &error))
+        cleared
+            .map_err(|error| io_error("cannot write", &self.member.join(CLEAN_STOP_FILE), &error))
     }
 
     /// Opens the Raft log that belongs to this engine.
@@ -208,9 +212,9 @@ impl DataDir {
     /// # Errors
     ///
     /// Fails if the log or the engine is unreadable or damaged.
-    pub fn open_log(&self, chosen: &ChosenStores, engine: &dyn Backend) -> Result<Opened, Error> {
+    pub fn open_log(&self, stores: &ChosenStores, engine: &dyn Backend) -> Result<Opened, Error> {
         let progress = clean_stop::engine_progress(&self.member, engine)?;
-        chosen.log.open_for_engine(&self.log_site(), &progress).map_err(Error::Raftlog)
+        stores.log.open_for_engine(&self.log_site(), &progress).map_err(Error::Raftlog)
     }
 }
 
@@ -218,23 +222,23 @@ impl DataDir {
 #[must_use]
 pub fn salvage_hint(data_dir: &Path, wal_dir: Option<&Path>) -> String {
     let wal_dir =
-        wal_dir.map(|path| format!(" --wal-dir {}", shell_word(path))).unwrap_or_default();
-    let flags = format!("--data-dir {}{wal_dir}", shell_word(data_dir));
+        wal_dir.map(|path| format!(" --wal-dir {}", shell_quote(path))).unwrap_or_default();
+    let flags = format!("--data-dir {}{wal_dir}", shell_quote(data_dir));
     format!("to save the intact data, run etcdutl snapshot salvage {flags} salvaged.db")
 }
 
 /// Returns the directory name for a Raft log implementation. Each implementation has its own
 /// directory, so that it never opens another one's files.
-pub(crate) fn log_dir_name(part: &str) -> String {
-    match part {
-        "wal" => part.to_owned(),
-        IN_JOURNAL => "witness".to_owned(),
-        _ => format!("raft-{part}"),
+pub(crate) fn log_dir_name(log_name: &str) -> String {
+    match log_name {
+        "wal" => log_name.to_owned(),
+        JOURNAL_LOG_NAME => "witness".to_owned(),
+        _ => format!("raft-{log_name}"),
     }
 }
 
 /// Creates `dir` and its parents, if they are missing. `error_prefix` starts the error message.
-fn make(dir: &Path, failure: &str) -> Result<(), Error> {
+fn ensure_dir(dir: &Path, error_prefix: &str) -> Result<(), Error> {
     // The parent of a relative path can be empty, which means the current directory.
     if dir.as_os_str().is_empty() || dir.is_dir() {
         return Ok(());
@@ -243,7 +247,7 @@ fn make(dir: &Path, failure: &str) -> Result<(), Error> {
         .recursive(true)
         .mode(DIR_MODE)
         .create(dir)
-        .map_err(|error| io_error(&format!("{failure}: mkdir"), dir, &error))
+        .map_err(|error| io_error(&format!("{error_prefix}: mkdir"), dir, &error))
 }
 
 /// Fsyncs a directory, which makes its entries durable.
@@ -258,8 +262,8 @@ pub(crate) fn sync_ancestors(directory: &Path) -> Result<(), Error> {
 }
 
 /// Wraps an I/O error with the operation that failed and its path.
-pub(crate) fn io_error(doing: &str, dir: &Path, error: &io::Error) -> Error {
-    Error::DataDir(format!("{doing} {}: {}", dir.display(), go::os_error_message(error)))
+pub(crate) fn io_error(operation: &str, dir: &Path, error: &io::Error) -> Error {
+    Error::DataDir(format!("{operation} {}: {}", dir.display(), go::os_error_message(error)))
 }
 
 /// Raises the soft limit on open files to the hard limit, as the Go runtime does. Errors are

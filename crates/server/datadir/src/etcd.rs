@@ -57,9 +57,9 @@ use std::path::Path;
 
 pub use lifecycle::peer_versions::ConversionPeers;
 
-pub use self::adopt::{Adoption, adopt, adopt_rolling};
+pub use self::adopt::{AdoptionSettings, adopt, adopt_rolling};
 pub(crate) use self::database::BoltDatabase;
-pub use self::from_etcd_swap::{former_files, remove_former_files};
+pub use self::from_etcd_swap::{archived_etcd_dirs, remove_archived_etcd_dirs};
 pub(crate) use self::import::{EtcdImport, lock_etcd_files};
 pub(crate) use self::inspect::check_digest;
 pub use self::inspect::{FileHashKv, SnapshotStatus, cluster_version, hash_kv, status};
@@ -67,9 +67,9 @@ pub use self::into_journal::{JournalRestore, RestoredCluster};
 pub(crate) use self::layout::default_wal_dir;
 use self::layout::{DB, WAL, snap_dir};
 pub use self::maintenance::{MigrationOutcome, StorageMigration, defragment};
-pub use self::restore::{Restore, bootstrap_members};
+pub use self::restore::{SnapshotRestore, bootstrap_members};
 pub use self::salvage::SalvageReport;
-pub use self::save::{Save, SavedSnapshot};
+pub use self::save::{SavedSnapshot, SnapshotSave};
 use crate::Error;
 use crate::directory::DirOwner;
 

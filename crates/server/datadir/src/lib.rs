@@ -35,11 +35,10 @@
 
 mod clean_stop;
 mod convert;
-mod copy;
 mod directory;
 mod error;
 pub mod etcd;
-mod local_copy;
+mod journal_member_data;
 mod log;
 mod machine;
 mod ownership;
@@ -48,16 +47,16 @@ mod progress;
 mod recovery_files;
 mod repair;
 mod source;
+mod state_copy;
 mod target;
 mod times_file;
 
 pub use convert::{Conversion, Converted};
-pub use copy::StateCopy;
 pub use directory::{
-    DataDir, DataLocation, StoreNames, raise_descriptors_max, salvage_hint, shell_word,
+    DataDir, DataLocation, StoreNames, raise_descriptors_max, salvage_hint, shell_quote,
 };
 pub use error::{Error, Unavailable};
-pub use local_copy::JournalMemberData;
+pub use journal_member_data::JournalMemberData;
 pub use ownership::restore_ownership;
 pub use parts::{
     Choices, ChosenStores, EnginePart, JournalConnector, JournalLocation, JournalPart, Journals,
@@ -65,6 +64,7 @@ pub use parts::{
 };
 pub use progress::{Progress, Step, throttled};
 pub use recovery_files::RecoveryFiles;
+pub use state_copy::StateCopy;
 pub use times_file::TimesFile;
 
 // The released name of `PartKind`, kept for applications that use it.

@@ -27,10 +27,10 @@ pub(crate) struct LogDigest {
 }
 
 impl LogDigest {
-    pub(crate) fn read(opened: &Opened) -> Result<Self, Error> {
+    pub(crate) fn read(opened_log: &Opened) -> Result<Self, Error> {
         let mut digest = Xxh3::new();
         let mut entries = 0;
-        for_each_chunk(opened, opened.marker.position.index, &mut |chunk| {
+        for_each_chunk(opened_log, opened_log.marker.position.index, &mut |chunk| {
             for entry in &chunk {
                 digest_entry(&mut digest, entry);
                 entries += 1;
@@ -38,10 +38,10 @@ impl LogDigest {
             Ok(())
         })?;
         Ok(Self {
-            identity: opened.identity,
-            hard_state: opened.hard_state,
-            marker: opened.marker.clone(),
-            last: opened.last,
+            identity: opened_log.identity,
+            hard_state: opened_log.hard_state,
+            marker: opened_log.marker.clone(),
+            last: opened_log.last,
             entries,
             digest: digest.digest128(),
         })
@@ -107,12 +107,12 @@ fn append_and_sync(
 
 /// Passes all entries after an index to `visit`, in chunks.
 pub(crate) fn for_each_chunk(
-    opened: &Opened,
+    opened_log: &Opened,
     after: Index,
     visit: &mut dyn FnMut(Vec<Entry>) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let reader = opened.log.reader();
-    let last = opened.last.index;
+    let reader = opened_log.log.reader();
+    let last = opened_log.last.index;
     let mut next = after.next();
     while next <= last {
         let chunk = read(&*reader, next, last)?;
@@ -124,19 +124,19 @@ pub(crate) fn for_each_chunk(
 
 /// Passes all entries after an index to `visit`, one by one.
 pub(crate) fn for_each_entry(
-    opened: &Opened,
+    opened_log: &Opened,
     after: Index,
     visit: &mut dyn FnMut(Entry) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    for_each_chunk(opened, after, &mut |chunk| chunk.into_iter().try_for_each(&mut *visit))
+    for_each_chunk(opened_log, after, &mut |chunk| chunk.into_iter().try_for_each(&mut *visit))
 }
 
 /// Returns the term and index of the entry at `index`, which must not precede the log's marker.
-pub(crate) fn position_at(opened: &Opened, index: Index) -> Position {
-    let marker = opened.marker.position;
+pub(crate) fn position_at(opened_log: &Opened, index: Index) -> Position {
+    let marker = opened_log.marker.position;
     // At the marker's index, use the marker's term: a snapshot may have superseded the stored
     // entry.
-    let run = opened.runs.iter().rfind(|run| run.first <= index && marker.index < index);
+    let run = opened_log.runs.iter().rfind(|run| run.first <= index && marker.index < index);
     Position { term: run.map_or(marker.term, |run| run.term), index }
 }
 

@@ -18,7 +18,7 @@ pub use self::journal::{JournalConnector, JournalLocation, JournalPart, Journals
 use self::leader_record::JournalMemberLogPart;
 pub(crate) use self::leader_record::LeaderRecordFile;
 pub use self::log::{LogPart, LogSite};
-use crate::directory::IN_JOURNAL;
+use crate::directory::JOURNAL_LOG_NAME;
 use crate::{StoreNames, Unavailable};
 
 /// The available engines and Raft logs.
@@ -71,7 +71,7 @@ impl Parts {
     /// Fails if no engine with that name is available.
     pub fn choose_for_journal(&self, engine: Option<&str>) -> Result<ChosenStores, Unavailable> {
         let (name, engine) = self.engines.choose(engine)?;
-        let names = StoreNames { log: IN_JOURNAL.to_owned(), engine: name };
+        let names = StoreNames { log: JOURNAL_LOG_NAME.to_owned(), engine: name };
         Ok(ChosenStores { log: Arc::new(JournalMemberLogPart), engine, names })
     }
 }

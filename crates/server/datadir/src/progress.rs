@@ -56,7 +56,7 @@ pub fn throttled(mut display: impl FnMut(Progress)) -> impl FnMut(Progress) {
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { step, done, total } = *self;
-        let (doing, unit) = match step {
+        let (activity, unit) = match step {
             Step::Copy => ("copying the source", "bytes"),
             Step::Hash => ("hashing the source", "records"),
             Step::Move => ("writing the new database", "records"),
@@ -66,9 +66,9 @@ impl fmt::Display for Progress {
         match total {
             Some(total) => {
                 let percent = done.saturating_mul(100).checked_div(total).unwrap_or(100);
-                write!(f, "{doing}: {done} of {total} {unit} ({percent} %)")
+                write!(f, "{activity}: {done} of {total} {unit} ({percent} %)")
             }
-            None => write!(f, "{doing}: {done} {unit}"),
+            None => write!(f, "{activity}: {done} {unit}"),
         }
     }
 }

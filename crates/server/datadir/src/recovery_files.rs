@@ -21,7 +21,7 @@ use lifecycle::fencing::TimelineRecord;
 use lifecycle::force::{ForceRecord, LastStart};
 
 use crate::Error;
-use crate::directory::{FORCE_IDS, FORCE_TOKEN, TIMELINE, io_error, sync_directory};
+use crate::directory::{FORCE_IDS_FILE, FORCE_TOKEN_FILE, TIMELINE_FILE, io_error, sync_directory};
 
 /// The recovery files of one data directory. Each write is atomic and durable, with one exception:
 /// on a full disk, fencing or unfencing the member overwrites the file in place.
@@ -43,11 +43,11 @@ impl RecoveryFiles {
     ///
     /// Fails if the file is unreadable or damaged.
     pub fn timeline(&self) -> Result<TimelineRecord, Error> {
-        let Some(bytes) = self.read(TIMELINE)? else { return Ok(TimelineRecord::default()) };
+        let Some(bytes) = self.read(TIMELINE_FILE)? else { return Ok(TimelineRecord::default()) };
         serde_json::from_slice(&bytes).map(TimelineRecord::reloaded).map_err(|error| {
             Error::DataDir(format!(
                 "{} is damaged ({error}); remove it unless this member was fenced",
-                self.member.join(TIMELINE).display()
+                self.member.join(TIMELINE_FILE).display()
             ))
         })
     }
@@ -59,12 +59,12 @@ impl RecoveryFiles {
     /// Fails on an I/O error.
     pub fn set_timeline(&self, record: &TimelineRecord) -> Result<(), Error> {
         let text = serde_json::to_string(record).expect("the record is plain data");
-        let written = self.write(TIMELINE, (!record.is_blank()).then_some(&text));
+        let written = self.write(TIMELINE_FILE, (!record.is_blank()).then_some(&text));
         // Fencing and unfencing the member must work on a full disk too, so fall back to
         // overwriting the file. Its existing block has enough space. A torn write is safe, because
         // a damaged file stops the member from starting.
         let was_fenced = || self.timeline().is_ok_and(|stored| stored.fence().is_some());
-        let path = self.member.join(TIMELINE);
+        let path = self.member.join(TIMELINE_FILE);
         written.or_else(|error| match record.fence().is_some() || was_fenced() {
             true => overwrite_in_place(&path, &text).map_err(|_| error),
             false => Err(error),
@@ -81,8 +81,8 @@ impl RecoveryFiles {
             Ok(self.read(name)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
         };
         Ok(ForceRecord {
-            last_start: LastStart::parse(text(FORCE_TOKEN)?.as_deref()),
-            used_ids: text(FORCE_IDS)?.unwrap_or_default().lines().map(String::from).collect(),
+            last_start: LastStart::parse(text(FORCE_TOKEN_FILE)?.as_deref()),
+            used_ids: text(FORCE_IDS_FILE)?.unwrap_or_default().lines().map(String::from).collect(),
         })
     }
 
@@ -95,11 +95,11 @@ impl RecoveryFiles {
     pub fn set_force_record(&self, record: &ForceRecord) -> Result<(), Error> {
         let stored = self.force_record()?;
         if stored.last_start != record.last_start {
-            self.write(FORCE_TOKEN, record.last_start.to_text().as_deref())?;
+            self.write(FORCE_TOKEN_FILE, record.last_start.to_text().as_deref())?;
         }
         if stored.used_ids != record.used_ids {
             self.write(
-                FORCE_IDS,
+                FORCE_IDS_FILE,
                 Some(&record.used_ids.iter().fold(String::new(), |all, id| all + id + "\n")),
             )?;
         }

@@ -24,7 +24,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use lifecycle::{RepairNote, SetAsideReason};
+use lifecycle::{RepairMarker, SetAsideReason};
 
 use crate::directory::{io_error, sync_directory};
 use crate::target::create_dirs;
@@ -42,8 +42,8 @@ impl DataDir {
     /// # Errors
     ///
     /// Fails on an I/O error.
-    pub fn write_repair_note(&self, note: RepairNote, why: &str) -> Result<(), Error> {
-        self.write_note(&self.note_path(note), why)
+    pub fn write_repair_marker(&self, marker: RepairMarker, reason: &str) -> Result<(), Error> {
+        self.write_marker(&self.repair_marker_path(marker), reason)
     }
 
     /// Durably records that the peers have a different history, which blocks further repairs.
@@ -52,8 +52,8 @@ impl DataDir {
     /// # Errors
     ///
     /// Fails on an I/O error.
-    pub fn refuse_repairs(&self, why: &str) -> Result<(), Error> {
-        self.write_note(&self.refused_note_path(), why)
+    pub fn block_repairs(&self, reason: &str) -> Result<(), Error> {
+        self.write_marker(&self.refused_marker_path(), reason)
     }
 
     /// Durably removes the `outdated` and `forked` markers, if they exist.
@@ -61,9 +61,9 @@ impl DataDir {
     /// # Errors
     ///
     /// Fails on an I/O error.
-    pub fn clear_outdated_notes(&self) -> Result<(), Error> {
-        self.clear_repair_note(RepairNote::Outdated)?;
-        self.clear_repair_note(RepairNote::Forked)
+    pub fn clear_outdated_markers(&self) -> Result<(), Error> {
+        self.clear_repair_marker(RepairMarker::Outdated)?;
+        self.clear_repair_marker(RepairMarker::Forked)
     }
 
     /// Durably removes a repair marker, if it exists.
@@ -71,9 +71,9 @@ impl DataDir {
     /// # Errors
     ///
     /// Fails on an I/O error.
-    pub fn clear_repair_note(&self, note: RepairNote) -> Result<(), Error> {
-        let note = self.note_path(note);
-        ignore_not_found(&note, fs::remove_file(&note).and_then(|()| self.sync_dirs()))
+    pub fn clear_repair_marker(&self, marker: RepairMarker) -> Result<(), Error> {
+        let marker = self.repair_marker_path(marker);
+        ignore_not_found(&marker, fs::remove_file(&marker).and_then(|()| self.sync_dirs()))
     }
 
     /// Checks that no earlier start has blocked repairs.
@@ -83,14 +83,14 @@ impl DataDir {
     /// Fails if [`block_repairs`](Self::block_repairs) has written its marker, or if that marker is
     /// unreadable.
     pub fn check_repairable(&self) -> Result<(), Error> {
-        let note = self.refused_note_path();
-        let Some(why) = read_note(&note)? else { return Ok(()) };
+        let marker = self.refused_marker_path();
+        let Some(reason) = read_marker(&marker)? else { return Ok(()) };
         Err(Error::DataDir(format!(
             "cannot repair {}: the other members have another history ({}); replace this member, \
              or restore the others and remove {}",
             self.engine.display(),
-            why.escape_debug(),
-            note.display()
+            reason.escape_debug(),
+            marker.display()
         )))
     }
 
@@ -109,7 +109,7 @@ impl DataDir {
         align_log()?;
         self.high_water_mark().reset()?;
         self.rename_durably(&self.repair_copy_dir(), &self.engine)?;
-        self.clear_outdated_notes()
+        self.clear_outdated_markers()
     }
 
     /// Removes the fetched copy, and the markers for problems that a member would detect again by
@@ -123,9 +123,10 @@ impl DataDir {
         if !self.engine.exists() && self.former_engine_dir().exists() {
             return Ok(());
         }
-        let notes = [RepairNote::Damaged, RepairNote::PeersAreEtcddOnly, RepairNote::Removed];
-        for note in notes.map(|note| self.note_path(note)) {
-            ignore_not_found(&note, fs::remove_file(&note))?;
+        let markers =
+            [RepairMarker::Damaged, RepairMarker::PeersAreEtcddOnly, RepairMarker::Removed];
+        for marker in markers.map(|marker| self.repair_marker_path(marker)) {
+            ignore_not_found(&marker, fs::remove_file(&marker))?;
         }
         let copy = self.repair_copy_dir();
         ignore_not_found(&copy, fs::remove_dir_all(&copy))
@@ -137,18 +138,18 @@ impl DataDir {
     /// # Errors
     ///
     /// Fails on an I/O error.
-    pub fn set_aside(&self, why: SetAsideReason) -> Result<PathBuf, Error> {
+    pub fn set_aside(&self, reason: SetAsideReason) -> Result<PathBuf, Error> {
         // Move the log first. After a crash between the two renames, the next start finds an engine
         // without a log, and moves the rest.
         let log = Some(&self.log).filter(|log| !log.starts_with(&self.member) && log.exists());
         for path in log.into_iter().chain([&self.member]) {
-            let target = set_aside_path(path, why);
+            let target = set_aside_path(path, reason);
             ignore_not_found(&target, fs::remove_dir_all(&target))?;
             fs::rename(path, &target)
                 .and_then(|()| home::sync_ancestors(&target))
                 .map_err(|error| io_error("cannot move", path, &error))?;
         }
-        Ok(set_aside_path(&self.member, why))
+        Ok(set_aside_path(&self.member, reason))
     }
 
     /// Returns whether the data directory contains the set-aside files of a replaced member.
@@ -158,17 +159,19 @@ impl DataDir {
     }
 
     /// Returns the most severe repair marker that exists, and its text.
-    pub(crate) fn most_severe_note(&self) -> Result<Option<(RepairNote, String)>, Error> {
-        for note in [
-            RepairNote::Forked,
-            RepairNote::Outdated,
-            RepairNote::PeersAreEtcddOnly,
-            RepairNote::Damaged,
-            RepairNote::BelowHighWaterMark,
-            RepairNote::Removed,
+    pub(crate) fn most_severe_repair_marker(
+        &self,
+    ) -> Result<Option<(RepairMarker, String)>, Error> {
+        for marker in [
+            RepairMarker::Forked,
+            RepairMarker::Outdated,
+            RepairMarker::PeersAreEtcddOnly,
+            RepairMarker::Damaged,
+            RepairMarker::BelowHighWaterMark,
+            RepairMarker::Removed,
         ] {
-            if let Some(why) = read_note(&self.note_path(note))? {
-                return Ok(Some((note, why)));
+            if let Some(reason) = read_marker(&self.repair_marker_path(marker))? {
+                return Ok(Some((marker, reason)));
             }
         }
         Ok(None)
@@ -185,12 +188,12 @@ impl DataDir {
         Ok(former_dir)
     }
 
-    fn write_note(&self, note: &Path, text: &str) -> Result<(), Error> {
+    fn write_marker(&self, path: &Path, text: &str) -> Result<(), Error> {
         fs::create_dir_all(self.repair_dir())
-            .and_then(|()| fs::write(note, text))
-            .and_then(|()| fs::File::open(note)?.sync_all())
+            .and_then(|()| fs::write(path, text))
+            .and_then(|()| fs::File::open(path)?.sync_all())
             .and_then(|()| self.sync_dirs())
-            .map_err(|error| io_error("cannot write", note, &error))
+            .map_err(|error| io_error("cannot write", path, &error))
     }
 
     fn rename_durably(&self, from: &Path, to: &Path) -> Result<(), Error> {
@@ -209,18 +212,18 @@ impl DataDir {
 
     /// Returns the path of a repair marker.
     #[must_use]
-    pub fn note_path(&self, note: RepairNote) -> PathBuf {
-        self.repair_dir().join(match note {
-            RepairNote::Damaged => "damaged",
-            RepairNote::Forked => "forked",
-            RepairNote::PeersAreEtcddOnly => "left-open",
-            RepairNote::Outdated => "outdated",
-            RepairNote::Removed => "removed",
-            RepairNote::BelowHighWaterMark => "stale",
+    pub fn repair_marker_path(&self, marker: RepairMarker) -> PathBuf {
+        self.repair_dir().join(match marker {
+            RepairMarker::Damaged => "damaged",
+            RepairMarker::Forked => "forked",
+            RepairMarker::PeersAreEtcddOnly => "left-open",
+            RepairMarker::Outdated => "outdated",
+            RepairMarker::Removed => "removed",
+            RepairMarker::BelowHighWaterMark => "stale",
         })
     }
 
-    fn refused_note_path(&self) -> PathBuf {
+    fn refused_marker_path(&self) -> PathBuf {
         self.repair_dir().join("refused")
     }
 
@@ -229,18 +232,18 @@ impl DataDir {
     }
 }
 
-fn set_aside_path(path: &Path, why: SetAsideReason) -> PathBuf {
-    path.with_added_extension(match why {
+fn set_aside_path(path: &Path, reason: SetAsideReason) -> PathBuf {
+    path.with_added_extension(match reason {
         SetAsideReason::Replaced => "replaced",
         SetAsideReason::Unused => "unused",
     })
 }
 
-fn read_note(note: &Path) -> Result<Option<String>, Error> {
-    match fs::read_to_string(note) {
+fn read_marker(path: &Path) -> Result<Option<String>, Error> {
+    match fs::read_to_string(path) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(io_error("cannot read", note, &error)),
+        Err(error) => Err(io_error("cannot read", path, &error)),
     }
 }
 

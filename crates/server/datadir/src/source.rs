@@ -141,8 +141,8 @@ fn list_files(roots: &[PathBuf; 2]) -> Result<Vec<(usize, PathBuf)>, Error> {
                 } else if kind.is_file() {
                     files.push((root_index, path));
                 } else {
-                    let what = root.join(path);
-                    let text = format!("{} is neither a file nor a directory", what.display());
+                    let full_path = root.join(path);
+                    let text = format!("{} is neither a file nor a directory", full_path.display());
                     return Err(Error::DataDir(text));
                 }
             }
@@ -174,10 +174,10 @@ fn list_files_oldest_first(roots: &[PathBuf; 2]) -> Result<Vec<(usize, PathBuf)>
 
 /// Converts an I/O error. If a file has vanished since it was listed, a running server must have
 /// removed it, so the result is [`Error::InUse`].
-fn io_error_or_in_use(doing: &str, path: &Path, error: &io::Error) -> Error {
+fn io_error_or_in_use(operation: &str, path: &Path, error: &io::Error) -> Error {
     match error.kind() {
         io::ErrorKind::NotFound => Error::InUse(path.to_owned()),
-        _ => io_error(doing, path, error),
+        _ => io_error(operation, path, error),
     }
 }
 

@@ -29,7 +29,7 @@ pub(crate) struct TargetDir {
     /// A directory for temporary files.
     pub(crate) scratch: PathBuf,
     /// Whether `root` already existed, in which case [`discard`](Self::discard) keeps it.
-    existed: bool,
+    root_existed: bool,
     /// A lock on `root`. It stops a second process from mistaking the directory for the leftover of
     /// an interrupted attempt.
     _lock: LockableFile,
@@ -55,20 +55,20 @@ impl TargetDir {
     /// `sources`.
     pub(crate) fn create(root: &Path, sources: &[&Path]) -> Result<Self, Error> {
         let check_available = || {
-            let occupied = || Error::DataDir(format!("{} is not empty", root.display()));
-            Self::is_available(root)?.then_some(()).ok_or_else(occupied)
+            let not_empty_error = || Error::DataDir(format!("{} is not empty", root.display()));
+            Self::is_available(root)?.then_some(()).ok_or_else(not_empty_error)
         };
         check_available()?;
         for source in sources.iter().filter(|source| source.exists()) {
             check_outside_source(root, source)?;
         }
-        let existed = root.exists();
+        let root_existed = root.exists();
         create_dirs(root)?;
         let dir_lock = lock_dir(root)?;
         // Another process may have finished the directory before this one got the lock.
         check_available()?;
         let (member, scratch) = (root.join("member"), root.join(SCRATCH));
-        let target = Self { root: root.to_owned(), member, scratch, existed, _lock: dir_lock };
+        let target = Self { root: root.to_owned(), member, scratch, root_existed, _lock: dir_lock };
         target.undo_on_error(|| {
             create_dirs(&target.member)?;
             sync_ancestors(&target.member)?;
@@ -91,7 +91,7 @@ impl TargetDir {
     /// Removes the new directory.
     pub(crate) fn discard(&self) -> Result<(), Error> {
         self.clear()?;
-        remove_tree(if self.existed { &self.member } else { &self.root })
+        remove_tree(if self.root_existed { &self.member } else { &self.root })
     }
 
     /// Marks the directory as finished, and records the components that wrote it.
@@ -134,7 +134,7 @@ impl TargetDir {
 pub(crate) fn with_cleanup_error(error: Error, cleanup: Result<(), Error>) -> Error {
     match cleanup {
         Ok(()) => error,
-        Err(also) => Error::DataDir(format!("{error}; then {also}")),
+        Err(cleanup_error) => Error::DataDir(format!("{error}; then {cleanup_error}")),
     }
 }
 
@@ -156,9 +156,9 @@ pub(crate) fn create_file(path: &Path) -> io::Result<File> {
 
 /// Removes all subdirectories of a directory, and keeps its files.
 fn remove_subdirs(directory: &Path) -> Result<(), Error> {
-    let failed = |error| io_error("reading", directory, &error);
-    for entry in fs::read_dir(directory).map_err(failed)? {
-        let path = entry.map_err(failed)?.path();
+    let read_error = |error| io_error("reading", directory, &error);
+    for entry in fs::read_dir(directory).map_err(read_error)? {
+        let path = entry.map_err(read_error)?.path();
         if path.is_dir() {
             remove_tree(&path)?;
         }

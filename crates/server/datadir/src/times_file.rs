@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use recovery::Timeline;
 use recovery::times::{BYTES_MAX, TimeMap, TimeSample};
 
-use crate::directory::TIMES;
+use crate::directory::TIMES_FILE;
 
 /// The file that stores a member's [`TimeMap`].
 #[derive(Debug)]
@@ -29,7 +29,7 @@ impl TimesFile {
     /// Locates the file in this data directory. The file need not exist.
     #[must_use]
     pub fn at(data_dir: &Path) -> Self {
-        Self { path: data_dir.join("member").join(TIMES), saved: None }
+        Self { path: data_dir.join("member").join(TIMES_FILE), saved: None }
     }
 
     /// Reads the map, and the timeline to which it belongs.

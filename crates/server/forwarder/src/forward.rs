@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use tracing::{debug, info, warn};
 use urls::{Url, Urls};
 
-use crate::rotation::{Endpoint, EndpointRotation};
+use crate::balancer::{Endpoint, EndpointBalancer};
 
 /// The timeout for connecting to an endpoint. It allows for one lost packet, and leaves time for a
 /// second endpoint within the five seconds that etcd's clients wait.
@@ -62,7 +62,7 @@ pub enum Error {
     /// The gateway would forward connections to itself.
     #[error(
         "SRV or endpoint ({endpoint}->{resolved}) should not resolve to the gateway listen addr \
-         ({own})"
+         ({own_address})"
     )]
     Loop {
         /// The endpoint's host and port.
@@ -70,7 +70,7 @@ pub enum Error {
         /// The address that the endpoint resolves to.
         resolved: SocketAddr,
         /// The gateway's listen address.
-        own: SocketAddr,
+        own_address: SocketAddr,
     },
     /// There is no endpoint.
     #[error("no endpoints found")]
@@ -92,32 +92,33 @@ pub async fn start(
     if endpoints.is_empty() {
         return Err(Error::NoEndpoints);
     }
-    let listening = BoundSockets::bind(&listen, PortSharing::Exclusive).await?.listen()?;
-    if let Some(own) = listening.address() {
-        reject_loops(&endpoints, own).await?;
+    let listeners = BoundSockets::bind(&listen, PortSharing::Exclusive).await?.listen()?;
+    if let Some(own_address) = listeners.address() {
+        reject_loops(&endpoints, own_address).await?;
     }
     let pool = Arc::new(EndpointPool {
-        rotation: Mutex::new(EndpointRotation::new(&endpoints)),
+        balancer: Mutex::new(EndpointBalancer::new(&endpoints)),
         endpoints,
         connector: Connector::new(&tls::Settings::default(), &[])
             .with_connect_timeout(CONNECT_TIMEOUT),
         retry_delay: if retry_delay.is_zero() { RETRY_DELAY_FOR_ZERO } else { retry_delay },
     });
     Ok(async move {
-        let addresses: Vec<_> = pool.endpoints.iter().map(|one| one.url.address()).collect();
+        let addresses: Vec<_> =
+            pool.endpoints.iter().map(|endpoint| endpoint.url.address()).collect();
         info!("endpoints" = ?addresses, "ready to proxy client requests");
         tokio::select! {
-            () = accept_loop(&listening, &pool) => {}
+            () = accept_loop(&listeners, &pool) => {}
             () = pool.retry_inactive() => {}
             _ = stop.wait_for(|stop| *stop) => {}
         }
     })
 }
 
-async fn reject_loops(endpoints: &[Endpoint], own: SocketAddr) -> Result<(), Error> {
+async fn reject_loops(endpoints: &[Endpoint], own_address: SocketAddr) -> Result<(), Error> {
     for Endpoint { url, .. } in endpoints {
-        if let Some(resolved) = resolves_to(url, own).await {
-            return Err(Error::Loop { endpoint: url.address(), resolved, own });
+        if let Some(resolved) = resolve_to_listener(url, own_address).await {
+            return Err(Error::Loop { endpoint: url.address(), resolved, own_address });
         }
     }
     Ok(())
@@ -125,9 +126,9 @@ async fn reject_loops(endpoints: &[Endpoint], own: SocketAddr) -> Result<(), Err
 
 /// Resolves `endpoint`, and returns its first address that leads to the listener at `own_address`,
 /// if any. A failed DNS lookup is only logged, because the name may exist later.
-pub async fn resolves_to(endpoint: &Url, own: SocketAddr) -> Option<SocketAddr> {
+pub async fn resolve_to_listener(endpoint: &Url, own_address: SocketAddr) -> Option<SocketAddr> {
     match lookup_host((endpoint.host(), endpoint.port())).await {
-        Ok(mut addresses) => addresses.find(|address| reaches_listener(*address, own)),
+        Ok(mut addresses) => addresses.find(|address| reaches_listener(*address, own_address)),
         Err(error) => {
             warn!("host" = endpoint.host(), "error" = %error, "failed to resolve endpoint host");
             None
@@ -136,18 +137,18 @@ pub async fn resolves_to(endpoint: &Url, own: SocketAddr) -> Option<SocketAddr> 
 }
 
 /// Returns whether a connection to `address` would reach the listener at `own_address`.
-fn reaches_listener(address: SocketAddr, own: SocketAddr) -> bool {
+fn reaches_listener(address: SocketAddr, own_address: SocketAddr) -> bool {
     let ip = address.ip();
     // Binding succeeds only for an address of this machine.
     let is_local = || UdpSocket::bind((ip, 0)).is_ok();
-    address.port() == own.port()
-        && (ip == own.ip()
-            || ip.is_unspecified() && own.ip().is_loopback()
-            || own.ip().is_unspecified() && is_local())
+    address.port() == own_address.port()
+        && (ip == own_address.ip()
+            || ip.is_unspecified() && own_address.ip().is_loopback()
+            || own_address.ip().is_unspecified() && is_local())
 }
 
 /// Forwards connections until the future is dropped, which closes them.
-async fn accept_loop(listening: &Listeners, pool: &Arc<EndpointPool>) {
+async fn accept_loop(listeners: &Listeners, pool: &Arc<EndpointPool>) {
     // Each connection uses two descriptors. Excess connections wait in the listen backlog, because
     // running out of descriptors would make a healthy endpoint look unreachable.
     let connections_max = listen::connections_max(RESERVED_DESCRIPTORS).div_ceil(2);
@@ -158,7 +159,7 @@ async fn accept_loop(listening: &Listeners, pool: &Arc<EndpointPool>) {
         if connections.len() >= connections_max {
             connections.join_next().await;
         }
-        let client = listening.accept_tcp().await;
+        let client = listeners.accept_tcp().await;
         connections.spawn(Arc::clone(pool).forward(client));
     }
 }
@@ -166,7 +167,7 @@ async fn accept_loop(listening: &Listeners, pool: &Arc<EndpointPool>) {
 /// The endpoints, and which of them are reachable.
 struct EndpointPool {
     endpoints: Vec<Endpoint>,
-    rotation: Mutex<EndpointRotation>,
+    balancer: Mutex<EndpointBalancer>,
     connector: Connector,
     retry_delay: Duration,
 }
@@ -182,11 +183,11 @@ impl EndpointPool {
     /// Connects to the next active endpoint, and deactivates each one that fails on the way.
     async fn connect_any(&self) -> Option<TcpStream> {
         for _ in 0..self.endpoints.len() {
-            let index = self.rotation.lock().choose()?;
+            let index = self.balancer.lock().choose()?;
             match self.connect(index).await {
                 Ok(stream) => return Some(stream),
                 Err(error) => {
-                    self.rotation.lock().deactivate(index);
+                    self.balancer.lock().deactivate(index);
                     self.warn(index, &error, "deactivated endpoint");
                 }
             }
@@ -198,7 +199,7 @@ impl EndpointPool {
     async fn retry_inactive(&self) {
         loop {
             sleep(self.retry_delay).await;
-            let inactive = self.rotation.lock().inactive();
+            let inactive = self.balancer.lock().inactive();
             join_all(inactive.into_iter().map(|index| self.retry(index))).await;
         }
     }
@@ -208,7 +209,7 @@ impl EndpointPool {
             let message = "failed to activate endpoint (stay inactive for another interval)";
             self.warn(index, &error, message);
         } else {
-            self.rotation.lock().activate(index);
+            self.balancer.lock().activate(index);
             info!("address" = self.endpoints[index].url.address(), "activated");
         }
     }
@@ -242,23 +243,25 @@ mod tests {
         Urls::parse(&[format!("http://{address}")]).unwrap()
     }
 
-    fn config(own: &str, members: &[&str]) -> Config {
+    fn config(own_address: &str, members: &[&str]) -> Config {
         let endpoint = |address: &&str| {
             let urls = urls(address);
             Endpoint::new(urls.iter().next().unwrap().clone(), 0, 0)
         };
-        Config::new(urls(own), members.iter().map(endpoint).collect(), Duration::ZERO)
+        Config::new(urls(own_address), members.iter().map(endpoint).collect(), Duration::ZERO)
     }
 
     #[tokio::test]
     async fn a_response_is_forwarded_after_the_client_half_closes() {
-        let (own, unreachable, reachable) = (free_address(), free_address(), free_address());
+        let (own_address, unreachable, reachable) =
+            (free_address(), free_address(), free_address());
         let listener = TcpListener::bind(&reachable).await.unwrap();
         let stop = watch::Sender::new(false);
-        let serving =
-            start(config(&own, &[&unreachable, &reachable]), stop.subscribe()).await.unwrap();
+        let serving = start(config(&own_address, &[&unreachable, &reachable]), stop.subscribe())
+            .await
+            .unwrap();
         let exchange = async {
-            let mut client = TcpStream::connect(&own).await.unwrap();
+            let mut client = TcpStream::connect(&own_address).await.unwrap();
             client.write_all(b"request").await.unwrap();
             client.shutdown().await.unwrap();
             let (mut member, _) = listener.accept().await.unwrap();
@@ -276,17 +279,18 @@ mod tests {
 
     #[tokio::test]
     async fn the_gateway_needs_an_endpoint_other_than_itself() {
-        let (own, stop) = (free_address(), watch::Sender::new(false));
-        let started = start(config(&own, &[&own]), stop.subscribe()).await;
-        assert!(matches!(started, Err(Error::Loop { .. })));
-        let started = start(config(&own, &[]), stop.subscribe()).await;
-        assert!(matches!(started, Err(Error::NoEndpoints)));
+        let (own_address, stop) = (free_address(), watch::Sender::new(false));
+        let result = start(config(&own_address, &[&own_address]), stop.subscribe()).await;
+        assert!(matches!(result, Err(Error::Loop { .. })));
+        let result = start(config(&own_address, &[]), stop.subscribe()).await;
+        assert!(matches!(result, Err(Error::NoEndpoints)));
     }
 
     #[test]
-    fn a_listener_on_all_addresses_is_reached_by_loopback() {
-        let is_loop =
-            |to: &str, own: &str| reaches_listener(to.parse().unwrap(), own.parse().unwrap());
+    fn a_wildcard_listener_is_reachable_through_loopback() {
+        let is_loop = |to: &str, own_address: &str| {
+            reaches_listener(to.parse().unwrap(), own_address.parse().unwrap())
+        };
         assert!(is_loop("127.0.0.1:1", "[::]:1"));
         assert!(!is_loop("127.0.0.1:2", "[::]:1"));
         assert!(!is_loop("127.0.0.2:1", "127.0.0.1:1"));

@@ -21,8 +21,8 @@
 //!
 //! [`start`], then `balancer.rs`.
 
+mod balancer;
 mod forward;
-mod rotation;
 
-pub use self::forward::{Config, Error, resolves_to, start};
-pub use self::rotation::Endpoint;
+pub use self::balancer::Endpoint;
+pub use self::forward::{Config, Error, resolve_to_listener, start};

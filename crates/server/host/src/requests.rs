@@ -329,7 +329,7 @@ impl LocalRequests {
 
     /// Returns the numbers of watch streams and watchers.
     pub(crate) async fn watcher_counts(&self) -> Result<watch::WatcherCounts, Error> {
-        match self.query_machine(|ticket| MachineRequest::Watchers { ticket }).await? {
+        match self.query_machine(|ticket| MachineRequest::CountWatchers { ticket }).await? {
             MachineResponse::Watchers(counts) => Ok(counts),
             response => unreachable!("expected watcher counts, got {response:?}"),
         }

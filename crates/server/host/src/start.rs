@@ -393,7 +393,8 @@ fn new_applier(
     let etcd_default = config.compaction_rest.map(|_| ETCD_STEP_VERSIONS);
     let machine = match config.compaction_versions_max.or(etcd_default) {
         Some(versions_max) => EtcdMachine::new(machine, hub, budget_with_versions(versions_max)),
-        None => EtcdMachine::new(machine, hub, SMALLEST_COMPACTION_STEP).with_growing_steps(),
+        None => EtcdMachine::new(machine, hub, SMALLEST_COMPACTION_STEP)
+            .with_adaptive_compaction_steps(),
     };
     let machine = machine.with_cache_bytes_max(cache_bytes_max);
     Applier::new(machine.with_pacer(pace).with_compaction_pause(config.compaction_rest))

@@ -41,4 +41,4 @@ pub use self::fingerprint::fingerprint;
 pub use self::jwt::{Claims, Jwt};
 pub use self::options::AuthToken;
 pub use self::passwords::{Password, Passwords};
-pub use self::random::fresh_prefix;
+pub use self::random::random_token_prefix;

@@ -59,8 +59,9 @@ impl Passwords {
     /// of the CPUs hash concurrently.
     #[must_use]
     pub fn new(cost: u64) -> Self {
-        let valid = u32::try_from(cost).ok().filter(|cost| (COST_MIN..=COST_MAX).contains(cost));
-        if valid.is_none() {
+        let valid_cost =
+            u32::try_from(cost).ok().filter(|cost| (COST_MIN..=COST_MAX).contains(cost));
+        if valid_cost.is_none() {
             warn!(
                 "min-cost" = COST_MIN,
                 "max-cost" = COST_MAX,
@@ -70,7 +71,7 @@ impl Passwords {
             );
         }
         let cpus = thread::available_parallelism().map_or(1, usize::from);
-        Self::with_limits(valid.unwrap_or(COST_DEFAULT), (cpus / 2).max(1), WAITING_MAX)
+        Self::with_limits(valid_cost.unwrap_or(COST_DEFAULT), (cpus / 2).max(1), WAITING_MAX)
     }
 
     fn with_limits(cost: u32, concurrency: usize, waiting: usize) -> Self {
@@ -119,7 +120,7 @@ impl Passwords {
     /// # Errors
     ///
     /// Returns [`Error::Busy`] if the queue is full.
-    pub async fn match_unknown_user(&self, password: &Password) -> Result<(), Error> {
+    pub async fn simulate_password_check(&self, password: &Password) -> Result<(), Error> {
         self.matches(password, self.decoy_hash.as_bytes()).await.map(drop)
     }
 
@@ -133,11 +134,11 @@ impl Passwords {
             Arc::clone(&self.queue_permits).try_acquire_owned().map_err(|_| Error::Busy)?;
         let hash_permit =
             Arc::clone(&self.hash_permits).acquire_owned().await.map_err(|_| Error::Busy)?;
-        let running = spawn_blocking(move || {
+        let task = spawn_blocking(move || {
             let _permits = (queue_permit, hash_permit);
             function()
         });
-        running.await.or_else(|error| match error.try_into_panic() {
+        task.await.or_else(|error| match error.try_into_panic() {
             Ok(panic) => resume_unwind(panic),
             // The runtime is shutting down.
             Err(_) => Err(Error::Busy),
@@ -172,10 +173,10 @@ mod tests {
         for (text, hash) in GO_HASHES {
             let password = Password::new(text);
             assert_eq!(passwords.matches(&password, hash.as_bytes()).await, Ok(true), "{text:?}");
-            let own = passwords.hash(&password).await.expect("the password is short enough");
-            assert!(own.starts_with("$2a$04$") && own.len() == hash.len(), "{own}");
+            let own_hash = passwords.hash(&password).await.expect("the password is short enough");
+            assert!(own_hash.starts_with("$2a$04$") && own_hash.len() == hash.len(), "{own_hash}");
             for (other, _) in GO_HASHES {
-                let matches = passwords.matches(&Password::new(other), own.as_bytes()).await;
+                let matches = passwords.matches(&Password::new(other), own_hash.as_bytes()).await;
                 assert_eq!(matches, Ok(other == text), "{text:?} {other:?}");
             }
         }
@@ -233,10 +234,10 @@ mod tests {
         let hash_permit = Arc::clone(&passwords.hash_permits).acquire_owned().await;
         let queue_permit = Arc::clone(&passwords.queue_permits).acquire_owned().await;
         {
-            let mut waiting = pin!(passwords.match_unknown_user(&password));
+            let mut waiting = pin!(passwords.simulate_password_check(&password));
             let first = poll_fn(|context| Poll::Ready(waiting.as_mut().poll(context))).await;
             assert_eq!(first, Poll::Pending);
-            assert_eq!(passwords.match_unknown_user(&password).await, Err(Error::Busy));
+            assert_eq!(passwords.simulate_password_check(&password).await, Err(Error::Busy));
             assert_eq!(passwords.hash(&password).await, Err(Error::Busy));
             drop((hash_permit, queue_permit));
             assert_eq!(waiting.await, Ok(()));

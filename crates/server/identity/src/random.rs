@@ -12,7 +12,7 @@ const UNBIASED_LIMIT: u8 = 208;
 /// Generates the random prefix of a simple token: 16 letters. The full token also contains the
 /// index of the Raft log entry that created it.
 #[must_use]
-pub fn fresh_prefix() -> String {
+pub fn random_token_prefix() -> String {
     let mut prefix = String::with_capacity(PREFIX_LETTERS);
     while prefix.len() < PREFIX_LETTERS {
         let bytes = bytes::<PREFIX_LETTERS>().into_iter().filter(|byte| *byte < UNBIASED_LIMIT);
@@ -37,7 +37,7 @@ mod tests {
 
     #[test]
     fn prefixes_are_random_letters() {
-        let prefixes: BTreeSet<String> = (0..200).map(|_| fresh_prefix()).collect();
+        let prefixes: BTreeSet<String> = (0..200).map(|_| random_token_prefix()).collect();
         assert_eq!(prefixes.len(), 200);
         assert!(prefixes.iter().all(|prefix| prefix.len() == 16));
         // The probability that any letter is missing from 3,200 random ones is below 10⁻²⁵.

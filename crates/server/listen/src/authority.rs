@@ -229,11 +229,11 @@ impl FrameHeader {
         Some(Self { length, kind, flags, stream: [s0, s1, s2, s3] })
     }
 
-    fn write(self, payload: &[u8], to: &mut BytesMut) {
-        to.put_uint(payload.len() as u64, 3);
-        to.put_slice(&[self.kind, self.flags]);
-        to.put_slice(&self.stream);
-        to.put_slice(payload);
+    fn write(self, payload: &[u8], output: &mut BytesMut) {
+        output.put_uint(payload.len() as u64, 3);
+        output.put_slice(&[self.kind, self.flags]);
+        output.put_slice(&self.stream);
+        output.put_slice(payload);
     }
 }
 
@@ -292,7 +292,7 @@ impl HeaderBlock {
     }
 
     /// Writes the frames with `block` in place of the original block, and without padding.
-    fn write_with_block(&self, block: &[u8], to: &mut BytesMut) {
+    fn write_with_block(&self, block: &[u8], output: &mut BytesMut) {
         let payload = [&self.priority, block].concat();
         let mut frame =
             FrameHeader { flags: self.frame.flags & !(PADDED | END_HEADERS), ..self.frame };
@@ -303,7 +303,7 @@ impl HeaderBlock {
             if chunks.peek().is_none() {
                 frame.flags |= END_HEADERS;
             }
-            frame.write(chunk, to);
+            frame.write(chunk, output);
             frame = FrameHeader { kind: CONTINUATION, flags: 0, ..frame };
         }
     }
@@ -324,7 +324,7 @@ fn split_headers_payload(flags: u8, mut payload: &[u8]) -> Option<(&[u8], &[u8])
 fn with_valid_authority(block: &[u8]) -> Option<Cow<'_, [u8]>> {
     let mut rewritten = Vec::new();
     // The length of the prefix of `block` that `rewritten` already covers.
-    let mut done = 0;
+    let mut copied_len = 0;
     let mut rest = block;
     while let Some(&first) = rest.first() {
         // The leading bits select the field representation (RFC 7541, §6).
@@ -356,14 +356,14 @@ fn with_valid_authority(block: &[u8]) -> Option<Cow<'_, [u8]>> {
         if text.is_empty() || Authority::try_from(text.as_ref()).is_ok() {
             continue;
         }
-        rewritten.extend_from_slice(&block[done..start]);
+        rewritten.extend_from_slice(&block[copied_len..start]);
         put_string(&mut rewritten, text.iter().map(|&byte| sanitize(byte)));
-        done = block.len() - rest.len();
+        copied_len = block.len() - rest.len();
     }
-    if done == 0 {
+    if copied_len == 0 {
         return Some(Cow::Borrowed(block));
     }
-    rewritten.extend_from_slice(&block[done..]);
+    rewritten.extend_from_slice(&block[copied_len..]);
     Some(Cow::Owned(rewritten))
 }
 

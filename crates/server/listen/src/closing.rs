@@ -24,17 +24,17 @@ pub(crate) async fn with_graceful_shutdown<C: GracefulConnection>(
     mut stop: watch::Receiver<bool>,
     holder: Option<&Holder>,
 ) -> C::Output {
-    let earliest = Instant::now() + LIFETIME_MIN;
+    let earliest_dismissal = Instant::now() + LIFETIME_MIN;
     let dismissed = async {
         let Some(holder) = holder else { return pending().await };
         holder.dismissed().await;
-        sleep_until(earliest).await;
+        sleep_until(earliest_dismissal).await;
     };
     tokio::select! {
         biased;
         _ = stop.wait_for(|stop| *stop) => {}
         () = dismissed => {}
-        served = connection.as_mut() => return served,
+        output = connection.as_mut() => return output,
     }
     connection.as_mut().graceful_shutdown();
     connection.await

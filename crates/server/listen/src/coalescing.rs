@@ -123,9 +123,9 @@ impl<S: AsyncWrite + Unpin> CoalescingSocket<S> {
             // The lock is not held during the poll, because `work` takes it for each read and
             // write.
             self.state().begin_poll();
-            let done = work.as_mut().poll(context);
+            let poll = work.as_mut().poll(context);
             self.state().end_poll(context);
-            done
+            poll
         })
         .await
     }

@@ -55,11 +55,11 @@ impl<S> TargetEscaper<S> {
     /// Appends `bytes` to the output, and escapes those that are invalid in a request line.
     fn feed(&mut self, mut bytes: &[u8]) {
         while let Some((&byte, rest)) = bytes.split_first() {
-            let plain = match self.state {
+            let unescaped_len = match self.state {
                 Http1ParseState::Stopped => bytes.len(),
-                Http1ParseState::Body(missing) => {
-                    let count = bytes.len().min(usize::try_from(missing).unwrap_or(usize::MAX));
-                    self.state = state_for_body(missing - count as u64);
+                Http1ParseState::Body(remaining) => {
+                    let count = bytes.len().min(usize::try_from(remaining).unwrap_or(usize::MAX));
+                    self.state = state_for_body(remaining - count as u64);
                     count
                 }
                 Http1ParseState::RequestLine if b"\"#<>`".contains(&byte) || !byte.is_ascii() => {
@@ -72,8 +72,8 @@ impl<S> TargetEscaper<S> {
                     1
                 }
             };
-            self.output.put(&bytes[..plain]);
-            bytes = &bytes[plain..];
+            self.output.put(&bytes[..unescaped_len]);
+            bytes = &bytes[unescaped_len..];
         }
     }
 
@@ -100,7 +100,7 @@ impl<S> TargetEscaper<S> {
             _ if starts_with(&[b"transfer-encoding:", b"upgrade:"]) => Http1ParseState::Stopped,
             (_, Some(number)) => {
                 let number =
-                    str::from_utf8(number.trim_ascii()).ok().and_then(|it| it.parse().ok());
+                    str::from_utf8(number.trim_ascii()).ok().and_then(|digits| digits.parse().ok());
                 let is_unambiguous = number.is_some() && !is_truncated && self.body_bytes.is_none();
                 self.body_bytes = number;
                 if is_unambiguous { Http1ParseState::Headers } else { Http1ParseState::Stopped }

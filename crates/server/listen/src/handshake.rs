@@ -37,7 +37,8 @@ impl Handshaker {
         let (_, connection) = stream.get_ref();
         let chain = connection.peer_certificates().unwrap_or_default().to_vec();
         // Parsing cannot fail here, because the certificate was already parsed during verification.
-        let name = chain.first().and_then(|it| Names::of(it).ok()).map(|names| names.common_name);
+        let name =
+            chain.first().and_then(|leaf| Names::of(leaf).ok()).map(|names| names.common_name);
         Some((self.acceptor.revocations().guard_chain(stream, &chain), name))
     }
 

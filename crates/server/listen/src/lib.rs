@@ -48,7 +48,7 @@ mod workers;
 pub use handshake::Handshaker;
 pub use serve::{
     BoundSockets, ClientInfo, Keepalive, Listeners, Options, connections_max, for_all_clients,
-    log_descriptors,
+    log_descriptors_reserved,
 };
 pub use socket::{BindError, IncomingTunnels, PortSharing, Tunnel};
 pub use startup::StartupGate;

@@ -41,7 +41,7 @@ pub(crate) const GUARANTEED_REQUESTS: usize = 1_000;
 const CONNECTION_BYTES: usize = 24 << 10;
 
 /// Idle connections may use at most a third of the budget's working memory.
-const IDLE_DIVISOR: usize = 3;
+const IDLE_MEMORY_DIVISOR: usize = 3;
 
 /// The maximum number of [`ConnectionSlot::Overflow`] connections. Together they use 6 MiB.
 const OVERFLOW_MAX: usize = 256;
@@ -92,9 +92,9 @@ enum ConnectionSlot {
 
 /// The slot and the in-flight request count of one connection. Clones share them.
 #[derive(Clone)]
-pub(crate) struct ConnectionLoad(Arc<UsageCounters>);
+pub(crate) struct ConnectionLoad(Arc<ConnectionCounters>);
 
-struct UsageCounters {
+struct ConnectionCounters {
     in_flight: AtomicUsize,
     limiter: RequestLimiter,
     slot: ConnectionSlot,
@@ -121,7 +121,10 @@ impl RequestLimiter {
         let Some(memory) = memory else { return self };
         let slots = [
             (ConnectionSlot::Spare, spare_bytes / CONNECTION_BYTES),
-            (ConnectionSlot::Charged, memory.shares().work / IDLE_DIVISOR / CONNECTION_BYTES),
+            (
+                ConnectionSlot::Charged,
+                memory.shares().work / IDLE_MEMORY_DIVISOR / CONNECTION_BYTES,
+            ),
             (ConnectionSlot::Overflow, OVERFLOW_MAX),
         ];
         let slots = slots.map(|(slot, count)| (slot, Arc::new(Semaphore::new(count)))).into();
@@ -131,7 +134,7 @@ impl RequestLimiter {
     /// Assigns a slot to a new connection. Returns `None` if no slot is free, in which case the
     /// connection must be closed immediately.
     pub(crate) fn admit(&self) -> Option<ConnectionLoad> {
-        let Some(memory) = &self.memory else { return Some(self.usage_without_slot()) };
+        let Some(memory) = &self.memory else { return Some(self.load_without_slot()) };
         let (slot, permit) = self
             .slots
             .iter()
@@ -144,29 +147,29 @@ impl RequestLimiter {
                 );
             });
         }
-        Some(self.usage_with_slot(slot, Some(permit)))
+        Some(self.load_with_slot(slot, Some(permit)))
     }
 
     /// Returns the counters for a connection that does not occupy a slot.
-    pub(crate) fn usage_without_slot(&self) -> ConnectionLoad {
-        self.usage_with_slot(ConnectionSlot::Charged, None)
+    pub(crate) fn load_without_slot(&self) -> ConnectionLoad {
+        self.load_with_slot(ConnectionSlot::Charged, None)
     }
 
-    fn usage_with_slot(
+    fn load_with_slot(
         &self,
         slot: ConnectionSlot,
         permit: Option<OwnedSemaphorePermit>,
     ) -> ConnectionLoad {
         let (in_flight, limiter) = (AtomicUsize::new(0), self.clone());
-        ConnectionLoad(Arc::new(UsageCounters { in_flight, limiter, slot, _permit: permit }))
+        ConnectionLoad(Arc::new(ConnectionCounters { in_flight, limiter, slot, _permit: permit }))
     }
 }
 
 impl ConnectionLoad {
     pub(crate) fn start_request(&self) -> RequestPermit {
-        let Self(counts) = self;
-        counts.in_flight.fetch_add(1, Ordering::Relaxed);
-        counts.limiter.count.fetch_add(1, Ordering::Relaxed);
+        let Self(counters) = self;
+        counters.in_flight.fetch_add(1, Ordering::Relaxed);
+        counters.limiter.count.fetch_add(1, Ordering::Relaxed);
         RequestPermit(self.clone())
     }
 
@@ -196,24 +199,26 @@ impl ConnectionLoad {
             return (!is_served).then(|| memory.refuse(Purpose::Connection, CONNECTION_BYTES));
         }
         let bytes_max = memory.shares().work / if in_flight > GUARANTEED_REQUESTS { 3 } else { 2 };
-        let is_short = in_flight > CHARGE_BATCH && memory.used(Purpose::Connection) > bytes_max;
-        let is_refused = is_short && (in_flight > GUARANTEED_REQUESTS || !is_essential(request));
+        let is_memory_low =
+            in_flight > CHARGE_BATCH && memory.used(Purpose::Connection) > bytes_max;
+        let is_refused =
+            is_memory_low && (in_flight > GUARANTEED_REQUESTS || !is_essential(request));
         is_refused.then(|| memory.refuse(Purpose::Connection, REQUEST_BYTES))
     }
 
     /// Returns whether too many requests are in flight, counting the one about to be served.
     fn is_over_limit(&self) -> bool {
-        let Self(counts) = self;
-        counts.in_flight.load(Ordering::Relaxed) > GUARANTEED_REQUESTS
-            && counts.limiter.count.load(Ordering::Relaxed) > counts.limiter.max
+        let Self(counters) = self;
+        counters.in_flight.load(Ordering::Relaxed) > GUARANTEED_REQUESTS
+            && counters.limiter.count.load(Ordering::Relaxed) > counters.limiter.max
     }
 }
 
 impl Drop for RequestPermit {
     fn drop(&mut self) {
-        let Self(ConnectionLoad(counts)) = self;
-        counts.in_flight.fetch_sub(1, Ordering::Relaxed);
-        counts.limiter.count.fetch_sub(1, Ordering::Relaxed);
+        let Self(ConnectionLoad(counters)) = self;
+        counters.in_flight.fetch_sub(1, Ordering::Relaxed);
+        counters.limiter.count.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -221,17 +226,17 @@ impl Drop for RequestPermit {
 #[derive(Clone)]
 pub(crate) struct LimitedService<S> {
     service: S,
-    usage: ConnectionLoad,
-    unread: Option<Arc<UnreadTracker>>,
+    load: ConnectionLoad,
+    unread_tracker: Option<Arc<UnreadTracker>>,
 }
 
 impl<S> LimitedService<S> {
     pub(crate) fn new(
         service: S,
-        usage: ConnectionLoad,
-        unread: Option<Arc<UnreadTracker>>,
+        load: ConnectionLoad,
+        unread_tracker: Option<Arc<UnreadTracker>>,
     ) -> Self {
-        Self { service, usage, unread }
+        Self { service, load, unread_tracker }
     }
 }
 
@@ -249,15 +254,15 @@ where
     }
 
     fn call(&mut self, request: Request<Incoming>) -> Self::Future {
-        if self.usage.is_over_limit() {
+        if self.load.is_over_limit() {
             let mut response = Response::new(B::default());
             *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
             return Either::Left(ready(Ok(response)));
         }
-        if let Some(error) = self.usage.check_memory(&request) {
+        if let Some(error) = self.load.check_memory(&request) {
             return Either::Left(ready(Ok(exhausted_response(&request, error))));
         }
-        Either::Right(self.service.call(RequestBody::wrap(request, self.unread.clone())))
+        Either::Right(self.service.call(RequestBody::wrap(request, self.unread_tracker.clone())))
     }
 }
 
@@ -295,14 +300,14 @@ mod tests {
     fn connections_over_budget_are_rejected_except_for_health_checks() {
         let limiter = RequestLimiter::new(usize::MAX)
             .with_memory_budget(Some(Memory::new(512 << 20)), CONNECTION_BYTES);
-        let mut usages: Vec<_> = std::iter::from_fn(|| limiter.admit()).collect();
-        assert_eq!((usages[0].bytes(), usages[1].bytes()), (0, CONNECTION_BYTES));
-        assert_eq!(usages.iter().filter(|usage| usage.is_overflow()).count(), OVERFLOW_MAX);
-        let last = usages.pop().unwrap();
-        let refuses =
+        let mut loads: Vec<_> = std::iter::from_fn(|| limiter.admit()).collect();
+        assert_eq!((loads[0].bytes(), loads[1].bytes()), (0, CONNECTION_BYTES));
+        assert_eq!(loads.iter().filter(|load| load.is_overflow()).count(), OVERFLOW_MAX);
+        let last = loads.pop().unwrap();
+        let is_rejected =
             |path: &str| last.check_memory(&Request::get(path).body(()).unwrap()).is_some();
-        assert!(refuses("/etcdserverpb.KV/Put") && !refuses("/readyz"));
-        usages.clear();
+        assert!(is_rejected("/etcdserverpb.KV/Put") && !is_rejected("/readyz"));
+        loads.clear();
         assert!(!limiter.admit().unwrap().is_overflow());
     }
 
@@ -311,20 +316,20 @@ mod tests {
         let memory = Memory::new(512 << 20);
         let limiter = RequestLimiter::new(usize::MAX).with_memory_budget(Some(memory.clone()), 0);
         let counts = [CHARGE_BATCH, GUARANTEED_REQUESTS, GUARANTEED_REQUESTS + 1];
-        let usages = counts.map(|_| limiter.usage_without_slot());
+        let loads = counts.map(|_| limiter.load_without_slot());
         let mut permits = Vec::new();
-        for (usage, count) in usages.iter().zip(counts) {
-            permits.extend((0..count).map(|_| usage.start_request()));
+        for (load, count) in loads.iter().zip(counts) {
+            permits.extend((0..count).map(|_| load.start_request()));
         }
-        let refused = |bytes| {
+        let rejections_at = |bytes| {
             let _charged = memory.charge(Purpose::Connection, bytes);
-            usages.each_ref().map(|usage| usage.check_memory(&Request::new(())).is_some())
+            loads.each_ref().map(|load| load.check_memory(&Request::new(())).is_some())
         };
         let work = memory.shares().work;
-        assert_eq!(refused(work / 3), [false, false, false]);
-        assert_eq!(refused(work / 2), [false, false, true]);
-        assert_eq!(refused(work), [false, true, true]);
+        assert_eq!(rejections_at(work / 3), [false, false, false]);
+        assert_eq!(rejections_at(work / 2), [false, false, true]);
+        assert_eq!(rejections_at(work), [false, true, true]);
         drop(permits);
-        assert_eq!(usages[2].bytes(), CONNECTION_BYTES);
+        assert_eq!(loads[2].bytes(), CONNECTION_BYTES);
     }
 }

@@ -83,11 +83,11 @@ const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 ///
 /// Each poll of a connection starts all the requests that it has read. The limit is therefore twice
 /// the number of canceled requests that one poll can read.
-const CANCELLED_MAX: usize = 2 * POLL_READ_BYTES_MAX / CANCELLED_BYTES_MIN;
+const CANCELED_REQUESTS_MAX: usize = 2 * POLL_READ_BYTES_MAX / CANCELED_REQUEST_BYTES_MIN;
 
 /// The size of the smallest canceled request, in bytes: a HEADERS frame with a one-byte payload,
 /// and a RST_STREAM frame.
-const CANCELLED_BYTES_MIN: usize = 23;
+const CANCELED_REQUEST_BYTES_MIN: usize = 23;
 
 /// The timeout for reading the head of an HTTP/1 request, measured from its first byte. etcd has
 /// the same limit.
@@ -262,8 +262,8 @@ impl Listeners {
     /// Makes new connections wait until the server has started. The service for a connection is not
     /// created before that.
     #[must_use]
-    pub fn with_startup_gate(self, starting: StartupGate) -> Self {
-        Self { startup_gate: Some(starting), ..self }
+    pub fn with_startup_gate(self, startup_gate: StartupGate) -> Self {
+        Self { startup_gate: Some(startup_gate), ..self }
     }
 
     /// Returns the TCP address of the first listener, with the port that the OS assigned if the URL
@@ -284,7 +284,7 @@ impl Listeners {
             match self.listeners[0].0.accept().await {
                 Ok((ClientStream::Tcp(stream), _)) => return stream,
                 Ok(_) => panic!("the first address is not one for TCP"),
-                Err(error) => pause_after(error).await,
+                Err(error) => back_off_after_accept_error(error).await,
             }
         }
     }
@@ -298,7 +298,7 @@ impl Listeners {
         workers: ConnectionThreads,
         options: Options,
         stop: watch::Receiver<bool>,
-        drain: Duration,
+        drain_timeout: Duration,
     ) where
         S: Service<Request<RequestBody>, Response = Response<B>, Error = Infallible>,
         S: Clone + Send + 'static,
@@ -306,7 +306,7 @@ impl Listeners {
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
     {
         let service = move |client: ClientInfo, _: Option<Holder>| service(client);
-        self.serve_with_holders(service, workers, options, stop, drain).await;
+        self.serve_with_holders(service, workers, options, stop, drain_timeout).await;
     }
 
     /// Like [`serve`](Self::serve), but `service` also receives the connection's account in the
@@ -321,15 +321,16 @@ impl Listeners {
         workers: ConnectionThreads,
         options: Options,
         stop: watch::Receiver<bool>,
-        drain: Duration,
+        drain_timeout: Duration,
     ) where
         S: Service<Request<RequestBody>, Response = Response<B>, Error = Infallible>,
         S: Clone + Send + 'static,
         S::Future: Send,
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
     {
-        let permits =
-            connections_max(DESCRIPTORS_RESERVED + log_descriptors() + workers.descriptors_max());
+        let permits = connections_max(
+            DESCRIPTORS_RESERVED + log_descriptors_reserved() + workers.descriptors_max(),
+        );
         let permits = Arc::new(Semaphore::new(permits));
         let reclaimer = self.memory.clone().map(Reclaimer::new);
         let mut reclaiming = JoinSet::new();
@@ -339,17 +340,27 @@ impl Listeners {
         let workers = Arc::new(workers);
         let limiter = RequestLimiter::new(options.requests_max)
             .with_memory_budget(self.memory, self.spare_bytes);
-        let serving = self.listeners.into_iter().map(|(listener, encryption)| {
+        let serving = self.listeners.into_iter().map(|(listener, tls_mode)| {
             let mut options = options.clone();
-            let is_plain = encryption == TlsMode::Never;
-            options.handshaker = options.handshaker.filter(|_| !is_plain);
-            assert!(is_plain || options.handshaker.is_some(), "a listener with TLS has a guard");
+            let is_plaintext = tls_mode == TlsMode::Never;
+            options.handshaker = options.handshaker.filter(|_| !is_plaintext);
+            assert!(
+                is_plaintext || options.handshaker.is_some(),
+                "a TLS listener needs a handshaker"
+            );
             let (workers, permits) = (Arc::clone(&workers), Arc::clone(&permits));
             let (limiter, reclaimer) = (limiter.clone(), reclaimer.clone());
-            let starting = self.startup_gate.clone();
-            let accept_loop =
-                AcceptLoop { listener, encryption, workers, permits, limiter, reclaimer, starting };
-            accept_loop.serve(service.clone(), options, stop.clone(), drain)
+            let startup_gate = self.startup_gate.clone();
+            let accept_loop = AcceptLoop {
+                listener,
+                tls_mode,
+                workers,
+                permits,
+                limiter,
+                reclaimer,
+                startup_gate,
+            };
+            accept_loop.serve(service.clone(), options, stop.clone(), drain_timeout)
         });
         serving.collect::<JoinSet<()>>().join_all().await;
         // All accept loops have finished, so this is the last reference.
@@ -362,14 +373,14 @@ impl Listeners {
 /// Accepts and serves the connections of one listener.
 struct AcceptLoop {
     listener: AnyListener,
-    encryption: TlsMode,
+    tls_mode: TlsMode,
     workers: Arc<ConnectionThreads>,
     /// One permit for each connection that may still be accepted.
     permits: Arc<Semaphore>,
     limiter: RequestLimiter,
     /// Evicts stalled connections under memory pressure. `None` if there is no memory budget.
     reclaimer: Option<Reclaimer>,
-    starting: Option<StartupGate>,
+    startup_gate: Option<StartupGate>,
 }
 
 impl AcceptLoop {
@@ -378,7 +389,7 @@ impl AcceptLoop {
         service: impl Fn(ClientInfo, Option<Holder>) -> S + Clone + Send + 'static,
         options: Options,
         mut stop: watch::Receiver<bool>,
-        drain: Duration,
+        drain_timeout: Duration,
     ) where
         S: Service<Request<RequestBody>, Response = Response<B>, Error = Infallible>,
         S: Clone + Send + 'static,
@@ -395,25 +406,25 @@ impl AcceptLoop {
                 _ = stop.wait_for(|stop| *stop) => break,
             };
             let AcceptedConnection { stream, from, worker, permit } = match accepted {
-                Ok(arrival) => arrival,
+                Ok(accepted) => accepted,
                 Err(error) => {
-                    pause_after(error).await;
+                    back_off_after_accept_error(error).await;
                     continue;
                 }
             };
-            let Some(usage) = self.limiter.admit() else { continue };
-            let (runtime, is_overflow) = (worker.runtime.clone(), usage.is_overflow());
+            let Some(load) = self.limiter.admit() else { continue };
+            let (runtime, is_overflow) = (worker.runtime.clone(), load.is_overflow());
             let holder = self.reclaimer.as_ref().map(Reclaimer::holder);
-            let unread = holder.clone().map(|holder| UnreadTracker::new(holder, window_bytes));
-            let streams = StreamExecutor::new(usage).with_unread(unread);
-            let builder = builder(&options, streams.clone());
+            let tracker = holder.clone().map(|holder| UnreadTracker::new(holder, window_bytes));
+            let executor = StreamExecutor::new(load).with_unread_tracker(tracker);
+            let builder = builder(&options, executor.clone());
             let _guards = (worker, permit, graceful.watcher());
             let connection = ConnectionTask {
                 builder,
-                streams,
+                executor,
                 stop: stop.clone(),
                 holder,
-                starting: self.starting.clone(),
+                startup_gate: self.startup_gate.clone(),
                 _guards,
             };
             // Plaintext gets its own future, so that its tasks reserve no space for TLS state.
@@ -424,7 +435,7 @@ impl AcceptLoop {
                         .spawn_on(connection.serve(stream, client, service.clone()), &runtime)
                 }
                 Some(handshaker) => {
-                    let tls_params = TlsParams { handshaker, encryption: self.encryption, from };
+                    let tls_params = TlsParams { handshaker, tls_mode: self.tls_mode, from };
                     let serving =
                         connection.handshake_and_serve(stream, tls_params, service.clone());
                     connections.spawn_on(serving, &runtime)
@@ -440,8 +451,10 @@ impl AcceptLoop {
         let Self { listener, workers, .. } = self;
         // Close the listener first, so that new connections are refused and clients fail over.
         drop(listener);
-        if time::timeout(drain, graceful.shutdown()).await.is_err() && !drain.is_zero() {
-            tracing::warn!("took" = ?drain, "stopped before all requests were answered");
+        if time::timeout(drain_timeout, graceful.shutdown()).await.is_err()
+            && !drain_timeout.is_zero()
+        {
+            tracing::warn!("took" = ?drain_timeout, "stopped before all requests were answered");
         }
         connections.shutdown().await;
         drop(workers);
@@ -460,7 +473,7 @@ impl AcceptLoop {
 }
 
 /// Logs a failed `accept`, and sleeps so that a persistent error does not cause a busy loop.
-async fn pause_after(error: io::Error) {
+async fn back_off_after_accept_error(error: io::Error) {
     tracing::warn!("error" = %error, "failed to accept a connection");
     time::sleep(ACCEPT_PAUSE).await;
 }
@@ -476,10 +489,10 @@ struct AcceptedConnection {
 /// Everything that serving a connection needs, except its stream and its service.
 struct ConnectionTask {
     builder: auto::Builder<StreamExecutor>,
-    streams: StreamExecutor,
+    executor: StreamExecutor,
     stop: watch::Receiver<bool>,
     holder: Option<Holder>,
-    starting: Option<StartupGate>,
+    startup_gate: Option<StartupGate>,
     /// The connection's thread assignment, its permit, and the token that a graceful shutdown waits
     /// for. All are released when the connection closes.
     _guards: (ThreadAssignment, OwnedSemaphorePermit, Watcher),
@@ -488,7 +501,7 @@ struct ConnectionTask {
 /// The inputs to the TLS handshake of a new connection.
 struct TlsParams {
     handshaker: Handshaker,
-    encryption: TlsMode,
+    tls_mode: TlsMode,
     from: Option<SocketAddr>,
 }
 
@@ -507,9 +520,9 @@ impl ConnectionTask {
         S::Future: Send,
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
     {
-        let TlsParams { handshaker, encryption, from } = tls_params;
+        let TlsParams { handshaker, tls_mode, from } = tls_params;
         let mut stop = self.stop.clone();
-        if encryption == TlsMode::Optional {
+        if tls_mode == TlsMode::Optional {
             let uses_tls = tokio::select! {
                 uses_tls = stream.begins_with_tls() => uses_tls,
                 _ = stop.wait_for(|stop| *stop) => return,
@@ -537,57 +550,57 @@ impl ConnectionTask {
         S::Future: Send,
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
     {
-        let Self { mut builder, streams, stop, holder, starting, _guards } = self;
-        let Some(stream) = until_serving(starting, stream).await else { return };
+        let Self { mut builder, executor, stop, holder, startup_gate, _guards } = self;
+        let Some(stream) = until_serving(startup_gate, stream).await else { return };
         let service = service(client, holder.clone());
-        let outgoing = CoalescingSocket::new(stream).reporting_to(holder.clone());
-        builder.http1().timer(HeadTimer::new(outgoing.clone()));
-        let unread = streams.unread();
-        let incoming = AuthorityFixer::new(TargetEscaper::new(MeteredReader {
-            socket: outgoing.clone(),
-            unread: unread.clone(),
+        let socket = CoalescingSocket::new(stream).reporting_to(holder.clone());
+        builder.http1().timer(HeadTimer::new(socket.clone()));
+        let unread_tracker = executor.unread_tracker();
+        let reader = AuthorityFixer::new(TargetEscaper::new(MeteredReader {
+            socket: socket.clone(),
+            unread_tracker: unread_tracker.clone(),
         }));
-        let stream = TokioIo::new(tokio::io::join(incoming, outgoing.clone()));
-        let service = LimitedService::new(service, streams.usage(), unread.clone());
+        let stream = TokioIo::new(tokio::io::join(reader, socket.clone()));
+        let service = LimitedService::new(service, executor.load(), unread_tracker.clone());
         let service = TowerToHyperService::new(service);
-        let report = || unread.as_deref().map_or(0, UnreadTracker::report);
+        let report_unread = || unread_tracker.as_deref().map_or(0, UnreadTracker::report);
         // The grant starts empty, and is resized to the connection's memory use after every poll.
-        let charge = |holder: &Holder| holder.memory().charge(Purpose::Connection, 0);
-        let (usage, mut grant) =
-            (streams.usage(), holder.as_ref().map_or_else(Grant::default, charge));
-        let served = {
+        let empty_grant = |holder: &Holder| holder.memory().charge(Purpose::Connection, 0);
+        let (load, mut grant) =
+            (executor.load(), holder.as_ref().map_or_else(Grant::default, empty_grant));
+        let result = {
             let connection = pin!(builder.serve_connection_with_upgrades(stream, service));
             let connection = with_graceful_shutdown(connection, stop, holder.as_ref());
-            let mut serving = pin!(outgoing.until_hangup(streams.serve(connection)));
-            let charging = pin!(poll_fn(|context| {
-                let served = serving.as_mut().poll(context);
-                grant.resize(usage.bytes() + report());
-                served
+            let mut serving = pin!(socket.until_hangup(executor.serve(connection)));
+            let with_accounting = pin!(poll_fn(|context| {
+                let result = serving.as_mut().poll(context);
+                grant.resize(load.bytes() + report_unread());
+                result
             }));
             tokio::select! {
                 biased;
-                served = with_time_slices(charging, TIME_SLICE) => served,
+                result = with_time_slices(with_accounting, TIME_SLICE) => result,
                 () = wait_for_eviction(holder.as_ref()) => None,
             }
         };
-        grant.shrink_to(usage.idle_bytes() + report());
-        if let Some(Err(error)) = served {
+        grant.shrink_to(load.idle_bytes() + report_unread());
+        if let Some(Err(error)) = result {
             tracing::debug!("error" = %error, "a connection ended");
         }
         // After a WebSocket upgrade, another task owns the socket, but it still counts as a
         // connection. Wait until it is closed. The builder must be dropped first, because its timer
         // holds a clone of the socket.
         drop(builder);
-        outgoing.closed().await;
+        socket.closed().await;
     }
 }
 
 /// Configures HTTP for a connection. The defaults of `hyper` and `h2` protect a public web server
 /// from hostile clients. Here they would close connections on which well-behaved clients have
 /// thousands of calls in flight. Each constant documents the reason for its value.
-fn builder(options: &Options, streams: StreamExecutor) -> auto::Builder<StreamExecutor> {
+fn builder(options: &Options, executor: StreamExecutor) -> auto::Builder<StreamExecutor> {
     let is_for_peers = options.stream_window_bytes >= PEER_STREAM_WINDOW_BYTES;
-    let mut builder = auto::Builder::new(streams);
+    let mut builder = auto::Builder::new(executor);
     builder
         .http1()
         // `ConnectionTask::serve` installs the timer for this timeout.
@@ -602,7 +615,7 @@ fn builder(options: &Options, streams: StreamExecutor) -> auto::Builder<StreamEx
         .max_concurrent_streams(options.streams_max)
         .max_frame_size(is_for_peers.then_some(PEER_FRAME_BYTES_MAX))
         .max_header_list_size(HEADERS_BYTES_MAX)
-        .max_pending_accept_reset_streams(CANCELLED_MAX)
+        .max_pending_accept_reset_streams(CANCELED_REQUESTS_MAX)
         // `h2` limits the stream resets that it sends over the lifetime of a connection, but
         // well-behaved clients cause some. If a request is rejected before it has fully arrived,
         // its stream is reset, and each remaining frame counts toward the limit.
@@ -620,7 +633,7 @@ fn builder(options: &Options, streams: StreamExecutor) -> auto::Builder<StreamEx
 /// the process may open 65,536 files, that is enough for 32 GB of log.
 #[doc(hidden)]
 #[must_use]
-pub fn log_descriptors() -> u64 {
+pub fn log_descriptors_reserved() -> u64 {
     (connections_max(DESCRIPTORS_RESERVED) as u64 / 16).min(16 << 10)
 }
 

@@ -74,7 +74,7 @@ pub(crate) struct BoundAddress {
     /// The network and address in Go's format, such as `tcp 127.0.0.1:2379`.
     address: String,
     kind: BoundSocket,
-    encryption: TlsMode,
+    tls_mode: TlsMode,
 }
 
 #[derive(Debug)]
@@ -139,7 +139,7 @@ impl BoundAddress {
         };
         let address = address(url);
         match bound {
-            Ok(kind) => Ok(Self { address, kind, encryption: TlsMode::of(url) }),
+            Ok(kind) => Ok(Self { address, kind, tls_mode: TlsMode::of(url) }),
             Err(error) => Err(BindError { address, error: go::os_error_message(&error) }),
         }
     }
@@ -148,8 +148,8 @@ impl BoundAddress {
     /// `true`. As in etcd, addresses are compared as strings.
     pub(crate) fn try_add_url(&mut self, url: &Url) -> bool {
         let is_same = self.address == address(url);
-        if is_same && self.encryption != TlsMode::of(url) {
-            self.encryption = TlsMode::Optional;
+        if is_same && self.tls_mode != TlsMode::of(url) {
+            self.tls_mode = TlsMode::Optional;
         }
         is_same
     }
@@ -174,9 +174,9 @@ impl BoundAddress {
                 Err(io::Error::other("the transport between members does not use UDP"))
             }
         };
-        let Self { address, encryption, .. } = self;
+        let Self { address, tls_mode, .. } = self;
         match listener {
-            Ok(listener) => Ok((listener, encryption)),
+            Ok(listener) => Ok((listener, tls_mode)),
             Err(error) => Err(BindError { address, error: go::os_error_message(&error) }),
         }
     }

@@ -39,12 +39,12 @@ pub struct StartupGate {
 /// Returns `None` if the gate has already responded to the request, or if the server will never
 /// start.
 pub(crate) async fn until_serving<S: AsyncRead + AsyncWrite + Unpin>(
-    starting: Option<StartupGate>,
+    gate: Option<StartupGate>,
     stream: S,
 ) -> Option<BufReader<S>> {
-    match starting.filter(|starting| starting.waiting_for.borrow().is_some()) {
+    match gate.filter(|gate| gate.waiting_for.borrow().is_some()) {
         // Boxed, to keep the tasks of all other connections small.
-        Some(starting) => Box::pin(starting.hold(stream)).await,
+        Some(gate) => Box::pin(gate.wait_or_respond(stream)).await,
         // `BufReader` bypasses its buffer for reads that are at least as large, so a capacity of
         // one byte adds no buffering.
         None => Some(BufReader::with_capacity(1, stream)),
@@ -54,9 +54,12 @@ pub(crate) async fn until_serving<S: AsyncRead + AsyncWrite + Unpin>(
 impl StartupGate {
     /// Waits until the server is serving, or until an early response to the first request is due.
     /// Returns the stream in the first case. In the second, sends the response and returns `None`.
-    async fn hold<S: AsyncRead + AsyncWrite + Unpin>(self, stream: S) -> Option<BufReader<S>> {
+    async fn wait_or_respond<S: AsyncRead + AsyncWrite + Unpin>(
+        self,
+        stream: S,
+    ) -> Option<BufReader<S>> {
         let mut stream = BufReader::with_capacity(LINE_BYTES_MAX, stream);
-        let mut wait = self.waiting_for.clone();
+        let mut waiting_for = self.waiting_for.clone();
         let due_path = async {
             let path =
                 parse_get_path(stream.fill_buf().await.ok().filter(|read| !read.is_empty())?);
@@ -70,13 +73,13 @@ impl StartupGate {
         };
         let path = tokio::select! {
             biased;
-            serves = async { wait.wait_for(Option::is_none).await.is_ok() } => {
-                return serves.then_some(stream);
+            is_serving = async { waiting_for.wait_for(Option::is_none).await.is_ok() } => {
+                return is_serving.then_some(stream);
             }
             path = due_path => path?,
         };
-        let Some(wait) = self.waiting_for.borrow().clone() else { return Some(stream) };
-        let (status, text) = (self.response)(&path, &wait);
+        let Some(waiting_for) = self.waiting_for.borrow().clone() else { return Some(stream) };
+        let (status, text) = (self.response)(&path, &waiting_for);
         let response = format!(
             "HTTP/1.1 {status}\r\nContent-Type: text/plain; charset=utf-8\r\n\
              X-Content-Type-Options: nosniff\r\nContent-Length: {}\r\n\

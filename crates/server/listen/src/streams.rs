@@ -25,15 +25,17 @@ type StreamFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 #[derive(Clone)]
 pub(crate) struct StreamExecutor {
     spawned: Arc<Mutex<Vec<StreamFuture>>>,
-    usage: ConnectionLoad,
-    unread: Option<Arc<UnreadTracker>>,
+    load: ConnectionLoad,
+    unread_tracker: Option<Arc<UnreadTracker>>,
 }
 
 impl<F: Future<Output: Send> + Send + 'static> Executor<F> for StreamExecutor {
     fn execute(&self, stream: F) {
         // `hyper` calls this immediately after it has passed the stream's request to the service.
-        let guards =
-            (self.usage.start_request(), self.unread.as_ref().and_then(UnreadTracker::take_head));
+        let guards = (
+            self.load.start_request(),
+            self.unread_tracker.as_ref().and_then(UnreadTracker::take_headers_guard),
+        );
         // A panic fails only that request, and not the others on the connection.
         let stream = AssertUnwindSafe(stream).catch_unwind().map(move |_| drop(guards));
         self.spawned.lock().push(Box::pin(stream));
@@ -42,23 +44,23 @@ impl<F: Future<Output: Send> + Send + 'static> Executor<F> for StreamExecutor {
 
 impl StreamExecutor {
     /// Creates an executor that counts its in-flight requests in `load`.
-    pub(crate) fn new(usage: ConnectionLoad) -> Self {
-        Self { spawned: Arc::default(), usage, unread: None }
+    pub(crate) fn new(load: ConnectionLoad) -> Self {
+        Self { spawned: Arc::default(), load, unread_tracker: None }
     }
 
     /// Also counts the header bytes of each in-flight request in `unread_tracker`.
-    pub(crate) fn with_unread(self, unread: Option<UnreadTracker>) -> Self {
-        Self { unread: unread.map(Arc::new), ..self }
+    pub(crate) fn with_unread_tracker(self, unread_tracker: Option<UnreadTracker>) -> Self {
+        Self { unread_tracker: unread_tracker.map(Arc::new), ..self }
     }
 
     /// Returns the tracker of the connection's unread bytes, if there is one.
-    pub(crate) fn unread(&self) -> Option<Arc<UnreadTracker>> {
-        self.unread.clone()
+    pub(crate) fn unread_tracker(&self) -> Option<Arc<UnreadTracker>> {
+        self.unread_tracker.clone()
     }
 
     /// Returns the connection's in-flight request counter.
-    pub(crate) fn usage(&self) -> ConnectionLoad {
-        self.usage.clone()
+    pub(crate) fn load(&self) -> ConnectionLoad {
+        self.load.clone()
     }
 
     /// Drives a connection and its streams until the connection closes.

@@ -25,14 +25,14 @@ pub(crate) async fn with_time_slices<F: Future>(
         let mut used = Duration::ZERO;
         let polls = poll_fn(|context| {
             let started = Instant::now();
-            if let Poll::Ready(done) = work.as_mut().poll(context) {
-                return Poll::Ready(Some(done));
+            if let Poll::Ready(output) = work.as_mut().poll(context) {
+                return Poll::Ready(Some(output));
             }
             used += started.elapsed();
             if used >= slice { Poll::Ready(None) } else { Poll::Pending }
         });
-        if let Some(done) = polls.await {
-            return done;
+        if let Some(output) = polls.await {
+            return output;
         }
         // Tokio resumes a task that calls `yield_now` only after checking for I/O events. The yield
         // must happen in another task, because `work` has already woken this one.

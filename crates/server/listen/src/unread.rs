@@ -29,7 +29,7 @@ mod frames;
 /// This many unread bytes per connection, and header bytes per request, are covered by the fixed
 /// charges for connections and requests. Ordinary requests therefore do not update the memory
 /// budget.
-const COVERED_BYTES: usize = 4 << 10;
+const PREPAID_BYTES: usize = 4 << 10;
 
 /// The maximum size of a read on an HTTP/1 connection. `hyper` doubles its 8 KiB buffer, up to 400
 /// KiB, after each read that fills it. An idle connection would keep that memory, exceeding its
@@ -45,7 +45,7 @@ pub(crate) struct UnreadTracker {
     window_bytes: usize,
     received: Mutex<FrameTracker>,
     /// The payload bytes and the number of frames that bodies have yielded since the last report.
-    consumed: AtomicUsize,
+    consumed_bytes: AtomicUsize,
     consumed_frames: AtomicUsize,
     /// Whether an HTTP/1 request has started since the last report.
     http1_request_started: AtomicBool,
@@ -56,7 +56,7 @@ pub(crate) struct UnreadTracker {
     /// connection.
     latest_head_bytes: AtomicUsize,
     /// The total size of the headers of in-flight HTTP/2 requests.
-    head_bytes: AtomicUsize,
+    in_flight_head_bytes: AtomicUsize,
 }
 
 /// A guard that counts the headers of an HTTP/2 request until it is dropped.
@@ -65,7 +65,7 @@ pub(crate) struct HeadersGuard(Arc<UnreadTracker>, usize);
 /// A reader that reports the bytes from a socket to an [`UnreadTracker`].
 pub(crate) struct MeteredReader<S> {
     pub(crate) socket: S,
-    pub(crate) unread: Option<Arc<UnreadTracker>>,
+    pub(crate) unread_tracker: Option<Arc<UnreadTracker>>,
 }
 
 /// The body of a request. Its bytes are charged to the connection until they are read.
@@ -73,7 +73,7 @@ pub(crate) struct MeteredReader<S> {
 pub struct RequestBody {
     body: Incoming,
     /// `None` after the end of the body.
-    unread: Option<Arc<UnreadTracker>>,
+    unread_tracker: Option<Arc<UnreadTracker>>,
     /// Created the first time that the body has to wait for the client. Most bodies never have to.
     body_waker: Option<Arc<BodyWaker>>,
 }
@@ -82,7 +82,7 @@ pub struct RequestBody {
 /// again. It then wakes the reader.
 #[derive(Debug)]
 struct BodyWaker {
-    unread: Arc<UnreadTracker>,
+    unread_tracker: Arc<UnreadTracker>,
     /// The reader's waker, while the body is waiting for the client.
     reader: Mutex<Option<Waker>>,
 }
@@ -93,22 +93,22 @@ impl UnreadTracker {
             holder,
             window_bytes: window_bytes as usize,
             received: Mutex::default(),
-            consumed: AtomicUsize::new(0),
+            consumed_bytes: AtomicUsize::new(0),
             consumed_frames: AtomicUsize::new(0),
             http1_request_started: AtomicBool::new(false),
             lagging_bodies: AtomicUsize::new(0),
             latest_head_bytes: AtomicUsize::new(0),
-            head_bytes: AtomicUsize::new(0),
+            in_flight_head_bytes: AtomicUsize::new(0),
         }
     }
 
     /// Moves the header size of the request that has just started into a guard. Returns `None` if
     /// the headers are too small to count.
-    pub(crate) fn take_head(self: &Arc<Self>) -> Option<HeadersGuard> {
+    pub(crate) fn take_headers_guard(self: &Arc<Self>) -> Option<HeadersGuard> {
         let bytes = self.latest_head_bytes.load(Relaxed);
         (bytes > 0).then(|| {
             self.latest_head_bytes.store(0, Relaxed);
-            self.head_bytes.fetch_add(bytes, Relaxed);
+            self.in_flight_head_bytes.fetch_add(bytes, Relaxed);
             HeadersGuard(Arc::clone(self), bytes)
         })
     }
@@ -117,7 +117,7 @@ impl UnreadTracker {
     /// of the connection.
     pub(crate) fn report(&self) -> usize {
         let mut received = self.received.lock();
-        let consumed = self.consumed.swap(0, Relaxed);
+        let consumed_bytes = self.consumed_bytes.swap(0, Relaxed);
         let frames = self.consumed_frames.swap(0, Relaxed);
         let http1_request_started = self.http1_request_started.swap(false, Relaxed);
         // Requests that are queued for a memory grant have already been charged for their bytes.
@@ -126,7 +126,7 @@ impl UnreadTracker {
             let lagging_bodies = self.lagging_bodies.load(Relaxed);
             let windows = lagging_bodies.saturating_sub(queued).saturating_mul(self.window_bytes);
             let bytes_max = windows.saturating_add(queued_bytes);
-            received.bytes = received.bytes.saturating_sub(consumed).min(bytes_max);
+            received.bytes = received.bytes.saturating_sub(consumed_bytes).min(bytes_max);
             let overhead = received.overhead.saturating_sub(frames * FRAME_OVERHEAD_BYTES);
             received.overhead = if lagging_bodies > queued { overhead } else { 0 };
         } else if http1_request_started || frames > 0 {
@@ -134,10 +134,10 @@ impl UnreadTracker {
         }
         let bytes = received.bytes.saturating_sub(queued_bytes)
             + received.overhead
-            + received.unfinished_headers()
+            + received.unfinished_header_bytes()
             + self.latest_head_bytes.load(Relaxed)
-            + self.head_bytes.load(Relaxed);
-        let bytes = bytes - bytes % COVERED_BYTES;
+            + self.in_flight_head_bytes.load(Relaxed);
+        let bytes = bytes - bytes % PREPAID_BYTES;
         self.holder.set_unread(bytes);
         bytes
     }
@@ -151,7 +151,7 @@ impl UnreadTracker {
             + uri.authority().map_or(0, |authority| authority.as_str().len())
             + uri.path_and_query().map_or(0, |path| path.as_str().len())
             + request.method().as_str().len();
-        if bytes > COVERED_BYTES {
+        if bytes > PREPAID_BYTES {
             // Keep the maximum, because the buffer of an HTTP/1 connection stays as large as its
             // largest request head.
             self.latest_head_bytes.fetch_max(bytes, Relaxed);
@@ -163,7 +163,7 @@ impl UnreadTracker {
 
 impl Drop for HeadersGuard {
     fn drop(&mut self) {
-        self.0.head_bytes.fetch_sub(self.1, Relaxed);
+        self.0.in_flight_head_bytes.fetch_sub(self.1, Relaxed);
     }
 }
 
@@ -175,8 +175,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for MeteredReader<S> {
     ) -> Poll<io::Result<()>> {
         let (this, before) = (self.get_mut(), buffer.filled().len());
         let socket = Pin::new(&mut this.socket);
-        let Some(unread) = &this.unread else { return socket.poll_read(context, buffer) };
-        let mut received = unread.received.lock();
+        let Some(unread_tracker) = &this.unread_tracker else {
+            return socket.poll_read(context, buffer);
+        };
+        let mut received = unread_tracker.received.lock();
         if received.is_http1 {
             let capacity = buffer.remaining().min(HTTP1_READ_BYTES_MAX);
             let mut limited = ReadBuf::new(buffer.initialize_unfilled_to(capacity));
@@ -195,12 +197,12 @@ impl RequestBody {
     /// Wraps the body of a new request, and starts tracking it if the connection has a budget.
     pub(crate) fn wrap(
         request: Request<Incoming>,
-        unread: Option<Arc<UnreadTracker>>,
+        unread_tracker: Option<Arc<UnreadTracker>>,
     ) -> Request<Self> {
-        if let Some(unread) = &unread {
-            unread.start_request(&request);
+        if let Some(unread_tracker) = &unread_tracker {
+            unread_tracker.start_request(&request);
         }
-        request.map(|body| Self { body, unread, body_waker: None })
+        request.map(|body| Self { body, unread_tracker, body_waker: None })
     }
 
     /// Stops tracking the body. This is called at the end of the body, and not only on drop,
@@ -209,8 +211,8 @@ impl RequestBody {
         if let Some(body_waker) = self.body_waker.take() {
             body_waker.end_wait();
         }
-        if let Some(unread) = self.unread.take() {
-            unread.lagging_bodies.fetch_sub(1, Relaxed);
+        if let Some(unread_tracker) = self.unread_tracker.take() {
+            unread_tracker.lagging_bodies.fetch_sub(1, Relaxed);
         }
     }
 }
@@ -224,12 +226,15 @@ impl Body for RequestBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
         let this = self.get_mut();
-        let Self { body, unread, body_waker } = &mut *this;
+        let Self { body, unread_tracker, body_waker } = &mut *this;
         let mut polled = Pin::new(&mut *body).poll_frame(context);
-        let Some(unread) = unread.as_ref() else { return polled };
+        let Some(unread_tracker) = unread_tracker.as_ref() else { return polled };
         if polled.is_pending() {
             let body_waker = body_waker.get_or_insert_with(|| {
-                Arc::new(BodyWaker { unread: Arc::clone(unread), reader: Mutex::default() })
+                Arc::new(BodyWaker {
+                    unread_tracker: Arc::clone(unread_tracker),
+                    reader: Mutex::default(),
+                })
             });
             // Poll again with the `BodyWaker`, so that new bytes mark the body as lagging.
             body_waker.wait(context.waker());
@@ -243,8 +248,8 @@ impl Body for RequestBody {
         if let Some(Ok(frame)) = &frame
             && let Some(data) = frame.data_ref()
         {
-            unread.consumed.fetch_add(data.len(), Relaxed);
-            unread.consumed_frames.fetch_add(1, Relaxed);
+            unread_tracker.consumed_bytes.fetch_add(data.len(), Relaxed);
+            unread_tracker.consumed_frames.fetch_add(1, Relaxed);
         } else {
             // The body has ended, with EOF, trailers or an error.
             this.end();
@@ -272,7 +277,7 @@ impl BodyWaker {
     fn wait(&self, waker: &Waker) {
         let mut reader = self.reader.lock();
         if reader.replace(waker.clone()).is_none() {
-            self.unread.lagging_bodies.fetch_sub(1, Relaxed);
+            self.unread_tracker.lagging_bodies.fetch_sub(1, Relaxed);
         }
     }
 
@@ -281,7 +286,7 @@ impl BodyWaker {
     fn end_wait(&self) -> Option<Waker> {
         let mut reader = self.reader.lock();
         let waker = reader.take()?;
-        self.unread.lagging_bodies.fetch_add(1, Relaxed);
+        self.unread_tracker.lagging_bodies.fetch_add(1, Relaxed);
         Some(waker)
     }
 }
@@ -303,50 +308,52 @@ mod tests {
 
     const WINDOW_BYTES: u32 = 256 << 10;
 
-    fn unread() -> Arc<UnreadTracker> {
+    fn unread_tracker() -> Arc<UnreadTracker> {
         Arc::new(UnreadTracker::new(Reclaimer::new(Memory::new(512 << 20)).holder(), WINDOW_BYTES))
     }
 
     #[test]
     fn discarded_bytes_are_capped_by_the_windows_of_lagging_bodies() {
-        let unread = unread();
-        unread.received.lock().advance(PREFACE);
-        unread.start_request(&Request::new(()));
-        unread.received.lock().bytes = 100 << 20;
-        assert_eq!(unread.report(), WINDOW_BYTES as usize);
+        let unread_tracker = unread_tracker();
+        unread_tracker.received.lock().advance(PREFACE);
+        unread_tracker.start_request(&Request::new(()));
+        unread_tracker.received.lock().bytes = 100 << 20;
+        assert_eq!(unread_tracker.report(), WINDOW_BYTES as usize);
     }
 
     #[test]
-    fn data_counts_while_a_body_lags_and_has_no_other_grant() {
-        let unread = unread();
-        unread.received.lock().advance(PREFACE);
-        unread.start_request(&Request::new(()));
-        unread.received.lock().bytes = 8 * COVERED_BYTES;
-        unread.consumed.store(COVERED_BYTES, Relaxed);
-        assert_eq!(unread.report(), 7 * COVERED_BYTES);
-        let queued = unread.holder.queue(Purpose::Request, 8 * COVERED_BYTES).unwrap();
-        assert_eq!(unread.report(), 0);
+    fn data_counts_while_its_body_lags_unless_the_request_is_already_charged() {
+        let unread_tracker = unread_tracker();
+        unread_tracker.received.lock().advance(PREFACE);
+        unread_tracker.start_request(&Request::new(()));
+        unread_tracker.received.lock().bytes = 8 * PREPAID_BYTES;
+        unread_tracker.consumed_bytes.store(PREPAID_BYTES, Relaxed);
+        assert_eq!(unread_tracker.report(), 7 * PREPAID_BYTES);
+        let queued = unread_tracker.holder.queue(Purpose::Request, 8 * PREPAID_BYTES).unwrap();
+        assert_eq!(unread_tracker.report(), 0);
         drop(queued);
-        assert_eq!(unread.report(), 7 * COVERED_BYTES);
-        let body_waker =
-            Arc::new(BodyWaker { unread: Arc::clone(&unread), reader: Mutex::default() });
+        assert_eq!(unread_tracker.report(), 7 * PREPAID_BYTES);
+        let body_waker = Arc::new(BodyWaker {
+            unread_tracker: Arc::clone(&unread_tracker),
+            reader: Mutex::default(),
+        });
         body_waker.wait(Waker::noop());
-        assert_eq!(unread.report(), 0, "the bytes were discarded");
+        assert_eq!(unread_tracker.report(), 0, "the bytes were discarded");
         body_waker.wake();
-        assert_eq!(unread.lagging_bodies.load(Relaxed), 1);
+        assert_eq!(unread_tracker.lagging_bodies.load(Relaxed), 1);
     }
 
     #[test]
     fn large_headers_count_until_their_request_ends() {
-        let unread = unread();
+        let unread_tracker = unread_tracker();
         let request =
             |bytes| Request::get("/").header("token", "x".repeat(bytes)).body(()).unwrap();
-        unread.start_request(&request(1_000));
-        assert!(unread.take_head().is_none());
-        unread.start_request(&request(1 << 20));
-        let head = unread.take_head();
-        assert_eq!(unread.report(), 1 << 20);
+        unread_tracker.start_request(&request(1_000));
+        assert!(unread_tracker.take_headers_guard().is_none());
+        unread_tracker.start_request(&request(1 << 20));
+        let head = unread_tracker.take_headers_guard();
+        assert_eq!(unread_tracker.report(), 1 << 20);
         drop(head);
-        assert_eq!(unread.report(), 0);
+        assert_eq!(unread_tracker.report(), 0);
     }
 }

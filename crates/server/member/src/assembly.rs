@@ -11,7 +11,7 @@ use config::build_info::RELEASE;
 use datadir::{JournalPart, Journals};
 use host::Handle;
 
-use crate::plan::CheckedConfig;
+use crate::context::CheckedConfig;
 use crate::serving::RoutesFactory;
 use crate::{BadConfig, Config, Error, Member, Parts};
 
@@ -91,7 +91,7 @@ impl Assembly {
     /// belongs to other software.
     pub async fn start(self, config: Config) -> Result<Member, Error> {
         let (checked, routes) = self.resolve(config)?;
-        Member::assemble(checked, routes).await.map_err(|end| end.error)
+        Member::start_checked(checked, routes).await.map_err(|exit| exit.error)
     }
 
     /// Checks a configuration against the available components, without accessing any file.
@@ -108,7 +108,7 @@ impl Assembly {
         self,
         config: Config,
     ) -> Result<(CheckedConfig, Option<RoutesFactory>), BadConfig> {
-        check_front_ends(&config)?;
+        check_features_compiled_in(&config)?;
         let (config, mut chosen) = self.parts.resolve(config)?;
         crate::autopilot_tasks::check_config(&config, &chosen)?;
         if let Some(journal) = &config.cluster.journal {
@@ -120,14 +120,16 @@ impl Assembly {
 }
 
 /// Rejects a setting that needs a Cargo feature that is not compiled in.
-fn check_front_ends(Config { cluster, http, diagnostics, .. }: &Config) -> Result<(), BadConfig> {
+fn check_features_compiled_in(
+    Config { cluster, http, diagnostics, .. }: &Config,
+) -> Result<(), BadConfig> {
     let lacks_gateway = http.enable_grpc_gateway && !cfg!(feature = "front-gateway");
     let lacks_profiles = diagnostics.profiles && !cfg!(feature = "profile");
     let lacks_call_log = diagnostics.call_log && !cfg!(feature = "front-debug");
     let lacks_v2 = cluster.enable_v2 && !cfg!(feature = "front-v2");
     let lacks_console = cluster.enable_console && !cfg!(feature = "front-console");
     let lacks_backups = cluster.autopilot.backups.is_some() && !cfg!(feature = "backups");
-    for (is_lacking, what, feature) in [
+    for (is_missing, setting, feature) in [
         (lacks_backups, "--backup-target", "backups"),
         (lacks_gateway, "--enable-grpc-gateway: the JSON gateway", "front-gateway"),
         (lacks_profiles, "--enable-pprof: /debug/pprof/", "profile"),
@@ -135,8 +137,8 @@ fn check_front_ends(Config { cluster, http, diagnostics, .. }: &Config) -> Resul
         (lacks_v2, "--enable-v2: the v2 API", "front-v2"),
         (lacks_console, "--enable-console: the console", "front-console"),
     ] {
-        if is_lacking {
-            let text = format!("{what} is not compiled in: build with the feature {feature}");
+        if is_missing {
+            let text = format!("{setting} is not compiled in: build with the feature {feature}");
             return Err(BadConfig::Part(text));
         }
     }

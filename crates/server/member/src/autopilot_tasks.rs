@@ -15,8 +15,8 @@ use tokio::task::JoinSet;
 use tracing::warn;
 use urls::Scheme;
 
+use crate::context::MemberContext;
 use crate::parts::ChosenParts;
-use crate::plan::MemberPlan;
 
 /// The autopilot state and background tasks of a running member. Dropping it aborts the tasks.
 pub(crate) struct AutopilotTasks {
@@ -31,27 +31,30 @@ pub(crate) struct AutopilotTasks {
 pub(crate) fn check_config(config: &Config, components: &ChosenParts) -> Result<(), BadConfig> {
     let settings = &config.cluster.autopilot;
     #[cfg(feature = "backups")]
-    backups::check_flags(settings).map_err(|why| BadConfig::Cluster(why.to_string()))?;
+    backups::check_flags(settings).map_err(|reason| BadConfig::Cluster(reason.to_string()))?;
     let mut urls = config.advertise_peer_urls.iter();
     let is_supported = components.stores.log.is_durable()
         && components.stores.engine.is_durable()
         && components.consensus.members_max().is_none()
         && !components.transport.always_encrypts()
         && urls.all(|url| matches!(url.scheme(), Scheme::Http | Scheme::Https));
-    let why = if settings.is_on && !is_supported {
+    let reason = if settings.is_on && !is_supported {
         "--autopilot is not supported with parts in memory, solo, QUIC, or peers on Unix sockets"
     } else if settings.machine_dir.is_some() && config.peer_tls.trusted.is_none() {
         "--machine-dir needs --peer-trusted-ca-file"
     } else {
         return Ok(());
     };
-    Err(BadConfig::Part(why.to_owned()))
+    Err(BadConfig::Part(reason.to_owned()))
 }
 
 impl AutopilotTasks {
     /// Creates the autopilot state, and starts applying certificate revocations. Must be called
     /// before the first peer connects.
-    pub(crate) fn new(handle: &Handle, MemberPlan { config, security, .. }: &MemberPlan) -> Self {
+    pub(crate) fn new(
+        handle: &Handle,
+        MemberContext { config, security, .. }: &MemberContext,
+    ) -> Self {
         let [clients, metrics, peers] = [&security.clients, &security.metrics, &security.peers]
             .map(|it| it.as_ref().map(|it| it.revocations().clone()).unwrap_or_default());
         let pilot = Pilot::new(handle, config).with_listeners(TlsListeners {
@@ -91,22 +94,27 @@ impl AutopilotTasks {
 
     /// Starts the remaining tasks, once the member has caught up and is about to serve clients.
     #[cfg_attr(not(feature = "backups"), expect(unused_variables, reason = "only backups call it"))]
-    pub(crate) fn start_after_join(&mut self, handle: &Handle, plan: &Arc<MemberPlan>, api: &Api) {
+    pub(crate) fn start_after_join(
+        &mut self,
+        handle: &Handle,
+        ctx: &Arc<MemberContext>,
+        api: &Api,
+    ) {
         handle.start_recording_changes();
         autopilot::listener_rules::apply_revocations(&self.pilot);
         self.tasks.spawn(autopilot::undo_own_drain(self.pilot.clone()));
         #[cfg(feature = "backups")]
         self.tasks.spawn(self.schedule.clone().run(self.pilot.clone(), api.services_as_root()));
-        if !plan.config.cluster.autopilot.is_on {
+        if !ctx.config.cluster.autopilot.is_on {
             return;
         }
         // Stop the member if the cluster has revoked the credential with which this host renews its
         // certificates, or if the cluster has removed the member while it was partitioned.
-        let (handle, plan, pilot) = (handle.clone(), Arc::clone(plan), self.pilot.clone());
+        let (handle, ctx, pilot) = (handle.clone(), Arc::clone(ctx), self.pilot.clone());
         self.tasks.spawn(async move {
-            let connector = plan.dialer().connector;
+            let connector = ctx.dialer().connector;
             tokio::select! {
-                revoked = certificates::maintain(&plan.config, Some(&pilot)) => warn!("{revoked}"),
+                revoked = certificates::maintain(&ctx.config, Some(&pilot)) => warn!("{revoked}"),
                 () = presence::wait_until_removed(&pilot, &connector) => {
                     warn!("this member was removed while it was cut off");
                 }

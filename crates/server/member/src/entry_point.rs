@@ -15,7 +15,7 @@ use config::build_info::{GO_VERSION, architecture, git_sha};
 use config::secrets::redact_arguments;
 use config::{
     BadConfig, Config, Error, FlagParseError, Invocation, LogConfig, LogLevel, RawSettings,
-    SHADOWED, StartupNotice, help, parse, usage,
+    SHADOWED_ENV_VAR_MESSAGE, StartupNotice, help, parse, usage,
 };
 use datadir::raise_descriptors_max;
 use lifecycle::ExitAction;
@@ -23,9 +23,9 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{Dispatch, Level, error, info, warn};
 
+use crate::context::CheckedConfig;
 use crate::failure::MemberExit;
 use crate::log::{Logger, log_exit};
-use crate::plan::CheckedConfig;
 use crate::serving::RoutesFactory;
 use crate::{Assembly, Member};
 
@@ -62,8 +62,8 @@ pub fn run_of(
 ) -> ExitCode {
     let arguments: Vec<String> = arguments.into_iter().collect();
     let environment: Vec<(String, String)> = environment.into_iter().collect();
-    let notify = environment.iter().find(|(name, _)| name == notify::SOCKET_ENV_VAR);
-    let notify = notify.map(|(_, socket)| socket.clone());
+    let notify_socket = environment.iter().find(|(name, _)| name == notify::SOCKET_ENV_VAR);
+    let notify_socket = notify_socket.map(|(_, socket)| socket.clone());
     let settings = match parse(arguments.iter().cloned(), environment) {
         Ok(Invocation::Help) => return print_stdout(&help(assembly.commands)),
         Ok(Invocation::Version) => return print_stdout(&version_text(assembly.release)),
@@ -74,13 +74,17 @@ pub fn run_of(
         }
         Err(FlagParseError::Invalid(text)) => return reject_flags(&text),
         Err(FlagParseError::Shadowed(name)) => {
-            return fail_early(LogLevel::Fatal, SHADOWED, ("environment-variable", &name));
+            return fail_early(
+                LogLevel::Fatal,
+                SHADOWED_ENV_VAR_MESSAGE,
+                ("environment-variable", &name),
+            );
         }
     };
     raise_descriptors_max();
     let configured = LogConfig::from_settings(&settings)
         .map_err(Error::from)
-        .and_then(|log| Logger::open(&log).map_err(|why| Error::Log(why.to_string())))
+        .and_then(|log| Logger::open(&log).map_err(|error| Error::Log(error.to_string())))
         .and_then(|log| Ok((log, Config::from_settings(&settings)?)))
         .and_then(|(log, config)| {
             // A missing component is reported like an invalid flag.
@@ -107,8 +111,8 @@ pub fn run_of(
     // An embedding application may already have installed a subscriber, which then stays in use.
     drop(tracing::dispatcher::set_global_default(Dispatch::from(Arc::clone(&log))));
     info!("args" = ?redact_arguments(&arguments), "Running: ");
-    log_remarks(&settings, &checked.config);
-    serve(checked, routes, notify.as_deref())
+    log_startup_notices(&settings, &checked.config);
+    serve(checked, routes, notify_socket.as_deref())
         .map_or_else(|exit| exit_or_restart(exit, &log), |()| ExitCode::SUCCESS)
 }
 
@@ -232,9 +236,9 @@ fn fail_early(level: LogLevel, message: &str, field: (&str, &str)) -> ExitCode {
 }
 
 /// Logs the notices and warnings that were collected while the settings were parsed.
-fn log_remarks(settings: &RawSettings, config: &Config) {
-    for remark in &settings.notices {
-        match remark {
+fn log_startup_notices(settings: &RawSettings, config: &Config) {
+    for notice in &settings.notices {
+        match notice {
             StartupNotice::File(path) => info!(
                 "path" = path,
                 "loaded server configuration, other configuration command line flags and \
@@ -251,7 +255,7 @@ fn log_remarks(settings: &RawSettings, config: &Config) {
             StartupNotice::IgnoredFlag(name) => {
                 warn!("flag" = name, "command-line flag is ignored");
             }
-            StartupNotice::SpecialVariable { name, value } => {
+            StartupNotice::InformationalVariable { name, value } => {
                 warn!("key" = name, "value" = value, "cannot set special environment variable");
             }
             StartupNotice::UnknownKey(key) => {
@@ -267,7 +271,7 @@ fn log_remarks(settings: &RawSettings, config: &Config) {
             ),
         }
     }
-    settings.warn(config);
+    settings.log_warnings(config);
 }
 
 /// Runs a member until a signal arrives or the member stops. Restarts it within the process if it
@@ -275,7 +279,7 @@ fn log_remarks(settings: &RawSettings, config: &Config) {
 fn serve(
     checked: CheckedConfig,
     mut routes: Option<RoutesFactory>,
-    notify: Option<&str>,
+    notify_socket: Option<&str>,
 ) -> Result<(), MemberExit> {
     // `RoutesFactory` is an `FnOnce`, so a member with custom routes cannot restart in the same
     // process.
@@ -285,16 +289,16 @@ fn serve(
         let mut shutdown = pin!(stop_signal()?);
         loop {
             let member = tokio::select! {
-                member = Member::assemble(checked.clone(), routes.take()) => member?,
+                member = Member::start_checked(checked.clone(), routes.take()) => member?,
                 // The member serves no clients yet, so it can exit immediately.
                 () = &mut shutdown => return Ok(()),
             };
-            notify::ready(notify);
-            let ended = tokio::select! {
-                ended = member.wait_for_exit() => Some(ended),
+            notify::ready(notify_socket);
+            let outcome = tokio::select! {
+                outcome = member.wait_for_exit() => Some(outcome),
                 () = &mut shutdown => None,
             };
-            match ended {
+            match outcome {
                 None => return Ok(member.stop().await?),
                 Some(Err(exit))
                     if matches!(exit.next, ExitAction::Rejoin | ExitAction::Force)
@@ -307,7 +311,7 @@ fn serve(
                     member.stop().await?;
                     return Err(exit);
                 }
-                Some(ended) => return ended,
+                Some(outcome) => return outcome,
             }
         }
     })

@@ -32,7 +32,7 @@ impl MemberFailure {
         }
     }
 
-    /// Returns the error message without advice for the operator, to be stored in a repair note.
+    /// Returns the error message without advice for the operator, to be stored in a repair marker.
     /// That is a file in the data directory from which the next start reads why the member has
     /// failed.
     pub(crate) fn message(&self) -> String {

@@ -57,6 +57,7 @@
 
 mod assembly;
 mod autopilot_tasks;
+mod context;
 mod conversion;
 mod entry_point;
 mod failure;
@@ -64,7 +65,6 @@ mod log;
 mod member;
 mod parts;
 mod peer_client;
-mod plan;
 mod root_password;
 mod security;
 mod serving;

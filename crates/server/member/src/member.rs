@@ -11,8 +11,8 @@ use pki::MachineDir;
 use services::Services;
 use tracing::{info, warn};
 
+use crate::context::{CheckedConfig, MemberContext};
 use crate::failure::{MemberExit, MemberFailure};
-use crate::plan::{CheckedConfig, MemberPlan};
 use crate::root_password;
 use crate::serving::{BoundListeners, MemberServers, RoutesFactory, log_lines};
 use crate::start::{self, RunningMember};
@@ -22,7 +22,7 @@ use crate::time_sampler::TimeSampler;
 /// cluster. Dropping it without calling [`stop`](Self::stop) has the same effect as killing its
 /// process.
 pub struct Member {
-    plan: Arc<MemberPlan>,
+    ctx: Arc<MemberContext>,
     running: RunningMember,
     servers: MemberServers,
     time_sampler: TimeSampler,
@@ -36,7 +36,7 @@ impl Member {
     /// Starts a member. If the previous start also had `--force-new-cluster`, the flag may be a
     /// leftover, so the member first starts normally. If no other voter responds, this function
     /// starts it a second time, and forces the new cluster.
-    pub(crate) async fn assemble(
+    pub(crate) async fn start_checked(
         checked: CheckedConfig,
         routes: Option<RoutesFactory>,
     ) -> Result<Self, MemberExit> {
@@ -67,12 +67,12 @@ impl Member {
                 warn!("error" = %error, "starting with certificates that are due for renewal");
             }
         }
-        let plan = Arc::new(MemberPlan::new(checked)?);
-        let mut servers = addresses.serve(&plan, routes);
+        let ctx = Arc::new(MemberContext::new(checked)?);
+        let mut servers = addresses.serve(&ctx, routes);
         // Boxed, because the future is large and its caller lives as long as the member.
         let started = tokio::select! {
-            started = Box::pin(start::run(&plan, peer_listeners, &mut servers)) => started,
-            revoked = Box::pin(certificates::maintain(&plan.config, None)) => {
+            started = Box::pin(start::run(&ctx, peer_listeners, &mut servers)) => started,
+            revoked = Box::pin(certificates::maintain(&ctx.config, None)) => {
                 warn!("{revoked}");
                 Err(MemberExit { error: Error::Ended(Ending::Removed), next: ExitAction::Succeed })
             }
@@ -81,27 +81,27 @@ impl Member {
             Ok(started) => started,
             Err(exit) => {
                 servers.stop().await;
-                if let Some(audit) = &plan.audit {
+                if let Some(audit) = &ctx.audit {
                     audit.stop().await;
                 }
                 if exit.next == ExitAction::Succeed {
-                    Box::pin(certificates::release_ca_keys(&plan.config)).await;
+                    Box::pin(certificates::release_ca_keys(&ctx.config)).await;
                 }
                 return Err(exit);
             }
         };
-        let time_sampler = TimeSampler::start(&running.handle, &plan);
-        running.ensure_placeholder(&plan).await;
+        let time_sampler = TimeSampler::start(&running.handle, &ctx);
+        running.ensure_placeholder(&ctx).await;
         let api = running.api.as_ref().expect("the member has started");
         if let Some(password) = root_password {
             Box::pin(root_password::enable_auth(&running.handle, api, &password)).await;
         }
-        running.autopilot_tasks.start_after_join(&running.handle, &plan, api);
-        log_lines::joined(&plan, &running.handle);
+        running.autopilot_tasks.start_after_join(&running.handle, &ctx, api);
+        log_lines::joined(&ctx, &running.handle);
         servers.set_wait_reason(lifecycle.wait_reason());
-        log_lines::serving_clients(&plan.config);
+        log_lines::serving_clients(&ctx.config);
         Ok(Self {
-            plan,
+            ctx,
             running,
             servers,
             time_sampler,
@@ -147,9 +147,9 @@ impl Member {
             reason => MemberFailure::Stopped(reason),
         };
         let handle = Some(&self.running.handle);
-        let conclude =
-            || start::handle_failure(&mut self.lifecycle.lock(), &self.plan, handle, reason);
-        let exit = self.exit.get_or_init(conclude);
+        let handle_failure =
+            || start::handle_failure(&mut self.lifecycle.lock(), &self.ctx, handle, reason);
+        let exit = self.exit.get_or_init(handle_failure);
         if exit.next != ExitAction::Succeed {
             return Err(exit.clone());
         }
@@ -167,8 +167,8 @@ impl Member {
     ///
     /// Returns an error if the member fails during the shutdown.
     pub async fn stop(self) -> Result<(), Error> {
-        let Self { plan, mut running, mut servers, time_sampler, .. } = self;
-        let config = &plan.config;
+        let Self { ctx, mut running, mut servers, time_sampler, .. } = self;
+        let config = &ctx.config;
         let log_closing = |message: &str| {
             info!(
                 "name" = config.name,
@@ -189,15 +189,15 @@ impl Member {
         servers.stop_peers().await;
         log_lines::peer_traffic(config, "stopped serving");
         servers.stop().await;
-        if let Some(audit) = &plan.audit {
+        if let Some(audit) = &ctx.audit {
             audit.stop().await;
         }
         log_closing("closed etcd server");
         match running.handle.stopped().await {
             StopReason::Requested => {
-                if plan.chosen.stores.log.is_durable()
+                if ctx.chosen.stores.log.is_durable()
                     && let Err(error) =
-                        plan.data.record_clean_stop(running.handle.published().applied.index)
+                        ctx.data.record_clean_stop(running.handle.published().applied.index)
                 {
                     warn!("error" = %error, "failed to note the clean stop");
                 }

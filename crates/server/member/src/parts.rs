@@ -67,7 +67,7 @@ impl ChosenConsensus {
         cluster: ClusterId,
     ) -> Box<dyn Consensus> {
         match self {
-            Self::Journaled(make) => make(now, config, start, cluster),
+            Self::Journaled(factory) => factory(now, config, start, cluster),
             Self::Pluggable(part) => part.make(now, config, start),
         }
     }
@@ -113,13 +113,13 @@ impl Parts {
     /// of component has no implementation at all.
     pub(crate) fn choose(&self, config: &Config) -> Result<ChosenParts, BadConfig> {
         let stores = datadir::Parts::from(self);
-        if let Some(make) =
+        if let Some(factory) =
             journal::choose(config).map_err(|why| BadConfig::Part(why.to_string()))?
         {
             return Ok(ChosenParts {
                 stores: stores.choose_for_journal(config.backend.as_deref())?,
                 transport: self.choose_transport(config)?,
-                consensus: ChosenConsensus::Journaled(make),
+                consensus: ChosenConsensus::Journaled(factory),
                 journal: None,
             });
         }
@@ -186,7 +186,7 @@ impl Parts {
     /// default transport should be used. Fails if the URLs need different transports, or one that
     /// is not compiled in.
     fn infer_transport(&self, config: &Config) -> Result<Option<&str>, BadConfig> {
-        let first_for = |url: &Url| {
+        let transport_for = |url: &Url| {
             let found = self.transports.first_that(|part| part.schemes().contains(&url.scheme()));
             found.or(transport::builtin_for(url.scheme()))
         };
@@ -196,8 +196,8 @@ impl Parts {
             return Ok(matching);
         }
         let Some(first) = config.peer_urls().next() else { return Ok(None) };
-        let name = first_for(first);
-        match config.peer_urls().find(|url| first_for(url) != name) {
+        let name = transport_for(first);
+        match config.peer_urls().find(|url| transport_for(url) != name) {
             Some(other) => Err(BadConfig::Part(format!(
                 "peer URLs {first} and {other} need different transports: use one scheme for all"
             ))),
@@ -216,12 +216,12 @@ impl Parts {
         let available = self.transports.names().filter_map(|name| self.transports.get(name));
         let schemes = available.flat_map(|transport| transport.schemes());
         let schemes = Vec::from_iter(schemes.map(|scheme| format!("{scheme}://")));
-        let use_others = match schemes.is_empty() {
+        let alternatives_hint = match schemes.is_empty() {
             true => String::new(),
             false => format!("use {} peer URLs, or ", schemes.join(" or ")),
         };
         BadConfig::Part(format!(
-            "this build has no transport for the peer URL {url}: {use_others}build with the \
+            "this build has no transport for the peer URL {url}: {alternatives_hint}build with the \
              feature transport-{name}"
         ))
     }

@@ -41,15 +41,15 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The cluster that a probed member must belong to. Members of other clusters count as absent.
 #[derive(Debug)]
 #[cfg_attr(not(feature = "transport-etcd"), expect(dead_code, reason = "nothing probes"))]
-pub(crate) enum ProbeScope {
+pub(crate) enum ProbedCluster {
     Id(ClusterId),
     /// A cluster that contains at least one of these members.
-    WithOneOf(Vec<NodeId>),
+    WithAnyMember(Vec<NodeId>),
 }
 
-impl ProbeScope {
-    pub(crate) fn one_of(members: &[Member]) -> Self {
-        Self::WithOneOf(members.iter().map(|member| NodeId(member.id)).collect())
+impl ProbedCluster {
+    pub(crate) fn with_any_member(members: &[Member]) -> Self {
+        Self::WithAnyMember(members.iter().map(|member| NodeId(member.id)).collect())
     }
 }
 
@@ -99,14 +99,14 @@ impl<'a> PeerDialer<'a> {
 /// Probes the members concurrently, to find out whether each runs etcd or etcdd.
 pub(crate) async fn probe_members(
     members: Vec<Member>,
-    expected: &ProbeScope,
+    expected: &ProbedCluster,
     dialer: &PeerDialer<'_>,
 ) -> Vec<ProbedPeer> {
     let mut probes = Vec::new();
     for member in members {
         probes.push(async move {
-            let finding = probe(&member.peer_urls, expected, dialer, dialer.timeout).await;
-            ProbedPeer { member, outcome: finding }
+            let outcome = probe(&member.peer_urls, expected, dialer, dialer.timeout).await;
+            ProbedPeer { member, outcome }
         });
     }
     join_all(probes).await
@@ -119,21 +119,21 @@ pub(crate) async fn probe_members_to_join(
     cluster: ClusterId,
     dialer: PeerDialer<'_>,
 ) -> Vec<ProbedPeer> {
-    let expected = &ProbeScope::Id(cluster);
-    let found = probe_members(members.clone(), expected, &dialer).await;
-    if !found.iter().all(ProbedPeer::is_unknown) {
-        return found;
+    let expected = &ProbedCluster::Id(cluster);
+    let peers = probe_members(members.clone(), expected, &dialer).await;
+    if !peers.iter().all(ProbedPeer::is_unknown) {
+        return peers;
     }
     let dialer = &dialer.for_slow_peers(members.len());
     let probe = |member| probe_members(vec![member], expected, dialer);
-    let (mut probes, mut found) =
+    let (mut probes, mut peers) =
         (FuturesUnordered::from_iter(members.into_iter().map(probe)), Vec::new());
-    while found.iter().all(ProbedPeer::is_unknown)
+    while peers.iter().all(ProbedPeer::is_unknown)
         && let Some(peer) = probes.next().await
     {
-        found.extend(peer);
+        peers.extend(peer);
     }
-    found
+    peers
 }
 
 /// Like [`fetch_membership`], but if no member returns a list in time, retries with a longer
@@ -142,14 +142,15 @@ pub(crate) async fn fetch_membership_to_join(
     urls: &[Url],
     dialer: PeerDialer<'_>,
 ) -> Option<Membership> {
-    if let Some(found) = fetch_membership(urls, &dialer).await {
-        return Some(found);
+    if let Some(membership) = fetch_membership(urls, &dialer).await {
+        return Some(membership);
     }
     let dialer = &dialer.for_slow_peers(urls.len());
-    let mut requests = FuturesUnordered::from_iter(urls.iter().map(|url| members_at(url, dialer)));
+    let mut requests =
+        FuturesUnordered::from_iter(urls.iter().map(|url| fetch_members_from(url, dialer)));
     while let Some(response) = requests.next().await {
         match response {
-            Ok(found) if !found.members.is_empty() => return Some(found),
+            Ok(membership) if !membership.members.is_empty() => return Some(membership),
             Ok(_) => {}
             Err(error) => tracing::debug!("error" = %error, "failed to get cluster response"),
         }
@@ -160,8 +161,8 @@ pub(crate) async fn fetch_membership_to_join(
 /// Queries the URLs in order, and returns the first non-empty member list.
 pub(crate) async fn fetch_membership(urls: &[Url], dialer: &PeerDialer<'_>) -> Option<Membership> {
     for url in urls {
-        match members_at(url, dialer).await {
-            Ok(found) if !found.members.is_empty() => return Some(found),
+        match fetch_members_from(url, dialer).await {
+            Ok(membership) if !membership.members.is_empty() => return Some(membership),
             // A member that has not joined its cluster yet has an empty list.
             Ok(_) => {}
             Err(error) => {
@@ -177,21 +178,22 @@ pub(crate) async fn fetch_membership(urls: &[Url], dialer: &PeerDialer<'_>) -> O
 /// a forced start, and `member` is on a diverged timeline that has no leader.
 pub(crate) async fn fetch_current_membership(
     member: &Member,
-    own: &Timeline,
+    local_timeline: &Timeline,
     dialer: &PeerDialer<'_>,
 ) -> Option<Membership> {
     for url in member.peer_urls.iter().filter_map(|url| url.parse::<Url>().ok()) {
-        match members_at(&url, dialer).await {
-            Ok(found) => {
+        match fetch_members_from(&url, dialer).await {
+            Ok(membership) => {
                 let is_leaderless_fork = |peer: TimelineReport| {
-                    !peer.has_leader && own.compare(&peer.timeline).is_fork()
+                    !peer.has_leader && local_timeline.compare(&peer.timeline).is_fork()
                 };
                 let report = fetch_timeline(&url.to_string(), dialer).await;
                 let first_revision = report.as_ref().and_then(|it| it.forks.first_revision);
-                let is_remnant =
-                    !own.ancestors.is_empty() && report.is_some_and(is_leaderless_fork);
-                let found = Membership { first_revision, ..found };
-                return Some(found).filter(|found| !found.members.is_empty() && !is_remnant);
+                let is_stale =
+                    !local_timeline.ancestors.is_empty() && report.is_some_and(is_leaderless_fork);
+                let membership = Membership { first_revision, ..membership };
+                return Some(membership)
+                    .filter(|membership| !membership.members.is_empty() && !is_stale);
             }
             Err(error) => tracing::debug!("error" = %error, "failed to get cluster response"),
         }
@@ -203,9 +205,9 @@ pub(crate) async fn fetch_current_membership(
 /// responds in time.
 pub(crate) async fn fetch_timeline(url: &str, dialer: &PeerDialer<'_>) -> Option<TimelineReport> {
     let fetch = async {
-        let url = url.parse::<Url>().map_err(error_text)?;
+        let url = url.parse::<Url>().map_err(to_peer_error)?;
         let response = time::timeout(dialer.timeout, get(&url, conflicts::PATH, dialer)).await;
-        serde_json::from_slice(&response.map_err(error_text)??.0).map_err(error_text)
+        serde_json::from_slice(&response.map_err(to_peer_error)??.0).map_err(to_peer_error)
     };
     fetch.await.inspect_err(|error| tracing::debug!("error" = %error, "found no timeline")).ok()
 }
@@ -214,10 +216,10 @@ pub(crate) async fn fetch_timeline(url: &str, dialer: &PeerDialer<'_>) -> Option
 /// [`lifecycle::timeline_monitor`] sends the report again.
 pub(crate) async fn announce_timeline(url: &str, report: &TimelineReport, dialer: &PeerDialer<'_>) {
     let sent = async {
-        let url = url.parse::<Url>().map_err(error_text)?;
-        let body = Some(serde_json::to_string(report).map_err(error_text)?);
+        let url = url.parse::<Url>().map_err(to_peer_error)?;
+        let body = Some(serde_json::to_string(report).map_err(to_peer_error)?);
         let response = time::timeout(dialer.timeout, request(&url, conflicts::PATH, body, dialer));
-        response.await.map_err(error_text)?
+        response.await.map_err(to_peer_error)?
     };
     if let Err(error) = sent.await {
         tracing::debug!("error" = %error, "failed to announce the timeline");
@@ -228,7 +230,7 @@ pub(crate) async fn announce_timeline(url: &str, report: &TimelineReport, dialer
 #[cfg_attr(not(feature = "transport-etcd"), expect(unused_variables, reason = "nothing probes"))]
 async fn probe(
     urls: &[String],
-    expected: &ProbeScope,
+    expected: &ProbedCluster,
     dialer: &PeerDialer<'_>,
     timeout: Duration,
 ) -> ProbeOutcome {
@@ -237,8 +239,8 @@ async fn probe(
         use transport_etcd::{ExpectedCluster, ProbeError, Prober};
 
         let expected = match expected {
-            ProbeScope::Id(id) => ExpectedCluster::Id(*id),
-            ProbeScope::WithOneOf(ids) => ExpectedCluster::WithAnyMember(ids.clone()),
+            ProbedCluster::Id(id) => ExpectedCluster::Id(*id),
+            ProbedCluster::WithAnyMember(ids) => ExpectedCluster::WithAnyMember(ids.clone()),
         };
         let prober = Prober::new(dialer.tls, timeout, dialer.local_address).expecting(expected);
         return match prober.probe(urls).await {
@@ -258,8 +260,8 @@ async fn probe(
             {
                 ProbeOutcome::ConvertingToMixed
             }
-            Err(ProbeError::Absent(why) | ProbeError::Unavailable(why)) => {
-                ProbeOutcome::Absent(why)
+            Err(ProbeError::Absent(reason) | ProbeError::Unavailable(reason)) => {
+                ProbeOutcome::Absent(reason)
             }
             Err(error) => ProbeOutcome::Failed(error.to_string()),
         };
@@ -297,16 +299,19 @@ enum PeerHttpError {
 async fn fetch_etcd_version(url: &Url, dialer: &PeerDialer<'_>) -> Result<String, PeerHttpError> {
     get(url, "/raft/probing", dialer).await?;
     let (response, _) = get(url, "/version", dialer).await?;
-    let versions: serde_json::Value = serde_json::from_slice(&response).map_err(error_text)?;
+    let versions: serde_json::Value = serde_json::from_slice(&response).map_err(to_peer_error)?;
     Ok(versions["etcdserver"].as_str().ok_or(PeerHttpError::Missing("version"))?.to_owned())
 }
 
-async fn members_at(url: &Url, dialer: &PeerDialer<'_>) -> Result<Membership, PeerHttpError> {
+async fn fetch_members_from(
+    url: &Url,
+    dialer: &PeerDialer<'_>,
+) -> Result<Membership, PeerHttpError> {
     let response = time::timeout(dialer.timeout, get(url, "/members", dialer)).await;
     let timed_out = |_| PeerHttpError::Timeout { url: url.to_string(), after: dialer.timeout };
     let (response, cluster) = response.map_err(timed_out)??;
     let cluster = cluster.ok_or(PeerHttpError::Missing("header x-etcd-cluster-id"))?;
-    let members = serde_json::from_slice(&response).map_err(error_text)?;
+    let members = serde_json::from_slice(&response).map_err(to_peer_error)?;
     Ok(Membership { cluster, members, first_revision: None })
 }
 
@@ -328,30 +333,30 @@ async fn request(
     match url.scheme() {
         Scheme::Http => {
             let stream = dialer.connector.connect_plain(url.host(), url.port()).await;
-            exchange(stream.map_err(error_text)?, url, path, body).await
+            send_request(stream.map_err(to_peer_error)?, url, path, body).await
         }
         Scheme::Https => {
             let stream = dialer.connector.connect(url.host(), url.port()).await;
-            exchange(stream.map_err(error_text)?, url, path, body).await
+            send_request(stream.map_err(to_peer_error)?, url, path, body).await
         }
         Scheme::Unix | Scheme::Unixs => {
             let EndpointTarget { uri, .. } =
                 EndpointTarget::parse(url.as_str(), false).map_err(PeerHttpError::InvalidUrl)?;
-            let uri: Uri = uri.parse().map_err(error_text)?;
+            let uri: Uri = uri.parse().map_err(to_peer_error)?;
             let mut connector = dialer.connector.clone().with_unix_socket(url.host());
-            let stream = connector.call(uri).await.map_err(error_text)?;
-            exchange(stream.into_inner(), url, path, body).await
+            let stream = connector.call(uri).await.map_err(to_peer_error)?;
+            send_request(stream.into_inner(), url, path, body).await
         }
         Scheme::Quic => {
             let stream = dialer.transport.open_tunnel(dialer.local_address, url, dialer.tls).await;
-            exchange(stream.map_err(error_text)?, url, path, body).await
+            send_request(stream.map_err(to_peer_error)?, url, path, body).await
         }
     }
 }
 
 /// Sends a PUT request if there is a body, and a GET request otherwise. Returns the response body,
 /// and the cluster ID from the response headers.
-async fn exchange(
+async fn send_request(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     url: &Url,
     path: &str,
@@ -363,8 +368,8 @@ async fn exchange(
         .header(header::HOST, url.address())
         .header(header::CONNECTION, "close")
         .body(body.unwrap_or_default())
-        .map_err(error_text)?;
-    let connection = Connection::over(TokioIo::new(stream)).await.map_err(error_text)?;
+        .map_err(to_peer_error)?;
+    let connection = Connection::over(TokioIo::new(stream)).await.map_err(to_peer_error)?;
     let response = connection.exchange(request, RESPONSE_BYTES_MAX).await;
     let response = response.map_err(|error| PeerHttpError::Failed(innermost(&*error)))?;
     if response.status() != StatusCode::OK {
@@ -382,6 +387,6 @@ async fn exchange(
     Ok((response.into_body(), cluster))
 }
 
-fn error_text(error: impl Error + 'static) -> PeerHttpError {
+fn to_peer_error(error: impl Error + 'static) -> PeerHttpError {
     PeerHttpError::Failed(innermost(&error))
 }

@@ -81,9 +81,10 @@ impl MemberTls {
     /// impersonate a member there, and bypass users and roles. Unix sockets are protected by their
     /// file permissions.
     pub(crate) fn warn_if_peers_unauthenticated(&self, urls: &Urls) {
-        let verifies = self.peer_settings.asks_clients || self.peer_settings.trusted.is_some();
+        let verifies_peers =
+            self.peer_settings.asks_clients || self.peer_settings.trusted.is_some();
         let is_protected = |url: &Url| {
-            url.is_unix() || verifies && (url.is_secure() || url.scheme().always_encrypts())
+            url.is_unix() || verifies_peers && (url.is_secure() || url.scheme().always_encrypts())
         };
         for url in urls.iter().filter(|url| !is_protected(url)) {
             warn!(

@@ -33,7 +33,7 @@ use self::diagnostics::MemberDiagnostics;
 use self::front_ends::ClientPort;
 use self::startup_status::StartupStatus;
 use crate::autopilot_tasks::AutopilotTasks;
-use crate::plan::{MemberPlan, PeerIo, PeerServices};
+use crate::context::{MemberContext, PeerIo, PeerServices};
 
 /// Creates an embedder's additional routes from the member's handle.
 pub(crate) type RoutesFactory = Box<dyn FnOnce(&Handle) -> Router + Send>;
@@ -71,7 +71,7 @@ pub(crate) struct ServerTask {
 impl BoundListeners {
     /// Binds all URLs. Also returns the peer sockets, which are bound but not listening yet.
     pub(crate) async fn bind(config: &Config) -> Result<(Self, BoundSockets), Error> {
-        let logins = member_api::load_logins(config)?;
+        let logins = member_api::load_auth_settings(config)?;
         let diagnostics = MemberDiagnostics::start(&config.diagnostics)?;
         let listen = async |urls: Option<&Urls>| -> Result<_, Error> {
             let Some(urls) = urls else { return Ok(None) };
@@ -88,19 +88,18 @@ impl BoundListeners {
     }
 
     /// Starts accepting connections.
-    pub(crate) fn serve(self, plan: &MemberPlan, routes: Option<RoutesFactory>) -> MemberServers {
+    pub(crate) fn serve(self, ctx: &MemberContext, routes: Option<RoutesFactory>) -> MemberServers {
         let Self { logins, diagnostics, clients, http, metrics } = self;
-        let status = StartupStatus::new(plan.config.advertise_peer_urls.to_strings());
-        let serve = |listening: Listeners| {
-            serve_clients(listening.with_startup_gate(status.for_clients()), plan)
+        let status = StartupStatus::new(ctx.config.advertise_peer_urls.to_strings());
+        let serve = |listeners: Listeners| {
+            serve_clients(listeners.with_startup_gate(status.for_clients()), ctx)
         };
         MemberServers {
             api_inputs: parking_lot::Mutex::new(Some((logins, routes))),
             diagnostics,
             clients: [clients].into_iter().chain(http).map(serve).collect(),
-            metrics: metrics.map(|metrics| {
-                serve_metrics(metrics.with_startup_gate(status.for_metrics()), plan)
-            }),
+            metrics: metrics
+                .map(|metrics| serve_metrics(metrics.with_startup_gate(status.for_metrics()), ctx)),
             peers: None,
             status: Some(status),
         }
@@ -109,8 +108,8 @@ impl BoundListeners {
 
 impl MemberServers {
     /// Publishes what the member is waiting for. Passing `None` starts serving clients.
-    pub(crate) fn set_wait_reason(&self, wait: Option<&WaitReason>) {
-        self.status.iter().for_each(|status| status.set_reason(wait));
+    pub(crate) fn set_wait_reason(&self, reason: Option<&WaitReason>) {
+        self.status.iter().for_each(|status| status.set_reason(reason));
     }
 
     /// Creates the API of a running member, and starts serving the peer URLs and the metrics URLs.
@@ -118,14 +117,14 @@ impl MemberServers {
         &mut self,
         (handle, autopilot_tasks): (&Handle, &AutopilotTasks),
         (peers, mut peer_services, workers): (BoundSockets, PeerServices, ConnectionThreads),
-        plan: &MemberPlan,
+        ctx: &MemberContext,
     ) -> Result<Api, Error> {
         let (logins, routes) = self.api_inputs.get_mut().take().expect("the API is built once");
         let status = self.status.as_ref().expect("the servers are running");
         let channels = (self.clients[0].0.stop_signal.subscribe(), status.subscribe());
         let (api, port) = member_api::build_api(
             (handle, autopilot_tasks),
-            plan,
+            ctx,
             logins,
             &self.diagnostics,
             channels,
@@ -139,15 +138,17 @@ impl MemberServers {
         for ((_, service), kind) in self.clients.iter().zip(kinds) {
             service.get_or_init(|| port.serving_only(*kind));
         }
-        peer_services.routes =
-            peer_services.routes.merge(api.peers()).merge(presence::routes(&autopilot_tasks.pilot));
-        let machine_dir = plan.config.cluster.autopilot.machine_dir.as_ref();
+        peer_services.routes = peer_services
+            .routes
+            .merge(api.peer_router())
+            .merge(presence::routes(&autopilot_tasks.pilot));
+        let machine_dir = ctx.config.cluster.autopilot.machine_dir.as_ref();
         peer_services.enrollment_routes =
             machine_dir.map(|_| enrolment::routes(&autopilot_tasks.pilot));
-        self.peers = Some(serve_peers(peers, peer_services, workers, plan)?);
+        self.peers = Some(serve_peers(peers, peer_services, workers, ctx)?);
         if let Some((_, router)) = &self.metrics {
-            router.get_or_init(|| api.checks());
-            for url in plan.config.listen_metrics_urls.iter().flat_map(Urls::iter) {
+            router.get_or_init(|| api.monitoring_router());
+            for url in ctx.config.listen_metrics_urls.iter().flat_map(Urls::iter) {
                 info!("address" = %url, "serving metrics");
             }
         }
@@ -201,11 +202,12 @@ pub(crate) fn serve_peers(
     peers: BoundSockets,
     peer_services: PeerServices,
     workers: ConnectionThreads,
-    plan: &MemberPlan,
+    ctx: &MemberContext,
 ) -> Result<ServerTask, Error> {
     let stop = watch::Sender::new(false);
-    let PeerServices { routes: served, tunnels, enrollment_routes: enrollment } = peer_services;
-    let (routes, options) = peer_routes(served, enrollment, plan.security.peers.clone());
+    let PeerServices { routes: transport_routes, tunnels, enrollment_routes: enrollment } =
+        peer_services;
+    let (routes, options) = peer_routes(transport_routes, enrollment, ctx.security.peers.clone());
     let serving = peers.listen()?.with_tunnels(tunnels).serve(
         routes,
         workers,
@@ -219,13 +221,13 @@ pub(crate) fn serve_peers(
 
 /// Starts a client server. The returned service must be set before the member admits clients.
 fn serve_clients(
-    listening: Listeners,
-    plan: &MemberPlan,
+    listeners: Listeners,
+    ctx: &MemberContext,
 ) -> (ServerTask, Arc<OnceLock<ClientPort>>) {
-    let (config, stop) = (&plan.config, watch::Sender::new(false));
+    let (config, stop) = (&ctx.config, watch::Sender::new(false));
     let service = Arc::new(OnceLock::<ClientPort>::new());
     let routes = Arc::clone(&service);
-    let options = client_options(config, plan.security.clients.clone());
+    let options = client_options(config, ctx.security.clients.clone());
     let service_for = move |ClientInfo { address, certificate, is_secure },
                             holder: Option<Holder>| {
         let mut connection = Connection::default();
@@ -236,15 +238,15 @@ fn serve_clients(
         routes.get().expect("connections wait until it is set").for_connection(connection)
     };
     let (stopping, drain) = (stop.subscribe(), config.request_timeout());
-    let memory = plan.resources.memory.clone();
+    let memory = ctx.resources.memory.clone();
     // The default memory budget leaves memory unused: at least a third of the budget's size. Idle
     // connections may use most of that spare memory, so that a small container can serve thousands
     // of clients.
     let spare = config.cluster.memory_limit.map_or(memory.limit() / 4, |_| 0);
-    let listening = listening
+    let listeners = listeners
         .with_memory_budget(memory)
         .with_spare_memory(spare.try_into().unwrap_or(usize::MAX));
-    let serving = listening.serve_with_holders(
+    let serving = listeners.serve_with_holders(
         service_for,
         ConnectionThreads::per_core(),
         options,
@@ -255,13 +257,13 @@ fn serve_clients(
 }
 
 /// Starts the server for the metrics URLs. The returned router must be set once the member runs.
-fn serve_metrics(listening: Listeners, plan: &MemberPlan) -> (ServerTask, Arc<OnceLock<Router>>) {
+fn serve_metrics(listeners: Listeners, ctx: &MemberContext) -> (ServerTask, Arc<OnceLock<Router>>) {
     let (service, stop) = (Arc::new(OnceLock::<Router>::new()), watch::Sender::new(false));
     let (router, stopping) = (Arc::clone(&service), stop.subscribe());
     let router = move |_| router.get().expect("connections wait until it is set").clone();
-    let options = client_options(&plan.config, plan.security.metrics.clone());
+    let options = client_options(&ctx.config, ctx.security.metrics.clone());
     let serving =
-        listening.serve(router, ConnectionThreads::per_core(), options, stopping, Duration::ZERO);
+        listeners.serve(router, ConnectionThreads::per_core(), options, stopping, Duration::ZERO);
     (ServerTask::spawn(stop, serving), service)
 }
 
@@ -293,7 +295,7 @@ impl Drop for ServerTask {
 /// New machines request their certificates at the `enrollment` routes. If those are set, a machine
 /// without a certificate may connect, but cannot reach any other route.
 pub(crate) fn peer_routes(
-    served: Router,
+    member_routes: Router,
     enrollment: Option<Router>,
     acceptor: Option<Acceptor>,
 ) -> (impl Fn(ClientInfo) -> Router + Clone, Options) {
@@ -308,7 +310,7 @@ pub(crate) fn peer_routes(
             (None, Some(address), None) => ConnectionSource::Address(address.ip()),
             (None, None, None) => ConnectionSource::UnixSocket,
         };
-        served.clone().layer(Extension(source))
+        member_routes.clone().layer(Extension(source))
     };
     (routes, Options::peers(acceptor))
 }

@@ -24,7 +24,7 @@ use config::{ClusterState, Config, Error};
 use host::{Handle, Incident};
 use lifecycle::fencing::TimelineRecord;
 use lifecycle::{
-    Effect, Ending, Event, ExitAction, FailureCause, Lifecycle, RepairNote, StartRefusal,
+    Effect, Ending, Event, ExitAction, FailureCause, Lifecycle, RepairMarker, StartRefusal,
     StopReason,
 };
 use listen::BoundSockets;
@@ -36,9 +36,9 @@ use self::early_peer_port::EarlyPeerPort;
 use self::etcd_conversion::InPlaceConversion;
 use self::files::StartupStorage;
 pub(crate) use self::running::RunningMember;
+use crate::context::{MemberContext, run_blocking};
 use crate::failure::{MemberExit, MemberFailure};
-use crate::peer_client::{self, ProbeScope};
-use crate::plan::{MemberPlan, run_blocking};
+use crate::peer_client::{self, ProbedCluster};
 use crate::serving::{MemberServers, log_lines};
 
 /// The error for a member with `--machine-dir` that finds an etcd data directory. etcd does not
@@ -49,13 +49,13 @@ const REGISTRY_LOST_ERROR: &str = "the data directory was written by etcd or its
 
 /// Executes startup effects, and holds the resources that they have opened so far.
 struct StartupDriver<'a> {
-    plan: &'a Arc<MemberPlan>,
+    ctx: &'a Arc<MemberContext>,
     servers: &'a mut MemberServers,
     peer_port: EarlyPeerPort,
     conversion: Option<InPlaceConversion>,
     /// The configuration, with `initial_cluster` set to the members that discovery has found.
-    discovered: Config,
-    files: Arc<Mutex<StartupStorage>>,
+    discovered_config: Config,
+    storage: Arc<Mutex<StartupStorage>>,
     is_repaired: bool,
     running: Option<RunningMember>,
 }
@@ -63,23 +63,23 @@ struct StartupDriver<'a> {
 /// Starts a member, and returns once it may serve clients. Also returns the state machine, which
 /// later handles the member's failure.
 pub(crate) async fn run(
-    plan: &Arc<MemberPlan>,
+    ctx: &Arc<MemberContext>,
     peer_listeners: BoundSockets,
     servers: &mut MemberServers,
 ) -> Result<(RunningMember, Lifecycle), MemberExit> {
     let mut driver = StartupDriver {
-        plan,
+        ctx,
         servers,
-        peer_port: EarlyPeerPort::new(peer_listeners, &plan.config),
+        peer_port: EarlyPeerPort::new(peer_listeners, &ctx.config),
         conversion: None,
-        discovered: plan.config.clone(),
-        files: Arc::default(),
+        discovered_config: ctx.config.clone(),
+        storage: Arc::default(),
         is_repaired: false,
         running: None,
     };
-    let facts = run_blocking(plan, recovery_effects::load_facts).await?;
+    let recovery_inputs = run_blocking(ctx, recovery_effects::load_recovery_inputs).await?;
     let (mut lifecycle, mut event) =
-        (Lifecycle::new(plan.flags()).with_recovery(facts), Event::Done);
+        (Lifecycle::new(ctx.start_flags()).with_recovery(recovery_inputs), Event::Done);
     let exit = loop {
         let effect = lifecycle.next(event);
         match effect {
@@ -92,7 +92,7 @@ pub(crate) async fn run(
             }
             Effect::Exit { refusal, next } => {
                 let refusal = refusal.expect("`handle_failure` handles exits after a failure");
-                break MemberExit { error: errors::from_refusal(refusal, plan), next };
+                break MemberExit { error: errors::from_refusal(refusal, ctx), next };
             }
             _ => driver.servers.set_wait_reason(lifecycle.wait_reason()),
         }
@@ -100,7 +100,7 @@ pub(crate) async fn run(
             Ok(event) => event,
             Err(failure) => {
                 let handle = driver.running.as_ref().map(|running| &running.handle);
-                break handle_failure(&mut lifecycle, plan, handle, failure);
+                break handle_failure(&mut lifecycle, ctx, handle, failure);
             }
         };
     };
@@ -122,29 +122,29 @@ pub(crate) async fn run(
 /// the next start. Blocks on disk I/O.
 pub(crate) fn handle_failure(
     lifecycle: &mut Lifecycle,
-    plan: &MemberPlan,
+    ctx: &MemberContext,
     handle: Option<&Handle>,
     failure: MemberFailure,
 ) -> MemberExit {
     let mut event = Event::Failed(failure.cause());
     loop {
-        let written = match lifecycle.next(event) {
+        let write_result = match lifecycle.next(event) {
             Effect::Exit { refusal: Some(StartRefusal::Fenced(fence)), next } => {
-                let error = Error::Ended(Ending::Unfit(errors::fenced_message(&fence, plan)));
+                let error = Error::Ended(Ending::Unfit(errors::fenced_message(&fence, ctx)));
                 return MemberExit { error, next };
             }
             Effect::Exit { next, .. } => {
-                return MemberExit { error: errors::from_failure(failure, plan), next };
+                return MemberExit { error: errors::from_failure(failure, ctx), next };
             }
             Effect::MeasureData(index) => {
                 let extent = handle.and_then(|handle| handle.data_extent(index));
                 event = Event::DataMeasured(extent.and_then(files::extent_or_warn));
                 continue;
             }
-            Effect::WriteNote(note) => write_repair_note(plan, note, &failure),
-            effect => recovery_effects::save_record(plan, effect),
+            Effect::WriteNote(note) => write_repair_note(ctx, note, &failure),
+            effect => recovery_effects::save_record(ctx, effect),
         };
-        event = match written {
+        event = match write_result {
             Ok(()) => Event::Done,
             Err(error) => {
                 warn!("error" = %error, "failed to prepare the next start");
@@ -154,10 +154,10 @@ pub(crate) fn handle_failure(
     }
 }
 
-/// Writes a repair note: a file from which the next start reads why the member has failed.
+/// Writes a repair marker: a file from which the next start reads why the member has failed.
 fn write_repair_note(
-    plan: &MemberPlan,
-    note: RepairNote,
+    ctx: &MemberContext,
+    note: RepairMarker,
     failure: &MemberFailure,
 ) -> Result<(), datadir::Error> {
     // A wiped member may have bootstrapped a new timeline (cluster history). That timeline has no
@@ -167,44 +167,45 @@ fn write_repair_note(
         failure,
         MemberFailure::Stopped(StopReason::Emptied { .. } | StopReason::NotRestored(_))
     ) {
-        plan.recovery_files().set_timeline(&TimelineRecord::default())?;
+        ctx.recovery_files().set_timeline(&TimelineRecord::default())?;
     }
-    plan.data.write_repair_note(note, &failure.message())
+    ctx.data.write_repair_marker(note, &failure.message())
 }
 
 impl StartupDriver<'_> {
     async fn execute(&mut self, effect: Effect) -> Result<Event, MemberFailure> {
-        let plan = self.plan;
+        let ctx = self.ctx;
         match effect {
             Effect::Pause(delay) => sleep(delay).await,
             Effect::Probe(members, cluster) => {
-                let expected = cluster.map_or_else(|| ProbeScope::one_of(&members), ProbeScope::Id);
+                let expected = cluster
+                    .map_or_else(|| ProbedCluster::with_any_member(&members), ProbedCluster::Id);
                 return Ok(Event::Probed(
-                    peer_client::probe_members(members, &expected, &plan.dialer()).await,
+                    peer_client::probe_members(members, &expected, &ctx.dialer()).await,
                 ));
             }
             Effect::ProbeToJoin(members, cluster) => {
-                let found =
-                    peer_client::probe_members_to_join(members, cluster, plan.dialer()).await;
-                return Ok(Event::Probed(found));
+                let probed =
+                    peer_client::probe_members_to_join(members, cluster, ctx.dialer()).await;
+                return Ok(Event::Probed(probed));
             }
             Effect::FindTimelines(urls) => {
-                return Ok(recovery_effects::find_timelines(plan, urls).await?);
+                return Ok(recovery_effects::find_timelines(ctx, urls).await?);
             }
-            Effect::CheckQuorumLost => return Ok(recovery_effects::check_quorum_lost(plan).await),
-            Effect::LogForce(former_commit) => {
-                log_lines::forced(&self.running().handle, former_commit)
+            Effect::CheckQuorumLost => return Ok(recovery_effects::check_quorum_lost(ctx).await),
+            Effect::LogForce(old_commit) => {
+                log_lines::forced_new_cluster(&self.running().handle, old_commit)
             }
-            Effect::StartMonitor(force) => self.running().start_monitor(plan, force)?,
+            Effect::StartMonitor(force) => self.running().start_monitor(ctx, force)?,
             Effect::BeginConversion => return self.begin_conversion().await,
             Effect::AnnounceStatus(status) => {
-                self.peer_port.announce_conversion(status, plan.security.peers.as_ref())?;
+                self.peer_port.announce_conversion(status, ctx.security.peers.as_ref())?;
             }
-            Effect::Convert(others) => {
-                self.conversion.take().expect("it is in progress").complete(others).await?;
+            Effect::Convert(decision) => {
+                self.conversion.take().expect("it is in progress").complete(decision).await?;
             }
             Effect::Repair => {
-                repair::run(plan, self.peer_port.take().await?).await?;
+                repair::run(ctx, self.peer_port.take_sockets().await?).await?;
                 self.is_repaired = true;
             }
             Effect::RunDiscoveryRound(_)
@@ -212,73 +213,77 @@ impl StartupDriver<'_> {
             | Effect::ListBackups
             | Effect::GenerateIds(_)
             | Effect::Restore(_) => {
-                return Ok(autopilot_effects::execute(plan, &mut self.peer_port, effect).await?);
+                return Ok(autopilot_effects::execute(ctx, &mut self.peer_port, effect).await?);
             }
             Effect::ResolveInitialCluster => return self.discover().await,
             Effect::FetchMembers => return Ok(self.fetch_members().await),
-            Effect::MatchMembers(known) => {
-                return Ok(bootstrap::match_members(&self.discovered, known).await);
+            Effect::MatchMembers(membership) => {
+                return Ok(bootstrap::match_members(&self.discovered_config, membership).await);
             }
-            Effect::ReadHead => return Ok(journal::read_head(plan).await?),
-            Effect::CreateCluster => return Ok(journal::create_cluster(plan).await?),
-            Effect::Run { peers, is_restarted, ignores_peers, forces_cluster: forces } => {
-                let take = move |files: &mut StartupStorage, plan: &MemberPlan| {
-                    files.take_for_run(plan, &peers, is_restarted, forces)
+            Effect::ReadHead => return Ok(journal::read_head(ctx).await?),
+            Effect::CreateCluster => return Ok(journal::create_cluster(ctx).await?),
+            Effect::Run { peers, is_restarted, ignores_peers, forces_cluster: force } => {
+                let take = move |storage: &mut StartupStorage, ctx: &MemberContext| {
+                    storage.take_for_run(ctx, &peers, is_restarted, force)
                 };
-                let (storage, port) = (self.with_files(take).await?, self.peer_port.take().await?);
+                let (storage, port) =
+                    (self.with_storage(take).await?, self.peer_port.take_sockets().await?);
                 return Ok(self
-                    .set_running(RunningMember::start(plan, storage, port, ignores_peers).await?));
+                    .set_running(RunningMember::start(ctx, storage, port, ignores_peers).await?));
             }
             Effect::StopAsRemoved => return Err(MemberFailure::Stopped(StopReason::Removed)),
-            Effect::WritePlaceholder => etcd_conversion::write_placeholder(plan).await,
+            Effect::WritePlaceholder => etcd_conversion::write_placeholder(ctx).await,
             Effect::CheckData => corruption::check(&self.running().handle).await?,
             Effect::ServePeers => self.serve_peers()?,
             Effect::AwaitJoining => return self.running().await_joining().await,
             Effect::CompareWithEtcd => self.running().compare_with_etcd().await?,
             effect => {
-                return Ok(self.with_files(|files, plan| files.execute(plan, effect)).await?);
+                return Ok(self.with_storage(|storage, ctx| storage.execute(ctx, effect)).await?);
             }
         }
         Ok(Event::Done)
     }
 
     async fn begin_conversion(&mut self) -> Result<Event, MemberFailure> {
-        if self.plan.config.cluster.autopilot.machine_dir.is_some() {
+        if self.ctx.config.cluster.autopilot.machine_dir.is_some() {
             return Err(Error::Bootstrap(REGISTRY_LOST_ERROR.into()).into());
         }
-        let (event, conversion) = InPlaceConversion::start(self.plan)?.wait_for_members().await?;
+        let (event, conversion) = InPlaceConversion::start(self.ctx)?.wait_for_members().await?;
         self.conversion = conversion;
         Ok(event)
     }
 
     async fn discover(&mut self) -> Result<Event, MemberFailure> {
-        self.discovered = discovery::discover(self.plan).await?;
-        Ok(Event::InitialClusterResolved(bootstrap::initial_cluster(&self.discovered).await?))
+        self.discovered_config = discovery::discover(self.ctx).await?;
+        Ok(Event::InitialClusterResolved(
+            bootstrap::initial_cluster(&self.discovered_config).await?,
+        ))
     }
 
     /// Fetches the member list from a peer. A bootstrap member does not wait for slow peers,
     /// because it can start without the list.
     async fn fetch_members(&mut self) -> Event {
-        let (urls, reach) = (bootstrap::other_peer_urls(&self.discovered), self.plan.dialer());
-        Event::MembersListed(match self.plan.config.initial_cluster_state {
-            ClusterState::Existing => peer_client::fetch_membership_to_join(&urls, reach).await,
-            ClusterState::New => peer_client::fetch_membership(&urls, &reach).await,
+        let (urls, dialer) =
+            (bootstrap::other_peer_urls(&self.discovered_config), self.ctx.dialer());
+        Event::MembersListed(match self.ctx.config.initial_cluster_state {
+            ClusterState::Existing => peer_client::fetch_membership_to_join(&urls, dialer).await,
+            ClusterState::New => peer_client::fetch_membership(&urls, &dialer).await,
         })
     }
 
     fn serve_peers(&mut self) -> Result<(), MemberFailure> {
         let running = self.running.as_mut().expect("the member runs");
-        running.serve_peers(self.plan, self.servers)?;
-        log_lines::serving_peers(&self.plan.config, running.handle.identity().node);
+        running.serve_peers(self.ctx, self.servers)?;
+        log_lines::serving_peers(&self.ctx.config, running.handle.identity().node);
         Ok(())
     }
 
-    async fn with_files<T: Send + 'static>(
+    async fn with_storage<T: Send + 'static>(
         &mut self,
-        work: impl FnOnce(&mut StartupStorage, &MemberPlan) -> Result<T, Error> + Send + 'static,
+        work: impl FnOnce(&mut StartupStorage, &MemberContext) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let files = Arc::clone(&self.files);
-        run_blocking(self.plan, move |plan| work(&mut files.lock(), plan)).await
+        let storage = Arc::clone(&self.storage);
+        run_blocking(self.ctx, move |ctx| work(&mut storage.lock(), ctx)).await
     }
 
     fn set_running(&mut self, running: RunningMember) -> Event {

@@ -17,7 +17,7 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep_until, timeout_at};
 use tracing::warn;
 
-use crate::plan::MemberPlan;
+use crate::context::MemberContext;
 
 /// A background task that takes one sample per second until it is dropped.
 pub(crate) struct TimeSampler {
@@ -38,19 +38,19 @@ struct TimeRecorder {
 impl TimeSampler {
     /// Loads the saved map, and starts sampling. The member must have just caught up with its
     /// cluster.
-    pub(crate) fn start(handle: &Handle, plan: &MemberPlan) -> Self {
-        let stores = &plan.chosen.stores;
+    pub(crate) fn start(handle: &Handle, ctx: &MemberContext) -> Self {
+        let stores = &ctx.chosen.stores;
         let is_durable = stores.engine.is_durable() || stores.log.is_durable();
-        let file = is_durable.then(|| TimesFile::at(&plan.config.data_dir));
+        let file = is_durable.then(|| TimesFile::at(&ctx.config.data_dir));
         let saved = file.as_ref().map(TimesFile::load).transpose().unwrap_or_else(|error| {
             warn!("error" = %error, "failed to read the times of earlier revisions");
             None
         });
         let (timeline, map) = saved.unwrap_or_default();
-        *plan.times.lock() = map;
+        *ctx.time_map.lock() = map;
         let recorder = Arc::new(TimeRecorder {
             handle: handle.clone(),
-            map: Arc::clone(&plan.times),
+            map: Arc::clone(&ctx.time_map),
             timeline: Mutex::new(timeline),
             file: file.map(|file| Arc::new((file, false).into())),
         });

@@ -20,12 +20,12 @@ use proto::ApplyRule;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
+use crate::context::{MemberContext, run_blocking};
 use crate::peer_client;
-use crate::plan::{MemberPlan, run_blocking};
 
 /// The task that drives a [`TimelineMonitor`], with the resources that its effects need.
 pub(crate) struct MonitorTask {
-    pub(crate) plan: Arc<MemberPlan>,
+    pub(crate) ctx: Arc<MemberContext>,
     pub(crate) handle: Handle,
     pub(crate) pilot: Pilot,
     pub(crate) removal_claims: Arc<RemovalClaims>,
@@ -47,8 +47,8 @@ impl MonitorTask {
                     Effect::Save(record) => {
                         self.pilot.set_forks(record.forks.clone());
                         let save =
-                            move |plan: &MemberPlan| Ok::<_, Error>(save_record(plan, &record));
-                        is_saved = run_blocking(&self.plan, save).await.unwrap_or(false);
+                            move |ctx: &MemberContext| Ok::<_, Error>(save_record(ctx, &record));
+                        is_saved = run_blocking(&self.ctx, save).await.unwrap_or(false);
                     }
                     Effect::ReportConflicts(conflicts) => self.pilot.set_conflicts(conflicts),
                     Effect::AcceptRemoval => return self.handle.accept_removal(),
@@ -81,7 +81,7 @@ impl MonitorTask {
             Some(match request {
                 Effect::Ping(peer) => Event::Pinged(peer, self.pilot.is_responsive(peer).await),
                 Effect::Dial(url) => {
-                    let report = peer_client::fetch_timeline(&url, &self.plan.dialer()).await;
+                    let report = peer_client::fetch_timeline(&url, &self.ctx.dialer()).await;
                     Event::Dialed(url, report)
                 }
                 Effect::CheckQuorum => Event::QuorumChecked(self.pilot.has_quorum().await),
@@ -90,7 +90,7 @@ impl MonitorTask {
                     // receiver needs them only for fencing, and an announcement never fences a
                     // member.
                     let report = TimelineReport { removed: None, ..self.pilot.timeline_report() };
-                    peer_client::announce_timeline(&url, &report, &self.plan.dialer()).await;
+                    peer_client::announce_timeline(&url, &report, &self.ctx.dialer()).await;
                     return None;
                 }
                 effect => unreachable!("{effect:?} is not a network request"),
@@ -114,7 +114,7 @@ pub(crate) fn member_view(handle: &Handle) -> Box<MemberView> {
 
 /// Returns which members' peer URLs a restored cluster must use to count as a replacement for this
 /// cluster, rather than as a recovery drill.
-pub(crate) fn restore_sites(config: &Config) -> RestoreScope {
+pub(crate) fn restore_scope(config: &Config) -> RestoreScope {
     match config.cluster.autopilot.machine_dir {
         Some(_) => RestoreScope::AllMembers,
         None => RestoreScope::Voters,
@@ -123,8 +123,11 @@ pub(crate) fn restore_sites(config: &Config) -> RestoreScope {
 
 /// Fails if all other voters are on other timelines, because none of them could send a copy for a
 /// repair.
-pub(crate) async fn check_repair(plan: &MemberPlan, record: &TimelineRecord) -> Result<(), Error> {
-    let mut conflicts = fetch_reports(plan, record.voters.clone()).await;
+pub(crate) async fn check_repair_is_possible(
+    ctx: &MemberContext,
+    record: &TimelineRecord,
+) -> Result<(), Error> {
+    let mut conflicts = fetch_reports(ctx, record.voters.clone()).await;
     conflicts.retain(|(url, report)| record.conflicts_with(url, report));
     if conflicts.is_empty() || conflicts.len() < record.voters.len() {
         return Ok(());
@@ -132,17 +135,17 @@ pub(crate) async fn check_repair(plan: &MemberPlan, record: &TimelineRecord) -> 
     Err(Error::DataDir(format!(
         "cannot repair {}: the other voters are on another timeline; to join them, move this data \
          directory away, and add the member again; {}",
-        plan.data.engine.display(),
-        plan.salvage_hint()
+        ctx.data.engine.display(),
+        ctx.salvage_hint()
     )))
 }
 
 /// Fetches the timeline reports at `urls` concurrently, and returns each with its URL.
 pub(crate) async fn fetch_reports(
-    plan: &MemberPlan,
+    ctx: &MemberContext,
     urls: Vec<String>,
 ) -> Vec<(String, TimelineReport)> {
-    let dialer = &plan.dialer();
+    let dialer = &ctx.dialer();
     let fetch = |url: String| async move {
         peer_client::fetch_timeline(&url, dialer).await.map(|it| (url, it))
     };
@@ -151,10 +154,10 @@ pub(crate) async fn fetch_reports(
 
 /// Stores the record, and returns whether that has succeeded. An error is only logged, because a
 /// full disk must not stop the member.
-pub(crate) fn save_record(plan: &MemberPlan, record: &TimelineRecord) -> bool {
-    if !plan.chosen.stores.log.is_durable() {
+pub(crate) fn save_record(ctx: &MemberContext, record: &TimelineRecord) -> bool {
+    if !ctx.chosen.stores.log.is_durable() {
         return true;
     }
-    let written = plan.recovery_files().set_timeline(record);
+    let written = ctx.recovery_files().set_timeline(record);
     written.inspect_err(|error| warn!("error" = %error, "failed to record the timeline")).is_ok()
 }

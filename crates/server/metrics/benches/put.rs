@@ -46,8 +46,8 @@ fn main() {
         requests: Histogram::new(Buckets::seconds(Duration::from_millis(1), 14)),
     };
     for threads in [1, thread::available_parallelism().map_or(1, usize::from)] {
-        let counting = mean_ns(threads, &|start| black_box(&metrics).count_put(start));
-        let cost_ns = counting - mean_ns(threads, &|_| {});
+        let with_metrics_ns = mean_ns(threads, &|start| black_box(&metrics).count_put(start));
+        let cost_ns = with_metrics_ns - mean_ns(threads, &|_| {});
         let percent = 100.0 * cost_ns / PUT_CPU_TIME.as_nanos() as f64;
         println!(
             "threads: {threads}, {cost_ns:.0} ns for a put, {percent:.2} % of {PUT_CPU_TIME:?}"
@@ -66,8 +66,8 @@ fn mean_ns(threads: usize, work: &(dyn Fn(Instant) + Sync)) -> f64 {
     };
     let times: Vec<Duration> = thread::scope(|scope| {
         let run = || (0..PUTS_PER_THREAD).filter_map(put).collect::<Vec<_>>();
-        let running: Vec<_> = (0..threads).map(|_| scope.spawn(run)).collect();
-        running.into_iter().flat_map(|thread| thread.join().expect("it does not panic")).collect()
+        let handles: Vec<_> = (0..threads).map(|_| scope.spawn(run)).collect();
+        handles.into_iter().flat_map(|thread| thread.join().expect("it does not panic")).collect()
     });
     times.iter().sum::<Duration>().as_nanos() as f64 / times.len() as f64
 }

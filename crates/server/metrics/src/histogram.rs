@@ -97,14 +97,14 @@ impl Histogram {
     /// Returns the number of recorded values.
     #[must_use]
     pub fn count(&self) -> u64 {
-        self.shards.sum(|values| values.counts.iter().map(Counter::get).sum())
+        self.shards.sum(|shard| shard.counts.iter().map(Counter::get).sum())
     }
 
     fn add(&self, value: u64, times: u64) {
         let bucket = self.buckets.bounds.partition_point(|bound| *bound < value);
-        let values = self.shards.local();
-        values.counts[bucket].add(times);
-        values.sum.add(value.saturating_mul(times));
+        let shard = self.shards.local();
+        shard.counts[bucket].add(times);
+        shard.sum.add(value.saturating_mul(times));
     }
 
     /// Returns each bound with its cumulative count, ending with infinity.
@@ -112,7 +112,7 @@ impl Histogram {
         let bounds = self.buckets.bounds.iter().map(|bound| self.to_exported_unit(*bound));
         let bounds = bounds.chain([f64::INFINITY]);
         let counts = (0..=BOUNDS_MAX).scan(0, |sum, bucket| {
-            *sum += self.shards.sum(|values| values.counts[bucket].get());
+            *sum += self.shards.sum(|shard| shard.counts[bucket].get());
             Some(*sum)
         });
         bounds.zip(counts)
@@ -120,7 +120,7 @@ impl Histogram {
 
     /// Returns the sum of all values, in the exported unit.
     pub(crate) fn sum(&self) -> f64 {
-        self.to_exported_unit(self.shards.sum(|values| values.sum.get()))
+        self.to_exported_unit(self.shards.sum(|shard| shard.sum.get()))
     }
 
     fn to_exported_unit(&self, value: u64) -> f64 {
@@ -143,8 +143,8 @@ mod tests {
             histogram.took(Duration::from_micros(micros));
         }
         histogram.took_each(Duration::from_micros(3_000), 2);
-        let counted: Vec<_> = histogram.cumulative().collect();
-        assert_eq!(counted, [(0.001, 2), (0.002, 4), (0.004, 7), (f64::INFINITY, 8)]);
+        let buckets: Vec<_> = histogram.cumulative().collect();
+        assert_eq!(buckets, [(0.001, 2), (0.002, 4), (0.004, 7), (f64::INFINITY, 8)]);
         assert_eq!(histogram.sum(), 0.018_003);
     }
 }

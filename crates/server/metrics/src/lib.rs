@@ -34,4 +34,4 @@ pub use histogram::{Buckets, Histogram};
 pub use number::{Counter, Gauge, Number};
 pub use page::Page;
 pub use per_thread::PerThread;
-pub use process::{add_process, descriptors_max, heap_bytes};
+pub use process::{add_process_metrics, descriptors_max, heap_bytes};

@@ -28,9 +28,12 @@ struct MetricFamily {
 impl Default for Page {
     fn default() -> Self {
         let families = FAMILIES.lines().map(|line| {
-            let mut words = line.splitn(3, ' ');
-            let mut word = || words.next().expect("each line has a name, a type and a text");
-            (word(), MetricFamily { kind: word(), help: word(), samples: String::new() })
+            let mut fields = line.splitn(3, ' ');
+            let mut next_field = || fields.next().expect("each line has a name, a type and a text");
+            (
+                next_field(),
+                MetricFamily { kind: next_field(), help: next_field(), samples: String::new() },
+            )
         });
         Self { families: families.collect() }
     }
@@ -109,8 +112,8 @@ impl MetricFamily {
     ) {
         self.samples.push_str(name);
         self.samples.push_str(suffix);
-        for (number, (label, value)) in labels.iter().enumerate() {
-            let separator = if number == 0 { '{' } else { ',' };
+        for (index, (label, value)) in labels.iter().enumerate() {
+            let separator = if index == 0 { '{' } else { ',' };
             let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
             write!(self.samples, "{separator}{label}=\"{value}\"")
                 .expect("writing to a string does not fail");

@@ -30,8 +30,8 @@ impl<T> PerThread<T> {
     }
 
     /// Reads a value from each shard with `value_of`, and returns the sum.
-    pub fn sum<N: Sum>(&self, number: impl Fn(&T) -> N) -> N {
-        self.0.iter().map(|shard| number(&shard.0)).sum()
+    pub fn sum<N: Sum>(&self, value_of: impl Fn(&T) -> N) -> N {
+        self.0.iter().map(|shard| value_of(&shard.0)).sum()
     }
 }
 

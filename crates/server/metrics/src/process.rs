@@ -16,7 +16,7 @@ struct DescriptorUsage {
 }
 
 /// Adds the process metrics. On systems without `/proc`, the unavailable families are omitted.
-pub fn add_process(page: &mut Page) {
+pub fn add_process_metrics(page: &mut Page) {
     if let Some(descriptors) = DescriptorUsage::read() {
         for name in ["process_open_fds", "os_fd_used"] {
             page.add(name, &[], descriptors.open);
@@ -75,11 +75,11 @@ fn add_times(page: &mut Page) {
     if let (Some(user), Some(system)) = (field(14), field(15)) {
         page.add("process_cpu_seconds_total", &[], (user + system) as f64 / TICKS_PER_SECOND);
     }
-    if let (Some(started), Some(boot_time)) = (field(22), boot_time()) {
+    if let (Some(start_ticks), Some(boot_time)) = (field(22), boot_time()) {
         page.add(
             "process_start_time_seconds",
             &[],
-            boot_time as f64 + started as f64 / TICKS_PER_SECOND,
+            boot_time as f64 + start_ticks as f64 / TICKS_PER_SECOND,
         );
     }
 }
@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn linux_reports_all_process_metrics() {
         let mut page = Page::default();
-        add_process(&mut page);
+        add_process_metrics(&mut page);
         let page = page.finish();
         for name in [
             "os_fd_limit",

@@ -13,12 +13,12 @@ use profile::ProfiledAllocator;
 const ALLOCATIONS: u32 = 20_000;
 
 fn main() {
-    let (mut plain, mut counted) = (f64::MAX, f64::MAX);
+    let (mut system_ns, mut profiled_ns) = (f64::MAX, f64::MAX);
     for _ in 0..1_000 {
-        plain = plain.min(mean_ns(&System));
-        counted = counted.min(mean_ns(&ProfiledAllocator(System)));
+        system_ns = system_ns.min(mean_ns(&System));
+        profiled_ns = profiled_ns.min(mean_ns(&ProfiledAllocator(System)));
     }
-    println!("an allocation and its free: {plain:.2} ns, with counting {counted:.2} ns");
+    println!("an allocation and its free: {system_ns:.2} ns, with counting {profiled_ns:.2} ns");
 }
 
 fn mean_ns(allocator: &impl GlobalAlloc) -> f64 {

@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_recording_at_a_time_finds_the_busy_function() {
+    fn a_recording_is_exclusive_and_samples_the_busy_function() {
         let mut recording = CpuRecording::start().expect("no recording is running");
         let error = CpuRecording::start().expect_err("a recording is already running");
         assert_eq!(error.to_string(), "cpu profiling already in use");

@@ -14,7 +14,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::format::Profile;
-use crate::stack::{STACKS_MAX, Stack, unsampled};
+use crate::stack::{STACKS_MAX, Stack, without_sampling};
 use crate::totals::HeapOperation;
 
 /// The average number of allocated bytes between two samples, as in Go.
@@ -27,7 +27,7 @@ const SLOTS: usize = 65_521;
 static IS_SAMPLING: AtomicBool = AtomicBool::new(false);
 
 /// The number of random sampling intervals drawn so far. It seeds the next draw.
-static DRAWS: AtomicU64 = AtomicU64::new(0);
+static INTERVALS_DRAWN: AtomicU64 = AtomicU64::new(0);
 
 /// The number of live samples per slot, where an address's slot is `address % SLOTS`. Freeing
 /// memory takes no lock if its slot's count is 0.
@@ -81,13 +81,13 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for ProfiledAllocator<A> {
 }
 
 /// Enables allocation sampling for the rest of the process's life.
-pub fn sample_heap() {
+pub fn enable_heap_sampling() {
     IS_SAMPLING.store(true, Relaxed);
 }
 
 /// Which allocations a heap profile displays by default. The profile always contains both kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Allocations {
+pub enum HeapProfileView {
     /// All allocations since [`enable_heap_sampling`] was called.
     All,
     /// The allocations that have not been freed.
@@ -97,9 +97,9 @@ pub enum Allocations {
 /// Returns the heap profile, or `None` if [`enable_heap_sampling`] has not been called or the
 /// global allocator is not a [`ProfiledAllocator`].
 #[must_use]
-pub fn heap_profile(default_view: Allocations) -> Option<Profile> {
+pub fn heap_profile(default_view: HeapProfileView) -> Option<Profile> {
     // The first allocation after sampling is enabled draws an interval.
-    if DRAWS.load(Relaxed) == 0 {
+    if INTERVALS_DRAWN.load(Relaxed) == 0 {
         return None;
     }
     Some(Profile {
@@ -109,11 +109,11 @@ pub fn heap_profile(default_view: Allocations) -> Option<Profile> {
             ("inuse_objects", "count"),
             ("inuse_space", "bytes"),
         ],
-        default_column: if default_view == Allocations::All { 1 } else { 3 },
+        default_column: if default_view == HeapProfileView::All { 1 } else { 3 },
         period: PERIOD_BYTES.into(),
         duration: Duration::ZERO,
         is_hidden: is_allocator_frame,
-        samples: unsampled(|| lock_samples().rows())?,
+        samples: without_sampling(|| lock_samples().rows())?,
         threads: Vec::new(),
     })
 }
@@ -121,7 +121,7 @@ pub fn heap_profile(default_view: Allocations) -> Option<Profile> {
 /// Returns the memory used by the stacks that the heap profiler stores.
 #[must_use]
 pub fn heap_profile_bytes() -> usize {
-    unsampled(|| lock_samples().sites.len()).unwrap_or(0) * size_of::<Stack>()
+    without_sampling(|| lock_samples().sites.len()).unwrap_or(0) * size_of::<Stack>()
 }
 
 /// Returns whether a function belongs to the allocator or to the standard library's containers.
@@ -158,11 +158,11 @@ impl AllocationEstimate {
 
 impl HeapSamples {
     fn add(&mut self, stack: &Stack, address: usize, bytes: usize) {
-        let next = self.sites.len();
-        let has_capacity = next < STACKS_MAX || self.sites.contains_key(stack);
+        let next_site_id = self.sites.len();
+        let has_capacity = next_site_id < STACKS_MAX || self.sites.contains_key(stack);
         let site = self.sites.entry(if has_capacity { *stack } else { Stack::EMPTY });
-        let (site_id, all) = site.or_insert((next, AllocationEstimate::default()));
-        all.add_sample(bytes);
+        let (site_id, total) = site.or_insert((next_site_id, AllocationEstimate::default()));
+        total.add_sample(bytes);
         if self.live.insert(address, (*site_id, bytes)).is_none() {
             LIVE_SAMPLE_COUNTS[address % SLOTS].fetch_add(1, Relaxed);
         }
@@ -174,8 +174,8 @@ impl HeapSamples {
         for (site_id, bytes) in self.live.values() {
             live[*site_id].add_sample(*bytes);
         }
-        let rows = self.sites.iter().map(|(stack, (site_id, all))| {
-            let values = [all.objects, all.bytes, live[*site_id].objects, live[*site_id].bytes];
+        let rows = self.sites.iter().map(|(stack, (site_id, total))| {
+            let values = [total.objects, total.bytes, live[*site_id].objects, live[*site_id].bytes];
             (*stack, values.map(|value| value.round() as i64).into())
         });
         rows.collect()
@@ -214,12 +214,13 @@ fn record_free(memory: *mut u8, bytes: usize) {
 #[cold]
 #[inline(never)]
 fn sample_if_due(address: usize, bytes: usize) {
-    let rest = BYTES_UNTIL_SAMPLE.get().unwrap_or_else(draw_sample_interval).checked_sub(bytes);
-    BYTES_UNTIL_SAMPLE.set(rest);
-    if rest.is_none() {
-        unsampled(|| {
+    let bytes_left =
+        BYTES_UNTIL_SAMPLE.get().unwrap_or_else(draw_sample_interval).checked_sub(bytes);
+    BYTES_UNTIL_SAMPLE.set(bytes_left);
+    if bytes_left.is_none() {
+        without_sampling(|| {
             // The address of a local variable identifies this stack frame.
-            let stack = Stack::capture_above((&raw const rest).addr());
+            let stack = Stack::capture_above((&raw const bytes_left).addr());
             lock_samples().add(&stack, address, bytes);
         });
     }
@@ -230,7 +231,7 @@ fn sample_if_due(address: usize, bytes: usize) {
 fn remove_if_sampled(address: usize) {
     let slot = &LIVE_SAMPLE_COUNTS[address % SLOTS];
     if slot.load(Relaxed) > 0
-        && unsampled(|| lock_samples().live.remove(&address)).flatten().is_some()
+        && without_sampling(|| lock_samples().live.remove(&address)).flatten().is_some()
     {
         slot.fetch_sub(1, Relaxed);
     }
@@ -240,7 +241,7 @@ fn remove_if_sampled(address: usize) {
 /// interval could always miss the same allocation in a loop.
 fn draw_sample_interval() -> usize {
     // The factor spreads consecutive seeds over all bits.
-    let seed = DRAWS.fetch_add(1, Relaxed).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let seed = INTERVALS_DRAWN.fetch_add(1, Relaxed).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let uniform = 1.0 - fastrand::Rng::with_seed(seed).f64();
     (-uniform.ln() * f64::from(PERIOD_BYTES)) as usize
 }
@@ -257,34 +258,34 @@ mod tests {
 
     /// Allocates 128 MiB, and then grows the allocations to 256 MiB.
     #[inline(never)]
-    fn hoard() -> Vec<Vec<u8>> {
+    fn allocate_blocks() -> Vec<Vec<u8>> {
         let mut blocks: Vec<Vec<u8>> = (0..4_096).map(|_| Vec::with_capacity(32 << 10)).collect();
         blocks.iter_mut().for_each(|block| block.reserve_exact(64 << 10));
         std::hint::black_box(blocks)
     }
 
     /// Returns the total and the live MiB that the profile attributes to `allocate_blocks`.
-    fn hoarded() -> [i64; 2] {
-        let mut rows = heap_profile(Allocations::Live).expect("sampling is on").samples;
+    fn attributed_mib() -> [i64; 2] {
+        let mut rows = heap_profile(HeapProfileView::Live).expect("sampling is on").samples;
         rows.retain(|(stack, _)| {
             stack
                 .addresses()
                 .flat_map(resolve_address)
-                .any(|place| place.function.ends_with("::hoard"))
+                .any(|location| location.function.ends_with("::hoard"))
         });
         [1, 3].map(|column| rows.iter().map(|(_, values)| values[column]).sum::<i64>() >> 20)
     }
 
     #[test]
     fn samples_estimate_allocated_and_live_memory() {
-        drop(hoard());
-        assert!(heap_profile(Allocations::Live).is_none());
-        sample_heap();
-        let blocks = hoard();
-        let [all, live] = hoarded();
+        drop(allocate_blocks());
+        assert!(heap_profile(HeapProfileView::Live).is_none());
+        enable_heap_sampling();
+        let blocks = allocate_blocks();
+        let [total, live] = attributed_mib();
         // The bounds are six standard deviations away.
-        assert!((300..470).contains(&all) && (190..325).contains(&live), "{all}, {live}");
+        assert!((300..470).contains(&total) && (190..325).contains(&live), "{total}, {live}");
         std::thread::spawn(move || drop(blocks)).join().expect("freeing does not panic");
-        assert_eq!(hoarded(), [all, 0]);
+        assert_eq!(attributed_mib(), [total, 0]);
     }
 }

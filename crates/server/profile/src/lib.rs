@@ -39,7 +39,9 @@ mod totals;
 
 pub use cpu::CpuRecording;
 pub use format::Profile;
-pub use heap::{Allocations, ProfiledAllocator, heap_profile, heap_profile_bytes, sample_heap};
-pub use stack::functions;
-pub use threads::{WaitRecording, Waits, thread_names, thread_stacks};
+pub use heap::{
+    HeapProfileView, ProfiledAllocator, enable_heap_sampling, heap_profile, heap_profile_bytes,
+};
+pub use stack::resolve_function_names;
+pub use threads::{WaitFilter, WaitRecording, thread_names, thread_stacks};
 pub use totals::{HeapTotals, heap_totals};

@@ -9,16 +9,16 @@ use std::{mem, ptr, thread};
 use nix::errno::Errno;
 use nix::libc;
 
-use crate::stack::{Stack, unsampled};
+use crate::stack::{Stack, without_sampling};
 
 /// A signal handler. It must do all its work in [`with_stack`], and must neither allocate nor wait
 /// for a lock.
-type OnSignal = extern "C" fn(c_int, *mut libc::siginfo_t, *mut c_void);
+type SignalHandlerFn = extern "C" fn(c_int, *mut libc::siginfo_t, *mut c_void);
 
-pub(crate) fn install(signal: c_int, on_signal: OnSignal) -> nix::Result<()> {
+pub(crate) fn install(signal: c_int, on_signal: SignalHandlerFn) -> nix::Result<()> {
     // Warm up the unwinder: it initializes itself on first use, which must not happen in a signal
     // handler.
-    unsampled(|| Stack::capture_above(0));
+    without_sampling(|| Stack::capture_above(0));
     // SAFETY: The struct consists of numbers and optional pointers, for which zero is valid.
     let mut action: libc::sigaction = unsafe { mem::zeroed() };
     action.sa_sigaction = on_signal as usize;
@@ -35,7 +35,7 @@ pub(crate) fn with_stack(context: *mut c_void, record: impl FnOnce(Stack)) {
         return;
     }
     let errno = Errno::last_raw();
-    record(unsampled(|| Stack::capture_interrupted(context.addr())).unwrap_or(Stack::EMPTY));
+    record(without_sampling(|| Stack::capture_interrupted(context.addr())).unwrap_or(Stack::EMPTY));
     Errno::set_raw(errno);
 }
 

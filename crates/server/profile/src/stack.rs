@@ -19,14 +19,14 @@ const UNKNOWN: &str = "(unknown)";
 thread_local! {
     /// Set while this thread must not take samples. It has no destructor or lazy initialization, so
     /// allocators and signal handlers can use it.
-    static IS_UNSAMPLED: Cell<bool> = const { Cell::new(false) };
+    static IS_SAMPLING_SUSPENDED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Runs `work` with sampling disabled on this thread. Returns `None` without running it if the
 /// thread is already inside such a call, because it may then hold a lock of the heap profiler or
 /// the unwinder.
-pub(crate) fn unsampled<T>(work: impl FnOnce() -> T) -> Option<T> {
-    if IS_UNSAMPLED.replace(true) {
+pub(crate) fn without_sampling<T>(work: impl FnOnce() -> T) -> Option<T> {
+    if IS_SAMPLING_SUSPENDED.replace(true) {
         return None;
     }
     // The fences keep the compiler from moving `work` across the flag updates, which a signal
@@ -34,7 +34,7 @@ pub(crate) fn unsampled<T>(work: impl FnOnce() -> T) -> Option<T> {
     compiler_fence(Ordering::SeqCst);
     let result = work();
     compiler_fence(Ordering::SeqCst);
-    IS_UNSAMPLED.set(false);
+    IS_SAMPLING_SUSPENDED.set(false);
     Some(result)
 }
 
@@ -47,10 +47,10 @@ impl Stack {
 
     /// Captures the callers of the stack frame that contains `frame_address`. Does not allocate.
     /// Must be called inside [`without_sampling`].
-    pub(crate) fn capture_above(marker: usize) -> Self {
+    pub(crate) fn capture_above(frame_address: usize) -> Self {
         let (mut stack, mut depth) = (Self::EMPTY, 0);
         let visit = |frame: &backtrace::Frame| {
-            if frame.sp().addr() > marker {
+            if frame.sp().addr() > frame_address {
                 stack.0[depth] = frame.ip().addr();
                 depth += 1;
             }
@@ -89,7 +89,7 @@ pub(crate) struct SourceLocation {
 /// debug information.
 pub(crate) fn resolve_address(address: usize) -> Vec<SourceLocation> {
     let mut locations = Vec::new();
-    unsampled(|| {
+    without_sampling(|| {
         backtrace::resolve(ptr::without_provenance_mut(address), |symbol| {
             let Some(name) = symbol.name().map(|name| format!("{name:#}")) else { return };
             let file = symbol.filename().map(|file| file.display().to_string()).unwrap_or_default();
@@ -107,20 +107,20 @@ pub(crate) fn resolve_address(address: usize) -> Vec<SourceLocation> {
 /// Looks up the function that contains each address, and returns pairs of address and function
 /// name. Unknown addresses are omitted. Reads the binary's debug information.
 #[must_use]
-pub fn functions(addresses: &[usize]) -> Vec<(usize, String)> {
-    let named = addresses.iter().filter_map(|address| {
+pub fn resolve_function_names(addresses: &[usize]) -> Vec<(usize, String)> {
+    let resolved = addresses.iter().filter_map(|address| {
         // Add one, because `resolve_address` looks up the byte before its argument.
         let function = resolve_address(address.checked_add(1)?).pop()?.function;
         (function != UNKNOWN).then_some((*address, function))
     });
-    let named = named.collect();
+    let resolved = resolved.collect();
     clear_symbol_cache();
-    named
+    resolved
 }
 
 /// Frees the debug information that [`resolve_address`] has loaded.
 pub(crate) fn clear_symbol_cache() {
-    unsampled(backtrace::clear_symbol_cache);
+    without_sampling(backtrace::clear_symbol_cache);
 }
 
 /// Prefixes a bare function name, such as `poll`, with the crate and module derived from its file.
@@ -129,8 +129,8 @@ pub(crate) fn clear_symbol_cache() {
 fn qualify_name(name: &str, file: &str) -> Option<String> {
     let name = name.split('<').next().filter(|name| !name.is_empty() && !name.contains("::"))?;
     let (directory, module) = file.strip_suffix(".rs")?.rsplit_once("/src/")?;
-    let words = directory.rsplit('/').next()?.split('-');
-    let without_version: Vec<&str> = words.take_while(|word| !word.contains('.')).collect();
+    let name_parts = directory.rsplit('/').next()?.split('-');
+    let without_version: Vec<&str> = name_parts.take_while(|word| !word.contains('.')).collect();
     let modules = module.split('/').filter(|module| !matches!(*module, "lib" | "main" | "mod"));
     let path: Vec<&str> = modules.chain([name]).collect();
     Some(format!("{}::{}", without_version.join("_"), path.join("::")))

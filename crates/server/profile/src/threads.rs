@@ -67,7 +67,7 @@ pub fn thread_stacks() -> io::Result<Profile> {
 
 /// Which kinds of blocked threads a [`WaitRecording`] includes in its profile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Waits {
+pub enum WaitFilter {
     /// Threads that wait for anything, such as work, disk I/O or a lock.
     All,
     /// Only threads that wait for a lock.
@@ -120,8 +120,8 @@ impl WaitRecording {
     /// Stops the recording, and returns the profile. Reads the binary's debug information to
     /// recognize lock waits.
     #[must_use]
-    pub fn finish(mut self, filter: Waits) -> Profile {
-        if filter == Waits::Locks {
+    pub fn finish(mut self, filter: WaitFilter) -> Profile {
+        if filter == WaitFilter::Locks {
             let mut cache = HashMap::new();
             let mut is_lock =
                 |address| *cache.entry(address).or_insert_with(|| is_lock_wait(address));

@@ -21,8 +21,8 @@ fn allocations_of_short_lived_threads_are_counted() {
         blocks.iter_mut().for_each(|block| block.reserve_exact(276));
         Box::new(blocks)
     };
-    let on_a_thread = |_| thread::spawn(allocate).join().expect("the thread succeeds");
-    let blocks: Vec<_> = (0..500).map(on_a_thread).collect();
+    let allocate_on_new_thread = |_| thread::spawn(allocate).join().expect("the thread succeeds");
+    let blocks: Vec<_> = (0..500).map(allocate_on_new_thread).collect();
     assert_eq!(live(), (20, 5));
     drop(blocks);
     assert_eq!(live(), (0, 0));

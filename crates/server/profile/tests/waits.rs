@@ -8,10 +8,10 @@ use std::thread::Builder;
 
 use harness::{WAIT_MAX, eventually};
 use parking_lot::Mutex;
-use profile::{WaitRecording, Waits};
+use profile::{WaitFilter, WaitRecording};
 
 /// Records profiles until one contains `expected`, and returns its text.
-fn profile_with(filter: Waits, expected: &str) -> String {
+fn wait_for_profile_containing(filter: WaitFilter, expected: &str) -> String {
     eventually(WAIT_MAX, expected, || {
         let mut recording = WaitRecording::start().expect("the signal is valid");
         recording.collect().expect("Linux lists threads");
@@ -23,12 +23,12 @@ fn profile_with(filter: Waits, expected: &str) -> String {
 #[test]
 fn waits_for_locks_are_distinguished_from_other_waits() {
     static LOCK: Mutex<()> = Mutex::new(());
-    let _held = LOCK.lock();
+    let _guard = LOCK.lock();
     let (_sender, receiver) = mpsc::channel::<()>();
-    let named = |name: &str| Builder::new().name(name.to_owned());
-    named("idle").spawn(move || receiver.recv()).expect("the thread starts");
-    named("blocked").spawn(|| drop(LOCK.lock())).expect("the thread starts");
-    profile_with(Waits::All, "thread idle");
-    let locks = profile_with(Waits::Locks, "thread blocked");
+    let thread_builder = |name: &str| Builder::new().name(name.to_owned());
+    thread_builder("idle").spawn(move || receiver.recv()).expect("the thread starts");
+    thread_builder("blocked").spawn(|| drop(LOCK.lock())).expect("the thread starts");
+    wait_for_profile_containing(WaitFilter::All, "thread idle");
+    let locks = wait_for_profile_containing(WaitFilter::Locks, "thread blocked");
     assert!(!locks.contains("thread idle"), "{locks}");
 }

@@ -33,12 +33,12 @@ pub struct Config {
     /// prefix disables leasing.
     pub leasing_prefix: String,
     /// `--advertise-client-url`. If it is set, `MemberList` returns proxies instead of members.
-    pub advertised: Option<String>,
+    pub advertised_url: Option<String>,
     /// Where the proxy registers its advertised address in the cluster.
     pub registration: Option<ProxyRegistration>,
     /// `--experimental-serializable-ordering`: whether to ensure that a read is never older than an
     /// earlier response.
-    pub orders_reads: bool,
+    pub monotonic_reads: bool,
     /// `--experimental-enable-grpc-logging`: whether each call is logged.
     pub logs_calls: bool,
     /// `--enable-pprof`: whether `/debug/pprof/` is served.
@@ -60,9 +60,9 @@ impl Config {
             sync_interval: None,
             namespace: String::new(),
             leasing_prefix: String::new(),
-            advertised: None,
+            advertised_url: None,
             registration: None,
-            orders_reads: false,
+            monotonic_reads: false,
             logs_calls: false,
             profiles: false,
         }
@@ -100,12 +100,12 @@ pub enum Error {
     #[error(transparent)]
     Cluster(#[from] client::Error),
     /// The proxy would forward calls to itself.
-    #[error("the endpoint {endpoint} is the proxy's own address ({own})")]
+    #[error("the endpoint {endpoint} is the proxy's own address ({own_address})")]
     Loop {
         /// The endpoint, as it was configured.
         endpoint: String,
         /// The proxy's listen address.
-        own: SocketAddr,
+        own_address: SocketAddr,
     },
     /// Profiling is enabled, but the binary was built without the `profile` feature.
     #[error("--enable-pprof is not compiled in: build with the feature profile")]

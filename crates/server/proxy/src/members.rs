@@ -102,8 +102,8 @@ impl ProxyDiscovery {
             // no leader.
             let get = Get::new(Keys::prefix(format!("{prefix}/"))).serializable();
             match self.client.get(get).await {
-                Ok(found) => {
-                    members.extend(found.kvs.iter().filter_map(|kv| parse_record(&kv.value)))
+                Ok(response) => {
+                    members.extend(response.kvs.iter().filter_map(|kv| parse_record(&kv.value)))
                 }
                 Err(error) => {
                     warn!("prefix" = prefix, "error" = %error, "failed to resolve prefix")

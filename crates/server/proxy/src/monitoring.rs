@@ -13,7 +13,7 @@ use bytes::Bytes;
 use client::{Client, Get, Reason, Watch};
 use grpc::Grpc;
 use layers::Counters;
-use metrics::{Page, add_process};
+use metrics::{Page, add_process_metrics};
 use port::{get_only, text_response};
 use serde_json::Value;
 use tls::{Connector, http1, innermost};
@@ -81,8 +81,8 @@ async fn proxy_health(State(state): State<Arc<MonitoringEndpoints>>) -> Response
     }
     // As in etcd, any response counts as healthy, because the proxy may not have permission to
     // watch.
-    let watching = timeout(WATCH_TIMEOUT, state.proxy.watch(Watch::new(HEALTH_KEY))).await;
-    health_response(watching.map(drop).map_err(|_| HealthFailure::WatchTimeout))
+    let watch_result = timeout(WATCH_TIMEOUT, state.proxy.watch(Watch::new(HEALTH_KEY))).await;
+    health_response(watch_result.map(drop).map_err(|_| HealthFailure::WatchTimeout))
 }
 
 /// Checks that the cluster responds to a read. The proxy has no credentials, so an auth error also
@@ -97,8 +97,8 @@ async fn check_read(client: &Client) -> Result<(), HealthFailure> {
     }
 }
 
-fn health_response(checked: Result<(), HealthFailure>) -> Response {
-    let Err(reason) = checked else { return r#"{"health":"true","reason":""}"#.into_response() };
+fn health_response(result: Result<(), HealthFailure>) -> Response {
+    let Err(reason) = result else { return r#"{"health":"true","reason":""}"#.into_response() };
     let output = format!(r#"{{"health":"false","reason":{}}}"#, Value::from(reason.to_string()));
     let code = StatusCode::SERVICE_UNAVAILABLE;
     warn!("output" = output, "status-code" = code.as_u16(), "/health error");
@@ -142,7 +142,7 @@ async fn proxy_metrics(State(state): State<Arc<MonitoringEndpoints>>) -> Respons
         output.add(name, &[], value);
     }
     state.grpc.write_metrics(&mut output);
-    add_process(&mut output);
+    add_process_metrics(&mut output);
     #[cfg(feature = "profile")]
     debug::write_allocator_metrics(&mut output);
     ([(header::CONTENT_TYPE, METRICS_FORMAT)], output.finish()).into_response()

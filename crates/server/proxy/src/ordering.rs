@@ -40,12 +40,12 @@ impl Kv for OrderedKv {
         caller: &Caller,
         mut request: pb::RangeRequest,
     ) -> Result<pb::RangeResponse, Status> {
-        let floor = self.newest.0.load(Ordering::Acquire);
+        let min_revision = self.newest.0.load(Ordering::Acquire);
         // Until a revision has been seen, reads are linearizable, so that they also stay monotonic
         // across a proxy restart.
-        if request.serializable && floor > 0 {
+        if request.serializable && min_revision > 0 {
             let serializable_response = self.upstream.range(caller, request.clone()).await?;
-            if serializable_response.header.is_some_and(|header| header.revision >= floor) {
+            if serializable_response.header.is_some_and(|header| header.revision >= min_revision) {
                 self.newest.advance(serializable_response.header);
                 return Ok(serializable_response);
             }

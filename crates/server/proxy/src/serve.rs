@@ -53,8 +53,8 @@ async fn prepare(
     let cluster = upstream::client(config.cluster.clone())?;
     let connector = upstream::metrics_connector(&config.cluster)?;
     let profiles = if config.profiles { pprof_router()? } else { Router::new() };
-    let (listening, options) = listen_at(&config.listen, &config).await?;
-    if let Some(own_address) = listening.address() {
+    let (listeners, options) = listen_at(&config.listen, &config).await?;
+    if let Some(own_address) = listeners.address() {
         upstream::reject_loops(&config.cluster, own_address).await?;
     }
     let address = config.listen.iter().map(Url::address).collect::<Vec<_>>().join(",");
@@ -94,7 +94,7 @@ async fn prepare(
     info!("address" = address, "started gRPC proxy");
 
     Ok(async move {
-        let clients = listening.serve(
+        let clients = listeners.serve(
             service,
             ConnectionThreads::per_core(),
             options,
@@ -102,14 +102,14 @@ async fn prepare(
             DRAIN_TIMEOUT,
         );
         let metrics = serve_metrics(metrics_listener, monitoring, stop.clone());
-        let registered = async {
+        let registration = async {
             if let Some(proxies) = &proxies {
                 proxies.stay_registered(stop.clone()).await;
             }
         };
         let sessions = run_sessions(owner, stop.clone());
         tokio::select! {
-            _ = async { tokio::join!(clients, metrics, registered, sessions) } => {}
+            _ = async { tokio::join!(clients, metrics, registration, sessions) } => {}
             () = upstream::sync_endpoints_loop(&cluster, config.sync_interval) => {}
         }
         info!("address" = address, "stop listening gRPC proxy client requests");
@@ -127,7 +127,7 @@ fn build_layers(
     // Set no timeout: each client cancels its call when its own deadline expires.
     let remote = cluster.with_timeout(None).remote_retrying_for(upstream::FAILOVER_TIMEOUT);
     let namespace = layers::namespace(remote, config.namespace.clone().into());
-    let proxies = config.advertised.clone().map(|address| {
+    let proxies = config.advertised_url.clone().map(|address| {
         let client = Client::over(namespace.clone());
         Arc::new(ProxyDiscovery::new(client, address, config.registration.clone()))
     });
@@ -135,7 +135,7 @@ fn build_layers(
     let mut services = layers::cache_counted(leasing, Arc::clone(counters));
     services = layers::merge_watches_counted(services, Arc::clone(counters));
     services = layers::merge_keep_alives(services);
-    if config.orders_reads {
+    if config.monotonic_reads {
         // This layer wraps the cache, because cached responses can be stale too.
         services = with_monotonic_reads(services);
     }
@@ -152,24 +152,24 @@ async fn listen_at(urls: &Urls, config: &Config) -> Result<(Listeners, Options),
         // Load the TLS files now, so that a bad file fails startup instead of every handshake.
         acceptor.config()?;
     }
-    let listening = BoundSockets::bind(urls, PortSharing::Exclusive).await?.listen()?;
-    Ok((listening, Options::clients(config.streams_max, config.keepalive, acceptor)))
+    let listeners = BoundSockets::bind(urls, PortSharing::Exclusive).await?.listen()?;
+    Ok((listeners, Options::clients(config.streams_max, config.keepalive, acceptor)))
 }
 
 async fn serve_metrics(
-    listening: Option<(Listeners, Options)>,
+    listeners: Option<(Listeners, Options)>,
     monitoring: Router,
     stop: watch::Receiver<bool>,
 ) {
-    let Some((listening, options)) = listening else { return };
+    let Some((listeners, options)) = listeners else { return };
     info!("gRPC proxy server metrics URL serving");
     let service = for_all_clients(monitoring.fallback(not_found));
-    listening.serve(service, ConnectionThreads::per_core(), options, stop, Duration::ZERO).await;
+    listeners.serve(service, ConnectionThreads::per_core(), options, stop, Duration::ZERO).await;
 }
 
 #[cfg(feature = "profile")]
 fn pprof_router() -> Result<Router, Error> {
-    profile::sample_heap();
+    profile::enable_heap_sampling();
     info!("path" = "/debug/pprof", "gRPC proxy enabled pprof");
     // The command line is safe to expose, because no proxy flag contains a password.
     let args = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned());
@@ -194,10 +194,12 @@ mod tests {
             let (own_address, stop) = (free_address(), watch::Sender::new(false));
             let urls = Urls::parse(&[format!("http://{own_address}")]).unwrap();
             let keepalive = Keepalive { interval: DRAIN_TIMEOUT, timeout: DRAIN_TIMEOUT };
-            let itself = format!("{scheme}{own_address}");
-            let cluster = client::Options::new([free_address(), itself.clone()]);
-            let started = start(Config::new(urls, keepalive, cluster), stop.subscribe()).await;
-            assert!(matches!(started, Err(Error::Loop { endpoint, .. }) if endpoint == itself));
+            let own_endpoint = format!("{scheme}{own_address}");
+            let cluster = client::Options::new([free_address(), own_endpoint.clone()]);
+            let result = start(Config::new(urls, keepalive, cluster), stop.subscribe()).await;
+            assert!(
+                matches!(result, Err(Error::Loop { endpoint, .. }) if endpoint == own_endpoint)
+            );
         }
     }
 }

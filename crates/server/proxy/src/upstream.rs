@@ -25,7 +25,7 @@ pub(crate) fn client(mut options: Options) -> Result<Client, Error> {
 }
 
 /// Fails if an endpoint resolves to the proxy's own listener at `own_address`.
-pub(crate) async fn reject_loops(options: &Options, own: SocketAddr) -> Result<(), Error> {
+pub(crate) async fn reject_loops(options: &Options, own_address: SocketAddr) -> Result<(), Error> {
     for endpoint in &options.endpoints {
         // Skip Unix sockets, and invalid endpoints, which the client reports.
         let target = EndpointTarget::parse(endpoint, options.tls.is_some()).ok();
@@ -34,8 +34,8 @@ pub(crate) async fn reject_loops(options: &Options, own: SocketAddr) -> Result<(
             continue;
         };
         for url in urls.iter() {
-            if forwarder::resolves_to(url, own).await.is_some() {
-                return Err(Error::Loop { endpoint: endpoint.clone(), own });
+            if forwarder::resolve_to_listener(url, own_address).await.is_some() {
+                return Err(Error::Loop { endpoint: endpoint.clone(), own_address });
             }
         }
     }

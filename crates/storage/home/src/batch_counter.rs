@@ -60,8 +60,8 @@ impl BatchCounter {
     /// # Errors
     ///
     /// Returns [`Fault::Corrupt`] if the database has lost synced batches.
-    pub fn check(&mut self, store: &Path, count: Option<&[u8]>) -> Result<(), Fault> {
-        *self.written.get_mut() = self.watermark.check(store, count)?;
+    pub fn check(&mut self, database_path: &Path, count: Option<&[u8]>) -> Result<(), Fault> {
+        *self.written.get_mut() = self.watermark.check(database_path, count)?;
         Ok(())
     }
 

@@ -114,8 +114,9 @@ impl SizeBaseline {
     /// Returns whether a database uses much more space than a fresh copy of its live records would.
     fn is_fragmented(self, disk_bytes: u64, live_bytes: u64) -> bool {
         let live_bytes = u128::from(live_bytes.max(LIVE_BYTES_MIN));
-        let needed = live_bytes * u128::from(self.disk_bytes) / u128::from(self.live_bytes);
-        u128::from(disk_bytes) > needed + needed / u128::from(WASTE_DIVISOR)
+        let fresh_copy_bytes =
+            live_bytes * u128::from(self.disk_bytes) / u128::from(self.live_bytes);
+        u128::from(disk_bytes) > fresh_copy_bytes + fresh_copy_bytes / u128::from(WASTE_DIVISOR)
     }
 }
 
@@ -144,13 +145,13 @@ impl<C: ContentStore> EngineState<C> {
     /// Returns the total size of all keys and values in bytes, or `None` if the scan was cancelled.
     fn live_bytes(&self, view: &dyn View) -> Result<Option<u64>, Fault> {
         let (mut bytes, all) = (0, (Bound::Unbounded, Bound::Unbounded));
-        let (mut is_cancelled, mut slice) = (false, TimeSlicer::default());
+        let (mut is_cancelled, mut slicer) = (false, TimeSlicer::default());
         // This crate does not know which tables exist, so it tries every table ID.
         for id in 0..=u8::MAX {
             let table = Table { id, name: "measured" };
             view.scan(table, all, Direction::Ascending, Projection::Records, &mut |key, value| {
                 bytes += (key.len() + value.len()) as u64;
-                self.throttle(&mut slice, key.len() + value.len());
+                self.throttle(&mut slicer, key.len() + value.len());
                 // Latch the cancellation, because `is_copy_cancelled` can become false again before
                 // the scan ends.
                 is_cancelled |= self.is_copy_cancelled();

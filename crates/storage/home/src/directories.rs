@@ -36,7 +36,7 @@ impl ContentDir {
     }
 
     /// Undoes [`retire`](Self::retire).
-    pub fn keep(&self) {
+    pub fn unretire(&self) {
         self.retired.store(false, Ordering::Release);
     }
 
@@ -86,10 +86,10 @@ pub fn disk_usage(path: &Path) -> u64 {
 /// Returns the disk space allocated to a file.
 #[doc(hidden)]
 #[must_use]
-pub fn allocated_bytes(file: &fs::Metadata) -> u64 {
+pub fn allocated_bytes(metadata: &fs::Metadata) -> u64 {
     /// The unit in which file systems report used space, independent of their block size.
     const UNIT_BYTES: u64 = 512;
-    file.blocks() * UNIT_BYTES
+    metadata.blocks() * UNIT_BYTES
 }
 
 /// Fsyncs all files and directories under `directory`. Ignores files that are deleted concurrently,
@@ -99,16 +99,16 @@ pub fn allocated_bytes(file: &fs::Metadata) -> u64 {
 ///
 /// Returns [`Fault::Full`] or [`Fault::Io`]. It is then unknown which data is durable.
 pub fn sync_recursively(directory: &Path) -> Result<(), Fault> {
-    let failed = |error: io::Error| Fault::io("syncing", directory, &error);
-    for entry in fs::read_dir(directory).map_err(failed)? {
-        let path = entry.map_err(failed)?.path();
+    let to_fault = |error: io::Error| Fault::io("syncing", directory, &error);
+    for entry in fs::read_dir(directory).map_err(to_fault)? {
+        let path = entry.map_err(to_fault)?.path();
         if path.is_dir() {
             sync_recursively(&path)?;
             continue;
         }
         match File::open(&path).and_then(|file| file.sync_all()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            synced => synced.map_err(failed)?,
+            synced => synced.map_err(to_fault)?,
         }
     }
     sync_directory(directory)

@@ -20,7 +20,7 @@ use scheduler::{Pacer, Priority, TimeSlicer};
 use crate::copy::{OverflowPolicy, ViewRecords, WriteBacklog};
 use crate::defragmenter::{BackgroundDefragmenter, SizeBaseline};
 use crate::directories::ContentDir;
-use crate::home::{Home, HomeKind};
+use crate::storage_dir::{StorageDir, StorageDirKind};
 
 /// Once the backlog has shrunk to this size, a copy blocks the writer and applies the rest. Writing
 /// this much takes a few milliseconds.
@@ -37,7 +37,7 @@ pub trait ContentStore: Send + Sync + Sized + 'static {
 
     /// Identifies the component that owns the storage directory, and the file names in that
     /// directory.
-    const KIND: HomeKind;
+    const KIND: StorageDirKind;
 
     /// Creates a database from `records`, which must be in ascending order. Its files are synced,
     /// but their directory entries need not be.
@@ -110,7 +110,7 @@ pub(crate) struct EngineState<C: ContentStore> {
     /// This mutex also serves as the writer lock, so that no batch is lost while the database is
     /// switched. The directory stays locked until the engine is dropped and its background thread
     /// has exited.
-    home: Mutex<Home>,
+    storage_dir: Mutex<StorageDir>,
     /// The fault that stopped the engine, if any.
     fault: Mutex<Option<Fault>>,
     /// Held while the next database is created, because two concurrent rewrites would use the same
@@ -131,9 +131,9 @@ pub(crate) struct EngineState<C: ContentStore> {
 }
 
 /// An empty record source, for creating an empty database.
-struct NoRecordsSource;
+struct EmptyRecordSource;
 
-impl Records for NoRecordsSource {
+impl Records for EmptyRecordSource {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
         Ok(None)
     }
@@ -149,19 +149,20 @@ impl<C: ContentStore> Engine<C> {
     /// - [`Fault::Corrupt`] if the data is damaged, or synced batches are missing.
     /// - [`Fault::Full`] or [`Fault::Io`] on a disk error.
     pub fn open(directory: &Path, options: C::Options) -> Result<Self, Fault> {
-        let mut home = Home::open(directory, C::KIND)?;
-        let content = match home.current() {
+        let mut storage_dir = StorageDir::open(directory, C::KIND)?;
+        let content = match storage_dir.current() {
             Some(dir) => C::open(dir, &options)?,
             None => {
-                let content = C::create(home.create_next()?, &options, &mut NoRecordsSource)?;
-                home.advance()?;
+                let content =
+                    C::create(storage_dir.create_next()?, &options, &mut EmptyRecordSource)?;
+                storage_dir.advance()?;
                 content
             }
         };
         let shared = Arc::new(EngineState {
             options,
             content: Mutex::new(Arc::new(content)),
-            home: Mutex::new(home),
+            storage_dir: Mutex::new(storage_dir),
             fault: Mutex::new(None),
             rewrite_lock: Mutex::default(),
             backlog: WriteBacklog::default(),
@@ -215,9 +216,9 @@ impl<C: ContentStore> EngineState<C> {
     }
 
     /// Accounts for one copied or measured record, and pauses if that uses up the time slice.
-    pub(crate) fn throttle(&self, slice: &mut TimeSlicer, bytes: usize) {
+    pub(crate) fn throttle(&self, slicer: &mut TimeSlicer, bytes: usize) {
         let Some(pacer) = self.pacer.get() else { return };
-        slice.account(&**pacer, bytes, || {
+        slicer.account(&**pacer, bytes, || {
             if self.backlog.is_urgent() || self.is_copy_cancelled() {
                 Priority::Urgent
             } else if self.running_defragments.load(Ordering::Relaxed) > 0 {
@@ -236,25 +237,25 @@ impl<C: ContentStore> EngineState<C> {
         self.check_not_failed()?;
         let (dir, view) = {
             // Writers need this lock, so every batch ends up either in the view or in the backlog.
-            let home = self.home.lock();
-            let dir = home.create_next()?;
+            let storage_dir = self.storage_dir.lock();
+            let dir = storage_dir.create_next()?;
             // From here on, the directory is deleted unless the copy succeeds.
             dir.retire();
             self.backlog.start(on_overflow);
             (dir, self.content().view())
         };
-        let copied = self.copy_into(dir, view);
+        let result = self.copy_into(dir, view);
         // Do this after a failure too, because the writer may be blocked on the backlog.
         self.backlog.finish();
-        copied
+        result
     }
 
     /// Builds a new database in `dir` from `view` and the backlog, and switches to it. Returns
     /// `false` if the copy was cancelled.
     fn copy_into(&self, dir: ContentDir, view: Arc<dyn View>) -> Result<bool, Fault> {
         let is_cancelled = || self.is_copy_cancelled() || !self.backlog.is_copy_running();
-        let mut slice = TimeSlicer::default();
-        let on_record = &mut |bytes: usize| self.throttle(&mut slice, bytes);
+        let mut slicer = TimeSlicer::default();
+        let on_record = &mut |bytes: usize| self.throttle(&mut slicer, bytes);
         let created =
             C::create(dir, &self.options, &mut ViewRecords::new(view, &is_cancelled, on_record));
         let next = match created {
@@ -271,21 +272,21 @@ impl<C: ContentStore> EngineState<C> {
                 break;
             }
         }
-        let mut home = self.home.lock();
+        let mut storage_dir = self.storage_dir.lock();
         // The writer is blocked on the lock, so these are the last batches.
         let Some(batches) = self.backlog.finish() else { return Ok(false) };
         batches.into_iter().try_for_each(|batch| next.write(batch))?;
         next.sync()?;
-        self.switch_to(&mut home, next)?;
+        self.switch_to(&mut storage_dir, next)?;
         Ok(true)
     }
 
     /// Makes `next` the current database. It must be complete and durable.
-    fn switch_to(&self, home: &mut Home, next: C) -> Result<(), Fault> {
+    fn switch_to(&self, storage_dir: &mut StorageDir, next: C) -> Result<(), Fault> {
         // Cancel the deletion before the marker points to the directory. If the process crashes
         // before the marker is updated, the next open removes the directory.
-        next.dir().keep();
-        home.advance().map_err(|fault| self.fail_permanently(fault))?;
+        next.dir().unretire();
+        storage_dir.advance().map_err(|fault| self.fail_permanently(fault))?;
         let previous = std::mem::replace(&mut *self.content.lock(), Arc::new(next));
         previous.dir().retire();
         Ok(())
@@ -305,7 +306,7 @@ impl<C: ContentStore> Backend for Engine<C> {
         }
         // Wait before taking the lock, because the copy needs the lock to finish.
         shared.backlog.wait_for_copy();
-        let _writer = shared.home.lock();
+        let _writer = shared.storage_dir.lock();
         let buffered = shared.backlog.is_copy_running().then(|| batch.clone());
         shared.content().write(batch).map_err(|fault| shared.fail_permanently(fault))?;
         if let Some(batch) = buffered {
@@ -330,25 +331,25 @@ impl<C: ContentStore> Backend for Engine<C> {
         shared.waiting_replacements.fetch_add(1, Ordering::AcqRel);
         let guard = shared.rewrite_lock.lock();
         shared.waiting_replacements.fetch_sub(1, Ordering::AcqRel);
-        let mut home = shared.home.lock();
-        let dir = home.create_next()?;
+        let mut storage_dir = shared.storage_dir.lock();
+        let dir = storage_dir.create_next()?;
         // From here on, the directory is deleted if this function fails.
         dir.retire();
         let next = C::create(dir, &shared.options, records)?;
-        shared.switch_to(&mut home, next)?;
+        shared.switch_to(&mut storage_dir, next)?;
         drop(guard);
         Ok(())
     }
 
     fn defragment(&self) -> Result<(), Fault> {
         self.shared.running_defragments.fetch_add(1, Ordering::Relaxed);
-        let copied = self.shared.rewrite(OverflowPolicy::BlockWriter).inspect_err(|fault| {
+        let result = self.shared.rewrite(OverflowPolicy::BlockWriter).inspect_err(|fault| {
             if !matches!(fault, Fault::Full { .. }) {
                 self.shared.set_fault(fault.clone());
             }
         });
         self.shared.running_defragments.fetch_sub(1, Ordering::Relaxed);
-        copied.map(|_| ())
+        result.map(|_| ())
     }
 
     fn close_soon(&self) {

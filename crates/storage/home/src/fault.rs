@@ -51,17 +51,17 @@ pub enum Fault {
 
 impl Fault {
     /// Creates a fault for a file with invalid content.
-    pub fn corrupt(file: &Path, what: impl Display) -> Self {
-        Self::Corrupt { file: file.display().to_string(), what: what.to_string() }
+    pub fn corrupt(file: &Path, problem: impl Display) -> Self {
+        Self::Corrupt { file: file.display().to_string(), what: problem.to_string() }
     }
 
     /// Creates a fault from an I/O error. `operation` describes what failed, such as "reading".
     #[must_use]
-    pub fn io(doing: &str, path: &Path, error: &io::Error) -> Self {
-        let doing = format!("{doing} {}", path.display());
+    pub fn io(operation: &str, path: &Path, error: &io::Error) -> Self {
+        let operation = format!("{operation} {}", path.display());
         match error.kind() {
-            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Self::Full { doing },
-            _ => Self::Io { doing, error: error.to_string() },
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Self::Full { doing: operation },
+            _ => Self::Io { doing: operation, error: error.to_string() },
         }
     }
 
@@ -119,13 +119,13 @@ pub fn is_damage(error: &io::Error) -> bool {
 ///
 /// Returns the function's error, or [`Fault::Corrupt`] if it panics.
 pub fn catch_damage<T, F: From<Fault>>(
-    files: &Path,
+    path: &Path,
     run: impl FnOnce() -> Result<T, F>,
 ) -> Result<T, F> {
     catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string));
         let text = text.unwrap_or_else(|| "reading it caused a panic".to_string());
-        Err(Fault::corrupt(files, text).into())
+        Err(Fault::corrupt(path, text).into())
     })
 }

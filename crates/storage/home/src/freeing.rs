@@ -57,8 +57,8 @@ impl SoleLink {
 /// This cannot fail: after any error, the file is freed as usual when it is closed.
 pub fn free_gradually(file: &File, _: SoleLink) {
     // The deletion may have failed, or another process may have added a link in the meantime.
-    let Some(removed) = file.metadata().ok().filter(|file| file.nlink() == 0) else { return };
-    if removed.len() <= STEP_BYTES || !has_ample_space(file) {
+    let Some(metadata) = file.metadata().ok().filter(|file| file.nlink() == 0) else { return };
+    if metadata.len() <= STEP_BYTES || !has_ample_space(file) {
         return;
     }
     let mut queue = QUEUE.lock();
@@ -68,9 +68,9 @@ pub fn free_gradually(file: &File, _: SoleLink) {
         return;
     }
     let queue = queue.get_or_insert_default();
-    let bytes = removed.len() + queue.iter().map(|(_, bytes)| bytes).sum::<u64>();
+    let bytes = metadata.len() + queue.iter().map(|(_, bytes)| bytes).sum::<u64>();
     if queue.len() < QUEUED_FILES_MAX && bytes <= QUEUED_BYTES_MAX {
-        queue.extend(file.try_clone().map(|file| (file, removed.len())));
+        queue.extend(file.try_clone().map(|file| (file, metadata.len())));
     }
 }
 
@@ -129,21 +129,21 @@ mod tests {
             ["named", "linked", "backup", "removed"].map(|name| temp_dir.path().join(name));
         let files = [File::create(named)?, File::create(&linked)?, File::create(&removed)?];
         fs::hard_link(&linked, backup)?;
-        let names = files.each_ref().map(SoleLink::of);
+        let sole_links = files.each_ref().map(SoleLink::of);
         fs::remove_file(linked)?;
         fs::remove_file(removed)?;
         assert!(SoleLink::of(&files[2]).is_none(), "a link count of 0 must not be trusted");
-        for (file, name) in files.iter().zip(names) {
+        for (file, sole_link) in files.iter().zip(sole_links) {
             file.set_len(BYTES)?;
-            if let Some(name) = name {
-                free_gradually(file, name);
+            if let Some(sole_link) = sole_link {
+                free_gradually(file, sole_link);
             }
         }
         while QUEUE.lock().is_some() {
             thread::yield_now();
         }
-        let left = if has_ample_space(&files[2]) { 0 } else { BYTES };
-        for (file, bytes) in files.iter().zip([BYTES, BYTES, left]) {
+        let expected_bytes = if has_ample_space(&files[2]) { 0 } else { BYTES };
+        for (file, bytes) in files.iter().zip([BYTES, BYTES, expected_bytes]) {
             assert_eq!(file.metadata()?.len(), bytes);
         }
         Ok(())

@@ -4,7 +4,7 @@
 //! backend::suite!(Subject::new(open));
 //! home::killed_processes!(open);      kills a process while it writes and replaces data
 //! home::full_disks!(open);            fills up a real file system
-//! home::power_cuts!(open, may_refuse: false);   cuts the power at every sync
+//! home::power_cuts!(open, may_fail_to_open: false);   cuts the power at every sync
 //! home::contents!(open);              replaces the database while views read it
 //! ```
 //!
@@ -19,19 +19,19 @@ mod power_cuts;
 mod subject;
 
 pub use contents::{
-    RECORDS, a_replaced_content_stays_for_its_views_and_goes_with_them,
-    a_view_keeps_the_lock_of_its_files, count_records, populated_directory, reported_corrupt_file,
+    RECORDS, a_replaced_database_is_deleted_after_its_last_view, a_view_keeps_the_files_locked,
+    count_records, populated_directory, reported_corrupt_file,
 };
 pub use copies::crash;
 #[cfg(target_os = "linux")]
 pub use full_disks::{
-    RecordSource, TmpfsDisk, a_defragmentation_without_room_changes_nothing,
-    a_replacement_without_room_leaves_the_old_content, a_write_without_room_ends_the_engine,
+    RecordSource, TmpfsDisk, a_defragmentation_on_a_full_disk_changes_nothing,
+    a_replacement_on_a_full_disk_keeps_the_old_data, a_write_to_a_full_disk_stops_the_engine,
     assert_records_exist, put,
 };
 pub use killed::{
-    a_killed_defragmentation_loses_nothing, a_killed_process_leaves_a_prefix,
-    a_killed_process_leaves_the_old_content_or_the_new,
+    a_killed_defragmentation_loses_nothing, a_killed_process_keeps_all_synced_batches,
+    a_killed_replacement_leaves_the_old_or_the_new_data,
 };
 pub use power_cuts::{EngineHistory, incompressible_value};
 pub use subject::{OpenEngineFn, Subject};
@@ -42,9 +42,9 @@ pub use subject::{OpenEngineFn, Subject};
 macro_rules! killed_processes {
     ($open:expr) => {
         $crate::killed_processes!($open;
-            a_killed_process_leaves_a_prefix
+            a_killed_process_keeps_all_synced_batches
             a_killed_defragmentation_loses_nothing
-            a_killed_process_leaves_the_old_content_or_the_new
+            a_killed_replacement_leaves_the_old_or_the_new_data
         );
     };
     ($open:expr; $($case:ident)+) => {
@@ -62,9 +62,9 @@ macro_rules! killed_processes {
 macro_rules! full_disks {
     ($open:expr) => {
         $crate::full_disks!($open;
-            a_write_without_room_ends_the_engine
-            a_replacement_without_room_leaves_the_old_content
-            a_defragmentation_without_room_changes_nothing
+            a_write_to_a_full_disk_stops_the_engine
+            a_replacement_on_a_full_disk_keeps_the_old_data
+            a_defragmentation_on_a_full_disk_changes_nothing
         );
     };
     ($open:expr; $($case:ident)+) => {
@@ -77,14 +77,14 @@ macro_rules! full_disks {
     };
 }
 
-/// Defines a test that simulates a power cut at the engine's syncs. If `may_refuse` is true, the
+/// Defines a test that simulates a power cut at the engine's syncs. If `may_fail_to_open` is true, the
 /// engine may afterwards report corruption instead of opening. The calling crate must depend on
 /// `powercut`.
 #[macro_export]
 macro_rules! power_cuts {
-    ($open:expr, may_refuse: $may_refuse:expr) => {
+    ($open:expr, may_fail_to_open: $may_fail_to_open:expr) => {
         #[test]
-        fn power_cuts_lose_no_synced_batch_without_notice() {
+        fn power_cuts_never_silently_lose_a_synced_batch() {
             let disk = powercut::Disk::temporary();
             let directory = disk.path().join("member/engine");
             disk.record();
@@ -94,7 +94,7 @@ macro_rules! power_cuts {
             powercut::check_recovery(&disk, |cut| {
                 match history.check(&$open, &directory, cut.image.syncs, &crash) {
                     Ok(()) => Ok(()),
-                    Err(backend::Fault::Corrupt { what, .. }) if $may_refuse => Err(what),
+                    Err(backend::Fault::Corrupt { what, .. }) if $may_fail_to_open => Err(what),
                     Err(fault) => panic!("{fault}"),
                 }
             });
@@ -108,13 +108,13 @@ macro_rules! power_cuts {
 macro_rules! contents {
     ($open:expr) => {
         #[test]
-        fn a_replaced_content_stays_for_its_views_and_goes_with_them() {
-            $crate::testing::a_replaced_content_stays_for_its_views_and_goes_with_them(&$open);
+        fn a_replaced_database_is_deleted_after_its_last_view() {
+            $crate::testing::a_replaced_database_is_deleted_after_its_last_view(&$open);
         }
 
         #[test]
-        fn a_view_keeps_the_lock_of_its_files() {
-            $crate::testing::a_view_keeps_the_lock_of_its_files(&$open);
+        fn a_view_keeps_the_files_locked() {
+            $crate::testing::a_view_keeps_the_files_locked(&$open);
         }
     };
 }

@@ -44,11 +44,11 @@ impl Watermark {
     ///
     /// Returns [`Fault::Full`] or [`Fault::Io`] if the file cannot be written.
     pub fn create(path: &Path, number: u64) -> Result<Self, Fault> {
-        let failed = |error: io::Error| Fault::io("creating", path, &error);
+        let to_fault = |error: io::Error| Fault::io("creating", path, &error);
         let file = File::options().read(true).write(true).create_new(true).open(path);
-        let file = file.map_err(failed)?;
+        let file = file.map_err(to_fault)?;
         // `open` reads both slots, so both must exist.
-        file.write_all_at(&vec![0; 2 * slot_offset(1)], 0).map_err(failed)?;
+        file.write_all_at(&vec![0; 2 * slot_offset(1)], 0).map_err(to_fault)?;
         let newest = Mutex::new(WrittenSlot { slot: 1, number: 0 });
         let this = Self { path: path.into(), file, newest };
         this.raise(number)?;
@@ -71,12 +71,12 @@ impl Watermark {
     }
 
     fn open_with(path: &Path, options: &OpenOptions) -> Result<Self, Fault> {
-        let failed = |error: io::Error| Fault::reading(path, &error);
-        let file = options.open(path).map_err(failed)?;
+        let to_fault = |error: io::Error| Fault::reading(path, &error);
+        let file = options.open(path).map_err(to_fault)?;
         let mut newest: Option<WrittenSlot> = None;
         for slot in 0..2 {
             let mut bytes = [0; NUMBER_BYTES + CHECKSUM_BYTES];
-            file.read_exact_at(&mut bytes, slot * SLOT_STRIDE).map_err(failed)?;
+            file.read_exact_at(&mut bytes, slot * SLOT_STRIDE).map_err(to_fault)?;
             let (number, checksum) = bytes.split_at(NUMBER_BYTES);
             let is_valid = checksum == xxh3_64(number).to_le_bytes();
             let number = u64::from_le_bytes(number.try_into().expect("it has eight bytes"));
@@ -104,18 +104,18 @@ impl Watermark {
     ///
     /// Returns [`Fault::Corrupt`] if the database has fewer batches than were synced. A missing or
     /// malformed `last_batch` counts as 0.
-    pub fn check(&self, files: &Path, last: Option<&[u8]>) -> Result<u64, Fault> {
-        let last = match last.map(<[u8; NUMBER_BYTES]>::try_from) {
-            Some(Ok(last)) => u64::from_be_bytes(last),
+    pub fn check(&self, database_path: &Path, last_batch: Option<&[u8]>) -> Result<u64, Fault> {
+        let last_batch = match last_batch.map(<[u8; NUMBER_BYTES]>::try_from) {
+            Some(Ok(last_batch)) => u64::from_be_bytes(last_batch),
             // Without a valid number, assume that the database has lost all its batches.
             _ => 0,
         };
         let synced = self.number();
-        if last < synced {
-            let what = format!("it ends with batch {last}, but {synced} were synced");
-            return Err(Fault::corrupt(files, what));
+        if last_batch < synced {
+            let what = format!("it ends with batch {last_batch}, but {synced} were synced");
+            return Err(Fault::corrupt(database_path, what));
         }
-        Ok(last)
+        Ok(last_batch)
     }
 
     /// Records that this many batches are durable, and syncs the file. Does nothing unless `number`

@@ -21,17 +21,17 @@ const LOCKED_ELSEWHERE: [&str; 2] = ["Resource temporarily unavailable", "Permis
 /// Converts a RocksDB error. `operation` describes what failed, such as "reading", and `directory`
 /// is the path of the database.
 #[must_use]
-pub fn fault(doing: &str, directory: &Path, error: &Error) -> Fault {
+pub fn fault(operation: &str, directory: &Path, error: &Error) -> Fault {
     let (kind, text) = (error.kind(), error.to_string());
-    let mentions = |what: &str| text.contains(what);
-    let doing = format!("{doing} {}", directory.display());
+    let mentions = |pattern: &str| text.contains(pattern);
+    let operation = format!("{operation} {}", directory.display());
     let is_locked = mentions(LOCKED_HERE)
         || mentions(LOCK_FAILED) && LOCKED_ELSEWHERE.into_iter().any(mentions);
     match kind {
         ErrorKind::IOError if is_locked => {
             Fault::Locked { directory: directory.display().to_string() }
         }
-        ErrorKind::IOError if FULL.into_iter().any(mentions) => Fault::Full { doing },
+        ErrorKind::IOError if FULL.into_iter().any(mentions) => Fault::Full { doing: operation },
         ErrorKind::IOError if mentions(NOT_FOUND) => Fault::corrupt(directory, text),
         // Some of these errors mean that a file has a wrong type, or that a newer version wrote it.
         ErrorKind::Corruption
@@ -39,7 +39,7 @@ pub fn fault(doing: &str, directory: &Path, error: &Error) -> Fault {
         | ErrorKind::InvalidArgument
         | ErrorKind::NotFound
         | ErrorKind::NotSupported => Fault::corrupt(directory, text),
-        _ => Fault::Io { doing, error: text },
+        _ => Fault::Io { doing: operation, error: text },
     }
 }
 
@@ -56,8 +56,8 @@ mod tests {
     fn a_second_open_reports_the_lock() {
         let temp_dir = tempfile::tempdir().expect("a temp directory is created");
         let database = create(temp_dir.path(), options()).expect("the disk has space");
-        let fault_found = open(temp_dir.path(), &options()).expect_err("the database is in use");
-        assert_eq!(fault_found, Fault::Locked { directory: temp_dir.path().display().to_string() });
+        let error = open(temp_dir.path(), &options()).expect_err("the database is in use");
+        assert_eq!(error, Fault::Locked { directory: temp_dir.path().display().to_string() });
         drop(database);
         open(temp_dir.path(), &options()).expect("the database is closed");
     }
@@ -66,7 +66,7 @@ mod tests {
     fn a_missing_database_is_reported_as_corruption() {
         let temp_dir = tempfile::tempdir().expect("a temp directory is created");
         let database: Result<DB, Fault> = open(temp_dir.path(), &options());
-        let fault_found = database.expect_err("the directory is empty");
-        assert!(matches!(fault_found, Fault::Corrupt { .. }), "{fault_found}");
+        let error = database.expect_err("the directory is empty");
+        assert!(matches!(error, Fault::Corrupt { .. }), "{error}");
     }
 }

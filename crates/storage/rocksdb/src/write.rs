@@ -30,15 +30,15 @@ pub fn write(
     batch: WriteBatch,
     mut options: WriteOptions,
 ) -> Result<(), Fault> {
-    let failed = |error| fault("writing", directory, &error);
+    let to_fault = |error| fault("writing", directory, &error);
     // With this option, RocksDB returns `Incomplete` instead of stalling. The write consumes its
     // batch, so the first attempt uses a copy.
     options.set_no_slowdown(true);
     match database.write_opt(WriteBatch::from_data(batch.data()), &options) {
         Err(error) if error.kind() == ErrorKind::Incomplete => {}
-        written => return written.map_err(failed),
+        written => return written.map_err(to_fault),
     }
-    let is_set = |name| database.property_int_value(name).map(|n| n > Some(0)).map_err(failed);
+    let is_set = |name| database.property_int_value(name).map(|n| n > Some(0)).map_err(to_fault);
     while is_set(IS_WRITE_STOPPED)? {
         if is_set(BACKGROUND_ERRORS)? {
             return Err(Fault::Full { doing: format!("writing {}", directory.display()) });
@@ -47,5 +47,5 @@ pub fn write(
     }
     // RocksDB may still delay the batch, for a time that depends on its size.
     options.set_no_slowdown(false);
-    database.write_opt(batch, &options).map_err(failed)
+    database.write_opt(batch, &options).map_err(to_fault)
 }

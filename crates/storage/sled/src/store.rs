@@ -90,19 +90,19 @@ impl SledDatabase {
     ///
     /// Fails on a disk or data fault. It is then unknown what was written.
     pub fn apply(&self, changes: BTreeMap<Vec<u8>, Option<impl AsRef<[u8]>>>) -> Result<(), Fault> {
-        let failed = |error| fault("writing", &self.path, &error);
+        let to_fault = |error| fault("writing", &self.path, &error);
         catch_damage(&self.path, || {
             let (mut batch, mut checksum) = (Batch::default(), self.checksum.lock());
             for (key, value) in changes {
                 let value = value.as_ref().map(AsRef::as_ref);
-                checksum.update(&key, self.tree().get(&key).map_err(failed)?.as_deref(), value);
+                checksum.update(&key, self.tree().get(&key).map_err(to_fault)?.as_deref(), value);
                 match value {
                     Some(value) => batch.insert(key, value),
                     None => batch.remove(key),
                 }
             }
             batch.insert(checksum::KEY, checksum.encode());
-            self.tree().apply_batch(batch).map_err(failed)
+            self.tree().apply_batch(batch).map_err(to_fault)
         })
     }
 
@@ -140,19 +140,19 @@ impl SledDatabase {
     /// Fsyncs the blob files that were created since the last call, and their directory.
     fn sync_blobs(&self) -> Result<(), Fault> {
         let blobs = self.path.join(BLOBS);
-        let failed = |error: std::io::Error| Fault::io("syncing", &blobs, &error);
-        let names = fs::read_dir(&blobs).map_err(failed)?;
+        let to_fault = |error: std::io::Error| Fault::io("syncing", &blobs, &error);
+        let names = fs::read_dir(&blobs).map_err(to_fault)?;
         let names = names.map(|entry| entry.map(|entry| entry.file_name()));
-        let names = names.collect::<Result<HashSet<_>, _>>().map_err(failed)?;
+        let names = names.collect::<Result<HashSet<_>, _>>().map_err(to_fault)?;
         // If a thread panicked while holding this lock, the set may lack names. That is safe: it
         // only causes extra syncs.
         let mut synced_blobs = self.synced_blobs.lock();
         for name in names.difference(&synced_blobs) {
             match File::open(blobs.join(name)) {
-                Ok(blob) => blob.sync_all().map_err(failed)?,
+                Ok(blob) => blob.sync_all().map_err(to_fault)?,
                 // `sled` has deleted the blob in the meantime.
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-                Err(error) => return Err(failed(error)),
+                Err(error) => return Err(to_fault(error)),
             }
         }
         if *synced_blobs != names {
@@ -191,13 +191,13 @@ fn wait_until_closed(directory: &Path) {
 /// Converts a `sled` error. `operation` describes what failed, such as "reading", and `directory`
 /// is the path of the database.
 #[must_use]
-pub fn fault(doing: &str, directory: &Path, error: &Error) -> Fault {
+pub fn fault(operation: &str, directory: &Path, error: &Error) -> Fault {
     match error {
         Error::Io(error) if is_damage(error) => Fault::corrupt(directory, error),
         Error::Io(error) if error.to_string().starts_with("could not acquire lock") => {
             Fault::Locked { directory: directory.display().to_string() }
         }
-        Error::Io(error) => Fault::io(doing, directory, error),
+        Error::Io(error) => Fault::io(operation, directory, error),
         Error::Corruption { at: Some(at), .. } => {
             Fault::corrupt(directory, format!("the checksum at {at:?} is wrong"))
         }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use backend::{Backend, MemBackend, MemDisk};
-use lifecycle::{DataDirContents, RepairNote};
+use lifecycle::{DataDirContents, RepairMarker};
 use raftlog::{Identity, Opened};
 use raftlog_wal::Wal;
 use raftlog_wal::files::{DiskCallKind, Files, HiddenFailures, SimulatedDisk};
@@ -45,7 +45,7 @@ pub(crate) struct Disk {
     has_engine: bool,
     /// Whether the engine was lost, and the log was not.
     is_engine_lost: bool,
-    /// Whether the data directory has a repair note that marks the log as outdated.
+    /// Whether the data directory has a repair marker that marks the log as outdated.
     is_marked_outdated: bool,
 }
 
@@ -139,8 +139,8 @@ impl Disk {
     pub(crate) fn contents(&self) -> Result<DataDirContents, MemberStop> {
         let files = Arc::new(self.log.files.clone()) as Arc<dyn Files>;
         let has_log = self.is_engine_lost || or_stop(Wal::exists(&files, Path::new(DIRECTORY)))?;
-        let note = self.is_marked_outdated.then(|| (RepairNote::Outdated, String::new()));
-        Ok(DataDirContents { has_engine: self.has_engine, has_log, note })
+        let note = self.is_marked_outdated.then(|| (RepairMarker::Outdated, String::new()));
+        Ok(DataDirContents { has_engine: self.has_engine, has_log, repair_marker: note })
     }
 
     pub(crate) fn create_engine(&mut self) {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use lifecycle::discovery::{ClusterReport, DataDirState, DiscoveryRound, MachinePresence};
 use lifecycle::{
     DataDirContents, DataDirKind, Effect, Event, ExitAction, FailureCause, InitialCluster,
-    Lifecycle, LogSummary, MemberView, RepairNote, SetAsideReason, StartFlags, StopReason,
+    Lifecycle, LogSummary, MemberView, RepairMarker, SetAsideReason, StartFlags, StopReason,
 };
 use raftlog::Identity;
 use recovery::Timeline;
@@ -63,7 +63,7 @@ struct Machine {
 struct DataDir {
     has_engine: bool,
     log: Option<Identity>,
-    note: Option<RepairNote>,
+    note: Option<RepairMarker>,
     /// The member's stored copy of the cluster state.
     data: Option<ClusterReport>,
 }
@@ -286,7 +286,7 @@ impl Fleet<'_> {
                 return Ok(Event::Inspected(DataDirKind::Etcdd(DataDirContents {
                     has_engine,
                     has_log,
-                    note,
+                    repair_marker: note,
                 })));
             }
             Effect::ReadIdentity => return Ok(Event::IdentityRead(files.summary().identity)),
@@ -319,7 +319,7 @@ impl Fleet<'_> {
             Effect::CreateLog(identity) => files.log = Some(identity),
             Effect::Bootstrap(_) => files.data = Some(self.cluster.clone()),
             Effect::WriteNote(note) => files.note = Some(note),
-            Effect::WriteWipedNote(_) => files.note = Some(RepairNote::Outdated),
+            Effect::WriteWipedNote(_) => files.note = Some(RepairMarker::Outdated),
             Effect::MakeDirectory | Effect::Pause(_) | Effect::ServePeers => {}
             effect => unreachable!("no start with the autopilot has {effect:?}"),
         }

@@ -50,7 +50,7 @@ struct NetworkState {
     members: BTreeMap<NodeId, NetworkMember>,
     last_join_id: JoinId,
     /// The `(sender, receiver)` pairs whose traffic is blocked.
-    cut_routes: BTreeSet<(NodeId, NodeId)>,
+    blocked_routes: BTreeSet<(NodeId, NodeId)>,
     frames_to_drop: BTreeMap<(NodeId, NodeId), usize>,
     snapshots_in_flight: BTreeSet<(NodeId, NodeId)>,
     call_timeout: Option<Duration>,
@@ -63,10 +63,10 @@ struct NetworkMember {
     lanes: [SyncSender<(NodeId, Bytes)>; Lane::ALL.len()],
     sink: Arc<dyn Sink>,
     /// The peers passed to the last [`Transport::set_peers`].
-    listed: BTreeSet<NodeId>,
+    listed_peers: BTreeSet<NodeId>,
     /// Members that have sent something to this member, but are not in `listed_peers`. They are
     /// reachable too, because this member's peer list may be out of date.
-    unlisted: BTreeSet<NodeId>,
+    unlisted_peers: BTreeSet<NodeId>,
     removed: BTreeSet<NodeId>,
 }
 
@@ -99,8 +99,8 @@ impl Network {
             joined_at: Instant::now(),
             lanes,
             sink,
-            listed: BTreeSet::new(),
-            unlisted: BTreeSet::new(),
+            listed_peers: BTreeSet::new(),
+            unlisted_peers: BTreeSet::new(),
             removed: BTreeSet::new(),
         };
         let previous = state.members.insert(id, member);
@@ -130,13 +130,13 @@ impl Network {
 
     /// Blocks all traffic from one member to another, in that direction only.
     pub fn cut(&self, from: NodeId, to: NodeId) {
-        self.lock().cut_routes.insert((from, to));
+        self.lock().blocked_routes.insert((from, to));
     }
 
     /// Heals all partitions, and stops dropping frames.
     pub fn mend(&self) {
         let mut state = self.lock();
-        state.cut_routes.clear();
+        state.blocked_routes.clear();
         state.frames_to_drop.clear();
     }
 
@@ -164,9 +164,9 @@ impl NetworkState {
         else {
             return RouteState::Unreachable;
         };
-        if !(sender.listed.contains(&to) || sender.unlisted.contains(&to))
+        if !(sender.listed_peers.contains(&to) || sender.unlisted_peers.contains(&to))
             || sender.cluster != receiver.cluster
-            || self.cut_routes.contains(&(from, to))
+            || self.blocked_routes.contains(&(from, to))
         {
             return RouteState::Unreachable;
         }
@@ -176,9 +176,9 @@ impl NetworkState {
     /// Lets the receiver send to `from`, even if `from` is not in the receiver's peer list.
     fn register_sender(&mut self, from: NodeId, to: NodeId) {
         if let Some(receiver) = self.members.get_mut(&to)
-            && !receiver.listed.contains(&from)
+            && !receiver.listed_peers.contains(&from)
         {
-            receiver.unlisted.insert(from);
+            receiver.unlisted_peers.insert(from);
         }
     }
 
@@ -277,18 +277,18 @@ impl Transport for Memory {
     fn set_peers(&self, peers: &[Peer]) {
         let mut state = self.network.lock();
         let Some(member) = state.members.get_mut(&self.id) else { return };
-        let listed: BTreeSet<NodeId> = peers.iter().map(|peer| peer.id).collect();
-        member.removed.extend(member.listed.difference(&listed));
-        member.unlisted.retain(|id| !listed.contains(id));
-        member.listed = listed;
+        let listed_peers: BTreeSet<NodeId> = peers.iter().map(|peer| peer.id).collect();
+        member.removed.extend(member.listed_peers.difference(&listed_peers));
+        member.unlisted_peers.retain(|id| !listed_peers.contains(id));
+        member.listed_peers = listed_peers;
     }
 
     fn set_removed(&self, members: &[NodeId]) {
         let mut state = self.network.lock();
         let Some(member) = state.members.get_mut(&self.id) else { return };
         for id in members {
-            member.listed.remove(id);
-            member.unlisted.remove(id);
+            member.listed_peers.remove(id);
+            member.unlisted_peers.remove(id);
             member.removed.insert(*id);
         }
     }
@@ -330,7 +330,7 @@ struct PartitionableSource<'a> {
 
 impl Source for PartitionableSource<'_> {
     fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
-        if self.network.lock().cut_routes.contains(&self.route) {
+        if self.network.lock().blocked_routes.contains(&self.route) {
             return Err(UnreadableSnapshot("the network is cut".to_string()));
         }
         self.source.next()

@@ -52,10 +52,10 @@ pub trait World {
 /// # Panics
 ///
 /// Panics if a test case fails.
-pub fn run(world: &mut dyn FnMut() -> Box<dyn World>) {
+pub fn run(new_world: &mut dyn FnMut() -> Box<dyn World>) {
     for (name, case) in CASES {
         eprintln!("transport suite: {name}");
-        case(&mut *world());
+        case(&mut *new_world());
     }
 }
 
@@ -169,10 +169,10 @@ impl Recorder {
     /// # Panics
     ///
     /// Panics if the condition is not satisfied in time.
-    pub fn wait_until(&self, what: &str, condition: impl Fn(&Heard) -> bool) {
+    pub fn wait_until(&self, description: &str, condition: impl Fn(&Heard) -> bool) {
         assert!(
             self.wait_for(TIMEOUT, &condition),
-            "timed out waiting until {what}; received {:#?}",
+            "timed out waiting until {description}; received {:#?}",
             self.events()
         );
     }
@@ -300,20 +300,20 @@ fn send_until(
     sender: &RunningTransport,
     to: NodeId,
     recorder: &Recorder,
-    what: &str,
+    description: &str,
     condition: &dyn Fn(&Heard) -> bool,
 ) {
-    retry_until(what, || {
+    retry_until(description, || {
         sender.transport.send(to, Lane::Append, Bytes::from_static(b"again"));
         recorder.wait_for(RESEND_INTERVAL, condition)
     });
 }
 
 /// Retries `attempt` until it returns true.
-fn retry_until(what: &str, mut attempt: impl FnMut() -> bool) {
+fn retry_until(description: &str, mut attempt: impl FnMut() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     while !attempt() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until {description}");
     }
 }
 

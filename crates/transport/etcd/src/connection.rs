@@ -50,7 +50,7 @@ pub(crate) struct Http1Connection {
 impl Http1Connection {
     pub(crate) async fn open(connector: &Connector, url: &str) -> Result<Self, DialError> {
         let (mut connector, uri) = resolve_target(connector, url)
-            .map_err(|why| DialError::Unreachable(why.to_string()))?;
+            .map_err(|error| DialError::Unreachable(error.to_string()))?;
         let host = uri.authority().map(ToString::to_string).unwrap_or_default();
         let stream =
             connector.call(uri).await.map_err(|error| match ConnectError::of(&error).kind {
@@ -80,7 +80,7 @@ impl Http1Connection {
     }
 
     /// Sends a request, and reads the whole response.
-    pub(crate) async fn exchange(
+    pub(crate) async fn send_and_read(
         &mut self,
         request: Builder,
         body: Body,

@@ -27,7 +27,7 @@ use crate::{connection, receiving, rpc, sending, snapshot, wire};
 /// the transport and all its routers are dropped.
 pub struct EtcdTransport {
     peers: Arc<EtcdPeers>,
-    routes: Arc<EtcdEndpoints>,
+    endpoints: Arc<EtcdEndpoints>,
 }
 
 impl EtcdTransport {
@@ -47,14 +47,14 @@ impl EtcdTransport {
         let peers =
             EtcdPeers::new(local, |remote| remote.spawn(serve_peer(Arc::clone(&remote.link))));
         let peers = Arc::new(peers);
-        Self { routes: Arc::new(EtcdEndpoints::new(Arc::clone(&peers))), peers }
+        Self { endpoints: Arc::new(EtcdEndpoints::new(Arc::clone(&peers))), peers }
     }
 
     /// Returns the endpoints for Raft messages, snapshots, leases and this member's mixed-cluster
     /// status. The caller must serve them on the peer port over HTTP/1.1. The router has no
     /// fallback.
     pub fn router(&self) -> Router {
-        Arc::clone(&self.routes).router()
+        Arc::clone(&self.endpoints).router()
     }
 
     /// Sets which peers run etcd. This member opens streams to those peers and to unlisted ones. It
@@ -86,14 +86,15 @@ impl EtcdTransport {
     /// The peer runs etcdd if it has sent a probe since the last call of this method, and etcd if
     /// it is reading this member's message stream. Returns `None` if neither is true, or if the
     /// request had no verified certificate and did not come from the peer's host.
-    pub(crate) async fn inbound_server_kind(&self, id: NodeId) -> Option<PeerProgram> {
+    pub(crate) async fn identify_from_inbound(&self, id: NodeId) -> Option<PeerProgram> {
         let link = Arc::clone(&self.peers.get(id)?.link);
         let is_reading = link.connection_state().writer(StreamKind::Messages).is_some();
         let (source, server) = {
             let connections = link.connection_state();
-            let mut caller = connections.last_inbound.lock();
-            let from_probe = caller.take_if(|(_, server)| matches!(server, PeerProgram::Etcdd(_)));
-            from_probe.or(caller.filter(|_| is_reading))?
+            let mut last_inbound = connections.last_inbound.lock();
+            let from_probe =
+                last_inbound.take_if(|(_, server)| matches!(server, PeerProgram::Etcdd(_)));
+            from_probe.or(last_inbound.filter(|_| is_reading))?
         };
         source.is_trusted_for(&link.peer.urls).await.then_some(server)
     }

@@ -190,14 +190,14 @@ pub(crate) async fn exchange(
             break idle;
         }
     };
-    let reply = connection.exchange(request, Body::from(body)).await;
+    let reply = connection.send_and_read(request, Body::from(body)).await;
     let reply = reply.map_err(ExchangeError::NoResponse)?;
     connections.put_idle(connection);
     Ok(reply)
 }
 
 /// Adds the headers that identify this member to a request. Fails unless the cluster is mixed.
-pub(crate) fn with_hello(link: &EtcdLink, request: Builder) -> Result<Builder, LinkError> {
+pub(crate) fn with_hello_headers(link: &EtcdLink, request: Builder) -> Result<Builder, LinkError> {
     let version = link.local.dialer.mixed_version().ok_or(LinkError::Protocol(NOT_MIXED))?;
     Ok(wire::add_hello_headers(request, &link.local.options, version))
 }

@@ -82,20 +82,20 @@ impl MixedTransport {
 
     /// In a mixed cluster, ensures that every peer has a route and a probe task. Removes all other
     /// routes and tasks. A peer that had no route starts with `initial_route`.
-    fn update_routes(&self, state: &mut MixedState, initial: RouteKind) {
+    fn update_routes(&self, state: &mut MixedState, initial_route: RouteKind) {
         let MixedState { status, peers, probes } = state;
         let routes = &self.transports.routes;
-        let (mut table, mut added) = (BTreeMap::new(), Vec::new());
+        let (mut table, mut new_routes) = (BTreeMap::new(), Vec::new());
         for peer in peers.iter().filter(|_| status.open_at.is_some()) {
             let route = match routes.get(peer.id) {
                 Some(route) if route.peer == *peer => route,
                 previous => {
                     // Keep the previous route, because the connections to the old URLs stay in use
                     // until the new URLs respond.
-                    let server = previous.as_ref().and_then(|previous| previous.server_kind());
-                    let route = previous.map_or(initial, |previous| previous.route());
+                    let server = previous.as_ref().and_then(|previous| previous.implementation());
+                    let route = previous.map_or(initial_route, |previous| previous.route());
                     let route = Arc::new(PeerRoute::new(peer.clone(), route, server));
-                    added.push(Arc::clone(&route));
+                    new_routes.push(Arc::clone(&route));
                     route
                 }
             };
@@ -104,7 +104,7 @@ impl MixedTransport {
         probes.retain(|id, _| table.contains_key(id));
         routes.replace(status.open_at.is_some().then_some(table));
         self.transports.publish_etcd_peers();
-        for route in added {
+        for route in new_routes {
             let (id, mut task) = (route.peer.id, JoinSet::new());
             task.spawn_on(Arc::clone(&self.transports).run_probe_loop(route), &self.runtime);
             probes.insert(id, task);
@@ -174,8 +174,8 @@ impl Transport for MixedTransport {
     }
 
     fn traffic(&self, peer: NodeId) -> Option<Traffic> {
-        let both = [self.transports.native.traffic(peer), self.transports.etcd.traffic(peer)];
-        both.into_iter().flatten().reduce(|a, b| Traffic {
+        let counters = [self.transports.native.traffic(peer), self.transports.etcd.traffic(peer)];
+        counters.into_iter().flatten().reduce(|a, b| Traffic {
             sent_bytes: a.sent_bytes + b.sent_bytes,
             received_bytes: a.received_bytes + b.received_bytes,
             send_failures: a.send_failures + b.send_failures,
@@ -197,8 +197,9 @@ impl Transport for MixedTransport {
         }
         // `can_reopen` implies that all members run an etcdd release that supports mixed clusters.
         // Their native connections therefore stay in use while they are probed.
-        let initial = if previous.can_reopen { RouteKind::Native } else { RouteKind::Unknown };
-        self.update_routes(&mut state, initial);
+        let initial_route =
+            if previous.can_reopen { RouteKind::Native } else { RouteKind::Unknown };
+        self.update_routes(&mut state, initial_route);
         let peers: Vec<NodeId> = state.peers.iter().map(|peer| peer.id).collect();
         let sink = Arc::clone(&self.transports.sink);
         // Report the change from a task, because the caller may hold a lock that the sink needs.
@@ -210,7 +211,7 @@ impl Transport for MixedTransport {
     }
 
     fn program(&self, peer: NodeId) -> Option<PeerProgram> {
-        self.transports.routes.get(peer)?.server_kind()
+        self.transports.routes.get(peer)?.implementation()
     }
 }
 

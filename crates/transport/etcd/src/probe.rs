@@ -93,16 +93,18 @@ impl Prober {
         urls: &[String],
         headers: &HeaderMap,
     ) -> Result<ProbeResult, ProbeError> {
-        let mut absent = "the peer has no URL".to_owned();
-        let mut failed = None;
+        let mut absent_reason = "the peer has no URL".to_owned();
+        let mut failure_reason = None;
         for url in urls {
             match self.probe_url(url, headers).await {
                 result @ (Ok(_) | Err(ProbeError::Unavailable(_))) => return result,
-                Err(ProbeError::Failed(reason)) => failed = Some(format!("{url}: {reason}")),
-                Err(ProbeError::Absent(reason)) => absent = format!("{url}: {reason}"),
+                Err(ProbeError::Failed(reason)) => {
+                    failure_reason = Some(format!("{url}: {reason}"))
+                }
+                Err(ProbeError::Absent(reason)) => absent_reason = format!("{url}: {reason}"),
             }
         }
-        Err(failed.map_or(ProbeError::Absent(absent), ProbeError::Failed))
+        Err(failure_reason.map_or(ProbeError::Absent(absent_reason), ProbeError::Failed))
     }
 
     async fn probe_url(&self, url: &str, headers: &HeaderMap) -> Result<ProbeResult, ProbeError> {
@@ -134,13 +136,13 @@ async fn identify(
     if reply.status == StatusCode::SERVICE_UNAVAILABLE {
         return Err(ProbeError::Unavailable(reply.text()));
     }
-    let versions = wire::read_versions(&reply.body).filter(|_| reply.status == StatusCode::OK);
+    let versions = wire::parse_versions(&reply.body).filter(|_| reply.status == StatusCode::OK);
     let versions = versions.ok_or_else(|| unexpected_response(VERSION_PATH, &reply))?;
     let request =
         headers.iter().fold(Request::get(STATUS_PATH), |request_builder, (name, value)| {
             request_builder.header(name, value)
         });
-    let reply = connection.exchange(request, Body::empty()).await;
+    let reply = connection.send_and_read(request, Body::empty()).await;
     let reply = reply.map_err(|reason| ProbeError::Failed(format!("{STATUS_PATH}: {reason}")))?;
     let server = match reply.status {
         StatusCode::OK => match wire::decode_status(&reply.body) {
@@ -173,11 +175,12 @@ async fn check_cluster(
     if *expected == ExpectedCluster::Any {
         return Ok(());
     }
-    let failed = |reason: links::LinkError| ProbeError::Failed(format!("{MEMBERS_PATH}: {reason}"));
+    let to_error =
+        |reason: links::LinkError| ProbeError::Failed(format!("{MEMBERS_PATH}: {reason}"));
     let response = connection.send(Request::get(MEMBERS_PATH), Body::empty()).await;
-    let response = response.map_err(failed)?;
+    let response = response.map_err(to_error)?;
     let Some(cluster) = wire::parse_cluster_id(response.headers()) else { return Ok(()) };
-    let reply = HttpReply::read(response).await.map_err(failed)?;
+    let reply = HttpReply::read(response).await.map_err(to_error)?;
     let is_foreign = match expected {
         ExpectedCluster::Any => false,
         ExpectedCluster::Id(id) => *id != cluster,
@@ -196,7 +199,7 @@ async fn check_cluster(
 }
 
 async fn fetch(connection: &mut Http1Connection, path: &str) -> Result<HttpReply, ProbeError> {
-    let reply = connection.exchange(Request::get(path), Body::empty()).await;
+    let reply = connection.send_and_read(Request::get(path), Body::empty()).await;
     reply.map_err(|reason| ProbeError::Failed(format!("{path}: {reason}")))
 }
 

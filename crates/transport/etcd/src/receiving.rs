@@ -120,7 +120,7 @@ async fn request_stream(
 ) -> Result<Body, LinkError> {
     let path = format!("{STREAM_PREFIX}{}/{}", kind.name(), link.local.options.id);
     let request = Request::get(path).header(RAFT_TO, link.peer.id.to_string());
-    let response = connection.send(link::with_hello(link, request)?, Body::empty()).await?;
+    let response = connection.send(link::with_hello_headers(link, request)?, Body::empty()).await?;
     if response.status() == StatusCode::OK {
         return Ok(response.into_body());
     }

@@ -129,7 +129,7 @@ impl EtcdEndpoints {
 
     /// Validates the headers that identify a caller, and returns its member ID. A removed member is
     /// rejected with `removed_status`.
-    fn admit(
+    fn validate_caller(
         &self,
         headers: &HeaderMap,
         version: [u16; 3],
@@ -157,7 +157,7 @@ impl EtcdEndpoints {
 
     fn serve_stream(&self, head: &Parts, version: [u16; 3]) -> Result<Response, HttpRejection> {
         require_method(head, &Method::GET)?;
-        let from = self.admit(&head.headers, version, StatusCode::GONE)?;
+        let from = self.validate_caller(&head.headers, version, StatusCode::GONE)?;
         let path = head.uri.path();
         let kind = StreamKind::ALL
             .into_iter()
@@ -167,9 +167,10 @@ impl EtcdEndpoints {
         let remote = remote.ok_or_else(|| {
             HttpRejection::new(StatusCode::NOT_FOUND, HelloRejection::UnknownSender)
         })?;
-        let reported = wire::header(&head.headers, SERVER_VERSION).and_then(wire::parse_version);
+        let reported_version =
+            wire::header(&head.headers, SERVER_VERSION).and_then(wire::parse_version);
         *remote.link.connection_state().last_inbound.lock() =
-            head.extensions.get().copied().zip(reported.map(PeerProgram::Etcd));
+            head.extensions.get().copied().zip(reported_version.map(PeerProgram::Etcd));
         Ok(Response::new(sending::open_stream(&remote.link, kind)))
     }
 
@@ -200,7 +201,7 @@ impl EtcdEndpoints {
         version: [u16; 3],
     ) -> Result<Response, HttpRejection> {
         require_method(head, &Method::POST)?;
-        let from = self.admit(&head.headers, version, StatusCode::FORBIDDEN)?;
+        let from = self.validate_caller(&head.headers, version, StatusCode::FORBIDDEN)?;
         let result = if head.uri.path() == SNAPSHOT_PATH {
             self.receive_snapshot(from, body).await
         } else {
@@ -290,12 +291,12 @@ async fn handle_status(
 ) -> Result<Response, HttpRejection> {
     let local = endpoints.peers.local();
     let status = local.dialer.status().ok_or_else(HttpRejection::not_started)?;
-    if let Some(reported) = head.headers.get(wire::STATUS_HEADER)
+    if let Some(reported_status) = head.headers.get(wire::STATUS_HEADER)
         && let Some(caller) = wire::parse_hello(&head.headers, local.options.id)
         && caller.cluster == local.options.cluster
         && let Some(remote) = endpoints.peers.get(caller.from)
     {
-        let server = wire::decode_status(reported.as_bytes()).map(PeerProgram::Etcdd);
+        let server = wire::decode_status(reported_status.as_bytes()).map(PeerProgram::Etcdd);
         *remote.link.connection_state().last_inbound.lock() =
             head.extensions.get().copied().zip(server);
     }

@@ -42,7 +42,7 @@ pub(crate) async fn send_rpc(
 ) -> Result<Bytes, CallError> {
     let rpc = PeerRequest::from_wire(&rpc).ok_or(CallError::NoAnswer)?;
     let (request, body) = encode_request(rpc, token.as_deref()).ok_or(CallError::NoAnswer)?;
-    let request = link::with_hello(&link, request).map_err(|_| CallError::Unreachable)?;
+    let request = link::with_hello_headers(&link, request).map_err(|_| CallError::Unreachable)?;
     let connections = link.connection_state();
     let _permit = connections.rpc_permits.acquire().await.map_err(|_| CallError::Unreachable)?;
     let reply = link::exchange(&link, request, body).await.map_err(|error| {
@@ -102,8 +102,8 @@ pub(crate) fn decode_response(rpc: PeerRequest, reply: &HttpReply) -> Option<Pee
     let body = reply.body.clone();
     match rpc {
         PeerRequest::KeepAlive(id) => {
-            let renewed = LeaseKeepAliveResponse::decode(body).ok()?;
-            (renewed.id == id).then_some(PeerResponse::Renewed(renewed.ttl))
+            let response = LeaseKeepAliveResponse::decode(body).ok()?;
+            (response.id == id).then_some(PeerResponse::Renewed(response.ttl))
         }
         PeerRequest::TimeToLive(query) => {
             let ttl_reply = LeaseInternalResponse::decode(body).ok()?.lease_time_to_live_response?;
@@ -114,7 +114,7 @@ pub(crate) fn decode_response(rpc: PeerRequest, reply: &HttpReply) -> Option<Pee
         }
         PeerRequest::Promote(_) => Some(PeerResponse::Done(())),
         PeerRequest::Version(()) => {
-            Some(PeerResponse::Version(wire::format_version(wire::read_versions(&body)?.server)))
+            Some(PeerResponse::Version(wire::format_version(wire::parse_versions(&body)?.server)))
         }
         PeerRequest::Hash(revision) => parse_hash(&body, revision).map(PeerResponse::HashReport),
         _ => None,

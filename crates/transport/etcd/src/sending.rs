@@ -97,7 +97,7 @@ async fn transmit(link: &EtcdLink, kind: MessageType, message: Bytes) -> Result<
 /// Sends one message through the pipeline.
 async fn post(link: &EtcdLink, message: Bytes) -> Result<(), LinkError> {
     let request = Request::post(PIPELINE_PATH).header(header::CONTENT_TYPE, PROTOBUF);
-    let exchange = link::exchange(link, link::with_hello(link, request)?, message);
+    let exchange = link::exchange(link, link::with_hello_headers(link, request)?, message);
     match time::timeout(link.local.options.call_timeout, exchange).await {
         Ok(reply) => link::check_accepted(
             link,
@@ -116,9 +116,9 @@ pub(crate) fn open_stream(link: &EtcdLink, kind: StreamKind) -> Body {
     // Report a possible loss, because messages on the new stream can overtake those in the pipeline
     // or on the previous stream.
     link.local.sink.unreachable(link.peer.id);
-    let body_source =
+    let stream_writer =
         StreamWriter { local: Arc::clone(&link.local), to: link.peer.id, kind, records };
-    Body::from_stream(stream::unfold(body_source, next_record))
+    Body::from_stream(stream::unfold(stream_writer, next_record))
 }
 
 /// Produces the body of a stream. It does not own the [`EtcdLink`], so that dropping the link ends
@@ -138,12 +138,12 @@ impl Drop for StreamWriter {
 }
 
 async fn next_record(
-    mut body_source: StreamWriter,
+    mut stream_writer: StreamWriter,
 ) -> Option<(Result<Bytes, Infallible>, StreamWriter)> {
-    let record = match time::timeout(KEEP_ALIVE_INTERVAL, body_source.records.recv()).await {
+    let record = match time::timeout(KEEP_ALIVE_INTERVAL, stream_writer.records.recv()).await {
         Ok(record) => record?,
-        Err(_) => body_source.kind.keep_alive(),
+        Err(_) => stream_writer.kind.keep_alive(),
     };
-    let is_mixed = body_source.local.dialer.mixed_version().is_some();
-    is_mixed.then_some((Ok(record), body_source))
+    let is_mixed = stream_writer.local.dialer.mixed_version().is_some();
+    is_mixed.then_some((Ok(record), stream_writer))
 }

@@ -72,15 +72,15 @@ async fn upload(
     };
     let request =
         Request::post(SNAPSHOT_PATH).header(header::CONTENT_TYPE, "application/octet-stream");
-    let request = link::with_hello(link, request)?;
+    let request = link::with_hello_headers(link, request)?;
     let mut connection = link::dial(link).await?;
     let progress = Arc::new(Notify::new());
     let rest = stream::try_unfold((messages, Arc::clone(&progress)), next_chunk);
     let body = Body::from_stream(stream::iter([Ok(prefix), Ok(first)]).chain(rest));
-    let mut sending = Box::pin(connection.exchange(request, body));
+    let mut response_future = Box::pin(connection.send_and_read(request, body));
     loop {
         tokio::select! {
-            reply = &mut sending => return link::check_accepted(link, &reply?),
+            reply = &mut response_future => return link::check_accepted(link, &reply?),
             notified = time::timeout(PROGRESS_TIMEOUT, progress.notified()) => {
                 notified.map_err(|_| LinkError::Stalled(PROGRESS_TIMEOUT))?;
             }
@@ -158,7 +158,7 @@ async fn fill_buffer(
 /// Checks that `message` is a `MsgSnap` with the expected sender and receiver.
 fn check_snap_message(message: &[u8], from: NodeId, to: NodeId) -> Result<(), &'static str> {
     let expected = MessageHead { kind: MessageType::MsgSnap as i32, to: to.0, from: from.0 };
-    if MessageHead::decode(message).is_ok_and(|envelope| envelope == expected) {
+    if MessageHead::decode(message).is_ok_and(|head| head == expected) {
         Ok(())
     } else {
         Err("the message does not announce a snapshot from this sender to this receiver")

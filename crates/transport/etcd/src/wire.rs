@@ -81,7 +81,7 @@ pub(crate) fn parse_cluster_id(headers: &HeaderMap) -> Option<ClusterId> {
 /// numbers are ignored.
 pub(crate) fn is_compatible(headers: &HeaderMap, local: [u16; 3]) -> bool {
     let version = |name: &str| header(headers, name).and_then(parse_version);
-    version(SERVER_VERSION).is_some_and(|theirs| theirs >= VERSION_MIN)
+    version(SERVER_VERSION).is_some_and(|peer_version| peer_version >= VERSION_MIN)
         && version(MIN_CLUSTER_VERSION).is_none_or(|required| required[..2] <= local[..2])
 }
 
@@ -109,7 +109,7 @@ pub(crate) struct ReportedVersions {
 }
 
 /// Parses the body of a `/version` response.
-pub(crate) fn read_versions(body: &[u8]) -> Option<ReportedVersions> {
+pub(crate) fn parse_versions(body: &[u8]) -> Option<ReportedVersions> {
     let body: Value = serde_json::from_slice(body).ok()?;
     let version = |name: &str| parse_version(body.get(name)?.as_str()?);
     let cluster = version("etcdcluster").filter(|cluster| *cluster > VERSION_MIN);
@@ -145,7 +145,7 @@ mod tests {
     fn versions_are_read_with_and_without_a_suffix() {
         let read = |server: &str, cluster: &str| {
             let body = json!({ "etcdserver": server, "etcdcluster": cluster }).to_string();
-            read_versions(body.as_bytes()).map(|versions| (versions.server, versions.cluster))
+            parse_versions(body.as_bytes()).map(|versions| (versions.server, versions.cluster))
         };
         assert_eq!(read("3.4.23", "3.4.0"), Some(([3, 4, 23], Some([3, 4, 0]))));
         assert_eq!(read("3.7.0-rc.1", "3.7.0+7"), Some(([3, 7, 0], Some([3, 7, 0]))));
@@ -177,7 +177,7 @@ mod tests {
                 let mut body = body.as_bytes().to_vec();
                 let at = random.usize(..body.len());
                 body[at] = random.u8(..);
-                assert!(decode_status(&body).is_none() || read_versions(&body).is_none());
+                assert!(decode_status(&body).is_none() || parse_versions(&body).is_none());
             }
         }
     }

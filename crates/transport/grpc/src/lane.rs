@@ -67,7 +67,7 @@ async fn connect_and_send(link: &GrpcLink, lane: Lane) -> String {
         Ok(response) => response,
         Err(reason) => return reason.to_string(),
     };
-    let _counted = link.track_outgoing();
+    let _stream_guard = link.track_outgoing();
     link.set_lane_dialed(lane, Some(Instant::now()));
     info!(
         "local-member-id" = %link.local.options.id,
@@ -88,7 +88,7 @@ async fn connect_and_send(link: &GrpcLink, lane: Lane) -> String {
     // has delivered all frames of that stream. Wait for the end of the response before sending on
     // the new connection, so that frames stay in order.
     let frames = link.queues[lane as usize].replace_reader();
-    match upgraded::pong_until(&mut socket, response.message()).await {
+    match upgraded::respond_to_pings_until(&mut socket, response.message()).await {
         Ok(Ok(_)) => drop(response),
         Ok(Err(status)) => return handle_status(link, &status),
         Err(error) => return error.to_string(),

@@ -58,7 +58,7 @@ pub(crate) async fn serve_reverse_frames(
         )
     };
     let source = *request.extensions().get::<ConnectionSource>().ok_or_else(untrusted)?;
-    let (inbound, mut lanes) = peers.offer_inbound(from, source).await.ok_or_else(untrusted)?;
+    let (inbound, mut lanes) = peers.register_inbound(from, source).await.ok_or_else(untrusted)?;
     let batches = stream::poll_fn(move |context| {
         // Capture the guard, so that the link stays registered for as long as this stream exists.
         let _inbound = &inbound;

@@ -87,11 +87,11 @@ impl Peer for GrpcPeerService {
     ) -> Result<Response<SnapshotResult>, Status> {
         let from = admit(&self.peers, request.metadata())?;
         let messages = request.into_inner().map(snapshot::decode).boxed();
-        let verdict = match self.snapshots.receive(from, messages).await {
+        let result = match self.snapshots.receive(from, messages).await {
             Ok(()) => SnapshotResult { accepted: true, reason: String::new() },
             Err(error) => SnapshotResult { accepted: false, reason: error.0 },
         };
-        Ok(Response::new(verdict))
+        Ok(Response::new(result))
     }
 }
 

@@ -31,7 +31,7 @@ pub(crate) async fn transmit(
 ) -> Result<u64, TransferError> {
     let channel = link.try_connect(dial_with_ping_timeout(&link, SNAPSHOT_PING_TIMEOUT)).await;
     let client =
-        PeerClient::new(channel.map_err(|why| TransferError::Unreachable(why.to_string()))?);
+        PeerClient::new(channel.map_err(|reason| TransferError::Unreachable(reason.to_string()))?);
     snapshot.send_with(&link.local, |messages| upload(&link, client, messages)).await
 }
 
@@ -64,8 +64,8 @@ async fn upload(
                 last_progress = progress.load(Ordering::Relaxed);
             }
             Err(_) => {
-                let why = format!("the peer accepted nothing for {} s", STALL_TIMEOUT.as_secs());
-                return Err(TransferError::Interrupted(why));
+                let reason = format!("the peer accepted nothing for {} s", STALL_TIMEOUT.as_secs());
+                return Err(TransferError::Interrupted(reason));
             }
         }
     }

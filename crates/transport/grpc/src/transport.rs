@@ -32,24 +32,24 @@ impl Grpc {
     #[must_use]
     pub fn new(
         options: Options,
-        security: &Settings,
+        tls_settings: &Settings,
         runtime: Handle,
         sink: Arc<dyn Sink>,
     ) -> Self {
-        Self::with_revocations(options, security, runtime, sink, None)
+        Self::with_revocations(options, tls_settings, runtime, sink, None)
     }
 
     /// Like [`new`](Self::new), but drops connections to peers whose certificate is revoked.
     #[must_use]
     pub fn with_revocations(
         options: Options,
-        security: &Settings,
+        tls_settings: &Settings,
         runtime: Handle,
         sink: Arc<dyn Sink>,
         revocations: Option<&Revocations>,
     ) -> Self {
         let connector = |protocol: &[u8]| {
-            Connector::new(security, &[protocol])
+            Connector::new(tls_settings, &[protocol])
                 .with_connect_timeout(options.connect_timeout)
                 .with_local_address(options.local_address)
                 .with_revocations(revocations)

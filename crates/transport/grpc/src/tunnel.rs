@@ -78,7 +78,7 @@ pub(crate) async fn open(link: &GrpcLink) -> Result<Box<dyn Stream>, StdError> {
 
 /// Returns the tunnel endpoints, which serve `tunneled_routes` inside each tunnel. The tunnels
 /// close when the last clone of the router is dropped.
-pub(crate) fn router(peers: Arc<GrpcPeers>, inner: Router) -> Router {
+pub(crate) fn router(peers: Arc<GrpcPeers>, tunneled_routes: Router) -> Router {
     let (tunnels, local) = (Arc::new(Mutex::new(JoinSet::new())), Arc::clone(peers.local()));
     let accept = move |Path(id): Path<String>, headers: HeaderMap| async move {
         let reader = connect_back(&peers, &id, headers).await?;
@@ -89,7 +89,7 @@ pub(crate) fn router(peers: Arc<GrpcPeers>, inner: Router) -> Router {
             return Err((StatusCode::TOO_MANY_REQUESTS, "too many tunnels".to_owned()));
         }
         let (writer, outgoing) = duplex(BUFFER_BYTES);
-        tunnels.spawn(serve(Box::new(join(reader, writer)), inner));
+        tunnels.spawn(serve(Box::new(join(reader, writer)), tunneled_routes));
         Ok(streaming_response(outgoing))
     };
     let serve_callback = move |Path(id): Path<String>| async move {
@@ -135,15 +135,15 @@ async fn connect_back(
 }
 
 /// Runs an HTTP/2 server on the accepting side of a tunnel, until the tunnel closes.
-async fn serve(socket: Box<dyn Stream>, inner: Router) {
-    let served = http2::Builder::new(TokioExecutor::new())
+async fn serve(socket: Box<dyn Stream>, tunneled_routes: Router) {
+    let connection = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
-        .serve_connection(TokioIo::new(socket), TowerToHyperService::new(inner));
-    if let Err(error) = served.await {
+        .serve_connection(TokioIo::new(socket), TowerToHyperService::new(tunneled_routes));
+    if let Err(error) = connection.await {
         tracing::debug!("error" = %error, "a tunnel has ended");
     }
 }
@@ -187,7 +187,7 @@ async fn open_download(link: &GrpcLink, url: &str, path: &str) -> Result<DuplexS
         return Err(format!("{status}: {}", text.escape_ascii()).into());
     }
     let (mut reader, pipe) = duplex(BUFFER_BYTES);
-    let (mut closed, mut pipe) = tokio::io::split(pipe);
+    let (mut close_detector, mut pipe) = tokio::io::split(pipe);
     // The task stops when the response ends, or when the other end of the pipe is dropped.
     tokio::spawn(async move {
         let (_connection, mut chunks) =
@@ -199,7 +199,7 @@ async fn open_download(link: &GrpcLink, url: &str, path: &str) -> Result<DuplexS
         };
         tokio::select! {
             () = copy_body => {}
-            _ = closed.read_u8() => {}
+            _ = close_detector.read_u8() => {}
         }
     });
     time::timeout(PING_TIMEOUT, reader.read_u8()).await??;

@@ -25,7 +25,7 @@ use std::io;
 use axum::http::{HeaderMap, HeaderValue, header};
 
 pub(crate) use self::receiving::router;
-pub(crate) use self::sending::{connect, pong_until, send};
+pub(crate) use self::sending::{connect, respond_to_pings_until, send};
 use crate::wire::PROTOCOL;
 
 const PATH: &str = "/etcdd/frames";

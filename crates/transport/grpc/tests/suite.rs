@@ -27,26 +27,26 @@ use units::{ClusterId, NodeId};
 #[derive(Default)]
 struct Loopback {
     ports: BTreeMap<NodeId, ReservedPort>,
-    security: Option<Security>,
+    security: Option<SharedCertificate>,
     timeouts: Timeouts,
-    upgrades: Upgrades,
+    upgrades: UpgradeSupport,
 }
 
 /// Whether a member's HTTP server supports upgrades.
 #[derive(Clone, Copy, Default)]
-enum Upgrades {
+enum UpgradeSupport {
     #[default]
     Served,
     Ignored,
 }
 
 /// A certificate that all members present, and require from each other.
-struct Security {
+struct SharedCertificate {
     settings: tls::Settings,
     _directory: TempDir,
 }
 
-impl Security {
+impl SharedCertificate {
     fn new() -> Self {
         let directory = TempDir::new().expect("a directory can be created");
         let mut settings =
@@ -66,8 +66,8 @@ struct ReservedPort {
 }
 
 impl Loopback {
-    fn with_tls(upgrades: Upgrades) -> Self {
-        let security = Some(Security::new());
+    fn with_tls(upgrades: UpgradeSupport) -> Self {
+        let security = Some(SharedCertificate::new());
         Self { ports: BTreeMap::new(), security, timeouts: Timeouts::Unlimited, upgrades }
     }
 
@@ -97,8 +97,8 @@ impl World for Loopback {
         let security = self.security.as_ref().map(|security| security.settings.clone());
         let upgrades = self.upgrades;
         let protocols: &[&[u8]] = match upgrades {
-            Upgrades::Served => &[b"h2", b"http/1.1"],
-            Upgrades::Ignored => &[b"h2"],
+            UpgradeSupport::Served => &[b"h2", b"http/1.1"],
+            UpgradeSupport::Ignored => &[b"h2"],
         };
         let acceptor = security.as_ref().map(|settings| Acceptor::new(settings, protocols));
         let options = self.timeouts.options(cluster, id, urls);
@@ -134,7 +134,7 @@ impl Drop for Loopback {
 async fn serve(
     listener: TcpListener,
     acceptor: Option<Acceptor>,
-    upgrades: Upgrades,
+    upgrades: UpgradeSupport,
     router: axum::Router,
     connections: Arc<()>,
 ) {
@@ -152,10 +152,10 @@ async fn serve(
             };
             let stream = TokioIo::new(stream);
             match upgrades {
-                Upgrades::Served => {
+                UpgradeSupport::Served => {
                     builder.serve_connection_with_upgrades(stream, service).await.ok()
                 }
-                Upgrades::Ignored => builder.serve_connection(stream, service).await.ok(),
+                UpgradeSupport::Ignored => builder.serve_connection(stream, service).await.ok(),
             }
         });
     }
@@ -168,27 +168,27 @@ fn passes_the_suite() {
 
 #[test]
 fn passes_the_suite_over_tls() {
-    suite::run(&mut || Box::new(Loopback::with_tls(Upgrades::Served)));
+    suite::run(&mut || Box::new(Loopback::with_tls(UpgradeSupport::Served)));
 }
 
 #[test]
 fn passes_the_suite_without_upgrades() {
     suite::run(&mut || {
         let mut world = Loopback::default();
-        world.upgrades = Upgrades::Ignored;
+        world.upgrades = UpgradeSupport::Ignored;
         Box::new(world)
     });
 }
 
 #[test]
 fn passes_the_suite_over_tls_with_only_http2() {
-    suite::run(&mut || Box::new(Loopback::with_tls(Upgrades::Ignored)));
+    suite::run(&mut || Box::new(Loopback::with_tls(UpgradeSupport::Ignored)));
 }
 
 #[test]
 fn frames_stay_in_order_when_lanes_move_to_upgraded_connections() {
     const IN_FLIGHT: usize = 1_000;
-    for mut world in [Loopback::default(), Loopback::with_tls(Upgrades::Served)] {
+    for mut world in [Loopback::default(), Loopback::with_tls(UpgradeSupport::Served)] {
         let (events, peers) = (Recorder::new(), [world.peer(LOCAL), world.peer(PEER)]);
         let local = world.start(ClusterId(0xc1), LOCAL, Recorder::new());
         let _peer = world.start(ClusterId(0xc1), PEER, events.clone());
@@ -242,8 +242,8 @@ struct SplitMember {
 impl SplitMember {
     fn start(id: NodeId, address: &str) -> Self {
         let runtime = || {
-            let built = Builder::new_multi_thread().worker_threads(1).enable_all().build();
-            built.expect("a runtime can be built")
+            let runtime_result = Builder::new_multi_thread().worker_threads(1).enable_all().build();
+            runtime_result.expect("a runtime can be built")
         };
         let (incoming, outgoing, events) = (runtime(), runtime(), Recorder::new());
         let options = Timeouts::Unlimited.options(ClusterId(0xc1), id, Vec::new());
@@ -251,8 +251,13 @@ impl SplitMember {
         let grpc = Grpc::new(options, &security, outgoing.handle().clone(), events.clone());
         let listener = TcpListener::bind(address).expect("the port is free");
         listener.set_nonblocking(true).expect("a listener can be made nonblocking");
-        let accept_task =
-            incoming.spawn(serve(listener, None, Upgrades::Served, grpc.router(), Arc::default()));
+        let accept_task = incoming.spawn(serve(
+            listener,
+            None,
+            UpgradeSupport::Served,
+            grpc.router(),
+            Arc::default(),
+        ));
         Self { grpc, events, accept_task, incoming: Some(incoming), outgoing: Some(outgoing) }
     }
 }

@@ -48,7 +48,7 @@ impl LinkError {
     }
 
     /// Creates an [`InvalidUrl`](Self::InvalidUrl) error with the given reason.
-    pub fn invalid_url(why: impl ToString) -> Self {
-        Self::InvalidUrl(why.to_string())
+    pub fn invalid_url(reason: impl ToString) -> Self {
+        Self::InvalidUrl(reason.to_string())
     }
 }

@@ -24,7 +24,7 @@ pub(crate) struct StreamTracker(watch::Sender<StreamCount>);
 
 #[derive(Default)]
 struct StreamCount {
-    open: usize,
+    open_count: usize,
     /// Whether a stream has been opened since the last round of probes started.
     has_opened: bool,
 }
@@ -37,7 +37,7 @@ impl StreamTracker {
     /// Counts a new stream as open.
     pub(crate) fn track_stream(&self) -> StreamGuard {
         self.0.send_modify(|streams| {
-            streams.open += 1;
+            streams.open_count += 1;
             streams.has_opened = true;
         });
         StreamGuard(self.clone())
@@ -45,13 +45,13 @@ impl StreamTracker {
 
     /// Returns whether any stream is open.
     pub(crate) fn has_streams(&self) -> bool {
-        self.0.borrow().open > 0
+        self.0.borrow().open_count > 0
     }
 
     /// Waits until the peer has exited: its last stream has closed, and `is_refused` reports that a
     /// test connection (a probe) was refused. The probes after one disconnection take at most
     /// `timeout` in total. Each disconnection is reported at most once.
-    pub(crate) async fn wait_for_exit<F>(&self, timeout: Duration, refuses: &impl Fn() -> F)
+    pub(crate) async fn wait_for_exit<F>(&self, timeout: Duration, is_refused: &impl Fn() -> F)
     where
         F: Future<Output = bool>,
     {
@@ -60,7 +60,7 @@ impl StreamTracker {
             while !self.take_disconnection() {
                 changes.changed().await.expect("this value holds a sender");
             }
-            if time::timeout(timeout, self.probe(refuses)).await == Ok(true) {
+            if time::timeout(timeout, self.probe(is_refused)).await == Ok(true) {
                 return;
             }
         }
@@ -69,21 +69,21 @@ impl StreamTracker {
     /// Returns true once for each time that all streams have closed.
     fn take_disconnection(&self) -> bool {
         self.0.send_if_modified(|streams| {
-            streams.open == 0 && std::mem::take(&mut streams.has_opened)
+            streams.open_count == 0 && std::mem::take(&mut streams.has_opened)
         })
     }
 
     /// Returns whether the peer refuses a connection before a new stream is opened.
-    async fn probe<F>(&self, refuses: &impl Fn() -> F) -> bool
+    async fn probe<F>(&self, is_refused: &impl Fn() -> F) -> bool
     where
         F: Future<Output = bool>,
     {
         for _ in 0..=RETRIES_MAX {
-            let has_refused = refuses().await;
+            let was_refused = is_refused().await;
             if self.0.borrow().has_opened {
                 return false;
             }
-            if has_refused {
+            if was_refused {
                 return true;
             }
             time::sleep(RETRY_DELAY).await;
@@ -94,7 +94,7 @@ impl StreamTracker {
 
 impl Drop for StreamGuard {
     fn drop(&mut self) {
-        self.0.0.send_modify(|streams| streams.open -= 1);
+        self.0.0.send_modify(|streams| streams.open_count -= 1);
     }
 }
 

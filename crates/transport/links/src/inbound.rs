@@ -87,7 +87,7 @@ mod tests {
     use super::ConnectionSource::{Address, Certified, UnixSocket};
 
     #[tokio::test]
-    async fn a_caller_needs_a_certificate_or_the_registered_host() {
+    async fn a_source_is_trusted_only_with_a_certificate_or_from_the_peer_url_host() {
         let from = |address: &str| Address(address.parse().unwrap());
         for (source, url, is_trusted) in [
             (Certified, "https://192.0.2.1:2380", true),

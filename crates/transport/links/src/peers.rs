@@ -176,7 +176,7 @@ impl<D: Dialer> PeerTable<D> {
 
     /// See [`transport::Transport::connected`].
     pub fn connected(&self, peer: NodeId) -> Option<Duration> {
-        self.get(peer)?.link.connected()
+        self.get(peer)?.link.connected_for()
     }
 
     /// See [`transport::Transport::is_inbound_only`].
@@ -191,7 +191,7 @@ impl<D: Dialer> PeerTable<D> {
     /// each lane, indexed by `Lane as usize`. These streams end when a newer connection replaces
     /// this one, or when the peer is removed or changes its URLs. Returns `None` unless the caller
     /// is a listed peer and `source` is trusted.
-    pub async fn offer_inbound(
+    pub async fn register_inbound(
         &self,
         from: NodeId,
         source: ConnectionSource,
@@ -218,8 +218,8 @@ impl<D: Dialer> PeerTable<D> {
                 Some(remote) if remote.link.peer == *peer => remote,
                 replaced => {
                     let remote = self.start_peer(peer.clone(), replaced.as_deref());
-                    let working = replaced.filter(|previous| previous.link.is_dialed());
-                    maps.old_urls.extend(working.map(|previous| (peer.id, previous)));
+                    let still_connected = replaced.filter(|previous| previous.link.is_dialed());
+                    maps.old_urls.extend(still_connected.map(|previous| (peer.id, previous)));
                     remote
                 }
             };

@@ -141,11 +141,11 @@ impl Stream for QueueReader {
 impl LaneQueueState {
     fn take_batch(&mut self) -> Vec<Bytes> {
         let mut bytes = 0;
-        let fitting = self.frames.iter().take(BATCH_FRAMES_MAX).take_while(|frame| {
+        let frames_that_fit = self.frames.iter().take(BATCH_FRAMES_MAX).take_while(|frame| {
             bytes += frame.len();
             bytes <= BATCH_BYTES_MAX
         });
-        let count = fitting.count().max(1);
+        let count = frames_that_fit.count().max(1);
         let batch: Vec<Bytes> = self.frames.drain(..count).collect();
         self.bytes -= batch.iter().map(Bytes::len).sum::<usize>();
         batch

@@ -50,18 +50,18 @@ mod tests {
     }
 
     #[test]
-    fn each_change_is_reported_once() {
+    fn a_repeated_rejection_is_reported_only_once() {
         let mut rejected = RejectedPeers::default();
-        let foreign = Err(HelloRejection::ClusterMismatch);
+        let cluster_mismatch = Err(HelloRejection::ClusterMismatch);
         assert!(!rejected.record(&caller(1, 2), Ok(())), "there is no earlier rejection");
         for caller in [caller(9, 2), caller(9, 3), caller(8, 2)] {
-            assert!(rejected.record(&caller, foreign));
-            assert!(!rejected.record(&caller, foreign));
+            assert!(rejected.record(&caller, cluster_mismatch));
+            assert!(!rejected.record(&caller, cluster_mismatch));
         }
         assert!(rejected.record(&caller(9, 2), Err(HelloRejection::Removed)), "the reason changed");
         assert!(rejected.record(&caller(9, 2), Ok(())));
         assert!(!rejected.record(&caller(9, 2), Ok(())));
-        assert!(rejected.record(&caller(9, 2), foreign), "admission resets the entry");
+        assert!(rejected.record(&caller(9, 2), cluster_mismatch), "admission resets the entry");
     }
 
     #[test]

@@ -31,7 +31,7 @@ pub struct RemotePeer<D: Dialer> {
     /// The state that the tasks share.
     pub link: Arc<PeerLink<D>>,
     tasks: Mutex<JoinSet<()>>,
-    created: Instant,
+    created_at: Instant,
 }
 
 /// The state that a peer's tasks share. They hold this instead of the [`RemotePeer`], which owns
@@ -49,7 +49,7 @@ pub struct PeerLink<D: Dialer> {
     inbound_queues: [Arc<LaneQueue>; Lane::ALL.len()],
     routes: Mutex<LaneRoutes>,
     /// The number of failed attempts, which selects the URL for the next one.
-    next_url: AtomicUsize,
+    next_url_index: AtomicUsize,
     backoff: DialBackoff,
     streams: StreamTracker,
     connection_state: watch::Sender<D::ConnectionState>,
@@ -83,20 +83,20 @@ impl<D: Dialer> RemotePeer<D> {
             inbound_queues: Lane::ALL.map(|_| Arc::new(LaneQueue::new(Arc::clone(&meter)))),
             meter,
             routes: Mutex::default(),
-            next_url: AtomicUsize::new(0),
+            next_url_index: AtomicUsize::new(0),
             backoff: DialBackoff::default(),
             streams: previous.map(|previous| previous.link.streams.clone()).unwrap_or_default(),
             connection_state: watch::Sender::default(),
             call_permits: Arc::new(Semaphore::new(CALLS_MAX)),
             is_sending_snapshot: AtomicBool::new(false),
         });
-        Self { link, tasks: Mutex::default(), created: Instant::now() }
+        Self { link, tasks: Mutex::default(), created_at: Instant::now() }
     }
 
     /// Returns whether the peer has no open stream, although it has had enough time to open one.
     pub(crate) fn is_abandoned(&self) -> bool {
         !self.link.streams.has_streams()
-            && self.created.elapsed() >= self.link.local.options.connect_timeout
+            && self.created_at.elapsed() >= self.link.local.options.connect_timeout
     }
 
     /// Spawns a task for this peer. The task is aborted when this [`RemotePeer`] is dropped.
@@ -148,7 +148,7 @@ impl<D: Dialer> Drop for RemotePeer<D> {
 
 impl<D: Dialer> PeerLink<D> {
     /// Returns how long the heartbeat and append lanes, which Raft needs, have both been connected.
-    pub fn connected(&self) -> Option<Duration> {
+    pub fn connected_for(&self) -> Option<Duration> {
         self.routes.lock().connected_since().map(|since| since.elapsed())
     }
 
@@ -181,7 +181,7 @@ impl<D: Dialer> PeerLink<D> {
     /// Returns whether dialing fails although the peer has connected to this member, whether or not
     /// that connection is trusted.
     pub(crate) fn is_inbound_only(&self) -> bool {
-        self.is_dial_failing() && (self.streams.has_streams() || self.connected().is_some())
+        self.is_dial_failing() && (self.streams.has_streams() || self.connected_for().is_some())
     }
 
     /// Queues a frame. Returns `false` if it is dropped.
@@ -263,12 +263,12 @@ impl<D: Dialer> PeerLink<D> {
     /// Calls [`Sink::peer_down`](transport::Sink::peer_down) whenever the last tracked stream has
     /// closed and the peer refuses connections. `is_refused` must try all of the peer's URLs, and
     /// return whether every one refused the connection. Never returns.
-    pub async fn watch_for_exit<F>(&self, refuses: impl Fn() -> F)
+    pub async fn watch_for_exit<F>(&self, is_refused: impl Fn() -> F)
     where
         F: Future<Output = bool>,
     {
         loop {
-            self.streams.wait_for_exit(self.local.options.connect_timeout, &refuses).await;
+            self.streams.wait_for_exit(self.local.options.connect_timeout, &is_refused).await;
             self.local.sink.peer_down(self.peer.id);
             info!("peer-id" = %self.peer.id, "peer is disconnected and refuses connections");
         }
@@ -277,14 +277,14 @@ impl<D: Dialer> PeerLink<D> {
     /// Returns the URL for the next connection attempt, or `None` if the peer has no URL.
     pub fn url(&self) -> Option<&str> {
         let urls = &self.peer.urls;
-        let failures = self.next_url.load(Ordering::Relaxed);
+        let failures = self.next_url_index.load(Ordering::Relaxed);
         // `max` prevents a division by zero if the peer has no URL.
         urls.get(failures % urls.len().max(1)).map(String::as_str)
     }
 
     /// Selects the peer's next URL for the next attempt.
     pub fn try_next_url(&self) {
-        self.next_url.fetch_add(1, Ordering::Relaxed);
+        self.next_url_index.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Runs `connect` as a connection attempt, with at most one attempt at a time. If it fails, all

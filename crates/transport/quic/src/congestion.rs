@@ -16,7 +16,7 @@ use quinn_proto::RttEstimator;
 
 /// The minimum round-trip time at which a peer counts as distant. Round trips within a city are
 /// shorter, even with queuing, and those between cities are longer.
-const FAR_RTT: Duration = Duration::from_millis(10);
+const DISTANT_RTT_MIN: Duration = Duration::from_millis(10);
 
 /// The cap on BBR's congestion window, in bytes: 32 ms at 1 Gbit/s. `quinn`'s BBR grows its window
 /// without limit as long as the sender does not fill it, and a member rarely has enough data to
@@ -44,7 +44,7 @@ impl ControllerFactory for CubicOrBbrFactory {
         Box::new(CubicOrBbr {
             cubic: Cubic::new(Arc::clone(&self.cubic), now, current_mtu),
             bbr: Bbr::new(Arc::clone(&self.bbr), current_mtu),
-            is_far: false,
+            is_distant: false,
         })
     }
 }
@@ -57,12 +57,12 @@ struct CubicOrBbr {
     bbr: Bbr,
     /// Whether the minimum round-trip time so far is at least [`DISTANT_RTT_MIN`]. A single slow
     /// round trip proves nothing, because queuing or a busy CPU can cause it.
-    is_far: bool,
+    is_distant: bool,
 }
 
 impl CubicOrBbr {
-    fn window_of(&self, is_far: bool) -> u64 {
-        if is_far { self.bbr.window().min(BBR_WINDOW_BYTES_MAX) } else { self.cubic.window() }
+    fn window_of(&self, is_distant: bool) -> u64 {
+        if is_distant { self.bbr.window().min(BBR_WINDOW_BYTES_MAX) } else { self.cubic.window() }
     }
 }
 
@@ -80,7 +80,7 @@ impl Controller for CubicOrBbr {
         app_limited: bool,
         rtt: &RttEstimator,
     ) {
-        self.is_far = rtt.min() >= FAR_RTT;
+        self.is_distant = rtt.min() >= DISTANT_RTT_MIN;
         self.cubic.on_ack(now, sent, bytes, app_limited, rtt);
         self.bbr.on_ack(now, sent, bytes, app_limited, rtt);
     }
@@ -113,7 +113,7 @@ impl Controller for CubicOrBbr {
     }
 
     fn window(&self) -> u64 {
-        self.window_of(self.is_far)
+        self.window_of(self.is_distant)
     }
 
     fn clone_box(&self) -> Box<dyn Controller> {

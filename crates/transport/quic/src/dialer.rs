@@ -39,7 +39,7 @@ pub(crate) type QuicLink = links::PeerLink<QuicDialer>;
 pub(crate) enum QuicLinkState {
     /// The first attempt has not finished yet.
     #[default]
-    Untried,
+    FirstAttemptPending,
     /// The latest attempt failed, or the connection was lost.
     Closed,
     /// The peer is connected.

@@ -176,7 +176,8 @@ impl Disconnection {
 /// attempt has not finished, waits for it.
 pub(crate) async fn current_connection(link: &QuicLink) -> Option<Connection> {
     let mut changes = link.watch_connection_state();
-    let first_result = changes.wait_for(|state| !matches!(state, QuicLinkState::Untried)).await;
+    let first_result =
+        changes.wait_for(|state| !matches!(state, QuicLinkState::FirstAttemptPending)).await;
     match first_result.as_deref() {
         Ok(QuicLinkState::Open { connection, .. }) => Some(connection.clone()),
         _ => None,

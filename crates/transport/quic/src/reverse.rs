@@ -23,7 +23,7 @@ use crate::wire::{self, StreamFailure};
 
 /// The delay before registering the connection as a fallback again. Registration fails while the
 /// peer is not in the peer list or not trusted, and ends when the peer's URLs change.
-const OFFER_RETRY_DELAY: Duration = Duration::from_secs(1);
+const REGISTER_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Registers an accepted connection as a fallback route for frames to the peer `to`. Runs until the
 /// task is dropped.
@@ -38,7 +38,7 @@ pub(crate) async fn send(
             Some(_) => ConnectionSource::Certified,
             None => ConnectionSource::Address(connection.remote_address().ip()),
         };
-        if let Some((_inbound, frames)) = peers.offer_inbound(to, source).await {
+        if let Some((_inbound, frames)) = peers.register_inbound(to, source).await {
             // Errors can be ignored: if the connection is lost, the task that serves the connection
             // handles that, and aborts this task.
             join_all(
@@ -46,7 +46,7 @@ pub(crate) async fn send(
             )
             .await;
         }
-        sleep(OFFER_RETRY_DELAY).await;
+        sleep(REGISTER_RETRY_DELAY).await;
     }
 }
 

@@ -207,10 +207,13 @@ impl QuicServer {
 
     /// Checks that the client's certificate is valid for the address that it connects from.
     async fn check_certificate(&self, connection: &Connection) -> Result<(), tls::Refused> {
-        let presented = connection.peer_identity().filter(|_| self.checks_addresses);
-        let presented = presented
-            .and_then(|presented| presented.downcast::<Vec<CertificateDer<'static>>>().ok());
-        let Some(certificate) = presented.as_ref().and_then(|presented| presented.first()) else {
+        let certificate_chain = connection.peer_identity().filter(|_| self.checks_addresses);
+        let certificate_chain = certificate_chain.and_then(|certificate_chain| {
+            certificate_chain.downcast::<Vec<CertificateDer<'static>>>().ok()
+        });
+        let Some(certificate) =
+            certificate_chain.as_ref().and_then(|certificate_chain| certificate_chain.first())
+        else {
             return Ok(());
         };
         let from = connection.remote_address().ip();
@@ -273,7 +276,7 @@ impl QuicServer {
         let mut streams: JoinSet<Result<(), StreamFailure>> = JoinSet::new();
         streams.spawn(reverse::send(Arc::clone(&self.peers), connection.clone(), from));
         loop {
-            let opened = tokio::select! {
+            let new_stream = tokio::select! {
                 lane = connection.accept_uni() => {
                     MemberStream::Lane(lane.map_err(connection_lost)?)
                 }
@@ -293,7 +296,7 @@ impl QuicServer {
                     continue;
                 }
             };
-            match opened {
+            match new_stream {
                 MemberStream::Lane(mut stream) => {
                     let lane = wire::read_kind(&mut stream).await?;
                     let lane =

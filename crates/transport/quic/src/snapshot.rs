@@ -65,8 +65,8 @@ async fn upload(
     response.unwrap_or_else(timed_out)
 }
 
-fn interrupted(why: impl ToString) -> TransferError {
-    TransferError::Interrupted(why.to_string())
+fn interrupted(reason: impl ToString) -> TransferError {
+    TransferError::Interrupted(reason.to_string())
 }
 
 async fn read_response(recv: &mut RecvStream) -> Result<(), TransferError> {

@@ -170,18 +170,18 @@ pub(crate) fn read_hello_ack(mut record: Bytes) -> Result<u64, StreamFailure> {
 /// Encodes a batch of frames as records.
 pub(crate) fn write_batch(frames: Vec<Bytes>) -> Vec<Bytes> {
     let mut chunks = Vec::new();
-    let mut copied = BytesMut::new();
+    let mut copy_buffer = BytesMut::new();
     for frame in frames {
         if frame.len() <= COPIED_BYTES_MAX {
-            put_record(&mut copied, &frame);
+            put_record(&mut copy_buffer, &frame);
             continue;
         }
         // Append the length prefix to the copied frames, so that it needs no chunk of its own.
-        put_length(&mut copied, frame.len());
-        chunks.extend([copied.split().freeze(), frame]);
+        put_length(&mut copy_buffer, frame.len());
+        chunks.extend([copy_buffer.split().freeze(), frame]);
     }
-    if !copied.is_empty() {
-        chunks.push(copied.freeze());
+    if !copy_buffer.is_empty() {
+        chunks.push(copy_buffer.freeze());
     }
     chunks
 }
@@ -310,7 +310,7 @@ impl RecordDecoder {
             self.partial.extend_from_slice(&chunk.split_to(missing.min(chunk.len())));
             if self
                 .peek_length(&self.partial)?
-                .is_some_and(|l| self.partial.len() == LENGTH_BYTES + l)
+                .is_some_and(|length| self.partial.len() == LENGTH_BYTES + length)
             {
                 let mut record = self.partial.split().freeze();
                 record.advance(LENGTH_BYTES);

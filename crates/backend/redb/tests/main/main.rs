@@ -72,12 +72,12 @@ mod full_disks {
         assert_records_exist(&*disk.open(&open), 1200);
     }
 
-    home::full_disks!(open; a_replacement_without_room_leaves_the_old_content);
+    home::full_disks!(open; a_replacement_on_a_full_disk_keeps_the_old_data);
 }
 
 /// The power fails while the engine writes, syncs and replaces.
 mod power_cuts {
-    home::power_cuts!(crate::open_small, may_refuse: false);
+    home::power_cuts!(crate::open_small, may_fail_to_open: false);
 }
 
 /// Runs the conformance suite with a cache so small that dirty pages are constantly written out.

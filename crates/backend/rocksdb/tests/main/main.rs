@@ -20,7 +20,7 @@ mod crashes {
     use crate::open_small;
 
     home::killed_processes!(open_small);
-    home::power_cuts!(open_small, may_refuse: false);
+    home::power_cuts!(open_small, may_fail_to_open: false);
 }
 
 /// Tests on a real full disk: a small tmpfs, if the test is allowed to mount one.

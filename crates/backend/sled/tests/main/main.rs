@@ -19,7 +19,7 @@ mod crashes {
     use crate::open_small;
 
     home::killed_processes!(open_small);
-    home::power_cuts!(open_small, may_refuse: true);
+    home::power_cuts!(open_small, may_fail_to_open: true);
 }
 
 /// Tests on a real full disk: a small tmpfs, if the test is allowed to mount one.

@@ -107,12 +107,12 @@ pub struct SampledMember {
     #[serde(skip)]
     pub(super) shares_name: bool,
     #[serde(skip)]
-    pub(super) contact: Option<MemberClient>,
+    pub(super) member_client: Option<MemberClient>,
     #[serde(skip)]
     pub(super) metrics: Option<ScrapedMetrics>,
     /// Lower and upper bounds on how far the member's clock is ahead of the local clock.
     #[serde(skip)]
-    pub(super) clock_ms: Option<RangeInclusive<i64>>,
+    pub(super) clock_offset_ms: Option<RangeInclusive<i64>>,
 }
 
 /// Whether a member responds to status requests.
@@ -327,7 +327,7 @@ impl SampledMember {
     }
 
     async fn resample(&self, access: &ClusterAccess) -> Self {
-        let Some(member_client) = self.contact.clone() else { return self.clone() };
+        let Some(member_client) = self.member_client.clone() else { return self.clone() };
         let result = access.sample(member_client).await.and_then(|sample| {
             let is_same_member = sample.status.header.unwrap_or_default().member_id == self.id.0;
             let reason = "its endpoint leads to several members";
@@ -350,25 +350,20 @@ impl SampledMember {
             is_learner: self.is_learner,
             ..Self::default()
         };
-        let EndpointSample {
-            member_client: contact,
-            status,
-            latency,
-            metrics,
-            clock_offset_ms: clock_ms,
-        } = match result {
-            Ok(sample) => sample,
-            // A member publishes its client URLs only after it has joined.
-            Err(_) if self.client_urls.is_empty() => {
-                return Self { state: MemberState::Unstarted, ..listed };
-            }
-            Err(SampleError::Inconclusive(reason)) => {
-                return Self { problem: Some(reason), ..listed };
-            }
-            Err(SampleError::Down(reason)) => {
-                return Self { state: MemberState::Down, problem: Some(reason), ..listed };
-            }
-        };
+        let EndpointSample { member_client, status, latency, metrics, clock_offset_ms } =
+            match result {
+                Ok(sample) => sample,
+                // A member publishes its client URLs only after it has joined.
+                Err(_) if self.client_urls.is_empty() => {
+                    return Self { state: MemberState::Unstarted, ..listed };
+                }
+                Err(SampleError::Inconclusive(reason)) => {
+                    return Self { problem: Some(reason), ..listed };
+                }
+                Err(SampleError::Down(reason)) => {
+                    return Self { state: MemberState::Down, problem: Some(reason), ..listed };
+                }
+            };
         let (counters_problem, metrics) =
             (metrics.as_ref().err().map(ToString::to_string), metrics.ok());
         let implementation = metrics.as_ref().map(|metrics| {
@@ -376,16 +371,16 @@ impl SampledMember {
         });
         Self {
             state: MemberState::Up,
-            endpoint: contact.endpoint.clone(),
+            endpoint: member_client.endpoint.clone(),
             program: implementation,
             release: metrics.as_ref().and_then(ScrapedMetrics::release),
             response_ms: Some(latency.as_secs_f64() * 1e3),
             status: Some(MemberStatus::from_response(status, metrics.as_ref())),
             counters: metrics.as_ref().map(ScrapedMetrics::counters),
             counters_problem,
-            contact: Some(contact),
+            member_client: Some(member_client),
             metrics,
-            clock_ms,
+            clock_offset_ms,
             ..listed
         }
     }

@@ -87,7 +87,7 @@ impl Evidence {
     /// Returns the uptime of a member's process, measured on the member's own clock.
     pub(super) fn uptime_s(&self, member: &SampledMember) -> Option<f64> {
         let start_s = member.metrics.as_ref()?.value("process_start_time_seconds")?;
-        let ahead_ms = member.clock_ms.as_ref().map_or(0, |ahead| *ahead.start());
+        let ahead_ms = member.clock_offset_ms.as_ref().map_or(0, |ahead| *ahead.start());
         Some(((self.latest.time_ms + ahead_ms) as f64 / 1e3 - start_s).max(0.0))
     }
 

@@ -182,7 +182,7 @@ fn best_serving_member(sample: &ClusterSample) -> Option<(&SampledMember, &Clien
     let (member, _) = voters.min_by_key(|(member, status)| {
         (status.leader.is_none(), member.is_diverting(), member.lag)
     })?;
-    Some((member, &member.contact.as_ref()?.client))
+    Some((member, &member.member_client.as_ref()?.client))
 }
 
 /// Returns a client for a member that runs etcdd, or else for one whose implementation is unknown.
@@ -190,7 +190,7 @@ fn etcdd_client(sample: &ClusterSample) -> Option<&Client> {
     let candidates =
         sample.running_members().filter(|(member, _)| member.program != Some(Implementation::Etcd));
     let (member, _) = candidates.min_by_key(|(member, _)| member.program.is_none())?;
-    Some(&member.contact.as_ref()?.client)
+    Some(&member.member_client.as_ref()?.client)
 }
 
 /// Sends the same linearizable read as `etcdctl endpoint health`. A permission error counts as
@@ -242,7 +242,7 @@ async fn fetch_hashes(
     let revision = common_revision(first_sample, latest);
     let (mut ids, mut requests) = (Vec::new(), Vec::new());
     for member in &latest.members {
-        if let Some(member_client) = member.contact.as_ref().filter(|_| member.can_serve()) {
+        if let Some(member_client) = member.member_client.as_ref().filter(|_| member.can_serve()) {
             ids.push(member.id);
             requests.push(fetch_hash(&member_client.client, revision));
         }

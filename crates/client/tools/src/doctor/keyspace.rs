@@ -112,7 +112,7 @@ async fn measure_client_rates(
     let mut monitor = TrafficMonitor::new(TopOptions::new(request));
     let to_query_error = |error: TopError| QueryError::other(error);
     for member in &sample.members {
-        if let Some(member_client) = &member.contact {
+        if let Some(member_client) = &member.member_client {
             monitor
                 .add(&member.label(), member_client.client.clone())
                 .await

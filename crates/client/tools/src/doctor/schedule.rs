@@ -66,6 +66,6 @@ async fn member_problems(
 ) -> Option<(MemberId, Result<Vec<BackupProblem>, QueryError>)> {
     let metrics = member.metrics.as_ref()?;
     BackupProblemKind::ALL.into_iter().find(|reason| has_backup_problem(metrics, *reason))?;
-    let response = member.contact.as_ref()?.client.backup_facts(Default::default()).await;
+    let response = member.member_client.as_ref()?.client.backup_facts(Default::default()).await;
     Some((member.id, response.map(|response| response.problems).map_err(QueryError::Client)))
 }

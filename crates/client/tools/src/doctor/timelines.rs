@@ -96,7 +96,7 @@ async fn fetch_conflicts(
     member: &SampledMember,
 ) -> Option<(MemberId, Result<Vec<TimelineStatus>, QueryError>)> {
     member.metrics.as_ref()?.value("etcdd_timeline_conflicts").filter(|count| *count > 0.0)?;
-    let status = member.contact.as_ref()?.client.autopilot_status(Default::default()).await;
+    let status = member.member_client.as_ref()?.client.autopilot_status(Default::default()).await;
     let sides = status.map(|status| status.timeline.into_iter().chain(status.conflicts).collect());
     Some((member.id, sides.map_err(QueryError::Client)))
 }

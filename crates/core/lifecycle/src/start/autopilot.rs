@@ -3,7 +3,7 @@
 //!
 //! In each *discovery round*, the member queries the other machines, and then decides whether to
 //! bootstrap, join or restore a cluster. The rules are in [`discovery`](crate::discovery). A
-//! [`RepairNote`] is a marker file that an earlier run has left. To *set aside* the member's files
+//! [`RepairMarker`] is a marker file that an earlier run has left. To *set aside* the member's files
 //! is to move them out of the way, so that it starts empty.
 
 use alloc::string::String;
@@ -17,7 +17,7 @@ use tracing::info;
 use super::{Lifecycle, StartDecision, StartStage, exit};
 use crate::discovery::{DataDirState, DiscoveryRound, JoinDecision};
 use crate::effect::{Effect, ExitAction, SetAsideReason, StartRefusal};
-use crate::facts::{DataDirContents, MemberView, RepairNote};
+use crate::facts::{DataDirContents, MemberView, RepairMarker};
 use crate::wait::WaitReason;
 
 /// The delay between discovery rounds. It is shorter than an election, so it barely delays a
@@ -39,8 +39,8 @@ impl Lifecycle {
     pub(super) fn needs_discovery(&self, contents: &DataDirContents) -> bool {
         self.flags.autopilot
             && contents.has_log
-            && !matches!(contents.note, Some((RepairNote::Forked, _)))
-            && (contents.note.is_some() || !contents.has_engine)
+            && !matches!(contents.repair_marker, Some((RepairMarker::Forked, _)))
+            && (contents.repair_marker.is_some() || !contents.has_engine)
     }
 
     /// Returns the first effects for a member without data.
@@ -83,13 +83,13 @@ impl Lifecycle {
             ));
         }
         let (dir_state, note) =
-            (self.dir_state(), self.contents.note.as_ref().map(|(note, _)| *note));
+            (self.dir_state(), self.contents.repair_marker.as_ref().map(|(note, _)| *note));
         Ok(match round.decide(dir_state) {
             JoinDecision::Continue => return self.on_inspected(self.contents.clone()),
             // Do not wait, because the cluster may need this member for its quorum. If the repair
             // fails, the member falls back to its old engine.
             JoinDecision::Wait(_)
-                if note == Some(RepairNote::Damaged) && dir_state != DataDirState::Engine =>
+                if note == Some(RepairMarker::Damaged) && dir_state != DataDirState::Engine =>
             {
                 return self.on_inspected(self.contents.clone());
             }
@@ -104,7 +104,7 @@ impl Lifecycle {
             // This member was wiped, and `--force-new-cluster` on another member removed it before
             // it had received any data.
             JoinDecision::ExitAsRemoved
-                if note == Some(RepairNote::Outdated) && round.has_missed_recovery() =>
+                if note == Some(RepairMarker::Outdated) && round.has_missed_recovery() =>
             {
                 self.set_aside(SetAsideReason::Replaced)
             }

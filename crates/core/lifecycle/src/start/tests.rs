@@ -15,7 +15,7 @@ use super::Lifecycle;
 use crate::peer_versions::{ConversionPeers, ProbeOutcome, ProbedPeer};
 use crate::{
     ConversionStatus, DataDirContents, DataDirKind, Effect, Event, ExitAction, FailureCause,
-    InitialCluster, Membership, RepairNote, StartFlags, StartRefusal, StopReason, WaitReason,
+    InitialCluster, Membership, RepairMarker, StartFlags, StartRefusal, StopReason, WaitReason,
 };
 
 const IDENTITY: Identity = Identity { node: NodeId(1), cluster: ClusterId(7) };
@@ -75,14 +75,14 @@ fn the_directory_and_the_flags_decide_the_first_step() {
         (true, false, None, repairing, Effect::OpenEngine),
         (false, true, None, plain, refused(StartRefusal::EngineMissing)),
         (false, true, None, repairing, Effect::Repair),
-        (true, true, with_note(RepairNote::Outdated), plain, outdated.clone()),
-        (true, true, with_note(RepairNote::Outdated), forced, Effect::Open),
-        (false, true, with_note(RepairNote::Outdated), forced, outdated),
-        (true, true, with_note(RepairNote::Damaged), plain, Effect::Open),
-        (true, true, with_note(RepairNote::Damaged), repairing, Effect::Repair),
-        (true, true, with_note(RepairNote::PeersAreEtcddOnly), plain, Effect::Repair),
+        (true, true, with_note(RepairMarker::Outdated), plain, outdated.clone()),
+        (true, true, with_note(RepairMarker::Outdated), forced, Effect::Open),
+        (false, true, with_note(RepairMarker::Outdated), forced, outdated),
+        (true, true, with_note(RepairMarker::Damaged), plain, Effect::Open),
+        (true, true, with_note(RepairMarker::Damaged), repairing, Effect::Repair),
+        (true, true, with_note(RepairMarker::PeersAreEtcddOnly), plain, Effect::Repair),
     ] {
-        let contents = DataDirContents { has_engine, has_log, note };
+        let contents = DataDirContents { has_engine, has_log, repair_marker: note };
         let effect = inspected(flags, DataDirKind::Etcdd(contents.clone())).1;
         assert_eq!(effect, expected, "{contents:?} with {flags:?}");
     }
@@ -206,18 +206,18 @@ fn only_a_repairable_failure_leaves_a_repair_note() {
     let foreign = StopReason::ForeignHistory { leader: NodeId(2), committed, seen };
     for (cause, flags, note, next) in [
         (FailureCause::Damage, plain, None, ExitAction::Fail),
-        (FailureCause::Damage, repairing, Some(RepairNote::Damaged), ExitAction::Repair),
-        (stopped(wiped), plain, Some(RepairNote::Outdated), ExitAction::Fail),
+        (FailureCause::Damage, repairing, Some(RepairMarker::Damaged), ExitAction::Repair),
+        (stopped(wiped), plain, Some(RepairMarker::Outdated), ExitAction::Fail),
         (stopped(foreign), repairing, None, ExitAction::Fail),
         (
             stopped(StopReason::LeftOpen),
             plain,
-            Some(RepairNote::PeersAreEtcddOnly),
+            Some(RepairMarker::PeersAreEtcddOnly),
             ExitAction::Repair,
         ),
         (stopped(StopReason::Removed), plain, None, ExitAction::Succeed),
     ] {
-        let contents = DataDirContents { has_engine: true, has_log: true, note: None };
+        let contents = DataDirContents { has_engine: true, has_log: true, repair_marker: None };
         let mut machine = inspected(flags, DataDirKind::Etcdd(contents)).0;
         let mut effect = machine.next(Event::Failed(cause));
         if let Some(note) = note {

@@ -44,7 +44,7 @@ fn work_is_taken_in_order_with_its_owner() {
 }
 
 #[test]
-fn only_offered_work_is_bounded() {
+fn offer_respects_the_length_limit_but_post_does_not() {
     let queue = queue();
     assert!(queue.offer(1, 2).is_ok());
     assert!(queue.offer(2, 2).is_ok());
@@ -74,7 +74,9 @@ fn a_due_deadline_returns_the_owner_without_work() {
 
 /// Spawns a worker thread that serves the queue until it is closed. After each batch, the thread
 /// reports the total number of items done.
-fn serve(queue: &Arc<BlockingQueue<Recorder>>) -> (thread::JoinHandle<()>, mpsc::Receiver<usize>) {
+fn spawn_worker(
+    queue: &Arc<BlockingQueue<Recorder>>,
+) -> (thread::JoinHandle<()>, mpsc::Receiver<usize>) {
     let (progress_tx, progress) = mpsc::channel();
     let queue = Arc::clone(queue);
     let thread = thread::spawn(move || {
@@ -103,7 +105,7 @@ fn wait_idle(queue: &BlockingQueue<Recorder>) -> Recorder {
 fn a_sleeping_worker_is_woken_by_work_an_earlier_deadline_or_close() {
     let timeout = harness::WAIT_MAX;
     let queue = Arc::new(queue());
-    let (thread, progress) = serve(&queue);
+    let (thread, progress) = spawn_worker(&queue);
     queue.post(1);
     assert_eq!(progress.recv_timeout(timeout), Ok(1));
     let mut owner = wait_idle(&queue);
@@ -116,7 +118,7 @@ fn a_sleeping_worker_is_woken_by_work_an_earlier_deadline_or_close() {
 }
 
 #[test]
-fn an_aborted_queue_hands_out_no_more_work() {
+fn an_aborted_queue_yields_no_more_work() {
     let queue = queue();
     queue.post(1);
     let mut work = VecDeque::new();
@@ -132,7 +134,7 @@ fn an_aborted_queue_hands_out_no_more_work() {
 #[test]
 fn work_that_runs_inline_keeps_its_order() {
     let queue = Arc::new(queue());
-    let (thread, progress) = serve(&queue);
+    let (thread, progress) = spawn_worker(&queue);
     let add = |work| match queue.take_idle() {
         Some(mut owner) => {
             owner.done.push(work);
@@ -192,7 +194,7 @@ fn inline_work_does_not_overtake_the_workers_reports() {
     assert!(
         received.is_sorted(),
         "overtaken: {:?}",
-        received.windows(2).find(|two| two[0] > two[1])
+        received.windows(2).find(|pair| pair[0] > pair[1])
     );
 }
 

@@ -35,7 +35,7 @@ fn records() -> Vec<Record> {
     (0..3).map(record).collect()
 }
 
-fn stored(records: Vec<Record>) -> (Memory, Checkpoint) {
+fn store_in_journal(records: Vec<Record>) -> (Memory, Checkpoint) {
     let mut journal = Memory::default();
     let checkpoint =
         store(&mut journal, ID, &marker(), Box::new(VecRecords(records.into()))).unwrap();
@@ -44,8 +44,8 @@ fn stored(records: Vec<Record>) -> (Memory, Checkpoint) {
 
 /// Stores a checkpoint, applies `change` to its list of chunks, and returns a journal with the
 /// result.
-fn tampered(change: impl FnOnce(&mut Vec<Vec<u8>>)) -> (Memory, Checkpoint) {
-    let (mut journal, checkpoint) = stored(records());
+fn store_and_tamper(change: impl FnOnce(&mut Vec<Vec<u8>>)) -> (Memory, Checkpoint) {
+    let (mut journal, checkpoint) = store_in_journal(records());
     let chunk = |number| journal.piece(ID, number).unwrap().unwrap().to_vec();
     let mut chunks: Vec<Vec<u8>> = (0..checkpoint.pieces).map(chunk).collect();
     change(&mut chunks);
@@ -72,47 +72,52 @@ fn read_all((mut journal, checkpoint): (Memory, Checkpoint)) -> Result<Vec<Recor
 #[test]
 fn the_marker_and_the_records_round_trip() {
     for records in [vec![], records()] {
-        assert!(read_all(stored(records.clone())) == Ok(records));
+        assert!(read_all(store_in_journal(records.clone())) == Ok(records));
     }
 }
 
 #[test]
 fn no_chunk_exceeds_the_size_limit() {
-    tampered(|chunks| assert!(chunks.iter().all(|chunk| chunk.len() <= PIECE_BYTES_MAX)));
+    store_and_tamper(|chunks| assert!(chunks.iter().all(|chunk| chunk.len() <= PIECE_BYTES_MAX)));
 }
 
 #[test]
 fn the_error_identifies_a_missing_chunk() {
-    let error = read_all(tampered(|chunks| chunks.truncate(2))).err().unwrap();
+    let error = read_all(store_and_tamper(|chunks| chunks.truncate(2))).err().unwrap();
     assert!(error.contains("piece 2 is missing"), "{error}");
 }
 
 #[test]
 fn corrupt_and_reordered_chunks_are_detected() {
-    assert!(read_all(tampered(|chunks| chunks[2][100] ^= 1)).is_err());
-    assert!(read_all(tampered(|chunks| chunks.swap(2, 3))).is_err());
+    assert!(read_all(store_and_tamper(|chunks| chunks[2][100] ^= 1)).is_err());
+    assert!(read_all(store_and_tamper(|chunks| chunks.swap(2, 3))).is_err());
 }
 
 #[test]
 fn damage_anywhere_in_the_first_chunk_is_detected() {
-    let chunk = encode(&marker());
+    let chunk = encode_first_chunk(&marker());
     for offset in 0..chunk.len() {
         let mut damaged = chunk.clone();
         damaged[offset] ^= 1;
-        assert_eq!((decode(&damaged), decode(&chunk[..offset])), (None, None), "byte {offset}");
+        assert_eq!(
+            (decode_first_chunk(&damaged), decode_first_chunk(&chunk[..offset])),
+            (None, None),
+            "byte {offset}"
+        );
     }
 }
 
 #[test]
 fn chunks_of_a_different_log_position_are_rejected() {
-    let (mut journal, mut checkpoint) = stored(vec![]);
+    let (mut journal, mut checkpoint) = store_in_journal(vec![]);
     checkpoint.position.index = Index(91);
     let kind = read(&mut journal, checkpoint).err().map(|fault| fault.kind);
     assert_eq!(kind, Some(FaultKind::Damaged));
 }
 
 #[test]
-fn a_later_format_asks_for_an_upgrade() {
-    let error = read_all(tampered(|chunks| chunks[0][MAGIC.len()] = VERSION + 1)).err().unwrap();
+fn a_newer_format_is_rejected_with_an_upgrade_hint() {
+    let error =
+        read_all(store_and_tamper(|chunks| chunks[0][MAGIC.len()] = VERSION + 1)).err().unwrap();
     assert!(error.contains("upgrade this member"), "{error}");
 }

@@ -87,13 +87,13 @@ fn reordered_missing_and_duplicated_blocks_are_detected() {
     let (first, rest) = rest.split_at(block);
     let (second, rest) = rest.split_at(block);
     assert_eq!([magic, first, second, rest].concat(), content);
-    let wrong = [
+    let corrupted = [
         [magic, second, first, rest].concat(),
         [magic, first, rest].concat(),
         [magic, first, first, second, rest].concat(),
     ];
-    for wrong in wrong {
-        assert!(read(&wrong).is_err());
+    for corrupted in corrupted {
+        assert!(read(&corrupted).is_err());
     }
 }
 

@@ -89,7 +89,7 @@ fn a_received_snapshot_can_be_read() {
 }
 
 #[test]
-fn only_one_snapshot_is_kept_at_a_time() {
+fn only_one_snapshot_is_staged_at_a_time() {
     let (_temp_dir, spool) = spool();
     let first = spool.receive(&mut snapshot(&["a"]), &unlimited).expect("the snapshot is valid");
     assert!(spool.receive(&mut snapshot(&["b"]), &unlimited).is_err());
@@ -197,7 +197,7 @@ fn a_converted_snapshot_is_installed_like_a_received_one() {
 }
 
 #[test]
-fn a_conversion_that_fails_or_is_interrupted_leaves_nothing() {
+fn a_failed_or_interrupted_conversion_leaves_no_files() {
     let (temp_dir, spool) = spool();
     for (bytes, free_bytes, kind) in
         [(10_001, 20_000, io::ErrorKind::FileTooLarge), (50, 49, io::ErrorKind::StorageFull)]

@@ -2,7 +2,9 @@
 
 use units::HardState;
 
-use super::{Subject, contents, create_log, entries, hard_state, marker, open_log, store};
+use super::{
+    Subject, append_and_sync, create_log, entries, hard_state, marker, open_log, read_all_entries,
+};
 use crate::Fault;
 
 /// Synced entries survive a crash. Of the unsynced entries, only a prefix survives.
@@ -12,14 +14,14 @@ pub fn a_crash_leaves_a_prefix<S: Subject>(subject: impl Fn() -> S) {
     let mut end = 0;
     for round in 0..12 {
         let synced = entries(round + 1, end + 1, end + 5);
-        store(&mut *log, &synced, Some(hard_state(round + 1, end)));
-        let written = contents(&*log.reader());
+        append_and_sync(&mut *log, &synced, Some(hard_state(round + 1, end)));
+        let written = read_all_entries(&*log.reader());
         let unsynced = entries(round + 1, end + 6, end + 25);
         log.append(&unsynced, Some(hard_state(round + 1, end + 20))).expect("appends");
         subject.crash(log);
         let reopened = open_log(&subject);
         let all = [written.clone(), unsynced].concat();
-        let surviving = contents(&*reopened.log.reader());
+        let surviving = read_all_entries(&*reopened.log.reader());
         assert!(surviving.len() >= written.len(), "synced entries were lost in round {round}");
         assert_eq!(surviving, all[..surviving.len()], "not a prefix of the written entries");
         let states = [hard_state(round + 1, end), hard_state(round + 1, end + 20)];
@@ -36,13 +38,13 @@ pub fn a_crash_leaves_a_prefix<S: Subject>(subject: impl Fn() -> S) {
 pub fn hard_states_survive<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
     let mut log = create_log(&subject);
-    store(&mut *log, &[], Some(HardState { vote: None, ..hard_state(3, 0) }));
+    append_and_sync(&mut *log, &[], Some(HardState { vote: None, ..hard_state(3, 0) }));
     subject.crash(log);
     let mut reopened = open_log(&subject);
     assert_eq!(reopened.hard_state, HardState { vote: None, ..hard_state(3, 0) });
     reopened.log.append(&entries(3, 1, 9), Some(hard_state(3, 4))).expect("appends");
     reopened.log.append(&[], Some(hard_state(3, 9))).expect("appends");
-    store(&mut *reopened.log, &[], Some(hard_state(4, 9)));
+    append_and_sync(&mut *reopened.log, &[], Some(hard_state(4, 9)));
     subject.crash(reopened.log);
     let mut reopened = open_log(&subject);
     assert_eq!(reopened.hard_state, hard_state(4, 9));

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use units::{Entry, EntryKind, HardState, Index, Position, Term};
 
 use super::{
-    Subject, contents, create_log, entries, hard_state, marker, open_log, position, store,
+    Subject, append_and_sync, create_log, entries, hard_state, marker, open_log, position,
+    read_all_entries,
 };
 use crate::{Marker, TermRun};
 
@@ -15,16 +16,16 @@ use crate::{Marker, TermRun};
 pub fn a_new_log_is_empty<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
     for start in 0..3 {
-        let state = match start {
+        let opened = match start {
             0 => subject.create(super::IDENTITY).expect("failed to create the log"),
             _ => open_log(&subject),
         };
-        assert_eq!(state.hard_state, HardState::default());
-        assert_eq!(state.marker, Marker::default());
-        assert_eq!(state.runs, []);
-        assert_eq!(state.last, Position::default());
-        assert_eq!(state.repaired, None);
-        assert_eq!(state.log.reader().bounds(), (Index(1), Index(0)));
+        assert_eq!(opened.hard_state, HardState::default());
+        assert_eq!(opened.marker, Marker::default());
+        assert_eq!(opened.runs, []);
+        assert_eq!(opened.last, Position::default());
+        assert_eq!(opened.repaired, None);
+        assert_eq!(opened.log.reader().bounds(), (Index(1), Index(0)));
     }
     assert!(subject.create(super::IDENTITY).is_err(), "an existing log was overwritten");
 }
@@ -39,38 +40,38 @@ pub fn entries_are_found_again<S: Subject>(subject: impl Fn() -> S) {
         let appended = entries(1 + round / 5, round * 10 + 1, round * 10 + 10);
         log.append(&appended, None).expect("appends");
         expected.extend(appended);
-        assert_eq!(contents(&*reader), expected, "read before the sync");
+        assert_eq!(read_all_entries(&*reader), expected, "read before the sync");
         log.sync().expect("syncs");
-        assert_eq!(contents(&*reader), expected, "read after the sync");
+        assert_eq!(read_all_entries(&*reader), expected, "read after the sync");
     }
     drop((log, reader));
     let reopened = open_log(&subject);
     assert_eq!(reopened.last, position(4, 200));
     assert_eq!(reopened.repaired, None);
-    assert_eq!(contents(&*reopened.log.reader()), expected, "read after a restart");
+    assert_eq!(read_all_entries(&*reopened.log.reader()), expected, "read after a restart");
 }
 
 /// An append at an existing index truncates the log from there on, including synced entries.
 pub fn an_append_truncates<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
     let mut log = create_log(&subject);
-    store(&mut *log, &entries(1, 1, 20), None);
+    append_and_sync(&mut *log, &entries(1, 1, 20), None);
     log.append(&entries(2, 11, 30), None).expect("overwrites synced entries");
     log.append(&entries(3, 25, 26), None).expect("overwrites unsynced entries");
     let expected = [entries(1, 1, 10), entries(2, 11, 24), entries(3, 25, 26)].concat();
-    assert_eq!(contents(&*log.reader()), expected);
+    assert_eq!(read_all_entries(&*log.reader()), expected);
     log.sync().expect("syncs");
     log.append(&entries(4, 27, 27), None).expect("appends after a truncation");
     log.sync().expect("syncs");
     drop(log);
     let mut reopened = open_log(&subject);
     assert_eq!(reopened.last, position(4, 27));
-    assert_eq!(contents(&*reopened.log.reader()), [expected, entries(4, 27, 27)].concat());
+    assert_eq!(read_all_entries(&*reopened.log.reader()), [expected, entries(4, 27, 27)].concat());
     reopened.log.append(&entries(5, 1, 1), None).expect("overwrites all entries");
     reopened.log.sync().expect("syncs");
     drop(reopened);
     let reopened = open_log(&subject);
-    assert_eq!(contents(&*reopened.log.reader()), entries(5, 1, 1));
+    assert_eq!(read_all_entries(&*reopened.log.reader()), entries(5, 1, 1));
 }
 
 /// Entries of all kinds, and entries larger than any buffer, are read back unchanged.
@@ -79,7 +80,7 @@ pub fn big_entries_are_kept<S: Subject>(subject: impl Fn() -> S) {
     let mut log = create_log(&subject);
     let kinds = [EntryKind::Normal, EntryKind::ConfChange, EntryKind::ConfChangeV2];
     let sizes = [0, 1, 7, 8, 511, 512, 513, 4096, 65_537, 1 << 20, 3 << 20, 5, 0];
-    let big: Vec<Entry> = (0..)
+    let big_entries: Vec<Entry> = (0..)
         .zip(sizes)
         .map(|(nth, size)| Entry {
             kind: kinds[nth % kinds.len()],
@@ -88,16 +89,16 @@ pub fn big_entries_are_kept<S: Subject>(subject: impl Fn() -> S) {
             data: Bytes::from(vec![if nth % 2 == 0 { 0 } else { 0xa5 }; size]),
         })
         .collect();
-    for (nth, entry) in big.iter().enumerate() {
+    for (nth, entry) in big_entries.iter().enumerate() {
         log.append(core::slice::from_ref(entry), None).expect("appends");
         if nth % 3 == 0 {
             log.sync().expect("syncs");
         }
     }
     log.sync().expect("syncs");
-    assert_eq!(contents(&*log.reader()), big);
+    assert_eq!(read_all_entries(&*log.reader()), big_entries);
     drop(log);
-    assert_eq!(contents(&*open_log(&subject).log.reader()), big);
+    assert_eq!(read_all_entries(&*open_log(&subject).log.reader()), big_entries);
 }
 
 /// Opening a log returns the term of every readable entry.
@@ -106,7 +107,7 @@ pub fn terms_are_known_after_a_start<S: Subject>(subject: impl Fn() -> S) {
     let mut log = create_log(&subject);
     log.append(&entries(1, 1, 40), None).expect("appends");
     log.append(&entries(2, 41, 80), None).expect("appends");
-    store(&mut *log, &entries(5, 61, 120), Some(hard_state(5, 60)));
+    append_and_sync(&mut *log, &entries(5, 61, 120), Some(hard_state(5, 60)));
     drop(log);
     let runs = [(1, 1), (41, 2), (61, 5)]
         .map(|(first, term)| TermRun { first: Index(first), term: Term(term) });
@@ -119,7 +120,7 @@ pub fn terms_are_known_after_a_start<S: Subject>(subject: impl Fn() -> S) {
     assert!(first <= Index(51), "entries after the marker are kept");
     assert_eq!(reopened.last, position(5, 120));
     assert_eq!(last, Index(120));
-    for entry in contents(&*reopened.log.reader()) {
+    for entry in read_all_entries(&*reopened.log.reader()) {
         let run = reopened.runs.iter().rfind(|run| run.first <= entry.index);
         assert_eq!(run.map(|run| run.term), Some(entry.term), "the term of {}", entry.index);
     }

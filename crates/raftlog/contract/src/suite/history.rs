@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 
 use units::{Entry, HardState, Index, Position};
 
-use super::{Subject, contents, create_log, entries, entry, marker, open_log, position};
+use super::{Subject, create_log, entries, entry, marker, open_log, position, read_all_entries};
 use crate::{Fault, Marker, Opened, RaftLog, TermRun};
 
 const SEEDS: u64 = 100;
@@ -180,12 +180,12 @@ impl ModelTest {
         let reopened = open_log(subject);
         let (marker, commit) = (reopened.marker.position.index, reopened.hard_state.commit);
         assert!(marker <= commit, "seed {}: {marker} is not committed", self.seed);
-        let model_state = self.matching_state(&reopened);
-        self.states = vec![self.states.swap_remove(model_state)];
+        let state_index = self.matching_state(&reopened);
+        self.states = vec![self.states.swap_remove(state_index)];
         self.hard_states = vec![(0, reopened.hard_state)];
         if reopened.marker != self.marker {
-            let unconfirmed = self.unconfirmed_markers.contains(&reopened.marker);
-            assert!(unconfirmed, "seed {}: expected the marker {:?}", self.seed, self.marker);
+            let is_unconfirmed = self.unconfirmed_markers.contains(&reopened.marker);
+            assert!(is_unconfirmed, "seed {}: expected the marker {:?}", self.seed, self.marker);
             self.marker = reopened.marker;
         }
         let expected = self.states[0].clone();
@@ -197,8 +197,8 @@ impl ModelTest {
         assert_eq!(Some(reopened.runs), expected.runs_from(first), "seed {}", self.seed);
         // The power may have failed after a marker was written, but before its commit index was. A
         // later restart then uses that marker once the commit index has reached it.
-        self.unconfirmed_markers.retain(|unconfirmed| {
-            let Position { term, index } = unconfirmed.position;
+        self.unconfirmed_markers.retain(|is_unconfirmed| {
+            let Position { term, index } = is_unconfirmed.position;
             index > self.marker.position.index && expected.term(index.0) == Some(term.0)
         });
         self.log = Some(reopened.log);
@@ -207,16 +207,17 @@ impl ModelTest {
     /// Returns the index into `states` of the newest state that matches the reopened log.
     fn matching_state(&self, reopened: &Opened) -> usize {
         let reader = reopened.log.reader();
-        let ((first, last), actual) = (reader.bounds(), contents(&*reader));
-        let known = self.hard_states.iter().find(|(_, state)| *state == reopened.hard_state);
-        let Some((since, _)) = known else {
+        let ((first, last), actual) = (reader.bounds(), read_all_entries(&*reader));
+        let matching_hard_state =
+            self.hard_states.iter().find(|(_, state)| *state == reopened.hard_state);
+        let Some((appended_at, _)) = matching_hard_state else {
             panic!("seed {}: unexpected hard state {:?}", self.seed, reopened.hard_state);
         };
-        let same = |model_state: &ModelLogState| {
+        let matches_log = |model_state: &ModelLogState| {
             model_state.last() == last.0 && model_state.entries_from(first) == Some(&actual[..])
         };
-        match self.states.iter().rposition(same) {
-            Some(model_state) if model_state >= *since => model_state,
+        match self.states.iter().rposition(matches_log) {
+            Some(model_state) if model_state >= *appended_at => model_state,
             Some(_) => panic!("seed {}: the hard state survived without its entries", self.seed),
             None => panic!("seed {}: no model state matches {actual:?}", self.seed),
         }

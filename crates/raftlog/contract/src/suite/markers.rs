@@ -4,8 +4,8 @@
 use units::{HardState, Index};
 
 use super::{
-    NO_SIZE_LIMIT, Subject, contents, create_log, entries, hard_state, marker, open_log, position,
-    store,
+    NO_SIZE_LIMIT, Subject, append_and_sync, create_log, entries, hard_state, marker, open_log,
+    position, read_all_entries,
 };
 use crate::ReadError;
 
@@ -15,13 +15,13 @@ pub fn a_trim_keeps_what_follows<S: Subject>(subject: impl Fn() -> S) {
     let mut log = create_log(&subject);
     let reader = log.reader();
     for end in (50..=1000).step_by(50) {
-        store(&mut *log, &entries(1, end - 49, end), Some(hard_state(1, end - 49)));
+        append_and_sync(&mut *log, &entries(1, end - 49, end), Some(hard_state(1, end - 49)));
         let (before, _) = reader.bounds();
         log.trim(&marker(1, end - 30)).expect("trims");
         let (first, last) = reader.bounds();
         assert!(before <= first && first <= Index(end - 29), "{before} {first} after {end}");
         assert_eq!(last, Index(end));
-        assert_eq!(contents(&*reader), entries(1, first.0, end));
+        assert_eq!(read_all_entries(&*reader), entries(1, first.0, end));
         if first > Index(1) {
             let trimmed = reader.read(first.previous(), last, NO_SIZE_LIMIT);
             assert_eq!(trimmed, Err(ReadError::Trimmed { first }));
@@ -30,7 +30,7 @@ pub fn a_trim_keeps_what_follows<S: Subject>(subject: impl Fn() -> S) {
     drop((log, reader));
     let reopened = open_log(&subject);
     assert_eq!(reopened.marker, marker(1, 970));
-    let remaining = contents(&*reopened.log.reader());
+    let remaining = read_all_entries(&*reopened.log.reader());
     let first = reopened.log.reader().bounds().0;
     assert!(first <= Index(971));
     assert_eq!(remaining, entries(1, first.0, 1000));
@@ -76,7 +76,7 @@ pub fn an_install_forgets_everything<S: Subject>(subject: impl Fn() -> S) {
         let subject = subject();
         let mut log = create_log(&subject);
         let reader = log.reader();
-        store(&mut *log, &entries(1, 1, last), Some(hard_state(1, last.min(8))));
+        append_and_sync(&mut *log, &entries(1, 1, last), Some(hard_state(1, last.min(8))));
         let unsynced = entries(1, last + 1, last + 3);
         log.append(&unsynced, Some(hard_state(4, last.min(8)))).expect("appends");
         log.install(&marker(term, snapshot)).expect("installs");
@@ -86,14 +86,17 @@ pub fn an_install_forgets_everything<S: Subject>(subject: impl Fn() -> S) {
         let missing = reader.read(Index(snapshot + 1), Index(snapshot + 1), NO_SIZE_LIMIT);
         assert_eq!(missing, Err(ReadError::Missing { last: Index(snapshot) }));
         log.append(&entries(4, snapshot + 1, snapshot + 5), None).expect("appends");
-        assert_eq!(contents(&*reader), entries(4, snapshot + 1, snapshot + 5));
+        assert_eq!(read_all_entries(&*reader), entries(4, snapshot + 1, snapshot + 5));
         log.sync().expect("syncs");
         drop((log, reader));
         let reopened = open_log(&subject);
         assert_eq!(reopened.marker, marker(term, snapshot));
         assert_eq!(reopened.hard_state, hard_state(4, snapshot));
         assert_eq!(reopened.last, position(4, snapshot + 5));
-        assert_eq!(contents(&*reopened.log.reader()), entries(4, snapshot + 1, snapshot + 5));
+        assert_eq!(
+            read_all_entries(&*reopened.log.reader()),
+            entries(4, snapshot + 1, snapshot + 5)
+        );
     }
 }
 
@@ -109,7 +112,7 @@ pub fn an_install_is_durable<S: Subject>(subject: impl Fn() -> S) {
         assert_eq!(reopened.hard_state, HardState { commit: Index(index), ..HardState::default() });
         assert_eq!(reopened.last, position(term, index));
         assert_eq!(reopened.runs, []);
-        assert_eq!(contents(&*reopened.log.reader()), []);
+        assert_eq!(read_all_entries(&*reopened.log.reader()), []);
         log = reopened.log;
     }
 }

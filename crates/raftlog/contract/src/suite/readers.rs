@@ -6,14 +6,16 @@ use std::vec::Vec;
 
 use units::{Index, Position};
 
-use super::{NO_SIZE_LIMIT, Subject, create_log, entries, entry, hard_state, marker, store};
+use super::{
+    NO_SIZE_LIMIT, Subject, append_and_sync, create_log, entries, entry, hard_state, marker,
+};
 use crate::{LogReader, ReadError};
 
 /// A read respects its limits on bytes and indexes, and returns at least one entry.
 pub fn reads_stay_within_their_bounds<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
     let mut log = create_log(&subject);
-    store(&mut *log, &entries(1, 1, 100), None);
+    append_and_sync(&mut *log, &entries(1, 1, 100), None);
     log.append(&entries(1, 101, 200), None).expect("appends");
     let reader = log.reader();
     assert_eq!(reader.bounds(), (Index(1), Index(200)));
@@ -29,8 +31,8 @@ pub fn reads_stay_within_their_bounds<S: Subject>(subject: impl Fn() -> S) {
                 })
                 .map(|(_, item)| item)
                 .collect();
-            let found = reader.read(Index(first), Index(last), bytes_max);
-            assert_eq!(found, Ok(expected), "{first} to {last} within {bytes_max}");
+            let actual = reader.read(Index(first), Index(last), bytes_max);
+            assert_eq!(actual, Ok(expected), "{first} to {last} within {bytes_max}");
         }
     }
     assert_eq!(reader.read(Index(199), Index(900), NO_SIZE_LIMIT), Ok(entries(1, 199, 200)));
@@ -86,9 +88,9 @@ fn read_while(is_running: &Weak<()>, reader: Arc<dyn LogReader>) {
         }
         let middle = Index(u64::midpoint(first.0, last.0));
         match reader.read(middle, last, 1000) {
-            Ok(found) => {
-                assert!(!found.is_empty(), "a read returns at least one entry");
-                for (item, index) in found.iter().zip(middle.0..) {
+            Ok(actual) => {
+                assert!(!actual.is_empty(), "a read returns at least one entry");
+                for (item, index) in actual.iter().zip(middle.0..) {
                     assert_eq!(*item, entry(item.term.0, index), "read a wrong entry");
                 }
             }

@@ -65,16 +65,19 @@ impl LogHistory {
         disk_syncs: u64,
         crash: &dyn Fn(Box<dyn RaftLog>),
     ) -> Result<(), Fault> {
-        let synced = self.0.iter().rposition(|(syncs, _)| *syncs <= disk_syncs);
+        let synced_step = self.0.iter().rposition(|(syncs, _)| *syncs <= disk_syncs);
         let open = || KeyedLog::<S>::open(directory, options);
-        let mut opened = if synced.is_some() || KeyedLog::<S>::exists(directory)? {
+        let mut opened = if synced_step.is_some() || KeyedLog::<S>::exists(directory)? {
             open()?
         } else {
             KeyedLog::<S>::create(directory, IDENTITY, options)?
         };
         let mut recovered = ExpectedLogState::read_from(&opened);
-        let step = self.0.iter().rposition(|(_, state)| *state == recovered);
-        assert!(step.is_some() && step >= synced, "synced step {synced:?}, recovered {step:?}");
+        let recovered_step = self.0.iter().rposition(|(_, state)| *state == recovered);
+        assert!(
+            recovered_step.is_some() && recovered_step >= synced_step,
+            "synced step {synced_step:?}, recovered {recovered_step:?}"
+        );
         // A member acknowledges recovered entries without rewriting them, so they must already be
         // durable.
         crash(opened.log);

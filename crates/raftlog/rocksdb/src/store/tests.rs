@@ -6,7 +6,7 @@ use tempfile::TempDir;
 
 use super::*;
 
-const SMALL: Options =
+const SMALL_OPTIONS: Options =
     Options { cache_bytes: 64 << 10, memtable_bytes: 64 << 10, skips_syncs: false };
 
 /// Returns an entry key that ends with this number.
@@ -20,7 +20,7 @@ fn key(number: u32) -> EntryKey {
 /// Creates a store with ten keys in a single SST file below level 0.
 fn store_with_one_file() -> (TempDir, RocksdbStore) {
     let temp_dir = tempfile::tempdir().expect("creates a temporary directory");
-    let store = RocksdbStore::create(temp_dir.path(), &SMALL).expect("creates the store");
+    let store = RocksdbStore::create(temp_dir.path(), &SMALL_OPTIONS).expect("creates the store");
     let puts = (0..10).map(|number| (key(number).to_vec(), vec![7])).collect();
     store.write(WriteGroup { puts, deleted: None }).expect("writes");
     store.database.flush().expect("flushes");

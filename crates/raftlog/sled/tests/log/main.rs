@@ -6,7 +6,7 @@ const OPTIONS: Options =
     Options { cache_bytes: 1 << 20, power_failure: PowerFailure::MayCostTheLog };
 
 /// Tests that lost data is detected.
-mod directories {
+mod data_loss {
     use std::fs;
     use std::path::Path;
 

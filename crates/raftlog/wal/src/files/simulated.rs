@@ -5,7 +5,7 @@
 //! processes that use the disk. *Damage* is silent corruption, caused by a flipped bit or by a
 //! misdirected write (one that lands in the wrong sector).
 
-mod node;
+mod inode;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{File, Files};
-use node::{DirectoryChange, DirectoryData, FileData, Inode, Sector, SectorRng};
+use inode::{DirectoryChange, DirectoryData, DiskRng, FileData, Inode, Sector};
 
 const ROOT: u64 = 0;
 
@@ -68,12 +68,12 @@ pub struct HiddenFailures {
 
 #[derive(Clone)]
 struct SimulatedDiskState {
-    random: SectorRng,
-    nodes: BTreeMap<u64, Inode>,
-    next_node: u64,
+    random: DiskRng,
+    inodes: BTreeMap<u64, Inode>,
+    next_inode: u64,
     next_handle: u64,
     /// Incremented by each crash or kill. Handles opened before that return errors.
-    boot: u64,
+    boot_count: u64,
     /// The number of calls so far that change or sync something.
     change_count: u64,
     /// The value of `change_count` at which the power fails, if a failure is scheduled.
@@ -90,9 +90,9 @@ struct SimulatedDiskState {
 
 struct SimulatedFile {
     disk: SimulatedDisk,
-    node: u64,
+    inode: u64,
     handle_id: u64,
-    boot: u64,
+    boot_count: u64,
 }
 
 impl SimulatedDisk {
@@ -100,11 +100,11 @@ impl SimulatedDisk {
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(SimulatedDiskState {
-            random: SectorRng(seed),
-            nodes: BTreeMap::from([(ROOT, Inode::Directory(DirectoryData::default()))]),
-            next_node: ROOT + 1,
+            random: DiskRng(seed),
+            inodes: BTreeMap::from([(ROOT, Inode::Directory(DirectoryData::default()))]),
+            next_inode: ROOT + 1,
             next_handle: 0,
-            boot: 0,
+            boot_count: 0,
             change_count: 0,
             power_off_at: None,
             failing_call: None,
@@ -118,55 +118,55 @@ impl SimulatedDisk {
     /// Simulates a power failure and a restart. The seed decides which unsynced changes survive.
     /// Open handles return errors afterwards, and all locks are released.
     pub fn crash(&self) {
-        self.disk().crash();
+        self.state().crash();
     }
 
     /// Simulates killing the processes that use the disk, without a power failure. Unsynced changes
     /// stay visible, and they stay unsynced.
     pub fn kill(&self) {
-        self.disk().kill_processes();
+        self.state().kill_processes();
     }
 
     /// Returns the number of calls so far that changed or synced something.
     #[must_use]
     pub fn change_count(&self) -> u64 {
-        self.disk().change_count
+        self.state().change_count
     }
 
     /// Makes the power fail after `changes` more calls that change or sync something. The next such
     /// call may or may not take effect. It returns an error, and so does every later call until
     /// [`Self::crash`].
     pub fn power_off_after(&self, changes: u64) {
-        let mut disk = self.disk();
-        disk.power_off_at = Some(disk.change_count + changes);
+        let mut state = self.state();
+        state.power_off_at = Some(state.change_count + changes);
     }
 
     /// Makes the power fail during the next call that changes or syncs something, unless a failure
     /// is scheduled earlier. Processes that still run cannot change anything afterwards.
     pub fn power_off_now(&self) {
-        let mut disk = self.disk();
-        let now = disk.change_count;
-        disk.power_off_at = Some(disk.power_off_at.map_or(now, |last| last.min(now)));
+        let mut state = self.state();
+        let now = state.change_count;
+        state.power_off_at = Some(state.power_off_at.map_or(now, |last| last.min(now)));
     }
 
     /// Misdirects one sector of the next write: the data overwrites another sector of the same or
     /// another file, and the intended sector keeps its old content. The write reports success.
     /// [`Self::hidden_failures`] counts the misdirected writes.
     pub fn misdirect_next(&self) {
-        self.disk().misdirect_pending = true;
+        self.state().misdirect_pending = true;
     }
 
     /// Returns whether the misdirected write that [`Self::misdirect_next`] requested is still
     /// pending.
     #[must_use]
     pub fn is_misdirect_pending(&self) -> bool {
-        self.disk().misdirect_pending
+        self.state().misdirect_pending
     }
 
     /// Returns whether any call has failed since the last crash or kill.
     #[must_use]
     pub fn has_failed(&self) -> bool {
-        self.disk().has_failed
+        self.state().has_failed
     }
 
     /// Returns whether any file contains a damaged byte: one that [`Self::flip_bits`] changed, or
@@ -174,15 +174,15 @@ impl SimulatedDisk {
     /// overwritten or truncated, or when the file is removed.
     #[must_use]
     pub fn is_damaged(&self) -> bool {
-        let disk = self.disk();
-        let mut files = disk.nodes.values().filter_map(Inode::file);
+        let state = self.state();
+        let mut files = state.inodes.values().filter_map(Inode::file);
         files.any(FileData::is_damaged)
     }
 
     /// Accepts the current content as correct, so that [`Self::is_damaged`] returns `false`.
     pub fn forget_damage(&self) {
-        self.disk()
-            .nodes
+        self.state()
+            .inodes
             .values_mut()
             .filter_map(Inode::file_mut)
             .for_each(FileData::forget_damage);
@@ -195,28 +195,28 @@ impl SimulatedDisk {
         if !self.is_damaged() {
             return None;
         }
-        let mut disk = self.disk().clone();
-        disk.nodes.values_mut().filter_map(Inode::file_mut).for_each(FileData::repair_damage);
-        disk.capacity = u64::MAX;
-        disk.kill_processes();
-        Some(Self(Arc::new(Mutex::new(disk))))
+        let mut state = self.state().clone();
+        state.inodes.values_mut().filter_map(Inode::file_mut).for_each(FileData::repair_damage);
+        state.capacity = u64::MAX;
+        state.kill_processes();
+        Some(Self(Arc::new(Mutex::new(state))))
     }
 
     /// Returns the counts of the failures injected so far.
     #[must_use]
     pub fn hidden_failures(&self) -> HiddenFailures {
-        self.disk().hidden_failures
+        self.state().hidden_failures
     }
 
     /// Makes the next call of this kind fail. A failed write may have written some of its data. A
     /// failed sync loses some of the unsynced data, and the next sync does not report that.
     pub fn fail_next(&self, call: DiskCallKind) {
-        self.disk().failing_call = Some(call);
+        self.state().failing_call = Some(call);
     }
 
     /// Limits the sum of the lengths of all files.
     pub fn set_capacity(&self, bytes: u64) {
-        self.disk().capacity = bytes;
+        self.state().capacity = bytes;
     }
 
     /// Simulates bit rot by flipping `bits` in one byte, both on disk and in the page cache.
@@ -225,108 +225,110 @@ impl SimulatedDisk {
     ///
     /// Returns an error if the file has no such byte.
     pub fn flip_bits(&self, path: &Path, offset: u64, bits: u8) -> io::Result<()> {
-        let mut disk = self.disk();
-        let node = disk.find(path)?;
-        if !disk.file_data(node)?.flip_bits(offset, bits) {
+        let mut state = self.state();
+        let inode = state.find(path)?;
+        if !state.file_data(inode)?.flip_bits(offset, bits) {
             return Err(io_error(io::ErrorKind::InvalidInput, "the file has no such byte"));
         }
         Ok(())
     }
 
-    fn disk(&self) -> MutexGuard<'_, SimulatedDiskState> {
+    fn state(&self) -> MutexGuard<'_, SimulatedDiskState> {
         self.0.lock()
     }
 
-    fn new_handle(&self, disk: &mut SimulatedDiskState, node: u64) -> io::Result<Box<dyn File>> {
-        disk.file_data(node)?.handles += 1;
-        disk.next_handle += 1;
-        let (handle, boot) = (disk.next_handle, disk.boot);
-        Ok(Box::new(SimulatedFile { disk: self.clone(), node, handle_id: handle, boot }))
+    fn new_handle(&self, state: &mut SimulatedDiskState, inode: u64) -> io::Result<Box<dyn File>> {
+        state.file_data(inode)?.handles += 1;
+        state.next_handle += 1;
+        let (handle, boot_count) = (state.next_handle, state.boot_count);
+        Ok(Box::new(SimulatedFile { disk: self.clone(), inode, handle_id: handle, boot_count }))
     }
 }
 
 impl Files for SimulatedDisk {
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        let mut disk = self.disk();
-        disk.check_read()?;
-        let node = disk.find(path)?;
-        self.new_handle(&mut disk, node)
+        let mut state = self.state();
+        state.check_read()?;
+        let inode = state.find(path)?;
+        self.new_handle(&mut state, inode)
     }
 
     fn create(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        let mut disk = self.disk();
-        let outcome = disk.next_outcome(DiskCallKind::Namespace)?;
-        let (parent, name) = disk.parent(path)?;
-        let existing = disk.directory(parent)?.names.get(&name).copied();
-        let node = match existing {
-            Some(node) => node,
+        let mut state = self.state();
+        let outcome = state.next_outcome(DiskCallKind::Namespace)?;
+        let (parent, name) = state.parent(path)?;
+        let existing = state.directory(parent)?.names.get(&name).copied();
+        let inode = match existing {
+            Some(inode) => inode,
             None => {
-                let node = disk.add_node(Inode::File(FileData::default()));
-                let added = Some((name, node));
-                disk.directory(parent)?.apply_change(DirectoryChange { removed: None, added });
-                node
+                let inode = state.add_inode(Inode::File(FileData::default()));
+                let added = Some((name, inode));
+                state.directory(parent)?.apply_change(DirectoryChange { removed: None, added });
+                inode
             }
         };
-        disk.file_data(node)?.set_length(0);
+        state.file_data(inode)?.set_length(0);
         outcome.into_result()?;
-        self.new_handle(&mut disk, node)
+        self.new_handle(&mut state, inode)
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        let mut disk = self.disk();
-        let outcome = disk.next_outcome(DiskCallKind::Namespace)?;
-        if let Ok(node) = disk.find(path) {
-            disk.directory(node)?;
+        let mut state = self.state();
+        let outcome = state.next_outcome(DiskCallKind::Namespace)?;
+        if let Ok(inode) = state.find(path) {
+            state.directory(inode)?;
             return outcome.into_result();
         }
-        let (parent, name) = disk.parent(path)?;
-        let node = disk.add_node(Inode::Directory(DirectoryData::default()));
-        disk.directory(parent)?
-            .apply_change(DirectoryChange { removed: None, added: Some((name, node)) });
+        let (parent, name) = state.parent(path)?;
+        let inode = state.add_inode(Inode::Directory(DirectoryData::default()));
+        state
+            .directory(parent)?
+            .apply_change(DirectoryChange { removed: None, added: Some((name, inode)) });
         outcome.into_result()
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<String>> {
-        let mut disk = self.disk();
-        disk.check_read()?;
-        let node = disk.find(path)?;
-        Ok(disk.directory(node)?.names.keys().cloned().collect())
+        let mut state = self.state();
+        state.check_read()?;
+        let inode = state.find(path)?;
+        Ok(state.directory(inode)?.names.keys().cloned().collect())
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut disk = self.disk();
-        let outcome = disk.next_outcome(DiskCallKind::Namespace)?;
-        let node = disk.find(from)?;
-        let ((parent, removed), (parent_to, added)) = (disk.parent(from)?, disk.parent(to)?);
+        let mut state = self.state();
+        let outcome = state.next_outcome(DiskCallKind::Namespace)?;
+        let inode = state.find(from)?;
+        let ((parent, removed), (parent_to, added)) = (state.parent(from)?, state.parent(to)?);
         assert_eq!(parent, parent_to, "cannot rename across directories");
-        let replaced = disk.directory(parent)?.names.get(&added).copied();
-        if let Some(Inode::Directory(replaced)) = replaced.and_then(|node| disk.nodes.get(&node))
+        let replaced = state.directory(parent)?.names.get(&added).copied();
+        if let Some(Inode::Directory(replaced)) =
+            replaced.and_then(|inode| state.inodes.get(&inode))
             && !replaced.names.is_empty()
         {
             return Err(io_error(io::ErrorKind::DirectoryNotEmpty, "the directory is not empty"));
         }
-        let change = DirectoryChange { removed: Some(removed), added: Some((added, node)) };
-        disk.directory(parent)?.apply_change(change);
+        let change = DirectoryChange { removed: Some(removed), added: Some((added, inode)) };
+        state.directory(parent)?.apply_change(change);
         outcome.into_result()
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        let mut disk = self.disk();
-        let outcome = disk.next_outcome(DiskCallKind::Namespace)?;
-        let node = disk.find(path)?;
-        disk.file_data(node)?;
-        let (parent, name) = disk.parent(path)?;
-        disk.directory(parent)?.apply_change(DirectoryChange { removed: Some(name), added: None });
+        let mut state = self.state();
+        let outcome = state.next_outcome(DiskCallKind::Namespace)?;
+        let inode = state.find(path)?;
+        state.file_data(inode)?;
+        let (parent, name) = state.parent(path)?;
+        state.directory(parent)?.apply_change(DirectoryChange { removed: Some(name), added: None });
         outcome.into_result()
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        let mut disk = self.disk();
-        let outcome = disk.next_outcome(DiskCallKind::Sync)?;
-        let node = disk.find(path)?;
-        if outcome == DiskCallOutcome::Done || disk.random.coin_flip() {
-            disk.directory(node)?.persist();
-            disk.remove_orphans();
+        let mut state = self.state();
+        let outcome = state.next_outcome(DiskCallKind::Sync)?;
+        let inode = state.find(path)?;
+        if outcome == DiskCallOutcome::Done || state.random.coin_flip() {
+            state.directory(inode)?.persist();
+            state.remove_orphans();
         }
         outcome.into_result()
     }
@@ -349,31 +351,33 @@ impl File for SimulatedFile {
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.disk.disk().check_read()?;
+        self.disk.state().check_read()?;
         self.with_file(|_, content| Ok(content.read(buffer, offset)))
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let outcome = self.start_change(DiskCallKind::Write, offset + bytes.len() as u64)?;
         let end = offset + bytes.len() as u64;
-        let before = self.disk.disk().pick_misdirected_sector(self.node, offset..end);
+        let old_content = self.disk.state().pick_misdirected_sector(self.inode, offset..end);
         let mut is_short = false;
         let result = self.with_file(|random, content| {
-            let done = match outcome {
+            let written_bytes = match outcome {
                 DiskCallOutcome::Failed => {
-                    node::whole_sector_prefix(offset, random.below(bytes.len() as u64 + 1))
+                    inode::whole_sector_prefix(offset, random.below(bytes.len() as u64 + 1))
                 }
                 DiskCallOutcome::Done | DiskCallOutcome::PowerLost => bytes.len() as u64,
             };
-            is_short = 0 < done && done < bytes.len() as u64;
-            let done = usize::try_from(done).expect("at most `bytes.len()`");
-            content.write(&bytes[..done], offset, random);
+            is_short = 0 < written_bytes && written_bytes < bytes.len() as u64;
+            let written_bytes = usize::try_from(written_bytes).expect("at most `bytes.len()`");
+            content.write(&bytes[..written_bytes], offset, random);
             outcome.into_result()
         });
-        let mut disk = self.disk.disk();
+        let mut disk = self.disk.state();
         disk.hidden_failures.writes_short += u64::from(is_short);
-        if let Some((sector, before)) = before.filter(|_| outcome == DiskCallOutcome::Done) {
-            disk.misdirect(self.node, sector, &before);
+        if let Some((sector, old_content)) =
+            old_content.filter(|_| outcome == DiskCallOutcome::Done)
+        {
+            disk.misdirect(self.inode, sector, &old_content);
         }
         result
     }
@@ -409,7 +413,7 @@ impl File for SimulatedFile {
             }
             outcome.into_result()
         });
-        self.disk.disk().hidden_failures.pages_dropped += u64::from(dropped);
+        self.disk.state().hidden_failures.pages_dropped += u64::from(dropped);
         result
     }
 }
@@ -418,9 +422,9 @@ impl SimulatedFile {
     /// Decides the outcome of a call that leaves the file at least `len` bytes long. Fails if that
     /// would exceed the disk's capacity.
     fn start_change(&self, call: DiskCallKind, len: u64) -> io::Result<DiskCallOutcome> {
-        let mut disk = self.disk.disk();
-        disk.check_boot(self.boot)?;
-        let grown = len.saturating_sub(disk.file_data(self.node)?.len);
+        let mut disk = self.disk.state();
+        disk.check_not_restarted(self.boot_count)?;
+        let grown = len.saturating_sub(disk.file_data(self.inode)?.len);
         if grown > 0 && disk.used_bytes() + grown > disk.capacity {
             disk.has_failed = true;
             return Err(io_error(io::ErrorKind::StorageFull, "no room"));
@@ -430,13 +434,13 @@ impl SimulatedFile {
 
     fn with_file<T>(
         &self,
-        act: impl FnOnce(&mut SectorRng, &mut FileData) -> io::Result<T>,
+        operation: impl FnOnce(&mut DiskRng, &mut FileData) -> io::Result<T>,
     ) -> io::Result<T> {
-        let mut disk = self.disk.disk();
-        disk.check_boot(self.boot)?;
-        let SimulatedDiskState { nodes, random, .. } = &mut *disk;
-        match nodes.get_mut(&self.node) {
-            Some(Inode::File(content)) => act(random, content),
+        let mut disk = self.disk.state();
+        disk.check_not_restarted(self.boot_count)?;
+        let SimulatedDiskState { inodes, random, .. } = &mut *disk;
+        match inodes.get_mut(&self.inode) {
+            Some(Inode::File(content)) => operation(random, content),
             _ => Err(io_error(io::ErrorKind::NotFound, "no such file")),
         }
     }
@@ -444,12 +448,12 @@ impl SimulatedFile {
 
 impl Drop for SimulatedFile {
     fn drop(&mut self) {
-        let mut disk = self.disk.disk();
+        let mut disk = self.disk.state();
         // A crash or `kill` has already closed this handle and released its lock.
-        if disk.boot != self.boot {
+        if disk.boot_count != self.boot_count {
             return;
         }
-        if let Ok(content) = disk.file_data(self.node) {
+        if let Ok(content) = disk.file_data(self.inode) {
             content.handles -= 1;
             content.locked_by = content.locked_by.filter(|owner| *owner != self.handle_id);
         }
@@ -518,14 +522,14 @@ impl SimulatedDiskState {
         Ok(())
     }
 
-    fn check_boot(&self, boot: u64) -> io::Result<()> {
-        if self.boot == boot { Ok(()) } else { Err(no_power()) }
+    fn check_not_restarted(&self, boot_count: u64) -> io::Result<()> {
+        if self.boot_count == boot_count { Ok(()) } else { Err(no_power()) }
     }
 
     fn crash(&mut self) {
-        let Self { nodes, random, hidden_failures, .. } = self;
-        for node in nodes.values_mut() {
-            match node {
+        let Self { inodes, random, hidden_failures, .. } = self;
+        for inode in inodes.values_mut() {
+            match inode {
                 Inode::Directory(directory) => directory.crash(random, hidden_failures),
                 Inode::File(content) => content.crash(random, hidden_failures),
             }
@@ -535,36 +539,40 @@ impl SimulatedDiskState {
 
     /// Picks the sector to misdirect from the first few sectors of a write, and returns it with its
     /// current content. Returns `None` if no misdirection is pending.
-    fn pick_misdirected_sector(&mut self, node: u64, written: Range<u64>) -> Option<(u64, Sector)> {
+    fn pick_misdirected_sector(
+        &mut self,
+        inode: u64,
+        written: Range<u64>,
+    ) -> Option<(u64, Sector)> {
         /// The number of sectors in a page.
         const CANDIDATE_SECTORS: u64 = 8;
         if !self.misdirect_pending || written.is_empty() {
             return None;
         }
-        let (first, last) = (node::sector_of(written.start), node::sector_of(written.end - 1));
+        let (first, last) = (inode::sector_of(written.start), inode::sector_of(written.end - 1));
         let sector = first + self.random.below((last - first + 1).min(CANDIDATE_SECTORS));
-        Some((sector, self.file_data(node).ok()?.sector(sector)))
+        Some((sector, self.file_data(inode).ok()?.sector(sector)))
     }
 
     /// Moves the data that was just written to `sector` to a random other sector in use, if there
     /// is one, and restores `sector` to `old_content`.
-    fn misdirect(&mut self, node: u64, sector: u64, before: &Sector) {
-        let in_use = self.nodes.iter().flat_map(|(id, node)| {
-            let sectors = match node {
+    fn misdirect(&mut self, inode: u64, sector: u64, old_content: &Sector) {
+        let in_use = self.inodes.iter().flat_map(|(id, inode)| {
+            let sectors = match inode {
                 Inode::Directory(_) => 0..0,
-                Inode::File(content) => 0..content.len.div_ceil(node::SECTOR_BYTES),
+                Inode::File(content) => 0..content.len.div_ceil(inode::SECTOR_BYTES),
             };
             sectors.map(move |sector| (*id, sector))
         });
-        let others: Vec<(u64, u64)> = in_use.filter(|other| *other != (node, sector)).collect();
-        let Ok(content) = self.file_data(node) else { return };
+        let others: Vec<(u64, u64)> = in_use.filter(|other| *other != (inode, sector)).collect();
+        let Ok(content) = self.file_data(inode) else { return };
         let written = content.sector(sector);
         // Do not misdirect a write that changed nothing, because the intended sector would still
         // have the correct content.
-        if others.is_empty() || written.reads_same_as(before) {
+        if others.is_empty() || written.reads_same_as(old_content) {
             return;
         }
-        content.undo_write(sector, before);
+        content.undo_write(sector, old_content);
         let (other, at) = others[self.random.below(others.len() as u64) as usize];
         if let Ok(content) = self.file_data(other) {
             content.overwrite_misdirected(at, &written);
@@ -574,12 +582,12 @@ impl SimulatedDiskState {
     }
 
     fn kill_processes(&mut self) {
-        for node in self.nodes.values_mut() {
-            if let Inode::File(content) = node {
+        for inode in self.inodes.values_mut() {
+            if let Inode::File(content) = inode {
                 content.close();
             }
         }
-        self.boot += 1;
+        self.boot_count += 1;
         self.power_off_at = None;
         self.failing_call = None;
         self.has_failed = false;
@@ -589,44 +597,44 @@ impl SimulatedDiskState {
 
     /// Removes files and directories that have neither a name nor an open handle.
     fn remove_orphans(&mut self) {
-        let mut named = BTreeSet::from([ROOT]);
-        for node in self.nodes.values() {
-            if let Inode::Directory(directory) = node {
-                named.extend(directory.names.values().chain(directory.durable.values()));
+        let mut reachable = BTreeSet::from([ROOT]);
+        for inode in self.inodes.values() {
+            if let Inode::Directory(directory) = inode {
+                reachable.extend(directory.names.values().chain(directory.durable.values()));
                 let added = directory.unsynced.iter().filter_map(|change| change.added.as_ref());
-                named.extend(added.map(|(_, node)| node));
+                reachable.extend(added.map(|(_, inode)| inode));
             }
         }
-        self.nodes.retain(|id, node| {
-            named.contains(id) || matches!(node, Inode::File(content) if content.handles > 0)
+        self.inodes.retain(|id, inode| {
+            reachable.contains(id) || matches!(inode, Inode::File(content) if content.handles > 0)
         });
     }
 
     fn used_bytes(&self) -> u64 {
-        let files = self.nodes.values().filter_map(|node| match node {
+        let files = self.inodes.values().filter_map(|inode| match inode {
             Inode::Directory(_) => None,
             Inode::File(content) => Some(content.len),
         });
         files.sum()
     }
 
-    fn add_node(&mut self, node: Inode) -> u64 {
-        let id = self.next_node;
-        self.next_node += 1;
-        self.nodes.insert(id, node);
+    fn add_inode(&mut self, inode: Inode) -> u64 {
+        let id = self.next_inode;
+        self.next_inode += 1;
+        self.inodes.insert(id, inode);
         id
     }
 
     fn find(&mut self, path: &Path) -> io::Result<u64> {
-        let mut node = ROOT;
+        let mut inode = ROOT;
         for component in path.components() {
             if let Component::Normal(name) = component {
-                let names = &self.directory(node)?.names;
+                let names = &self.directory(inode)?.names;
                 let found = names.get(&*name.to_string_lossy()).copied();
-                node = found.ok_or_else(|| io_error(io::ErrorKind::NotFound, "no such name"))?;
+                inode = found.ok_or_else(|| io_error(io::ErrorKind::NotFound, "no such name"))?;
             }
         }
-        Ok(node)
+        Ok(inode)
     }
 
     /// Returns the inode number of the path's parent directory, and the path's last component.
@@ -638,23 +646,23 @@ impl SimulatedDiskState {
         Ok((parent, name.to_string_lossy().into_owned()))
     }
 
-    fn directory(&mut self, node: u64) -> io::Result<&mut DirectoryData> {
-        match self.nodes.get_mut(&node) {
+    fn directory(&mut self, inode: u64) -> io::Result<&mut DirectoryData> {
+        match self.inodes.get_mut(&inode) {
             Some(Inode::Directory(directory)) => Ok(directory),
             _ => Err(io_error(io::ErrorKind::NotADirectory, "not a directory")),
         }
     }
 
-    fn file_data(&mut self, node: u64) -> io::Result<&mut FileData> {
-        match self.nodes.get_mut(&node) {
+    fn file_data(&mut self, inode: u64) -> io::Result<&mut FileData> {
+        match self.inodes.get_mut(&inode) {
             Some(Inode::File(content)) => Ok(content),
             _ => Err(io_error(io::ErrorKind::IsADirectory, "not a file")),
         }
     }
 }
 
-fn io_error(kind: io::ErrorKind, what: &'static str) -> io::Error {
-    io::Error::new(kind, what)
+fn io_error(kind: io::ErrorKind, message: &'static str) -> io::Error {
+    io::Error::new(kind, message)
 }
 
 fn disk_failed() -> io::Error {

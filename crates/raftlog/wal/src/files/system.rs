@@ -33,13 +33,13 @@ struct OsFile {
     syncs: FsyncMode,
     /// Set when the log is about to remove the file. The value is `Some` if the file had no other
     /// hard link. Only then is it safe to truncate the file on drop.
-    removed: OnceLock<Option<SoleLink>>,
+    sole_link: OnceLock<Option<SoleLink>>,
 }
 
 impl OsFiles {
     fn open_file(self, path: &Path, options: &mut fs::OpenOptions) -> io::Result<Box<dyn File>> {
         let file = options.read(true).write(true).mode(0o600).open(path)?.into();
-        Ok(Box::new(OsFile { file, syncs: self.syncs, removed: OnceLock::new() }))
+        Ok(Box::new(OsFile { file, syncs: self.syncs, sole_link: OnceLock::new() }))
     }
 }
 
@@ -92,8 +92,8 @@ impl Files for OsFiles {
 
 impl Drop for OsFile {
     fn drop(&mut self) {
-        if let Some(name) = self.removed.take().flatten() {
-            home::free_gradually(&self.file, name);
+        if let Some(sole_link) = self.sole_link.take().flatten() {
+            home::free_gradually(&self.file, sole_link);
         }
     }
 }
@@ -133,7 +133,7 @@ impl File for OsFile {
     }
 
     fn prepare_removal(&self) {
-        self.removed.get_or_init(|| SoleLink::of(&self.file));
+        self.sole_link.get_or_init(|| SoleLink::of(&self.file));
     }
 
     fn length(&self) -> io::Result<u64> {
@@ -141,16 +141,16 @@ impl File for OsFile {
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        let mut done = 0;
-        while done < buffer.len() {
-            match self.file.read_at(&mut buffer[done..], offset + done as u64) {
+        let mut bytes_read = 0;
+        while bytes_read < buffer.len() {
+            match self.file.read_at(&mut buffer[bytes_read..], offset + bytes_read as u64) {
                 Ok(0) => break,
-                Ok(read) => done += read,
+                Ok(read) => bytes_read += read,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
         }
-        Ok(done)
+        Ok(bytes_read)
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {

@@ -6,7 +6,9 @@ use std::path::Path;
 use raftlog::{Opened, RaftLog};
 use units::{HardState, Index};
 
-use super::world::{World, contents, entry, fill, hard_state, marker, store};
+use super::test_env::{
+    WalTestEnv, append_and_sync, append_entries, entry, hard_state, marker, read_all_entries,
+};
 
 const SEEDS: u64 = 12;
 
@@ -20,21 +22,21 @@ fn crash_at_each_call(
 ) {
     for seed in 0..SEEDS {
         for calls in 0.. {
-            let world = World::new(seed, 512);
-            let mut log = world.create().expect("creates").log;
+            let env = WalTestEnv::new(seed, 512);
+            let mut log = env.create().expect("creates").log;
             prepare(&mut *log);
-            world.disk.power_off_after(calls);
+            env.disk.power_off_after(calls);
             let succeeded = operation(&mut *log);
-            world.disk.crash();
+            env.disk.crash();
             drop(log);
-            let opened = world.open().unwrap_or_else(|fault| {
+            let opened = env.open().unwrap_or_else(|fault| {
                 panic!("seed {seed}, power off after {calls} calls: {fault}")
             });
             check(&opened, succeeded);
             drop(opened);
             let is_temporary = |name: &String| name.ends_with(".tmp");
-            assert!(!world.names().iter().any(is_temporary), "opening removes temporary files");
-            world.open().expect("opens again");
+            assert!(!env.names().iter().any(is_temporary), "opening removes temporary files");
+            env.open().expect("opens again");
             if succeeded {
                 break;
             }
@@ -44,29 +46,29 @@ fn crash_at_each_call(
 
 /// Writes enough entries to fill two segments and start a third.
 fn write_nine_entries(log: &mut dyn RaftLog) {
-    fill(log, 9, 100);
+    append_entries(log, 9, 100);
 }
 
 #[test]
 fn a_crash_during_create_leaves_an_empty_log_or_none() {
     for seed in 0..SEEDS {
         for calls in 0.. {
-            let world = World::new(seed, 512);
-            world.disk.power_off_after(calls);
-            let succeeded = world.create().is_ok();
+            let env = WalTestEnv::new(seed, 512);
+            env.disk.power_off_after(calls);
+            let succeeded = env.create().is_ok();
             if seed % 2 == 0 {
-                world.disk.kill();
-                if world.exists() {
-                    drop(world.open().expect("opens the log of a killed process"));
-                    world.disk.crash();
-                    assert!(world.exists(), "a log that was opened survives a crash");
+                env.disk.kill();
+                if env.exists() {
+                    drop(env.open().expect("opens the log of a killed process"));
+                    env.disk.crash();
+                    assert!(env.exists(), "a log that was opened survives a crash");
                 }
             }
-            world.disk.crash();
-            assert!(world.exists() || !succeeded, "a created log survives a crash");
-            let directory = world.files().list(Path::new("/wal"));
-            assert!(directory.is_err() || world.exists(), "the directory contains a segment");
-            let opened = if world.exists() { world.open() } else { world.create() };
+            env.disk.crash();
+            assert!(env.exists() || !succeeded, "a created log survives a crash");
+            let directory = env.files().list(Path::new("/wal"));
+            assert!(directory.is_err() || env.exists(), "the directory contains a segment");
+            let opened = if env.exists() { env.open() } else { env.create() };
             let opened = opened.unwrap_or_else(|fault| panic!("after {calls} calls: {fault}"));
             assert_eq!(opened.last, Default::default());
             assert_eq!(opened.hard_state, HardState::default());
@@ -88,12 +90,12 @@ fn a_crash_during_appends_across_segments_leaves_a_prefix() {
             })
         },
         |opened, succeeded| {
-            let surviving = contents(&*opened.log.reader());
+            let surviving = read_all_entries(&*opened.log.reader());
             assert!((9..=20).contains(&surviving.len()), "{}", surviving.len());
             assert!(!succeeded || surviving.len() == 20, "acknowledged entries survive");
-            for (found, index) in surviving.iter().zip(1..) {
+            for (actual, index) in surviving.iter().zip(1..) {
                 let length = if index < 10 { 100 } else { 150 };
-                assert_eq!(*found, entry(1, index, length));
+                assert_eq!(*actual, entry(1, index, length));
             }
             assert!(opened.hard_state.commit.0 + 2 >= surviving.len() as u64);
         },
@@ -109,14 +111,18 @@ fn a_crash_during_a_trim_leaves_the_old_marker_or_the_new() {
         },
         |log| log.trim(&marker(1, 9)).is_ok(),
         |opened, succeeded| {
-            let new = opened.marker == marker(1, 9);
-            assert!(new || (!succeeded && opened.marker == marker(1, 3)), "{:?}", opened.marker);
+            let has_new_marker = opened.marker == marker(1, 9);
+            assert!(
+                has_new_marker || (!succeeded && opened.marker == marker(1, 3)),
+                "{:?}",
+                opened.marker
+            );
             assert_eq!(opened.last.index, Index(9));
-            let surviving = contents(&*opened.log.reader());
+            let surviving = read_all_entries(&*opened.log.reader());
             let first = opened.log.reader().bounds().0;
             assert!(first <= opened.marker.position.index.next());
-            for (found, index) in surviving.iter().zip(first.0..) {
-                assert_eq!(*found, entry(1, index, 100));
+            for (actual, index) in surviving.iter().zip(first.0..) {
+                assert_eq!(*actual, entry(1, index, 100));
             }
         },
     );
@@ -125,26 +131,26 @@ fn a_crash_during_a_trim_leaves_the_old_marker_or_the_new() {
 #[test]
 fn a_trim_of_many_segments_keeps_the_later_entries() {
     crash_at_each_call(
-        |log| fill(log, 40, 100),
+        |log| append_entries(log, 40, 100),
         |log| log.trim(&marker(1, 35)).is_ok(),
         |opened, _| {
             let first = opened.log.reader().bounds().0;
             assert!(first <= opened.marker.position.index.next());
             let expected = Vec::from_iter((first.0..=40).map(|index| entry(1, index, 100)));
-            assert_eq!(contents(&*opened.log.reader()), expected);
+            assert_eq!(read_all_entries(&*opened.log.reader()), expected);
         },
     );
 }
 
 #[test]
 fn a_trim_does_not_sync_for_each_segment() {
-    let world = World::new(0, 512);
-    let mut log = world.create().expect("creates").log;
-    fill(&mut *log, 200, 100);
-    let (segments, calls) = (world.segments().len(), world.disk.change_count());
+    let env = WalTestEnv::new(0, 512);
+    let mut log = env.create().expect("creates").log;
+    append_entries(&mut *log, 200, 100);
+    let (segments, calls) = (env.segments().len(), env.disk.change_count());
     log.trim(&marker(1, 200)).expect("trims");
-    let removed = (segments - world.segments().len()) as u64;
-    assert!(world.disk.change_count() - calls < 2 * removed);
+    let removed = (segments - env.segments().len()) as u64;
+    assert!(env.disk.change_count() - calls < 2 * removed);
 }
 
 #[test]
@@ -159,7 +165,7 @@ fn a_crash_during_an_install_leaves_the_old_log_or_the_new() {
             |log| log.install(&marker(term, snapshot)).is_ok(),
             |opened, succeeded| {
                 if opened.marker == marker(term, snapshot) {
-                    assert_eq!(contents(&*opened.log.reader()), []);
+                    assert_eq!(read_all_entries(&*opened.log.reader()), []);
                     assert_eq!(opened.last, marker(term, snapshot).position);
                     assert_eq!(opened.hard_state, hard_state(1, snapshot));
                 } else {
@@ -177,18 +183,18 @@ fn a_crash_during_an_install_leaves_the_old_log_or_the_new() {
 fn a_crash_during_the_repair_of_a_torn_write_is_harmless() {
     for seed in 0..SEEDS {
         for calls in 0.. {
-            let world = World::new(seed, 4096);
+            let env = WalTestEnv::new(seed, 4096);
             let entries = [entry(1, 1, 100), entry(1, 2, 900)];
-            store(&mut *world.create().expect("creates").log, &entries, None);
-            let path = world.segments().pop().expect("there is a segment");
-            let mut image = world.bytes(&path);
+            append_and_sync(&mut *env.create().expect("creates").log, &entries, None);
+            let path = env.segments().pop().expect("there is a segment");
+            let mut image = env.bytes(&path);
             image[512..1024].fill(0);
-            world.replace(&path, &image);
-            world.disk.power_off_after(calls);
-            let succeeded = world.open().is_ok();
-            world.disk.crash();
-            let opened = world.open().unwrap_or_else(|fault| panic!("after {calls}: {fault}"));
-            assert_eq!(contents(&*opened.log.reader()), [entry(1, 1, 100)]);
+            env.overwrite_file(&path, &image);
+            env.disk.power_off_after(calls);
+            let succeeded = env.open().is_ok();
+            env.disk.crash();
+            let opened = env.open().unwrap_or_else(|fault| panic!("after {calls}: {fault}"));
+            assert_eq!(read_all_entries(&*opened.log.reader()), [entry(1, 1, 100)]);
             if succeeded {
                 break;
             }

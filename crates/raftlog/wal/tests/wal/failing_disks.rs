@@ -4,24 +4,27 @@ use raftlog::{Fault, ReadError};
 use raftlog_wal::files::DiskCallKind;
 use units::Index;
 
-use super::world::{World, contents, entry, fill, frames, hard_state, marker, store};
+use super::test_env::{
+    WalTestEnv, append_and_sync, append_entries, entry, frame_offsets, hard_state, marker,
+    read_all_entries,
+};
 
 #[test]
 fn a_group_commit_takes_one_write_and_one_sync() {
-    let world = World::new(1, 1 << 20);
-    let mut log = world.create().expect("creates").log;
+    let env = WalTestEnv::new(1, 1 << 20);
+    let mut log = env.create().expect("creates").log;
     for round in 0..5 {
         let entries: Vec<_> = (1..=100).map(|nth| entry(1, round * 100 + nth, 64)).collect();
-        let before = world.disk.change_count();
+        let before = env.disk.change_count();
         for new_entry in &entries {
             log.append(std::slice::from_ref(new_entry), Some(hard_state(1, new_entry.index.0 - 1)))
                 .expect("appends");
         }
-        assert_eq!(world.disk.change_count(), before, "nothing is written before the sync");
+        assert_eq!(env.disk.change_count(), before, "nothing is written before the sync");
         log.sync().expect("syncs");
-        assert_eq!(world.disk.change_count(), before + 2, "one write and one sync");
+        assert_eq!(env.disk.change_count(), before + 2, "one write and one sync");
         log.sync().expect("syncs again");
-        assert_eq!(world.disk.change_count(), before + 2, "there was nothing to sync");
+        assert_eq!(env.disk.change_count(), before + 2, "there was nothing to sync");
     }
 }
 
@@ -29,20 +32,20 @@ fn a_group_commit_takes_one_write_and_one_sync() {
 fn every_operation_fails_after_an_io_error() {
     for call in [DiskCallKind::Sync, DiskCallKind::Write] {
         for seed in 0..20 {
-            let world = World::new(seed, 4096);
-            let mut log = world.create().expect("creates").log;
-            store(&mut *log, &[entry(1, 1, 600)], Some(hard_state(1, 0)));
+            let env = WalTestEnv::new(seed, 4096);
+            let mut log = env.create().expect("creates").log;
+            append_and_sync(&mut *log, &[entry(1, 1, 600)], Some(hard_state(1, 0)));
             log.append(&[entry(1, 2, 1200)], None).expect("appends");
-            world.disk.fail_next(call);
+            env.disk.fail_next(call);
             let fault = log.sync().expect_err("the disk failed");
             assert!(matches!(fault, Fault::Io { .. }));
             assert_eq!(log.sync(), Err(fault.clone()), "a failed sync is not retried");
             assert_eq!(log.append(&[entry(1, 3, 1)], None), Err(fault.clone()));
             assert_eq!(log.install(&marker(2, 50)), Err(fault));
-            world.disk.crash();
+            env.disk.crash();
             drop(log);
-            let opened = world.open().expect("opens after a crash");
-            let surviving = contents(&*opened.log.reader());
+            let opened = env.open().expect("opens after a crash");
+            let surviving = read_all_entries(&*opened.log.reader());
             assert!(
                 surviving == [entry(1, 1, 600)]
                     || surviving == [entry(1, 1, 600), entry(1, 2, 1200)]
@@ -59,40 +62,40 @@ fn every_operation_fails_after_an_io_error() {
 fn entries_that_are_read_after_a_failed_sync_are_durable() {
     let mut cached_entries = 0;
     for seed in 0..100 {
-        let world = World::new(seed, 4096);
-        let mut log = world.create().expect("creates").log;
-        store(&mut *log, &[entry(1, 1, 600)], Some(hard_state(1, 0)));
+        let env = WalTestEnv::new(seed, 4096);
+        let mut log = env.create().expect("creates").log;
+        append_and_sync(&mut *log, &[entry(1, 1, 600)], Some(hard_state(1, 0)));
         log.append(&[entry(2, 2, 1200)], Some(hard_state(2, 0))).expect("appends");
-        world.disk.fail_next(DiskCallKind::Sync);
+        env.disk.fail_next(DiskCallKind::Sync);
         log.sync().expect_err("the disk failed");
-        world.disk.kill();
+        env.disk.kill();
         drop(log);
-        let opened = world.open().expect("opens after the kill");
-        let (entries, state) = (contents(&*opened.log.reader()), opened.hard_state);
+        let opened = env.open().expect("opens after the kill");
+        let (entries, state) = (read_all_entries(&*opened.log.reader()), opened.hard_state);
         cached_entries += entries.len() - 1;
-        world.disk.crash();
+        env.disk.crash();
         drop(opened);
-        let opened = world.open().expect("opens after the crash");
+        let opened = env.open().expect("opens after the crash");
         assert_eq!(opened.hard_state, state, "seed {seed}");
-        assert_eq!(contents(&*opened.log.reader()), entries, "seed {seed}");
+        assert_eq!(read_all_entries(&*opened.log.reader()), entries, "seed {seed}");
     }
     assert!(cached_entries > 0, "no seed recovered an entry from the page cache");
 }
 
 #[test]
 fn a_read_error_during_open_is_a_fault() {
-    let world = World::new(1, 4096);
-    drop(world.create().expect("creates"));
-    world.disk.fail_next(DiskCallKind::Read);
-    assert!(matches!(world.open(), Err(Fault::Io { .. })));
-    world.open().expect("opens when the disk works");
+    let env = WalTestEnv::new(1, 4096);
+    drop(env.create().expect("creates"));
+    env.disk.fail_next(DiskCallKind::Read);
+    assert!(matches!(env.open(), Err(Fault::Io { .. })));
+    env.open().expect("opens when the disk works");
 }
 
 #[test]
 fn a_full_disk_is_a_fault_and_loses_nothing() {
-    let world = World::new(1, 2048);
-    world.disk.set_capacity(5000);
-    let mut log = world.create().expect("creates").log;
+    let env = WalTestEnv::new(1, 2048);
+    env.disk.set_capacity(5000);
+    let mut log = env.create().expect("creates").log;
     let mut synced = 0;
     let fault = loop {
         let new_entry = entry(1, synced + 1, 200);
@@ -103,100 +106,104 @@ fn a_full_disk_is_a_fault_and_loses_nothing() {
     };
     assert!(matches!(&fault, Fault::Io { error, .. } if error.contains("no room")), "{fault}");
     assert!(synced > 10, "there was room for two segments");
-    world.disk.crash();
+    env.disk.crash();
     drop(log);
-    world.disk.set_capacity(u64::MAX);
-    assert!(world.open().expect("opens with free space").last.index.0 >= synced);
+    env.disk.set_capacity(u64::MAX);
+    assert!(env.open().expect("opens with free space").last.index.0 >= synced);
 }
 
 #[test]
 fn a_segment_grows_on_demand_if_it_cannot_be_preallocated() {
-    let world = World::new(1, 2048);
-    let mut log = world.create().expect("creates").log;
+    let env = WalTestEnv::new(1, 2048);
+    let mut log = env.create().expect("creates").log;
     // This leaves space for only half of a second segment.
-    world.disk.set_capacity(3100);
+    env.disk.set_capacity(3100);
     let mut entries = Vec::new();
-    while world.segments().len() == 1 || entries.len() < 11 {
+    while env.segments().len() == 1 || entries.len() < 11 {
         let new_entry = entry(1, entries.len() as u64 + 1, 200);
         log.append(std::slice::from_ref(&new_entry), None).expect("appends");
         log.sync().expect("there is room for a record");
         entries.push(new_entry);
-        assert!(!world.names().contains(&"0.tmp".to_string()), "no partial segment is left");
+        assert!(!env.names().contains(&"0.tmp".to_string()), "no partial segment is left");
     }
-    assert_eq!(contents(&*log.reader()), entries);
-    world.disk.crash();
+    assert_eq!(read_all_entries(&*log.reader()), entries);
+    env.disk.crash();
     drop(log);
-    let mut log = world.open().expect("opening needs no additional space").log;
+    let mut log = env.open().expect("opening needs no additional space").log;
     log.append(&[], Some(hard_state(7, 3))).expect("appends");
     log.sync().expect("there is room for a vote");
     drop(log);
 
-    world.disk.set_capacity(u64::MAX);
-    let opened = world.open().expect("opens with free space");
+    env.disk.set_capacity(u64::MAX);
+    let opened = env.open().expect("opens with free space");
     assert_eq!(opened.hard_state, hard_state(7, 3));
-    assert_eq!(contents(&*opened.log.reader()), entries);
+    assert_eq!(read_all_entries(&*opened.log.reader()), entries);
     drop(opened);
-    let last = world.segments().pop().expect("there is a segment");
-    assert_eq!(world.bytes(&last).len(), 2048, "the segment is allocated once there is space");
+    let last = env.segments().pop().expect("there is a segment");
+    assert_eq!(env.bytes(&last).len(), 2048, "the segment is allocated once there is space");
 }
 
 #[test]
 fn a_torn_write_is_truncated_even_without_space_for_a_copy() {
-    let world = World::new(1, 4096);
-    store(&mut *world.create().expect("creates").log, &[entry(1, 1, 100)], Some(hard_state(1, 0)));
-    let path = world.segments().pop().expect("there is a segment");
-    let mut image = world.bytes(&path);
-    let end = *frames(&image).last().expect("there are records");
+    let env = WalTestEnv::new(1, 4096);
+    append_and_sync(
+        &mut *env.create().expect("creates").log,
+        &[entry(1, 1, 100)],
+        Some(hard_state(1, 0)),
+    );
+    let path = env.segments().pop().expect("there is a segment");
+    let mut image = env.bytes(&path);
+    let end = *frame_offsets(&image).last().expect("there are records");
     // The beginning of an incomplete record.
     image[end..end + 8].copy_from_slice(&600_u64.to_le_bytes());
     image[end + 8..end + 16].fill(1);
-    world.replace(&path, &image);
-    world.disk.set_capacity(4096);
-    let opened = world.open().expect("opens");
+    env.overwrite_file(&path, &image);
+    env.disk.set_capacity(4096);
+    let opened = env.open().expect("opens");
     let message = opened.repaired.expect("the end was repaired");
     assert!(message.ends_with("there was no room for a copy"), "{message}");
-    assert_eq!(world.names().len(), 1, "no partial copy is left");
-    assert_eq!(contents(&*opened.log.reader()), [entry(1, 1, 100)]);
+    assert_eq!(env.names().len(), 1, "no partial copy is left");
+    assert_eq!(read_all_entries(&*opened.log.reader()), [entry(1, 1, 100)]);
 }
 
 #[test]
 fn a_flipped_bit_never_yields_a_corrupt_entry() {
-    let world = World::new(1, 4096);
-    let mut log = world.create().expect("creates").log;
+    let env = WalTestEnv::new(1, 4096);
+    let mut log = env.create().expect("creates").log;
     let entries = [entry(1, 1, 40), entry(1, 2, 40), entry(2, 3, 40)];
-    store(&mut *log, &entries, Some(hard_state(2, 1)));
+    append_and_sync(&mut *log, &entries, Some(hard_state(2, 1)));
     let reader = log.reader();
-    let path = world.segments().pop().expect("there is a segment");
-    let frames = frames(&world.bytes(&path));
+    let path = env.segments().pop().expect("there is a segment");
+    let offsets = frame_offsets(&env.bytes(&path));
     // After the header (checksum and metadata) and the initial marker come three entries and a hard
     // state.
-    assert_eq!(frames.len(), 3 + 3 + 1 + 1);
-    for at in frames[4]..frames[5] {
+    assert_eq!(offsets.len(), 3 + 3 + 1 + 1);
+    for at in offsets[4]..offsets[5] {
         for bit in 0..8 {
-            world.disk.flip_bits(&path, at as u64, 1 << bit).expect("the file has this byte");
+            env.disk.flip_bits(&path, at as u64, 1 << bit).expect("the file has this byte");
             match reader.read(Index(2), Index(2), 1000) {
-                Ok(found) => assert_eq!(found, entries[1..2], "byte {at}"),
+                Ok(read_entries) => assert_eq!(read_entries, entries[1..2], "byte {at}"),
                 Err(ReadError::Fault(Fault::Corrupt { offset, .. })) => {
-                    assert_eq!(offset, frames[4] as u64);
+                    assert_eq!(offset, offsets[4] as u64);
                 }
                 Err(other) => panic!("{other}"),
             }
-            world.disk.flip_bits(&path, at as u64, 1 << bit).expect("the file has this byte");
+            env.disk.flip_bits(&path, at as u64, 1 << bit).expect("the file has this byte");
         }
     }
-    assert_eq!(contents(&*reader), entries, "the damage is undone");
+    assert_eq!(read_all_entries(&*reader), entries, "the damage is undone");
 }
 
 #[test]
 fn a_missing_segment_is_a_fault() {
-    let world = World::new(1, 512);
-    fill(&mut *world.create().expect("creates").log, 9, 200);
-    let segments = world.segments();
+    let env = WalTestEnv::new(1, 512);
+    append_entries(&mut *env.create().expect("creates").log, 9, 200);
+    let segments = env.segments();
     assert!(segments.len() > 3);
     for path in &segments {
-        let image = world.bytes(path);
-        world.files().remove(path).expect("removes");
-        match world.open() {
+        let image = env.bytes(path);
+        env.files().remove(path).expect("removes");
+        match env.open() {
             Err(Fault::Corrupt { what, .. }) => assert!(what.contains("missing"), "{what}"),
             // Without the last segment the log is valid but shorter.
             Ok(opened) => {
@@ -204,25 +211,29 @@ fn a_missing_segment_is_a_fault() {
             }
             Err(other) => panic!("{other}"),
         }
-        world.replace(path, &image);
+        env.overwrite_file(path, &image);
     }
-    world.open().expect("opens with all segments");
+    env.open().expect("opens with all segments");
 }
 
 #[test]
 fn votes_are_stored_on_a_full_disk_wherever_the_segment_ends() {
     for count in 1..80 {
-        let world = World::new(1, 65_536);
-        let mut log = world.create().expect("creates").log;
-        fill(&mut *log, count, 1_990);
+        let env = WalTestEnv::new(1, 65_536);
+        let mut log = env.create().expect("creates").log;
+        append_entries(&mut *log, count, 1_990);
         // Closing the log releases the preallocated next segment. Then another process fills the
         // disk.
         drop(log);
-        let used = world.segments().iter().map(|path| world.bytes(path).len() as u64).sum();
-        world.disk.set_capacity(used);
-        let mut log = world.open().expect("opens").log;
+        let used = env.segments().iter().map(|path| env.bytes(path).len() as u64).sum();
+        env.disk.set_capacity(used);
+        let mut log = env.open().expect("opens").log;
         (2..12).for_each(|term| {
-            store(&mut *log, &[entry(term, count + term - 1, 0)], Some(hard_state(term, count)))
+            append_and_sync(
+                &mut *log,
+                &[entry(term, count + term - 1, 0)],
+                Some(hard_state(term, count)),
+            )
         });
     }
 }

@@ -14,15 +14,15 @@ use raftlog_wal::{SEGMENT_BYTES, Wal};
 use tempfile::TempDir;
 use units::{Entry, EntryKind, Index, NodeId, Term};
 
-use super::world::{contents, entry, hard_state, store};
+use super::test_env::{append_and_sync, entry, hard_state, read_all_entries};
 
 /// A WAL written by etcd, and the requests and status values that were recorded with it.
-struct Fixture {
+struct RecordedEtcdWal {
     directory: TempDir,
     recorded: serde_json::Value,
 }
 
-impl Fixture {
+impl RecordedEtcdWal {
     fn unpack(name: &str) -> Self {
         let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
         let recorded = fs::read(fixtures.join(format!("{name}.json"))).expect("reads the JSON");
@@ -73,15 +73,15 @@ impl Fixture {
     fn assert_can_append(&self) {
         let mut opened = self.open();
         let (first, last) = opened.log.reader().bounds();
-        let before = contents(&*opened.log.reader());
+        let before = read_all_entries(&*opened.log.reader());
         let term = opened.hard_state.term.0 + 1;
         let new = vec![entry(term, last.0 + 1, 700)];
-        store(&mut *opened.log, &new, Some(hard_state(term, last.0)));
+        append_and_sync(&mut *opened.log, &new, Some(hard_state(term, last.0)));
         drop(opened);
         let opened = self.open();
         assert_eq!(opened.hard_state, hard_state(term, last.0));
         assert_eq!(opened.log.reader().bounds(), (first, last.next()));
-        assert_eq!(contents(&*opened.log.reader()), [before, new].concat());
+        assert_eq!(read_all_entries(&*opened.log.reader()), [before, new].concat());
     }
 }
 
@@ -99,9 +99,9 @@ fn puts(entries: &[Entry]) -> Vec<(String, String)> {
 #[test]
 fn typical_etcd_logs_are_read() {
     for version in ["3.4.23", "3.5.1"] {
-        let fixture = Fixture::unpack(&format!("everyday-{version}"));
+        let fixture = RecordedEtcdWal::unpack(&format!("everyday-{version}"));
         let opened = fixture.open();
-        let entries = contents(&*opened.log.reader());
+        let entries = read_all_entries(&*opened.log.reader());
         assert_eq!(opened.log.reader().bounds(), (Index(1), Index(fixture.number("index"))));
         assert_eq!(opened.hard_state.term.0, fixture.number("term"));
         assert_eq!(opened.hard_state.vote, Some(opened.identity.node));
@@ -135,25 +135,25 @@ fn typical_etcd_logs_are_read() {
 
 #[test]
 fn a_log_of_several_segments_is_read() {
-    let fixture = Fixture::unpack("full-segment-3.5.1");
+    let fixture = RecordedEtcdWal::unpack("full-segment-3.5.1");
     let opened = fixture.open();
     assert_eq!(opened.log.reader().bounds(), (Index(1), Index(fixture.number("index"))));
-    let mut found = Vec::new();
+    let mut entries = Vec::new();
     let (mut next, last) = opened.log.reader().bounds();
     while next <= last {
         let batch = opened.log.reader().read(next, last, 5 << 20).expect("reads");
-        assert!(batch.len() <= 5 || found.is_empty());
+        assert!(batch.len() <= 5 || entries.is_empty());
         next = batch.last().expect("the batch is not empty").index.next();
-        found.extend(batch);
+        entries.extend(batch);
     }
-    assert_eq!(puts(&found), fixture.puts());
+    assert_eq!(puts(&entries), fixture.puts());
     drop(opened);
     fixture.assert_can_append();
 }
 
 #[test]
 fn a_log_that_starts_with_a_received_snapshot_is_read() {
-    let fixture = Fixture::unpack("snapshot-received-3.5.1");
+    let fixture = RecordedEtcdWal::unpack("snapshot-received-3.5.1");
     let opened = fixture.open();
     let first = opened.log.reader().bounds().0;
     assert!(opened.marker.position.index > Index(5000), "{:?}", opened.marker);
@@ -161,7 +161,7 @@ fn a_log_that_starts_with_a_received_snapshot_is_read() {
     assert_eq!(opened.last.index, Index(fixture.number("index")));
     assert_eq!(opened.marker.conf_state.learners, [opened.identity.node]);
     assert_eq!(opened.marker.conf_state.voters.len(), 1);
-    assert_eq!(puts(&contents(&*opened.log.reader())), fixture.puts());
+    assert_eq!(puts(&read_all_entries(&*opened.log.reader())), fixture.puts());
     drop(opened);
     fixture.assert_can_append();
 }

@@ -7,17 +7,19 @@ use std::path::PathBuf;
 use raftlog::Fault;
 use units::Entry;
 
-use super::world::{World, contents, entry, fill, frames, hard_state, store};
+use super::test_env::{
+    WalTestEnv, append_and_sync, append_entries, entry, frame_offsets, hard_state, read_all_entries,
+};
 
 const SEGMENT_BYTES: u64 = 16_384;
 
 /// A log in one segment, with its entries and the offsets of its frames.
 struct WrittenLog {
-    world: World,
+    env: WalTestEnv,
     path: PathBuf,
     image: Vec<u8>,
     entries: Vec<Entry>,
-    frames: Vec<usize>,
+    frame_offsets: Vec<usize>,
 }
 
 /// The result of opening a log.
@@ -29,9 +31,9 @@ enum OpenOutcome {
 
 /// Writes groups of entries with data of the given lengths, with or without a hard state in every
 /// group.
-fn write_log(groups: &[&[usize]], with_hard_states: HardStates) -> WrittenLog {
-    let world = World::new(1, SEGMENT_BYTES);
-    let mut log = world.create().expect("creates").log;
+fn write_log(groups: &[&[usize]], hard_state_mode: HardStateMode) -> WrittenLog {
+    let env = WalTestEnv::new(1, SEGMENT_BYTES);
+    let mut log = env.create().expect("creates").log;
     let mut entries: Vec<Entry> = Vec::new();
     for group in groups {
         let begin = entries.len();
@@ -39,31 +41,31 @@ fn write_log(groups: &[&[usize]], with_hard_states: HardStates) -> WrittenLog {
             entries.push(entry(1, entries.len() as u64 + 1, *length));
         }
         let hard_state =
-            (with_hard_states == HardStates::Some).then(|| hard_state(1, begin as u64));
-        store(&mut *log, &entries[begin..], hard_state);
+            (hard_state_mode == HardStateMode::InEveryGroup).then(|| hard_state(1, begin as u64));
+        append_and_sync(&mut *log, &entries[begin..], hard_state);
     }
     drop(log);
-    let path = world.segments().pop().expect("there is a segment");
-    let image = world.bytes(&path);
-    let frames = frames(&image);
-    WrittenLog { world, path, image, entries, frames }
+    let path = env.segments().pop().expect("there is a segment");
+    let image = env.bytes(&path);
+    let frame_offsets = frame_offsets(&image);
+    WrittenLog { env, path, image, entries, frame_offsets }
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum HardStates {
-    Some,
-    None,
+enum HardStateMode {
+    InEveryGroup,
+    Omitted,
 }
 
 impl WrittenLog {
     /// Replaces the segment's content with `image`, and opens the log.
     fn open_with(&self, image: &[u8]) -> OpenOutcome {
-        self.world.replace(&self.path, image);
-        match self.world.open() {
+        self.env.overwrite_file(&self.path, image);
+        match self.env.open() {
             Ok(opened) if opened.repaired.is_none() => {
-                OpenOutcome::Intact(contents(&*opened.log.reader()))
+                OpenOutcome::Intact(read_all_entries(&*opened.log.reader()))
             }
-            Ok(opened) => OpenOutcome::Repaired(contents(&*opened.log.reader())),
+            Ok(opened) => OpenOutcome::Repaired(read_all_entries(&*opened.log.reader())),
             Err(Fault::Corrupt { file, offset, what }) => {
                 assert_eq!(file, self.path.display().to_string());
                 assert!(what.contains("replace this member"), "{what}");
@@ -82,14 +84,14 @@ impl WrittenLog {
 
     /// Returns the byte range of the frame that is `before_last` frames before the last one.
     fn frame_from_end(&self, before_last: usize) -> Range<usize> {
-        let last = self.frames.len() - 2 - before_last;
-        self.frames[last]..self.frames[last + 1]
+        let last = self.frame_offsets.len() - 2 - before_last;
+        self.frame_offsets[last]..self.frame_offsets[last + 1]
     }
 }
 
 #[test]
 fn a_file_truncated_anywhere_in_the_last_record_is_repaired() {
-    let log = write_log(&[&[30, 30], &[700]], HardStates::None);
+    let log = write_log(&[&[30, 30], &[700]], HardStateMode::Omitted);
     let last = log.frame_from_end(0);
     for cut in last.clone() {
         match log.open_with(&log.image[..cut]) {
@@ -109,8 +111,8 @@ fn a_file_truncated_anywhere_in_the_last_record_is_repaired() {
 }
 
 #[test]
-fn a_last_record_in_one_sector_is_torn_if_all_of_it_is_missing() {
-    let log = write_log(&[&[30, 30], &[40]], HardStates::None);
+fn a_last_record_within_one_sector_counts_as_torn_only_if_it_is_all_zeros() {
+    let log = write_log(&[&[30, 30], &[40]], HardStateMode::Omitted);
     let last = log.frame_from_end(0);
     assert_eq!(last.start / 512, (last.end - 1) / 512, "the record lies in one sector");
     for begin in last.clone() {
@@ -136,7 +138,7 @@ fn a_last_record_in_one_sector_is_torn_if_all_of_it_is_missing() {
 
 #[test]
 fn the_last_group_is_truncated_at_a_missing_sector() {
-    let log = write_log(&[&[30, 30], &[100, 700, 20, 600, 90, 2000]], HardStates::Some);
+    let log = write_log(&[&[30, 30], &[100, 700, 20, 600, 90, 2000]], HardStateMode::InEveryGroup);
     let group = log.frame_from_end(6).start..log.frame_from_end(0).end;
     for sector in group.start / 512..=(group.end - 1) / 512 {
         let missing = (sector * 512).max(group.start)..((sector + 1) * 512).min(group.end);
@@ -146,7 +148,7 @@ fn the_last_group_is_truncated_at_a_missing_sector() {
                 assert!(surviving.len() >= 2, "zeroing {missing:?} lost a synced entry");
                 assert_eq!(surviving, log.entries[..surviving.len()], "zeroed {missing:?}");
                 let complete_frames =
-                    log.frames.iter().filter(|end| **end <= missing.start).count();
+                    log.frame_offsets.iter().filter(|end| **end <= missing.start).count();
                 assert!(
                     surviving.len() + 6 >= complete_frames,
                     "zeroing {missing:?} lost complete records"
@@ -155,19 +157,19 @@ fn the_last_group_is_truncated_at_a_missing_sector() {
             OpenOutcome::Rejected { offset } => panic!("zeroed {missing:?}, fault at {offset}"),
         }
         // A repaired log accepts appends.
-        let mut reopened = log.world.open().expect("opens again");
+        let mut reopened = log.env.open().expect("opens again");
         assert_eq!(reopened.repaired, None, "the log is repaired only once");
         let last = reopened.last.index.0;
-        store(&mut *reopened.log, &[entry(2, last + 1, 50)], None);
+        append_and_sync(&mut *reopened.log, &[entry(2, last + 1, 50)], None);
         drop(reopened);
-        assert_eq!(log.world.open().expect("opens").last.index.0, last + 1);
+        assert_eq!(log.env.open().expect("opens").last.index.0, last + 1);
     }
 }
 
 #[test]
 fn a_missing_sector_in_a_synced_group_is_corruption() {
-    let log = write_log(&[&[30], &[1500, 700], &[600], &[20], &[30]], HardStates::Some);
-    let synced = log.frames[3]..log.frame_from_end(3).start;
+    let log = write_log(&[&[30], &[1500, 700], &[600], &[20], &[30]], HardStateMode::InEveryGroup);
+    let synced = log.frame_offsets[3]..log.frame_from_end(3).start;
     for sector in synced.start / 512..synced.end / 512 {
         let missing = (sector * 512).max(synced.start)..(sector + 1) * 512;
         match log.open_with(&log.with_zeroed(missing.clone())) {
@@ -181,7 +183,7 @@ fn a_missing_sector_in_a_synced_group_is_corruption() {
 
 #[test]
 fn every_flipped_bit_before_the_last_group_is_detected() {
-    let log = write_log(&[&[5], &[0, 17], &[40, 3]], HardStates::Some);
+    let log = write_log(&[&[5], &[0, 17], &[40, 3]], HardStateMode::InEveryGroup);
     let last_group = log.frame_from_end(2).start;
     for at in 0..log.frame_from_end(0).end {
         for bit in 0..8 {
@@ -193,7 +195,7 @@ fn every_flipped_bit_before_the_last_group_is_detected() {
                 // The fault may be at a later frame: if the changed record is no longer parsed as
                 // an entry, only a later record shows that an entry is missing.
                 OpenOutcome::Rejected { offset } => {
-                    assert!(log.frames.contains(&offset), "{offset}")
+                    assert!(log.frame_offsets.contains(&offset), "{offset}")
                 }
                 OpenOutcome::Intact(surviving) | OpenOutcome::Repaired(surviving) => {
                     assert!(at >= last_group, "byte {at} bit {bit}: lost synced entries");
@@ -207,17 +209,17 @@ fn every_flipped_bit_before_the_last_group_is_detected() {
 
 #[test]
 fn a_torn_segment_is_saved_as_a_broken_file() {
-    let log = write_log(&[&[30], &[700]], HardStates::None);
+    let log = write_log(&[&[30], &[700]], HardStateMode::Omitted);
     let last = log.frame_from_end(0);
     let torn = &log.image[..last.end - 100];
-    log.world.replace(&log.path, torn);
-    let opened = log.world.open().expect("opens");
+    log.env.overwrite_file(&log.path, torn);
+    let opened = log.env.open().expect("opens");
     let message = opened.repaired.expect("the log was repaired");
     let offset = format!("offset {}", last.start);
     assert!(message.contains(&offset) && message.contains(".broken"), "{message}");
     let broken = PathBuf::from(format!("{}.broken", log.path.display()));
-    assert_eq!(log.world.bytes(&broken), torn);
-    let surviving = log.world.bytes(&log.path);
+    assert_eq!(log.env.bytes(&broken), torn);
+    let surviving = log.env.bytes(&log.path);
     assert_eq!(surviving.len() as u64, SEGMENT_BYTES, "the segment is allocated again");
     assert!(
         surviving[last.start..].iter().all(|byte| *byte == 0),
@@ -227,18 +229,18 @@ fn a_torn_segment_is_saved_as_a_broken_file() {
 
 #[test]
 fn a_torn_write_before_the_last_segment_is_corruption() {
-    let world = World::new(1, 512);
-    fill(&mut *world.create().expect("creates").log, 3, 600);
-    let segments = world.segments();
+    let env = WalTestEnv::new(1, 512);
+    append_entries(&mut *env.create().expect("creates").log, 3, 600);
+    let segments = env.segments();
     assert_eq!(segments.len(), 3);
     for path in &segments[..2] {
-        let image = world.bytes(path);
-        world.replace(path, &image[..image.len() - 40]);
-        assert!(matches!(world.open(), Err(Fault::Corrupt { .. })));
-        let short = frames(&image);
-        world.replace(path, &image[..short[short.len() - 3]]);
-        assert!(matches!(world.open(), Err(Fault::Corrupt { .. })), "whole records are missing");
-        world.replace(path, &image);
+        let image = env.bytes(path);
+        env.overwrite_file(path, &image[..image.len() - 40]);
+        assert!(matches!(env.open(), Err(Fault::Corrupt { .. })));
+        let offsets = frame_offsets(&image);
+        env.overwrite_file(path, &image[..offsets[offsets.len() - 3]]);
+        assert!(matches!(env.open(), Err(Fault::Corrupt { .. })), "whole records are missing");
+        env.overwrite_file(path, &image);
     }
-    world.open().expect("opens with the original segments");
+    env.open().expect("opens with the original segments");
 }

@@ -22,7 +22,7 @@
 //!   Go client must first log in, which needs a quorum, and it resumes idle watchers at old
 //!   revisions that may have been compacted.
 
-pub(crate) mod demand;
+pub(crate) mod classify;
 mod retry_tracker;
 
 use std::pin::Pin;
@@ -40,34 +40,35 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tracing::{info, warn};
 
-use self::demand::RequestDemand;
+use self::classify::ClassifiedRequest;
 use self::retry_tracker::{CallAttempt, RetryProgress, RetryTracker};
 use crate::error;
 
 /// The retry threshold at which the member asks the client to reconnect. A client that retries this
 /// often on one member probably has a single endpoint. If that endpoint is a gateway or a load
 /// balancer, a new connection may reach another member.
-const RECONNECT_AFTER: RetryProgress =
+const RECONNECT_THRESHOLD: RetryProgress =
     RetryProgress { age: Duration::from_millis(100), attempts: 6 };
 
 /// The retry threshold at which the member stops diverting a call, and admits it. If the client has
 /// three endpoints, only one call in 40 million reaches this member 16 times by chance. The 500 ms
 /// give the client time to open a new connection first.
-const ADMIT_AFTER: RetryProgress = RetryProgress { age: Duration::from_millis(500), attempts: 16 };
+const ADMIT_THRESHOLD: RetryProgress =
+    RetryProgress { age: Duration::from_millis(500), attempts: 16 };
 
 /// After the member first closes a client's stream, it closes reopened streams immediately for this
 /// long. That gives each of the client's streams several chances to reach another endpoint.
-const STREAM_REJECTION_PERIOD: Duration = Duration::from_secs(1);
+const IMMEDIATE_CLOSE_PERIOD: Duration = Duration::from_secs(1);
 
 /// The longest delay before the member closes a reopened stream again. The member never lets such a
 /// stream stay for good: streams from the same IP address are indistinguishable, so the stream may
 /// belong to a different client that does have another endpoint.
-const STREAM_LIFETIME_MAX: Duration = Duration::from_secs(5);
+const STREAM_CLOSE_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// The minimum age of a connection before a drained member (one that an operator is about to stop)
 /// asks its client to reconnect. A younger connection may belong to a client that has just
 /// reconnected because it has no other endpoint, and each further handshake would delay its calls.
-const DRAINED_CONNECTION_AGE: Duration = Duration::from_secs(5);
+const DRAINED_CONNECTION_AGE_MIN: Duration = Duration::from_secs(5);
 
 /// Returns whether the client retries this call after a [`proto::DIVERTED`] error.
 pub(crate) fn client_retries(method: Method, caller: &Caller) -> bool {
@@ -151,25 +152,27 @@ impl Diversion {
         &self,
         method: Method,
         caller: &Caller,
-        demand: RequestDemand,
+        request: ClassifiedRequest,
         request_timeout: Duration,
     ) -> Result<(), Status> {
-        if !client_retries(method, caller) || demand.is_met_by(self.health(), caller.failover) {
+        if !client_retries(method, caller)
+            || request.should_be_served(self.health(), caller.failover)
+        {
             return Ok(());
         }
-        let attempt = CallAttempt::of_call(method, caller, demand.digest);
-        let streak = self.record_attempt(attempt, caller);
+        let attempt = CallAttempt::for_call(method, caller, request.hash);
+        let progress = self.record_attempt(attempt, caller);
         // The Go client's round robin can return to this member by chance, so the number of
         // attempts matters too. Any other client retries here only after it has tried all its
         // endpoints.
-        let has_no_alternative = match caller.failover {
-            Failover::NextEndpoint => streak.reaches(ADMIT_AFTER),
-            _ => streak.age >= ADMIT_AFTER.age,
+        let has_no_other_endpoint = match caller.failover {
+            Failover::NextEndpoint => progress.reaches(ADMIT_THRESHOLD),
+            _ => progress.age >= ADMIT_THRESHOLD.age,
         };
-        if !has_no_alternative {
-            return Err(self.reject());
+        if !has_no_other_endpoint {
+            return Err(self.divert_call());
         }
-        self.retries.lock().expect_retry(attempt, Instant::now() + request_timeout);
+        self.retries.lock().extend_streak(attempt, Instant::now() + request_timeout);
         // Delay the call until the partition has ended in both directions. Otherwise Raft would
         // forward a write as soon as a message from the leader arrives, and the write would be lost
         // if messages to the leader are still being dropped.
@@ -185,7 +188,7 @@ impl Diversion {
 
     /// Awaits `future`, but fails with the diversion error if the member stops making progress in
     /// the meantime. Use this only in read-only calls, which are safe to retry.
-    pub(crate) async fn unless_stuck(
+    pub(crate) async fn divert_if_stuck(
         &self,
         caller: &Caller,
         future: impl Future<Output = Result<(), Status>>,
@@ -194,7 +197,7 @@ impl Diversion {
             biased;
             result = future => result,
             () = self.became_stuck.notified(), if caller.failover != Failover::Unknown => {
-                Err(self.reject())
+                Err(self.divert_call())
             }
         }
     }
@@ -210,23 +213,25 @@ impl Diversion {
     ) -> DiversionFuture {
         let (this, caller) = (Arc::clone(self), caller.clone());
         Box::pin(async move {
-            let (attempt, mut health) = (CallAttempt::of_stream(method, &caller), this.subscribe());
-            let must_end = |health: &ServingHealth| match caller.moves_streams {
+            let (attempt, mut health) =
+                (CallAttempt::for_stream(method, &caller), this.subscribe());
+            let must_close = |health: &ServingHealth| match caller.moves_streams {
                 true => !health.can_keep_streams(),
                 false => {
                     *health == ServingHealth::StalledOutOfSpace && method == Method::WatchWatch
                 }
             };
             loop {
-                health.wait_for(must_end).await.map(drop).expect("this future holds the sender");
+                health.wait_for(must_close).await.map(drop).expect("this future holds the sender");
                 // Back off: the longer the client has been reopening streams here, the longer this
                 // stream stays open.
                 let age = this.record_attempt(attempt, &caller).age;
-                let lifetime = age.saturating_sub(STREAM_REJECTION_PERIOD).min(STREAM_LIFETIME_MAX);
-                this.retries.lock().expect_retry(attempt, Instant::now() + lifetime);
-                sleep(lifetime).await;
+                let close_delay =
+                    age.saturating_sub(IMMEDIATE_CLOSE_PERIOD).min(STREAM_CLOSE_DELAY_MAX);
+                this.retries.lock().extend_streak(attempt, Instant::now() + close_delay);
+                sleep(close_delay).await;
                 if let Some(problem) =
-                    Some(this.health()).filter(must_end).and_then(ServingHealth::problem)
+                    Some(this.health()).filter(must_close).and_then(ServingHealth::problem)
                 {
                     this.diverted_count.fetch_add(1, Ordering::Relaxed);
                     return Status::unavailable(format!("etcdd: {problem}; use another member"));
@@ -237,10 +242,16 @@ impl Diversion {
 
     /// Asks the client to reconnect if this member is drained, or if it has no leader and the
     /// client has opted in to stream failover. The reconnect is transparent to the application.
-    pub(crate) fn redirect(&self, caller: &Caller, obstacle: Option<UnavailableReason>) {
+    pub(crate) fn request_reconnect_if_needed(
+        &self,
+        caller: &Caller,
+        unavailable_reason: Option<UnavailableReason>,
+    ) {
         let is_drained = self.health() == ServingHealth::Drained
-            && caller.connection.opened.elapsed() >= DRAINED_CONNECTION_AGE;
-        if is_drained || caller.moves_streams && obstacle == Some(UnavailableReason::NoLeader) {
+            && caller.connection.opened.elapsed() >= DRAINED_CONNECTION_AGE_MIN;
+        if is_drained
+            || caller.moves_streams && unavailable_reason == Some(UnavailableReason::NoLeader)
+        {
             self.request_reconnect(caller);
         }
     }
@@ -266,15 +277,15 @@ impl Diversion {
         // If the tracker is full, treat the call as having reached every threshold. Otherwise the
         // call could be diverted forever.
         let saturated = RetryProgress { age: Duration::MAX, attempts: u32::MAX };
-        let streak = self.retries.lock().record(attempt, Instant::now()).unwrap_or(saturated);
-        if streak.reaches(RECONNECT_AFTER) {
+        let progress = self.retries.lock().record(attempt, Instant::now()).unwrap_or(saturated);
+        if progress.reaches(RECONNECT_THRESHOLD) {
             self.request_reconnect(caller);
         }
-        streak
+        progress
     }
 
     /// Counts a diverted call, and returns the error that makes its client retry.
-    fn reject(&self) -> Status {
+    fn divert_call(&self) -> Status {
         self.diverted_count.fetch_add(1, Ordering::Relaxed);
         error::diverted()
     }

@@ -18,20 +18,20 @@ use crate::error;
 pub(crate) fn admit(
     method: Method,
     headers: &HeaderMap,
-    obstacle: Option<UnavailableReason>,
+    unavailable_reason: Option<UnavailableReason>,
 ) -> Result<(), Status> {
     let version = metadata(headers, GO_CLIENT_HEADER);
     let is_malformed = version.is_some_and(|version| str::from_utf8(version.as_bytes()).is_err());
     // The checks run in etcd's order, which decides the error when several of them fail. Only
     // etcd's Go client sends the version header. If the member is out of service because its data
     // is corrupt, that client gets the error that makes it retry on another member.
-    match obstacle {
+    match unavailable_reason {
         Some(UnavailableReason::OutOfService) if method == Method::MaintenanceStatus => Ok(()),
         Some(UnavailableReason::OutOfService) if version.is_some() => Err(error::diverted()),
         None | Some(UnavailableReason::NoLeader) if is_malformed => {
             Err(error::invalid_client_api_version())
         }
-        Some(obstacle) => Err(error::of_obstacle(obstacle)),
+        Some(unavailable_reason) => Err(error::from_unavailable_reason(unavailable_reason)),
         None => Ok(()),
     }
 }

@@ -72,10 +72,10 @@ impl AdmissionQueues {
         let extra_max =
             (uncommitted_bytes_max / WINDOWS_PER_LEADER).saturating_sub(WINDOW_BYTES_MIN);
         let processors = thread::available_parallelism().map_or(1, usize::from);
-        let long = (processors - 1).min((reads_max / 2).saturating_sub(2));
+        let long_reads_max = (processors - 1).min((reads_max / 2).saturating_sub(2));
         Self {
             short_reads: ConcurrencyLimiter::new(reads_max / 2, 0, CostModel::Time),
-            long_reads: ConcurrencyLimiter::new(long, 1, CostModel::Time),
+            long_reads: ConcurrencyLimiter::new(long_reads_max, 1, CostModel::Time),
             proposals: ConcurrencyLimiter::adaptive(
                 WINDOW_BYTES_MIN,
                 WINDOW_SPARE_BYTES,
@@ -157,7 +157,7 @@ impl ConcurrencyLimiter {
         cost_model: CostModel,
         extra_max: usize,
     ) -> Arc<Self> {
-        let adaptive = AdaptiveWindow::up_to(extra_max);
+        let adaptive = AdaptiveWindow::with_max(extra_max);
         let (load, waiting, queue) = Default::default();
         Arc::new(Self {
             capacity: capacity.max(1),
@@ -251,9 +251,9 @@ impl QueuePermit {
 impl Drop for QueuePermit {
     fn drop(&mut self) {
         let limiter = &self.limiter;
-        if let Some(&(running, since)) = self.queued.as_deref() {
+        if let Some(&(running, started)) = self.queued.as_deref() {
             let cost = match limiter.cost_model {
-                CostModel::Time => u64::try_from(since.elapsed().as_micros()).unwrap_or_default(),
+                CostModel::Time => u64::try_from(started.elapsed().as_micros()).unwrap_or_default(),
                 CostModel::Weight => self.weight as u64,
             };
             limiter.queue.lock().finish(running, cost);
@@ -323,10 +323,11 @@ mod tests {
     #[test]
     fn the_window_admits_more_proposals_over_a_high_latency_link() {
         let limiter = AdmissionQueues::new(16, 256 << 20).proposals;
-        let fitting = || std::iter::from_fn(|| limiter.try_acquire(256 << 10)).collect::<Vec<_>>();
-        assert_eq!(fitting().len(), 4);
+        let acquire_all =
+            || std::iter::from_fn(|| limiter.try_acquire(256 << 10)).collect::<Vec<_>>();
+        assert_eq!(acquire_all().len(), 4);
         limiter.try_acquire(1).unwrap().record_commit(std::time::Duration::from_millis(30));
-        assert_eq!(fitting().len(), 16);
+        assert_eq!(acquire_all().len(), 16);
     }
 
     #[test]

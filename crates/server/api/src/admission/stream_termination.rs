@@ -68,13 +68,15 @@ impl StreamTerminator {
         let task = tokio::spawn(async move {
             loop {
                 time::sleep(election_timeout).await;
-                let obstacle = || {
+                let unavailable_reason = || {
                     handle.condition(Requirements::LEADER).unavailable_reason(Requirements::LEADER)
                 };
-                monitor.check(|| obstacle() != Some(UnavailableReason::NoLeader));
-                let is_out = obstacle() == Some(UnavailableReason::OutOfService);
-                out_of_service_sender
-                    .send_if_modified(|was_out| std::mem::replace(was_out, is_out) != is_out);
+                monitor.check(|| unavailable_reason() != Some(UnavailableReason::NoLeader));
+                let is_out_of_service =
+                    unavailable_reason() == Some(UnavailableReason::OutOfService);
+                out_of_service_sender.send_if_modified(|previous| {
+                    std::mem::replace(previous, is_out_of_service) != is_out_of_service
+                });
             }
         });
         Self {
@@ -130,7 +132,11 @@ impl StreamEndSignal {
             Err(error::stopped())
         } else if *self.out_of_service.borrow() {
             Err(error::out_of_service())
-        } else if self.leader_lost.as_ref().is_some_and(|it| it.has_changed().unwrap_or(false)) {
+        } else if self
+            .leader_lost
+            .as_ref()
+            .is_some_and(|receiver| receiver.has_changed().unwrap_or(false))
+        {
             Err(error::no_leader())
         } else {
             Ok(())
@@ -151,7 +157,7 @@ impl StreamEndSignal {
             true = async { stopping.wait_for(|stopping| *stopping).await.is_ok() } => {
                 error::stopped()
             }
-            true = async { out_of_service.wait_for(|is_out| *is_out).await.is_ok() } => {
+            true = async { out_of_service.wait_for(|is_out_of_service| *is_out_of_service).await.is_ok() } => {
                 error::out_of_service()
             }
             Some(()) = lost => error::no_leader(),

@@ -78,8 +78,9 @@ impl TenantLimiter {
         let LimitList { quotas, users, .. } = limits;
         self.users
             .lock()
-            .retain(|name, _| users.binary_search_by(|one| one.user.cmp(name)).is_ok());
-        let exists = |prefix: &Bytes| quotas.binary_search_by(|one| one.prefix.cmp(prefix)).is_ok();
+            .retain(|name, _| users.binary_search_by(|entry| entry.user.cmp(name)).is_ok());
+        let exists =
+            |prefix: &Bytes| quotas.binary_search_by(|entry| entry.prefix.cmp(prefix)).is_ok();
         self.rejected_writes.lock().retain(|prefix, _| exists(prefix));
     }
 
@@ -123,7 +124,7 @@ impl TenantLimiter {
             self.rejected_writes.lock().values().sum::<u64>(),
         );
         let per_user = limits.users.iter().map(|limit| {
-            self.with_counts(&limit.user, |one| one.rejected_requests + one.rejected_watchers)
+            self.with_counts(&limit.user, |entry| entry.rejected_requests + entry.rejected_watchers)
         });
         page.add("etcdd_user_refusals_total", &[], per_user.sum::<u64>());
     }
@@ -132,9 +133,9 @@ impl TenantLimiter {
     #[cold]
     pub(crate) fn reject_write(&self, quota: &PrefixQuota) -> Status {
         *self.rejected_writes.lock().entry(quota.prefix.clone()).or_default() += 1;
-        let numbers =
+        let usages =
             [(quota.bytes, quota.bytes_max, "bytes"), (quota.keys, quota.keys_max, "keys")];
-        let excesses = numbers.into_iter().filter_map(|(used, max, unit)| {
+        let excesses = usages.into_iter().filter_map(|(used, max, unit)| {
             max.filter(|max| used > *max).map(|max| format!("{used} of {max} {unit}"))
         });
         Status::resource_exhausted(format!(
@@ -164,8 +165,8 @@ impl Drop for WatcherSlot {
     }
 }
 
-fn over_limit(user: &str, max: u64, what: &str) -> Status {
-    Status::resource_exhausted(format!("etcdserver: user {user:?} is at its limit of {max} {what}"))
+fn over_limit(user: &str, max: u64, unit: &str) -> Status {
+    Status::resource_exhausted(format!("etcdserver: user {user:?} is at its limit of {max} {unit}"))
 }
 
 #[cfg(test)]

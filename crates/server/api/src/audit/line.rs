@@ -168,10 +168,10 @@ fn escape_json(text: &str, limit: usize) -> (String, usize) {
         _ => format!("\\u{unit:04x}"),
     };
     let mut result = String::new();
-    for (at, character) in text.char_indices() {
+    for (offset, character) in text.char_indices() {
         let next = String::from_iter(character.encode_utf16(&mut [0; 2]).iter_mut().map(escape));
         if result.len() + next.len() > limit {
-            return (result, at);
+            return (result, offset);
         }
         result += &next;
     }

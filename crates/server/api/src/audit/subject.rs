@@ -19,7 +19,7 @@ use super::line::{JsonLine, TEXT_BYTES_MAX};
 /// The maximum logged length of the name in a revocation request, which should be a certificate's
 /// common name or serial number, or a token ID. A longer name is omitted, because it may be a
 /// complete join token, including its secret.
-const REVOKED_BYTES_MAX: usize = 64;
+const REVOKED_NAME_BYTES_MAX: usize = 64;
 
 /// Decides when a call is logged. Denied calls are always logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,24 +127,26 @@ impl AuditSubject {
             self.range(Compare, &compare.key, &compare.range_end);
         }
         let branches = [(true, &txn.success), (false, &txn.failure)].into_iter();
-        let executed = branches.filter(|branch| response.is_none_or(|it| it.succeeded == branch.0));
-        for (at, operation) in executed.flat_map(|branch| branch.1).enumerate() {
-            let result = response.and_then(|it| it.responses.get(at)?.response.as_ref());
+        let executed = branches
+            .filter(|branch| response.is_none_or(|response| response.succeeded == branch.0));
+        for (index, operation) in executed.flat_map(|branch| branch.1).enumerate() {
+            let result =
+                response.and_then(|response| response.responses.get(index)?.response.as_ref());
             match (&operation.request, result) {
-                (Some(Request::RequestRange(it)), _) => _ = self.range(Get, &it.key, &it.range_end),
-                (Some(Request::RequestPut(it)), _) => _ = self.key(Put, &it.key),
-                (Some(Request::RequestDeleteRange(it)), _) => {
-                    let access = self.range(Delete, &it.key, &it.range_end).keys.last_mut();
+                (Some(Request::RequestRange(op)), _) => _ = self.range(Get, &op.key, &op.range_end),
+                (Some(Request::RequestPut(op)), _) => _ = self.key(Put, &op.key),
+                (Some(Request::RequestDeleteRange(op)), _) => {
+                    let access = self.range(Delete, &op.key, &op.range_end).keys.last_mut();
                     if let (Some(access), Some(Response::ResponseDeleteRange(op_response))) =
                         (access, result)
                     {
                         access.deleted = Some(op_response.deleted);
                     }
                 }
-                (Some(Request::RequestTxn(it)), Some(Response::ResponseTxn(op_response))) => {
-                    self.add_txn(it, Some(op_response))
+                (Some(Request::RequestTxn(op)), Some(Response::ResponseTxn(op_response))) => {
+                    self.add_txn(op, Some(op_response))
                 }
-                (Some(Request::RequestTxn(it)), _) => self.add_txn(it, None),
+                (Some(Request::RequestTxn(op)), _) => self.add_txn(op, None),
                 (None, _) => {}
             }
         }
@@ -153,7 +155,8 @@ impl AuditSubject {
     pub(crate) fn text(&mut self, name: &'static str, text: impl AsRef<[u8]>) -> &mut Self {
         // Keep one byte more than the limit, so that the line writer marks the text as truncated.
         let truncated = text.as_ref().iter().take(TEXT_BYTES_MAX + 1).copied();
-        self.texts.extend(Some((name, Vec::from_iter(truncated))).filter(|it| !it.1.is_empty()));
+        self.texts
+            .extend(Some((name, Vec::from_iter(truncated))).filter(|field| !field.1.is_empty()));
         self
     }
 
@@ -262,7 +265,7 @@ subjects! {
     Always autopilotpb::DrainRequest => subject.member(it.member).details.bool("undo", it.undo);
     Always autopilotpb::CertIssueRequest => subject.text("target_user", &it.user);
     Always autopilotpb::RevokeRequest
-        => (it.name.len() <= REVOKED_BYTES_MAX).then(|| subject.text("revoked", &it.name));
+        => (it.name.len() <= REVOKED_NAME_BYTES_MAX).then(|| subject.text("revoked", &it.name));
     Always autopilotpb::CaRotateRequest => {
         subject.literal("action", it.step().as_str_name()).details.bool("force", it.force);
         subject.text("lost_machines", it.lost_machines.join(","));

@@ -8,7 +8,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use metrics::{Page, add_process};
+use metrics::{Page, add_process_metrics};
 use port::text_response;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -89,11 +89,11 @@ pub(crate) async fn metrics_text(state: &HttpState) -> String {
     let mut page = Page::default();
     shared.handle.show(&mut page).await;
     for (reason, count) in shared.handle.metrics().promotions_failed() {
-        let reason = error::of_host(reason);
+        let reason = error::from_host_error(reason);
         let labels = [("Reason", reason.message())];
         page.add("etcd_server_learner_promote_failures", &labels, count);
     }
-    state.extra_metrics.iter().for_each(|show| show(&mut page));
+    state.extra_metrics.iter().for_each(|add_metrics| add_metrics(&mut page));
     shared.metrics.add_metrics(&mut page);
     let limits = shared.handle.published().limits().list();
     match state.hides_tenants {
@@ -101,7 +101,7 @@ pub(crate) async fn metrics_text(state: &HttpState) -> String {
         false => shared.tenants.add_metrics(&limits, &mut page),
     }
     state.build_info.add_metrics(&mut page);
-    add_process(&mut page);
+    add_process_metrics(&mut page);
     drop(scrape);
     shared.metrics.scrapes.add(1);
     page.finish()

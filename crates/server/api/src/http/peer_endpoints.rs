@@ -37,21 +37,21 @@ pub(crate) async fn promote(State(shared): State<ApiContext>, request: Request) 
     let is_post = request.method() == Method::POST;
     drain_body(request).await;
     if !is_post {
-        let refused =
+        let response =
             text_response(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n".to_owned());
-        return ([(header::ALLOW, "POST")], refused).into_response();
+        return ([(header::ALLOW, "POST")], response).into_response();
     }
-    let (code, why) = match (id.parse::<u64>(), shared.require_root(&caller).await) {
+    let (code, reason) = match (id.parse::<u64>(), shared.require_root(&caller).await) {
         (Err(_), _) => (StatusCode::NOT_FOUND, format!("member {id} not found in cluster")),
         (Ok(_), Err(status)) => (StatusCode::UNAUTHORIZED, error::http_body(&status)),
         (Ok(id), Ok(())) => match shared.handle.promote_here(NodeId(id)).await {
             Ok(members) => return members_response(&shared, &members),
-            Err(why) => promotion_error(why),
+            Err(reason) => promotion_error(reason),
         },
     };
     (
         [(CLUSTER_ID_HEADER, shared.handle.identity().cluster.to_string())],
-        text_response(code, why + "\n"),
+        text_response(code, reason + "\n"),
     )
         .into_response()
 }
@@ -77,7 +77,7 @@ pub(crate) async fn hash_kv(State(shared): State<ApiContext>, request: Request) 
     if cluster.is_some_and(|id| id.as_bytes() != identity.cluster.to_string().as_bytes()) {
         return text_response(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch\n".to_owned());
     }
-    let bad_request = |why: &str| text_response(StatusCode::BAD_REQUEST, format!("{why}\n"));
+    let bad_request = |reason: &str| text_response(StatusCode::BAD_REQUEST, format!("{reason}\n"));
     let Ok(body) = to_bytes(request.into_body(), HASH_REQUEST_BYTES_MAX).await else {
         return bad_request("error reading body");
     };
@@ -86,8 +86,10 @@ pub(crate) async fn hash_kv(State(shared): State<ApiContext>, request: Request) 
     };
     let hashed = match shared.handle.hash(identity.node, Revision(revision)).await {
         Ok(hashed) => hashed,
-        Err(why) => {
-            return bad_request(error::of_read(why).message().trim_start_matches("etcdserver: "));
+        Err(reason) => {
+            return bad_request(
+                error::from_read_error(reason).message().trim_start_matches("etcdserver: "),
+            );
         }
     };
     let mut text = format!("{{\"header\":{{\"revision\":{}}}", hashed.newest.0);
@@ -104,9 +106,9 @@ pub(crate) async fn hash_kv(State(shared): State<ApiContext>, request: Request) 
 }
 
 /// Returns the HTTP status and the message by which etcd recognizes why a promotion failed.
-fn promotion_error(why: host::Error) -> (StatusCode, String) {
-    let message = error::http_body(&error::of_host(why));
-    match why {
+fn promotion_error(reason: host::Error) -> (StatusCode, String) {
+    let message = error::http_body(&error::from_host_error(reason));
+    match reason {
         host::Error::Refused(Refusal::MemberNotFound) => {
             (StatusCode::NOT_FOUND, "membership: ID not found".to_owned())
         }

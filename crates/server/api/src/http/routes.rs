@@ -65,17 +65,21 @@ async fn version(State(state): State<HttpState>) -> Response {
 /// any member reports here. So while the cluster can contain etcd members, this member reports the
 /// etcd version that is allowed to join, instead of its own version.
 async fn peer_version(State(shared): State<ApiContext>) -> Response {
-    let server = shared.policy().admitted_etcd.map_or(VERSION.to_owned(), |open| open.to_string());
+    let server = shared
+        .policy()
+        .allowed_etcd_version
+        .map_or(VERSION.to_owned(), |etcd_version| etcd_version.to_string());
     version_response(&shared, &server)
 }
 
 fn version_response(shared: &ApiContext, server: &str) -> Response {
     let cluster = shared.handle.published().cluster_version;
-    let known = |unknown: &str| cluster.map_or(unknown.to_owned(), |version| version.to_string());
+    let version_or =
+        |unknown: &str| cluster.map_or(unknown.to_owned(), |version| version.to_string());
     let text = format!(
         "{{\"etcdserver\":\"{server}\",\"etcdcluster\":\"{}\",\"storage\":\"{}\"}}",
-        known("not_decided"),
-        known("unknown")
+        version_or("not_decided"),
+        version_or("unknown")
     );
     ([(header::CONTENT_TYPE, JSON)], text).into_response()
 }
@@ -200,9 +204,10 @@ impl HttpState {
             .expect("writing to a string does not fail");
         }
         if !is_healthy {
-            if let Some(wait) = self.startup_status.as_ref().and_then(|wait| wait.borrow().clone())
+            if let Some(status) =
+                self.startup_status.as_ref().and_then(|status| status.borrow().clone())
             {
-                lines += &format!("[-]started failed: {wait}\n");
+                lines += &format!("[-]started failed: {status}\n");
             }
             return text_response(StatusCode::SERVICE_UNAVAILABLE, lines);
         }
@@ -228,13 +233,13 @@ impl HttpState {
                     // Wait for the read, as etcd does, instead of failing immediately. Otherwise a
                     // brief loss of quorum would make a load balancer drop all members.
                     Some(problem) if member_health == lifecycle::ServingHealth::Partitioned => self
-                        .read_one(ReadConsistency::Linearizable)
+                        .probe_read(ReadConsistency::Linearizable)
                         .await
                         .map_err(|_| HealthCheckFailure::Unhealthy(problem)),
                     Some(problem) if !member_health.is_ready() => {
                         Err(HealthCheckFailure::Unhealthy(problem))
                     }
-                    _ => self.read_one(ReadConsistency::Linearizable).await,
+                    _ => self.probe_read(ReadConsistency::Linearizable).await,
                 }
             }
             HealthCheck::NonLearner => {
@@ -242,7 +247,7 @@ impl HttpState {
                     == Some(UnavailableReason::Learner);
                 if is_learner { Err(HealthCheckFailure::Learner) } else { Ok(()) }
             }
-            HealthCheck::SerializableRead => self.read_one(ReadConsistency::Serializable).await,
+            HealthCheck::SerializableRead => self.probe_read(ReadConsistency::Serializable).await,
         }
     }
 
@@ -253,12 +258,12 @@ impl HttpState {
         // service (its data is corrupt) passes this check, because it still votes, and a restart
         // would take that vote away from the cluster.
         let is_serializable = query.values("serializable").next() == Some("true");
-        let obstacle = self.shared.unavailable_reason(if is_serializable {
+        let unavailable_reason = self.shared.unavailable_reason(if is_serializable {
             Requirements::DATA
         } else {
             Requirements::LINEARIZABLE
         });
-        if obstacle == Some(UnavailableReason::OutOfService) {
+        if unavailable_reason == Some(UnavailableReason::OutOfService) {
             return (!is_serializable).then(|| error::http_body(&error::out_of_service()));
         }
         let alarms = Arc::clone(&self.shared.handle.published().alarms);
@@ -274,17 +279,21 @@ impl HttpState {
         } else {
             ReadConsistency::Linearizable
         };
-        match obstacle {
+        match unavailable_reason {
             // The journal is an external log, such as PostgreSQL. This endpoint is unauthenticated,
             // so it reports only the kind of fault.
             Some(UnavailableReason::Journal(fault)) => Some(format!("JOURNAL ERROR:{fault}")),
             Some(UnavailableReason::NoLeader) => Some("RAFT NO LEADER".to_owned()),
-            _ => self.read_one(consistency).await.err().map(|why| format!("RANGE ERROR:{why}")),
+            _ => self
+                .probe_read(consistency)
+                .await
+                .err()
+                .map(|failure| format!("RANGE ERROR:{failure}")),
         }
     }
 
     /// Reads at most one key, to check that reads work.
-    async fn read_one(&self, consistency: ReadConsistency) -> Result<(), HealthCheckFailure> {
+    async fn probe_read(&self, consistency: ReadConsistency) -> Result<(), HealthCheckFailure> {
         let read = async {
             if consistency == ReadConsistency::Linearizable {
                 self.shared.linearize().await?;

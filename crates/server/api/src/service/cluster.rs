@@ -55,7 +55,7 @@ impl ClusterService {
         request: MemberRemoveRequest,
     ) -> Result<MemberRemoveResponse, Status> {
         let id = NodeId(request.id);
-        let members = match self.forbid_rejoin(id).await? {
+        let members = match self.prevent_rejoin(id).await? {
             Some(members) if !members.current.contains_key(&id) => members,
             _ => self.change_membership(MemberChange::Remove { id }).await?,
         };
@@ -95,7 +95,7 @@ impl ClusterService {
     ) -> Result<MemberPromoteResponse, Status> {
         let id = NodeId(request.id);
         let promoted = self.shared.handle.promote_with_token(id, caller.token.as_deref()).await;
-        let members = promoted.map_err(error::of_host)?;
+        let members = promoted.map_err(error::from_host_error)?;
         let header = Some(self.shared.header_without_revision());
         Ok(MemberPromoteResponse { header, members: members_to_proto(&members) })
     }
@@ -112,7 +112,7 @@ impl ClusterService {
     ///
     /// Returns the current members in both cases, and `None` if `id` must be handled as an ordinary
     /// removal.
-    async fn forbid_rejoin(&self, id: NodeId) -> Result<Option<Arc<Members>>, Status> {
+    async fn prevent_rejoin(&self, id: NodeId) -> Result<Option<Arc<Members>>, Status> {
         let handle = &self.shared.handle;
         let hex_id = format!("{:016x}", id.0);
         let registry = handle.peek(|state| Arc::clone(state.registry()));
@@ -148,7 +148,7 @@ impl ClusterService {
             }
             Ok(Some(Arc::clone(members)))
         });
-        changed.await.map_err(error::of_host)?
+        changed.await.map_err(error::from_host_error)?
     }
 
     /// Rejects URLs that the peer transport cannot connect to. Such a member would count toward the
@@ -175,7 +175,8 @@ impl ClusterService {
             }
         }
         let to_status = |cause| {
-            error::of_journal(&self.shared.handle, cause).unwrap_or_else(|| error::of_host(cause))
+            error::from_journal_fault(&self.shared.handle, cause)
+                .unwrap_or_else(|| error::from_host_error(cause))
         };
         self.shared.handle.change(change).await.map_err(to_status)
     }

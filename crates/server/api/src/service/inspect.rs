@@ -55,7 +55,7 @@ impl InspectService {
         };
         let mut response = match tracked_state {
             Some(state) => self.shared.read_inline(|_| measure(&state))?,
-            None => self.shared.read_for(flow, measure).await?,
+            None => self.shared.read_fairly(flow, measure).await?,
         };
         self.shared.fill_header(&mut response.header);
         Ok(response)
@@ -117,7 +117,7 @@ impl TopStream {
         // Check the permission for each report: the user may have lost the `root` role, or
         // authentication may have been enabled.
         let permitted = self.shared.handle.published().auth.check_root(self.identity.user());
-        permitted.map_err(|refusal| error::of_refusal(refusal.into()))?;
+        permitted.map_err(|refusal| error::from_refusal(refusal.into()))?;
         Ok(TopResponse { header: Some(self.shared.header()), ..report })
     }
 }

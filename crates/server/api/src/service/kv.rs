@@ -74,8 +74,8 @@ impl KvService {
         if !request.serializable {
             self.shared.require(Requirements::VOTER)?;
         }
-        check::range(request).map_err(error::of_invalid)?;
-        let _step = caller.traces.step("range", || request.attributes());
+        check::range(request).map_err(error::from_invalid_request)?;
+        let _span = caller.traces.step("range", || request.attributes());
         let timer = ReadTimer::start(self.shared.handle.metrics(), self.shared.options.slow_read);
         let result = self.read_range(caller, request).await;
         timer.finish_range(request, &result);
@@ -93,8 +93,8 @@ impl KvService {
         caller: &Caller,
         request: RangeRequest,
     ) -> Result<Messages<RangeStreamResponse>, Status> {
-        check::range(&request).map_err(error::of_invalid)?;
-        let _step = caller.traces.step("range_streaming", || request.attributes());
+        check::range(&request).map_err(error::from_invalid_request)?;
+        let _span = caller.traces.step("range_streaming", || request.attributes());
         let range = ChunkedRange::new(request.clone(), self.shared.options.request_bytes_max);
         let range = range.map_err(|refusal| match refusal {
             StreamRefusal::Filters => error::range_stream_filters(),
@@ -102,12 +102,12 @@ impl KvService {
         })?;
         match (request.serializable, client_retries(Method::KvRangeStream, caller)) {
             (true, _) => {}
-            (false, true) => self.shared.linearize_for(caller).await?,
+            (false, true) => self.shared.linearize_or_divert(caller).await?,
             (false, false) => self.shared.linearize().await?,
         }
         let identity = self.shared.identify(caller).await?;
         check_range_permission(&self.shared.handle.published(), &identity, &request)
-            .map_err(error::of_refusal)?;
+            .map_err(error::from_refusal)?;
         let key = request.key.clone();
         self.shared.activity.count_key(&key, || received(request.encoded_len()));
         let (service, connection) = (self.clone(), Arc::clone(&caller.connection));
@@ -149,22 +149,22 @@ impl KvService {
         caller: &Caller,
         request: PutRequest,
     ) -> Result<PutResponse, Status> {
-        check::put(&request).map_err(error::of_invalid)?;
-        let _step = caller.traces.step("put", || request.attributes());
+        check::put(&request).map_err(error::from_invalid_request)?;
+        let _span = caller.traces.step("put", || request.attributes());
         let recorded_request = self.shared.activity.clone_if_recording(&request);
         let unmeasured = self.try_unmeasured_put(&request);
         let _grant = if unmeasured.is_none() {
             let put = Operation::RequestPut(request.clone());
             Box::pin(self.reserve_prev_kv(caller, put))
                 .await
-                .map(|recorded_request| Some(Box::new(recorded_request)))?
+                .map(|reservation| Some(Box::new(reservation)))?
         } else {
             None
         };
         let header = self.shared.identify(caller).await?.header();
         let proposed = self
             .shared
-            .propose_for(caller, Command { header, put: Some(request), ..Command::default() });
+            .propose_fairly(caller, Command { header, put: Some(request), ..Command::default() });
         let mut response = expect_outcome!(proposed.await?, Put);
         // A deliberate bug for fault-injection builds: make the client retry an applied write.
         if injected_bug!(ApiRepeatsWrite) && self.shared.header().revision % 16 == 0 {
@@ -182,8 +182,8 @@ impl KvService {
         caller: &Caller,
         request: DeleteRangeRequest,
     ) -> Result<DeleteRangeResponse, Status> {
-        check::delete_range(&request).map_err(error::of_invalid)?;
-        let _step = caller.traces.step("delete_range", || request.attributes());
+        check::delete_range(&request).map_err(error::from_invalid_request)?;
+        let _span = caller.traces.step("delete_range", || request.attributes());
         let recorded_request = self.shared.activity.clone_if_recording(&request);
         let _grant = if request.prev_kv {
             let delete = Operation::RequestDeleteRange(request.clone());
@@ -192,8 +192,9 @@ impl KvService {
             None
         };
         let (header, delete_range) = (self.shared.identify(caller).await?.header(), Some(request));
-        let proposed =
-            self.shared.propose_for(caller, Command { header, delete_range, ..Command::default() });
+        let proposed = self
+            .shared
+            .propose_fairly(caller, Command { header, delete_range, ..Command::default() });
         let mut response = expect_outcome!(proposed.await?, DeleteRange);
         self.shared.fill_header(&mut response.header);
         if let Some(request) = recorded_request {
@@ -212,8 +213,9 @@ impl KvService {
         if is_nested_deeper(&request, NESTING_MAX) {
             return Err(error::too_many_operations());
         }
-        check::txn(&request, self.shared.options.txn_ops_max).map_err(error::of_invalid)?;
-        let _step = caller.traces.step("txn", || request.attributes());
+        check::txn(&request, self.shared.options.txn_ops_max)
+            .map_err(error::from_invalid_request)?;
+        let _span = caller.traces.step("txn", || request.attributes());
         let recorded_request = self.shared.activity.clone_if_recording(&request);
         let mut response = if state::is_read_only(&request) {
             let timer =
@@ -229,9 +231,10 @@ impl KvService {
                 None
             };
             let header = self.shared.identify(caller).await?.header();
-            let proposed = self
-                .shared
-                .propose_for(caller, Command { header, txn: Some(request), ..Command::default() });
+            let proposed = self.shared.propose_fairly(
+                caller,
+                Command { header, txn: Some(request), ..Command::default() },
+            );
             match proposed.await? {
                 // `Done` means that the transaction was applied, but has no response.
                 Verdict::Done if self.applies_txn_despite_failed_range() => {
@@ -252,11 +255,11 @@ impl KvService {
         caller: &Caller,
         request: CompactionRequest,
     ) -> Result<CompactionResponse, Status> {
-        let _step = caller.traces.step("compact", || request.attributes());
+        let _span = caller.traces.step("compact", || request.attributes());
         let (revision, physical) = (Revision(request.revision), request.physical);
         let proposed = self
             .shared
-            .propose_for(caller, Command { compaction: Some(request), ..Command::default() });
+            .propose_fairly(caller, Command { compaction: Some(request), ..Command::default() });
         let mut response = expect_outcome!(proposed.await?, Compact);
         if physical {
             self.wait_for_compaction(revision).await?;
@@ -272,7 +275,7 @@ impl KvService {
         request: &RangeRequest,
     ) -> Result<RangeFragment, Status> {
         if !request.serializable && !injected_bug!(ApiReadsLocally) {
-            self.shared.linearize_for(caller).await?;
+            self.shared.linearize_or_divert(caller).await?;
         }
         let identity = self.shared.identify(caller).await?;
         let budget = &caller.connection.budget;
@@ -354,7 +357,7 @@ impl KvService {
 
     async fn read_txn(&self, caller: &Caller, request: &TxnRequest) -> Result<TxnResponse, Status> {
         if !state::is_serializable(request) {
-            self.shared.linearize_for(caller).await?;
+            self.shared.linearize_or_divert(caller).await?;
         }
         let (identity, request) = (self.shared.identify(caller).await?, request.clone());
         let _permit = caller.connection.budget.for_a_long_answer().await;
@@ -386,7 +389,7 @@ impl KvService {
 
     /// Waits until this member has physically removed the key versions compacted at `revision`.
     async fn wait_for_compaction(&self, revision: Revision) -> Result<(), Status> {
-        let _awaited = self.shared.handle.pace().await_compaction();
+        let _compaction_guard = self.shared.handle.pace().await_compaction();
         let mut published = self.shared.handle.watch_published();
         let done = published.wait_for(|state| state.snapshot.store().finished >= revision);
         tokio::select! {

@@ -52,12 +52,12 @@ impl LeaseService {
     ) -> Result<LeaseGrantResponse, Status> {
         self.require_memory_for_lease()?;
         if request.id == 0 {
-            request.id = self.fresh_lease_id();
+            request.id = self.generate_lease_id();
         }
-        let _step = caller.traces.step("lease_grant", || request.attributes());
+        let _span = caller.traces.step("lease_grant", || request.attributes());
         let command = Command { lease_grant: Some(request), ..Command::default() };
         let mut response =
-            expect_outcome!(self.shared.propose_for(caller, command).await?, LeaseGrant);
+            expect_outcome!(self.shared.propose_fairly(caller, command).await?, LeaseGrant);
         self.shared.fill_header(&mut response.header);
         Ok(response)
     }
@@ -67,7 +67,7 @@ impl LeaseService {
         caller: &Caller,
         request: LeaseRevokeRequest,
     ) -> Result<LeaseRevokeResponse, Status> {
-        let _step = caller.traces.step("lease_revoke", || LeaseId(request.id).attributes());
+        let _span = caller.traces.step("lease_revoke", || LeaseId(request.id).attributes());
         let header = self.shared.identify(caller).await?.header();
         let command = Command { header, lease_revoke: Some(request), ..Command::default() };
         // With `urgent_revocations`, a revocation bypasses the fair queue in which client writes
@@ -75,7 +75,7 @@ impl LeaseService {
         let outcome = if self.shared.handle.config().urgent_revocations {
             self.shared.propose(command).await?
         } else {
-            self.shared.propose_for(caller, command).await?
+            self.shared.propose_fairly(caller, command).await?
         };
         let mut response = expect_outcome!(outcome, LeaseRevoke);
         self.shared.fill_header(&mut response.header);
@@ -133,8 +133,12 @@ impl LeaseService {
         let LeaseTimeToLiveRequest { id, keys } = request;
         let identity = self.shared.identify(caller).await?;
         let keys = if keys { LeaseKeys::Named } else { LeaseKeys::Omitted };
-        let lease_info =
-            self.shared.handle.time_to_live(LeaseId(id), keys).await.map_err(error::of_host)?;
+        let lease_info = self
+            .shared
+            .handle
+            .time_to_live(LeaseId(id), keys)
+            .await
+            .map_err(error::from_host_error)?;
         let mut response = LeaseTimeToLiveResponse { id, ttl: NO_TTL, ..Default::default() };
         if let Some(lease_info) = lease_info {
             let auth = &self.shared.handle.published().auth;
@@ -144,7 +148,7 @@ impl LeaseService {
                 .keys
                 .iter()
                 .try_for_each(|key| auth.check(identity.caller(), Access::Read, key, &[]));
-            readable.map_err(|refusal| error::of_refusal(refusal.into()))?;
+            readable.map_err(|refusal| error::from_refusal(refusal.into()))?;
             response.ttl = lease_info.remaining_s;
             response.granted_ttl = lease_info.ttl_s;
             response.keys = lease_info.keys;
@@ -159,7 +163,7 @@ impl LeaseService {
         _: LeaseLeasesRequest,
     ) -> Result<LeaseLeasesResponse, Status> {
         let identity = self.shared.identify(caller).await?;
-        let mut ids = self.shared.handle.leases().await.map_err(error::of_host)?;
+        let mut ids = self.shared.handle.leases().await.map_err(error::from_host_error)?;
         // Only root can access every key. For other users, check the keys attached to each lease.
         if self.shared.handle.published().auth.check_root(identity.user()).is_err() {
             let flow = self.shared.queues.flow(caller, identity.user());
@@ -172,7 +176,7 @@ impl LeaseService {
                 }
                 Ok(Ok(ids))
             };
-            ids = self.shared.read_for(flow, permitted).await?;
+            ids = self.shared.read_fairly(flow, permitted).await?;
         }
         let leases = ids.into_iter().map(|LeaseId(id)| LeaseStatus { id }).collect();
         Ok(LeaseLeasesResponse { header: Some(self.shared.header()), leases })
@@ -193,7 +197,7 @@ impl LeaseService {
     }
 
     /// Generates a positive lease ID. Like a request ID, it is unique across the cluster.
-    fn fresh_lease_id(&self) -> i64 {
+    fn generate_lease_id(&self) -> i64 {
         loop {
             let id = (self.shared.handle.draw_id() & i64::MAX.unsigned_abs()).cast_signed();
             if id != 0 {
@@ -229,7 +233,7 @@ impl KeepAliveRequests {
 
 impl LeaseService {
     async fn renew(&self, caller: &Caller, id: LeaseId) -> Result<LeaseKeepAliveResponse, Status> {
-        let _step = caller.traces.step("lease_renew", || id.attributes());
+        let _span = caller.traces.step("lease_renew", || id.attributes());
         let identity = self.shared.require_user(caller).await?;
         self.require_renewable(identity, id).await?;
         // Build the header before renewing. Otherwise the lease could be revoked in between, and
@@ -241,7 +245,7 @@ impl LeaseService {
         }
         let renewed = self.shared.handle.keep_alive(id).await;
         // A TTL of 0 means that the lease does not exist.
-        let ttl = renewed.map_err(error::of_host)?.unwrap_or(0);
+        let ttl = renewed.map_err(error::from_host_error)?.unwrap_or(0);
         Ok(LeaseKeepAliveResponse { header, id: id.0, ttl })
     }
 

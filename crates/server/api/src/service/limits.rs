@@ -55,7 +55,7 @@ impl LimitsService {
             // A new quota starts from the current usage of its prefix, so measure that before
             // proposing.
             let flow = self.shared.queues.flow(caller, "");
-            let quota_with_usage = self.shared.read_for(flow, move |state| {
+            let quota_with_usage = self.shared.read_fairly(flow, move |state| {
                 state.limits().counted(&state.snapshot.reader(), &quota).map(Ok)
             });
             change = LimitChange::SetQuota(quota_with_usage.await?);
@@ -64,7 +64,9 @@ impl LimitsService {
         let command = Command { header, ..state::change_limits(&change) };
         let failure = match self.shared.handle.write(command).await {
             Ok(_) => return Ok(()),
-            Err(WriteError::Rejected(rejection)) => return Err(error::of_rejection(rejection)),
+            Err(WriteError::Rejected(rejection)) => {
+                return Err(error::from_write_rejection(rejection));
+            }
             Err(WriteError::Failed(failure)) => failure,
         };
         Err(match failure {
@@ -78,7 +80,7 @@ impl LimitsService {
             host::Error::Refused(Refusal::KeyLength) => Status::failed_precondition(format!(
                 "etcdd: a cluster can have up to {LIMITS_MAX} quotas, and as many limits of users"
             )),
-            other => error::of_write(&self.shared.handle, other),
+            other => error::from_write_error(&self.shared.handle, other),
         })
     }
 }

@@ -107,7 +107,7 @@ impl KvService {
                 let _permit = permit;
                 remainder.read(CHUNK_BYTES)
             });
-            (chunk, next) = read.await.map_err(error::of_read)?;
+            (chunk, next) = read.await.map_err(error::from_read_error)?;
             let mut data = Data::from(chunk.into_pieces(BytesMut::new()));
             // Count the chunk against the connection's limit on unsent bytes until it is sent.
             data.count(Unsent::new(connection, PayloadKind::Range, data.remaining()));

@@ -53,7 +53,7 @@ impl MaintenanceService {
         // Read the published state first, so that the reported applied index never exceeds the
         // commit index.
         let published = self.shared.handle.published();
-        let status = self.shared.handle.status().await.map_err(error::of_host)?.consensus;
+        let status = self.shared.handle.status().await.map_err(error::from_host_error)?.consensus;
         let (size, in_use) = self.db_sizes(&published);
         let mut errors = errors(status.leader, &published);
         errors.extend(published.out_of_service_notice(self.shared.handle.identity().node));
@@ -113,7 +113,7 @@ impl MaintenanceService {
             Ok(Defragmented::DiskFull) => Err(Status::unknown(
                 "failed to defragment: the disk has no room for new copies of the engine's files",
             )),
-            Err(error) => Err(error::of_host(error)),
+            Err(error) => Err(error::from_host_error(error)),
         }
         .inspect_err(|status| warn!("error" = status.message(), "failed to defragment"))?;
         let (size, in_use) = self.db_sizes(&self.shared.handle.published());
@@ -192,7 +192,7 @@ impl MaintenanceService {
             let _permit = permit;
             hash.await
         });
-        let hashed = hashed.await.map_err(|_| error::stopped())?.map_err(error::of_read)?;
+        let hashed = hashed.await.map_err(|_| error::stopped())?.map_err(error::from_read_error)?;
         let revision = hashed.newest.0;
         Ok(HashKvResponse {
             header: Some(ResponseHeader { revision, ..self.shared.header_without_revision() }),
@@ -212,7 +212,7 @@ impl MaintenanceService {
         }
         let target = Some(request.target_id).filter(|id| *id != 0).map(NodeId);
         let target = target.ok_or_else(error::bad_leader_transferee)?;
-        self.shared.handle.transfer(target).await.map_err(error::of_transfer)?;
+        self.shared.handle.transfer(target).await.map_err(error::from_transfer_error)?;
         Ok(MoveLeaderResponse::default())
     }
 }

@@ -42,7 +42,7 @@ impl MigrateService {
         let binaries = self.shared.handle.programs().await.into_iter();
         let mut response = StatusResponse::default();
         response.members = binaries.map(|(id, name)| MemberProgram::named(id.0, &name)).collect();
-        response.open_for = self.shared.policy().admitted_etcd.map(format_major_minor);
+        response.open_for = self.shared.policy().allowed_etcd_version.map(format_major_minor);
         response.header = Some(self.shared.header());
         Ok(response)
     }
@@ -56,7 +56,7 @@ impl MigrateService {
         if !self.shared.handle.peek(|state| state.members.current.contains_key(&id)) {
             return Err(error::member_not_found());
         }
-        let hashed = self.shared.handle.hash(id, revision).await.map_err(error::of_read)?;
+        let hashed = self.shared.handle.hash(id, revision).await.map_err(error::from_read_error)?;
         let mut response = HashResponse::default();
         (response.header, response.hash) = (Some(self.shared.header()), hashed.hash);
         (response.compacted, response.newest) = (hashed.compacted.0, hashed.newest.0);
@@ -96,7 +96,7 @@ impl MigrateService {
     async fn version_to_reopen(&self) -> Result<Version, Status> {
         self.shared.linearize().await?;
         let migrated_from = self.shared.read_inline(|state| Ok(Ok(state.origin()?)))?;
-        let known_version = self.shared.policy().admitted_etcd.or(migrated_from);
+        let known_version = self.shared.policy().allowed_etcd_version.or(migrated_from);
         Ok(known_version.unwrap_or(self.shared.handle.config().version.without_patch()))
     }
 
@@ -107,7 +107,7 @@ impl MigrateService {
             // `Unsupported` normally maps to `unknown method`, from which the client would conclude
             // that this member runs etcd.
             Err(host::Error::Refused(Refusal::Unsupported)) => Err(error::cluster_changed()),
-            Err(cause) => Err(error::of_host(cause)),
+            Err(cause) => Err(error::from_host_error(cause)),
         }
     }
 }

@@ -27,7 +27,7 @@ impl RepairService {
         }
         let id = NodeId(request.id);
         if !self.shared.handle.published().members.current.contains_key(&id) {
-            return Err(error::of_host(Refusal::MemberNotFound.into()));
+            return Err(error::from_host_error(Refusal::MemberNotFound.into()));
         }
         let to_status =
             |cause| Status::failed_precondition(format!("etcdd: cannot repair {cause}"));

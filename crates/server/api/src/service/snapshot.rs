@@ -72,7 +72,9 @@ impl SnapshotService {
         let send = move |state: &_| send_snapshot_file(state, &sender, &pacer);
         let read = async {
             let result = self.shared.handle.read(send).await;
-            result.map_err(error::of_read)?.map_err(|error| Status::unknown(error.to_string()))
+            result
+                .map_err(error::from_read_error)?
+                .map_err(|error| Status::unknown(error.to_string()))
         };
         let forward = async {
             while let Some(SnapshotChunk { bytes, remaining_bytes, version, .. }) =

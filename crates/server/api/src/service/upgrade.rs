@@ -24,7 +24,7 @@ impl UpgradeService {
         _: StatusRequest,
     ) -> Result<StatusResponse, Status> {
         let status = self.shared.handle.upgrade(UpgradeAction::Status).await;
-        let mut status = status.map_err(error::of_host)?;
+        let mut status = status.map_err(error::from_host_error)?;
         status.header = Some(self.shared.header());
         Ok(status)
     }
@@ -34,8 +34,12 @@ impl UpgradeService {
         _: &Caller,
         _: FinishRequest,
     ) -> Result<FinishResponse, Status> {
-        let status =
-            self.shared.handle.upgrade(UpgradeAction::Finish).await.map_err(error::of_host)?;
+        let status = self
+            .shared
+            .handle
+            .upgrade(UpgradeAction::Finish)
+            .await
+            .map_err(error::from_host_error)?;
         // The status lists every problem that prevents the upgrade from finishing.
         if !status.obstacles.is_empty() {
             let reasons = status.obstacles.join("; ");

@@ -164,7 +164,7 @@ impl AuthService {
             .err()
             .is_none_or(|status| Reason::of(status.message()) == Reason::UserNotFound)
         {
-            self.shared.handle.revoke_unlisted(&name).await.map_err(error::of_host)?;
+            self.shared.handle.revoke_unlisted(&name).await.map_err(error::from_host_error)?;
         }
         deleted?;
         Ok(AuthUserDeleteResponse { header: Some(self.shared.header()) })
@@ -291,7 +291,7 @@ impl AuthService {
             self.shared.require_verified_root(caller).await?;
         }
         let header = self.shared.identify(caller).await?.header();
-        match self.shared.propose_for(caller, Command { header, ..command }).await? {
+        match self.shared.propose_fairly(caller, Command { header, ..command }).await? {
             Verdict::Done => Ok(()),
             outcome => panic!(
                 "a change of users or roles must result in `Done`, but resulted in {outcome:?}"
@@ -308,7 +308,7 @@ impl AuthService {
         let identity = self.shared.identify(caller).await?;
         self.shared.linearize().await?;
         let result = query(&self.shared.handle.published().auth, identity.user());
-        result.map_err(|refusal| error::of_refusal(refusal.into()))
+        result.map_err(|refusal| error::from_refusal(refusal.into()))
     }
 
     /// Hashes a password, and clears the plaintext. Returns the hash in base64, the form in which

@@ -118,7 +118,7 @@ impl Session for V2Session {
         query.scope = if request.is_recursive { Scope::Tree } else { Scope::Node };
         self.permissions.check(V2Access::Write, &query)?;
         let command = Command { header: self.permissions.header(), ..state::v2::command(request) };
-        match self.store.shared.propose_for(&self.caller, command).await? {
+        match self.store.shared.propose_fairly(&self.caller, command).await? {
             Verdict::V2(result) => Ok((*result)?),
             _ => Err(error::response_dropped().into()),
         }
@@ -152,7 +152,7 @@ impl Session for V2Session {
                         Ok(listing.map(|listing| (listing, store.summary().index)))
                     })
                 };
-                shared.read_with_growing_budget(flow, ReadMemoryProfile::LISTING, list).await?.0
+                shared.read_with_growing_budget(flow, ReadMemoryProfile::V2_LISTING, list).await?.0
             }
         };
         let counter = if listing.is_ok() { gets_succeeded } else { gets_failed };
@@ -163,7 +163,7 @@ impl Session for V2Session {
     async fn watch(&self, query: &Query, wait_index: u64) -> Result<(Events, u64), Failure> {
         self.permissions.check(V2Access::Read, query)?;
         if !self.store.shared.policy().has_v2_history {
-            return Err(error::forbidden(Forbidden::V2Api).into());
+            return Err(error::forbidden_in_mixed_cluster(Forbidden::V2Api).into());
         }
         self.store
             .watchers

@@ -107,7 +107,7 @@ impl WatchService {
             flow: self.shared.queues.flow(caller, ""),
             close_signal: PollOnWake::new(close_signal.boxed()),
             requests: Some(PollOnWake::new(requests)),
-            hub_stream: self.shared.handle.watch().map_err(error::of_host)?,
+            hub_stream: self.shared.handle.watch().map_err(error::from_host_error)?,
             watchers: StreamWatchers::new(&self.shared.activity, &caller.connection),
             reservations: WatcherReservations::default(),
             has_requested_watcher: false,
@@ -120,7 +120,7 @@ impl WatchService {
             closing_status: None,
         };
         if caller.wants_resume_points {
-            session.hub_stream.subscribe_to_resume_points().map_err(error::of_host)?;
+            session.hub_stream.subscribe_to_resume_points().map_err(error::from_host_error)?;
         }
         let fragment_bytes_max = self.shared.options.message_bytes_max();
         let limits = EncodeLimits { fragment_bytes_max, chunk_bytes: CHUNK_BYTES };
@@ -151,7 +151,7 @@ async fn authorize_watcher(
     let key = if request.key.is_empty() { &[0][..] } else { &request.key };
     let auth = &shared.handle.published().auth;
     let permitted = auth.check(identity.caller(), Access::Read, key, &request.range_end);
-    permitted.map_err(|refusal| error::of_refusal(refusal.into()))?;
+    permitted.map_err(|refusal| error::from_refusal(refusal.into()))?;
     Ok(identity)
 }
 
@@ -301,10 +301,10 @@ impl WatchSession {
                 return Ok(());
             }
         }
-        self.forward_to_hub(request).map_err(error::of_host)?;
+        self.forward_to_hub(request).map_err(error::from_host_error)?;
         self.unconfirmed_requests += 1;
         if self.unconfirmed_requests.is_multiple_of(REQUESTS_PER_RECEIPT) {
-            self.hub_stream.request_receipt().map_err(error::of_host)?;
+            self.hub_stream.request_receipt().map_err(error::from_host_error)?;
         }
         Ok(())
     }
@@ -328,14 +328,14 @@ impl WatchSession {
     fn forward_to_hub(&mut self, request: WatchRequest) -> Result<(), host::Error> {
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => {
-                let _step = self.caller.traces.step("watch", || request.attributes());
+                let _span = self.caller.traces.step("watch", || request.attributes());
                 self.shared.activity.count_key(&request.key, || received(request.encoded_len()));
-                let filtered = |kind| request.filters.contains(&i32::from(kind));
+                let has_filter = |kind| request.filters.contains(&i32::from(kind));
                 self.hub_stream.create(Create {
                     id: WatchId(request.watch_id),
                     filters: Filters {
-                        puts: filtered(FilterType::Noput),
-                        deletes: filtered(FilterType::Nodelete),
+                        puts: has_filter(FilterType::Noput),
+                        deletes: has_filter(FilterType::Nodelete),
                     },
                     key: request.key.clone(),
                     range_end: request.range_end,
@@ -375,12 +375,12 @@ impl WatchSession {
             // permit. Dropping the `JoinSet` aborts the task.
             let (shared, flow, mut task) = (self.shared.clone(), self.flow, JoinSet::new());
             task.spawn(async move {
-                shared.read_chunk_for(flow, move |state| read(state).map(Ok)).await
+                shared.read_chunk_fairly(flow, move |state| read(state).map(Ok)).await
             });
             task.join_next().await.and_then(Result::ok).ok_or_else(error::stopped)?
         } else {
             // Few engine lookups are needed, so read on the current thread.
-            handle.glance(read).map_err(error::of_host)
+            handle.glance(read).map_err(error::from_host_error)
         };
         let (chunk, rest) = encoded?.ok_or_else(|| {
             Status::unavailable(

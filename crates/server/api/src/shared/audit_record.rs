@@ -84,7 +84,7 @@ impl<'a> AuditRecord<'a> {
             // field.
             Some(name) => Some(if shared.has_user(name) { name.as_str() } else { "" }.into()),
             // Resolve the user now, because the call may invalidate its own token.
-            None => shared.known_user(caller),
+            None => shared.identify_without_waiting(caller),
         };
         let revision = || shared.handle.peek(|state| state.snapshot.revision().0);
         let revision_before = subject.revoked_lease.map_or(0, |_| revision());
@@ -126,8 +126,9 @@ impl<'a> AuditRecord<'a> {
 
     fn record_success(&mut self, response: &dyn Any) {
         self.result = CallResult::Ok;
-        let current = || self.shared.handle.peek(|state| state.snapshot.revision().0);
-        self.revision = Some(header_of(response).map_or_else(current, |header| header.revision));
+        let current_revision = || self.shared.handle.peek(|state| state.snapshot.revision().0);
+        self.revision =
+            Some(header_of(response).map_or_else(current_revision, |header| header.revision));
         let subject = &mut self.subject;
         if let Some(response) = response.downcast_ref::<spliced::TxnResponse>()
             && let Some(txn) = subject.txn.take()
@@ -215,7 +216,7 @@ impl<'a> AuditRecord<'a> {
         self.result == CallResult::Ok
             || field == "target_user" && self.shared.has_user(name)
             || field == "role"
-                && self.shared.handle.peek(|state| state.auth.roles().any(|state| state == name))
+                && self.shared.handle.peek(|state| state.auth.roles().any(|role| role == name))
     }
 
     /// Returns whether the call was rejected, and so had no effect. A canceled call counts as
@@ -319,7 +320,7 @@ impl Drop for AuditRecord<'_> {
             // A lagging member may not have applied the token's login when the call started, so
             // look up the user again.
             if self.user.is_none() && self.caller.token.is_some() {
-                self.user = self.shared.known_user(self.caller);
+                self.user = self.shared.identify_without_waiting(self.caller);
             }
             match self.to_line() {
                 (line, true) => {

@@ -87,7 +87,7 @@ impl ReadMemoryProfile {
     pub(crate) const TRANSACTION: Self =
         Self { purpose: Purpose::Transaction, copies: 2, bytes_max: RESPONSE_BYTES_MAX };
     /// Nodes of the v2 store, and their JSON encoding.
-    pub(crate) const LISTING: Self = Self { copies: 2, ..Self::RANGE };
+    pub(crate) const V2_LISTING: Self = Self { copies: 2, ..Self::RANGE };
 }
 
 /// The queue permit and the memory for one read attempt.
@@ -100,7 +100,7 @@ struct ReadAdmission {
 impl ApiContext {
     /// Like [`propose`](Self::propose), but waits in the caller's fair queue if too many bytes of
     /// proposals are in flight.
-    pub(crate) fn propose_for(
+    pub(crate) fn propose_fairly(
         &self,
         caller: &Caller,
         command: Command,
@@ -120,7 +120,7 @@ impl ApiContext {
     }
 
     /// Like [`read`](Self::read), but first waits for a long-read permit.
-    pub(crate) async fn read_for<T: Send + 'static>(
+    pub(crate) async fn read_fairly<T: Send + 'static>(
         &self,
         flow: ClientFlow,
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault> + Send + 'static,
@@ -134,7 +134,7 @@ impl ApiContext {
     }
 
     /// Like [`read_fairly`](Self::read_fairly), for a short read whose memory is already reserved.
-    pub(crate) async fn read_chunk_for<T: Send + 'static>(
+    pub(crate) async fn read_chunk_fairly<T: Send + 'static>(
         &self,
         flow: ClientFlow,
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault> + Send + 'static,
@@ -398,5 +398,5 @@ async fn return_freed_memory() {
 }
 
 fn too_many_reads() -> Status {
-    error::of_read(host::Error::TooManyRequests)
+    error::from_read_error(host::Error::TooManyRequests)
 }

@@ -109,7 +109,7 @@ impl ApiContext {
                 });
             }
             (Some(_), AuthToken::Disabled) => return Err(error::invalid_auth_token()),
-            (None, _) => match caller.certified_user().filter(|_| self.logins.by_certificate) {
+            (None, _) => match caller.certified_user().filter(|_| self.logins.uses_client_certs) {
                 Some(user) => user.into(),
                 None => return Ok(UserIdentity::default()),
             },
@@ -120,7 +120,7 @@ impl ApiContext {
 
     /// Returns the authenticated user of a call without waiting. Returns `None` if the caller has
     /// no valid credentials, or if this member has not applied the token's login yet.
-    pub(crate) fn known_user(&self, caller: &Caller) -> Option<Arc<str>> {
+    pub(crate) fn identify_without_waiting(&self, caller: &Caller) -> Option<Arc<str>> {
         match (&caller.token, &self.logins.tokens) {
             (Some(token), AuthToken::Simple) => self.handle.user_of(token),
             (Some(token), AuthToken::Jwt(jwt)) => {
@@ -128,7 +128,7 @@ impl ApiContext {
             }
             (Some(_), AuthToken::Disabled) => None,
             (None, _) => {
-                caller.certified_user().filter(|_| self.logins.by_certificate).map(Into::into)
+                caller.certified_user().filter(|_| self.logins.uses_client_certs).map(Into::into)
             }
         }
     }
@@ -190,7 +190,7 @@ impl ApiContext {
         if auth.is_enabled() {
             return auth
                 .check_root(identity.user())
-                .map_err(|refusal| error::of_refusal(refusal.into()));
+                .map_err(|refusal| error::from_refusal(refusal.into()));
         }
         let is_root = |user: &str| {
             user == auth::ROOT
@@ -211,7 +211,7 @@ impl ApiContext {
     pub(crate) async fn require_root(&self, caller: &Caller) -> Result<(), Status> {
         let identity = self.identify(caller).await?;
         let permitted = self.handle.published().auth.check_root(identity.user());
-        permitted.map_err(|refusal| error::of_refusal(refusal.into()))
+        permitted.map_err(|refusal| error::from_refusal(refusal.into()))
     }
 }
 

@@ -9,5 +9,5 @@ pub struct Logins {
     /// Checks and hashes passwords.
     pub passwords: Passwords,
     /// Whether the common name in a client certificate identifies the user: `--client-cert-auth`.
-    pub by_certificate: bool,
+    pub uses_client_certs: bool,
 }

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use identity::{AuthToken, Password, fresh_prefix};
+use identity::{AuthToken, Password, random_token_prefix};
 use proto::etcdserverpb::InternalAuthenticateRequest;
 use services::Caller;
 use state::{Command, auth};
@@ -36,10 +36,13 @@ impl ApiContext {
             Err(auth::AuthRefusal::LoginFailed) => {
                 // Take as long for an unknown user as for a wrong password, so that callers cannot
                 // find out which users exist.
-                passwords.match_unknown_user(password).await.map_err(identify::credential_error)?;
+                passwords
+                    .simulate_password_check(password)
+                    .await
+                    .map_err(identify::credential_error)?;
                 false
             }
-            Err(refusal) => return Err(error::of_refusal(refusal.into())),
+            Err(refusal) => return Err(error::from_refusal(refusal.into())),
         };
         if matches { Ok(()) } else { Err(error::auth_failed()) }
     }
@@ -57,11 +60,11 @@ impl ApiContext {
                 // A simple token is replicated through Raft, so that every member accepts it.
                 let authenticate = Some(InternalAuthenticateRequest {
                     name: name.to_owned(),
-                    simple_token: fresh_prefix(),
+                    simple_token: random_token_prefix(),
                     ..InternalAuthenticateRequest::default()
                 });
                 let command = Command { authenticate, ..Command::default() };
-                Ok(expect_outcome!(self.propose_for(caller, command).await?, Authenticate).token)
+                Ok(expect_outcome!(self.propose_fairly(caller, command).await?, Authenticate).token)
             }
             AuthToken::Jwt(jwt) => {
                 jwt.sign(name, revision, SystemTime::now()).map_err(identify::credential_error)

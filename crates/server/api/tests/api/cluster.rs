@@ -19,12 +19,12 @@ use crate::test_member::{
 async fn members_can_be_listed_added_and_removed() {
     let server = TestMember::new().await;
     let mut cluster = server.cluster();
-    let listed = cluster.member_list(MemberListRequest { linearizable: true }).await;
-    let listed = listed.expect("the call failed").into_inner();
-    let member = &listed.members[0];
+    let response = cluster.member_list(MemberListRequest { linearizable: true }).await;
+    let response = response.expect("the call failed").into_inner();
+    let member = &response.members[0];
     assert_eq!((member.id, member.name.as_str()), (MEMBER.0, "one"));
     assert_eq!(member.client_urls, ["http://127.0.0.1:2379"]);
-    let header = listed.header.expect("missing header");
+    let header = response.header.expect("missing header");
     assert_eq!((header.member_id, header.revision), (MEMBER.0, 0));
 
     let add = |url: &str| MemberAddRequest { peer_urls: vec![url.to_owned()], is_learner: true };

@@ -57,7 +57,7 @@ async fn http_endpoints_respond_like_etcd() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_version_is_known_once_the_cluster_has_one() {
+async fn the_version_endpoint_reports_the_cluster_version() {
     let server = TestMember::new().await;
     server.wait_until("a version", |state| state.cluster_version.is_some()).await;
     let (head, body) = server.http_request(request(Method::GET, "/version")).await;
@@ -165,7 +165,7 @@ async fn metrics_are_compressed_if_the_client_prefers_gzip() {
             .headers_mut()
             .insert("accept-encoding", accepted.parse().expect("invalid header value"));
         let (head, body) =
-            server.clients.call(scrape).await.expect("HTTP call failed").into_parts();
+            server.client_port.call(scrape).await.expect("HTTP call failed").into_parts();
         let bytes = body.collect().await.expect("failed to read body").to_bytes();
         assert_eq!(head.headers.contains_key("content-encoding"), is_compressed, "{accepted}");
         let text = match is_compressed {

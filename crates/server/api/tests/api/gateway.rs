@@ -49,7 +49,7 @@ async fn send(server: &TestMember, path: &str, text: &str) -> (u16, String) {
     within(path, async {
         loop {
             let mut response =
-                GatewayResponse::fetch(&server.clients, post(path, text.to_owned())).await;
+                GatewayResponse::fetch(&server.client_port, post(path, text.to_owned())).await;
             let chunk = response.next_chunk().await;
             if !chunk.contains(APPLY_TIMEOUT) {
                 return (response.code, chunk);
@@ -76,11 +76,11 @@ async fn every_gateway_path_returns_the_expected_response() {
         let (path, text) = exchange[0].split_once(' ').unwrap_or((exchange[0], ""));
         let (code, expected_text) =
             exchange[1].trim().split_once(' ').expect("expected a code and a body");
-        let (found, response) = send(&server, path, text).await;
-        let is_expected = found.to_string() == code && response.contains(expected_text);
+        let (actual_code, response) = send(&server, path, text).await;
+        let is_expected = actual_code.to_string() == code && response.contains(expected_text);
         assert!(
             is_expected,
-            "{}: expected {code} {expected_text}, got {found} {response}",
+            "{}: expected {code} {expected_text}, got {actual_code} {response}",
             exchange[0]
         );
         untried.retain(|untried| *untried != path);
@@ -133,7 +133,7 @@ async fn errors_map_to_http_status_codes() {
     assert_eq!(send(&server, "/v3/kv/nonsense", "{}").await, not_found);
     assert_eq!(send(&server, "/v3/", "{}").await, not_found);
     let get = Request::get("/v3/kv/range").body(Body::empty()).expect("invalid request");
-    let mut refused = GatewayResponse::fetch(&server.clients, get).await;
+    let mut refused = GatewayResponse::fetch(&server.client_port, get).await;
     assert_eq!(refused.code, 501);
     assert_eq!(refused.next_chunk().await, r#"{"code":12,"message":"Method Not Allowed"}"#);
     let empty = r#"{"code":3,"message":"etcdserver: key is not provided"}"#.to_owned();
@@ -154,7 +154,8 @@ async fn a_stream_has_a_line_for_each_message() {
     let (mut renewed, lines) = within("two renewals", async {
         loop {
             let mut renewed =
-                GatewayResponse::fetch(&server.clients, post("/v3/lease/keepalive", twice)).await;
+                GatewayResponse::fetch(&server.client_port, post("/v3/lease/keepalive", twice))
+                    .await;
             let lines = [renewed.next_chunk().await, renewed.next_chunk().await];
             if !lines.concat().contains(APPLY_TIMEOUT) {
                 return (renewed, lines);
@@ -172,7 +173,7 @@ async fn a_stream_has_a_line_for_each_message() {
     assert_eq!(renewed.next_chunk().await, "");
 
     let create = r#"{"create_request":{"key":"YQ==","range_end":"Yg=="}}"#;
-    let mut watched = GatewayResponse::fetch(&server.clients, post("/v3/watch", create)).await;
+    let mut watched = GatewayResponse::fetch(&server.client_port, post("/v3/watch", create)).await;
     assert!(watched.next_chunk().await.ends_with(",\"created\":true}}\n"));
     send(&server, "/v3/kv/put", r#"{"key":"YWE=","value":"MQ=="}"#).await;
     send(&server, "/v3/kv/deleterange", r#"{"key":"YWE="}"#).await;
@@ -218,16 +219,18 @@ async fn auth_tokens_are_accepted_in_http_headers() {
     ] {
         let mut request = post("/v3/kv/put", put);
         request.headers_mut().insert(name, value.parse().expect("invalid header value"));
-        let response = GatewayResponse::fetch(&server.clients, request).await;
+        let response = GatewayResponse::fetch(&server.client_port, request).await;
         assert_eq!(response.code, code, "{name}: {value}");
     }
     // The gateway does not authenticate by client certificate, and returns an error that explains
     // this.
     let mut connection = services::Connection::default();
     (connection.certificate, connection.is_secure) = (Some("root".to_owned()), true);
-    let mut response =
-        GatewayResponse::fetch(&server.clients.for_connection(connection), post("/v3/kv/put", put))
-            .await;
+    let mut response = GatewayResponse::fetch(
+        &server.client_port.for_connection(connection),
+        post("/v3/kv/put", put),
+    )
+    .await;
     assert_eq!(response.code, 400);
     assert!(response.next_chunk().await.starts_with("CommonName of client sending a request"));
 }
@@ -240,7 +243,7 @@ async fn the_grpc_timeout_header_limits_a_call() {
         request
             .headers_mut()
             .insert("grpc-timeout", timeout.parse().expect("invalid header value"));
-        GatewayResponse::fetch(&server.clients, request).await
+        GatewayResponse::fetch(&server.client_port, request).await
     };
     let exceeded = r#"{"code":4,"message":"context deadline exceeded"}"#;
     for lease in [1, 2] {

@@ -18,7 +18,7 @@ fn op(op: Op) -> RequestOp {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_put_key_can_be_read() {
+async fn a_key_can_be_written_read_and_deleted() {
     let server = TestMember::new().await;
     let mut kv = server.kv();
     let response = kv.put(put("a", "1")).await.expect("put failed").into_inner();
@@ -31,10 +31,10 @@ async fn a_put_key_can_be_read() {
     assert_eq!(previous.expect("missing previous value").value, "1");
     for serializable in [false, true] {
         let range = RangeRequest { serializable, ..get("a", "") };
-        let found = kv.range(range).await.expect("range failed").into_inner();
-        assert_eq!((found.count, found.kvs[0].version), (1, 2));
-        assert_eq!(found.kvs[0].value, "2");
-        assert_eq!(found.header.expect("missing header").raft_term, header.raft_term);
+        let range_response = kv.range(range).await.expect("range failed").into_inner();
+        assert_eq!((range_response.count, range_response.kvs[0].version), (1, 2));
+        assert_eq!(range_response.kvs[0].value, "2");
+        assert_eq!(range_response.header.expect("missing header").raft_term, header.raft_term);
     }
     let delete = DeleteRangeRequest { key: "a".into(), prev_kv: true, ..Default::default() };
     let deleted = kv.delete_range(delete).await.expect("delete failed").into_inner();
@@ -80,11 +80,11 @@ async fn invalid_requests_get_etcds_errors() {
 async fn an_oversized_message_gets_the_error_of_etcds_grpc_library() {
     let server = TestMember::new().await;
     let large = put("a", &"x".repeat(REQUEST_BYTES_MAX + (512 << 10)));
-    let (found, limit) = (large.encoded_len(), REQUEST_BYTES_MAX + (512 << 10));
+    let (size, limit) = (large.encoded_len(), REQUEST_BYTES_MAX + (512 << 10));
     assert_refused(
         server.kv().put(large).await,
         Code::ResourceExhausted,
-        &format!("grpc: received message larger than max ({found} vs. {limit})"),
+        &format!("grpc: received message larger than max ({size} vs. {limit})"),
     );
 }
 
@@ -98,12 +98,14 @@ async fn large_range_and_txn_responses_arrive_complete() {
         kv.put(put(&format!("k{number:03}"), &value)).await.expect("put failed");
     }
     let range = get("k", "l");
-    let found = kv.range(range.clone()).await.expect("range failed").into_inner();
-    assert!(found.encoded_len() > 512 << 10, "{}", found.encoded_len());
-    assert!(found.kvs.len() == KEYS && found.kvs.iter().all(|kv| kv.value == value));
+    let range_response = kv.range(range.clone()).await.expect("range failed").into_inner();
+    assert!(range_response.encoded_len() > 512 << 10, "{}", range_response.encoded_len());
+    assert!(
+        range_response.kvs.len() == KEYS && range_response.kvs.iter().all(|kv| kv.value == value)
+    );
     let txn = TxnRequest { success: vec![op(Op::RequestRange(range))], ..TxnRequest::default() };
     let txn_response = kv.txn(txn).await.expect("the call failed").into_inner();
-    assert!(txn_response.succeeded && txn_response.encoded_len() > found.encoded_len());
+    assert!(txn_response.succeeded && txn_response.encoded_len() > range_response.encoded_len());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -125,11 +127,11 @@ async fn range_stream_chunks_merge_into_the_whole_range() {
         count += 1;
     }
     assert!(count > 2 && merged == whole, "{count} chunks with {} keys", merged.kvs.len());
-    for (range, what) in [
+    for (range, feature) in [
         (RangeRequest { sort_order: 2, ..get("k", "") }, "custom sort orders"),
         (RangeRequest { min_mod_revision: 2, ..get("k", "") }, "revision filters"),
     ] {
-        let message = format!("RangeStream does not support {what}");
+        let message = format!("RangeStream does not support {feature}");
         assert_refused(kv.range_stream(range).await, Code::Unimplemented, &message);
     }
 }

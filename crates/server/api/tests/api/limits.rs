@@ -16,7 +16,7 @@ async fn call_limits(server: &TestMember, request: DowngradeRequest) -> Result<L
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_prefix_is_named_in_the_error_and_in_the_metrics() {
+async fn an_exceeded_prefix_quota_appears_in_the_error_and_in_the_metrics() {
     let server = TestMember::new().await;
     server.wait_until("the newest level", |state| state.level == Level::NEWEST).await;
     server.kv().put(put("a/1", "v")).await.expect("there is no quota");

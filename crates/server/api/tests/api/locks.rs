@@ -69,17 +69,24 @@ async fn an_election_has_one_leader() {
     let mut observed =
         election.observe(leader_request()).await.expect("failed to open stream").into_inner();
     let campaign = CampaignRequest { name: "e".into(), lease: 0, value: "one".into() };
-    let won = election.campaign(campaign).await.expect("there is no other candidate");
-    let leader = won.into_inner().leader;
-    let seen = within("the leader", observed.message()).await.expect("the stream failed");
-    assert_eq!(seen.and_then(|seen| seen.kv).map(|kv| kv.value), Some("one".into()));
+    let campaign_response = election.campaign(campaign).await.expect("there is no other candidate");
+    let leader = campaign_response.into_inner().leader;
+    let observation = within("the leader", observed.message()).await.expect("the stream failed");
+    assert_eq!(
+        observation.and_then(|observation| observation.kv).map(|kv| kv.value),
+        Some("one".into())
+    );
 
     let proclaim = ProclaimRequest { leader: leader.clone(), value: "two".into() };
     election.proclaim(proclaim).await.expect("the caller is the leader");
-    let seen = within("the value", observed.message()).await.expect("the stream failed");
-    assert_eq!(seen.and_then(|seen| seen.kv).map(|kv| kv.value), Some("two".into()));
-    let known = election.leader(leader_request()).await.expect("a leader is elected").into_inner();
-    assert_eq!(known.kv.map(|kv| kv.value), Some("two".into()));
+    let observation = within("the value", observed.message()).await.expect("the stream failed");
+    assert_eq!(
+        observation.and_then(|observation| observation.kv).map(|kv| kv.value),
+        Some("two".into())
+    );
+    let current_leader =
+        election.leader(leader_request()).await.expect("a leader is elected").into_inner();
+    assert_eq!(current_leader.kv.map(|kv| kv.value), Some("two".into()));
 
     election
         .resign(ResignRequest { leader: leader.clone() })

@@ -44,7 +44,7 @@ fn newest_first() -> RangeRequest {
 async fn without_free_memory_large_reads_fail_and_small_ones_succeed() {
     let server = with_small_values().await;
     let memory = server.handle.memory();
-    let taken = memory.charge(Purpose::Watch, memory.shares().work);
+    let reservation = memory.charge(Purpose::Watch, memory.shares().work);
     assert_eq!(
         server.kv().range(get("s", "t")).await.expect("small read failed").into_inner().count,
         1
@@ -54,19 +54,19 @@ async fn without_free_memory_large_reads_fail_and_small_ones_succeed() {
         Request::RequestPut(PutRequest { key: "new".into(), ..PutRequest::default() }),
     ];
     let success = success.map(|request| RequestOp { request: Some(request) }).to_vec();
-    let (mut one, mut other) = (server.kv(), server.kv());
+    let (mut reader, mut writer) = (server.kv(), server.kv());
     let (sorted, write) = tokio::join!(
-        one.range(newest_first()),
-        other.txn(TxnRequest { success, ..TxnRequest::default() })
+        reader.range(newest_first()),
+        writer.txn(TxnRequest { success, ..TxnRequest::default() })
     );
     for status in [sorted.unwrap_err(), write.unwrap_err()] {
         assert_eq!(status.code(), Code::ResourceExhausted);
         assert!(status.message().contains("--memory-limit"), "{status}");
     }
-    drop(taken);
-    assert_eq!(one.range(get("new", "")).await.expect("range failed").into_inner().count, 0);
+    drop(reservation);
+    assert_eq!(reader.range(get("new", "")).await.expect("range failed").into_inner().count, 0);
     let sorted =
-        within("the range", one.range(newest_first())).await.expect("memory is free again");
+        within("the range", reader.range(newest_first())).await.expect("memory is free again");
     assert_eq!(sorted.into_inner().kvs[0].key, "k7");
     assert_eq!(memory.used(Purpose::Sorting), 0);
 }
@@ -79,7 +79,7 @@ async fn a_sorted_range_may_take_most_of_the_budget() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_is_refused_while_leases_fill_their_share() {
+async fn a_lease_grant_is_rejected_at_the_lease_memory_limit() {
     let server = TestMember::with_memory(256 << 20).await;
     let memory = server.handle.memory();
     let _others = memory.charge(Purpose::Lease, memory.lease_bytes_max() - 1);
@@ -103,7 +103,7 @@ async fn a_large_put_is_served_while_leases_watchers_and_connections_fill_their_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sorted_range_asks_only_for_the_memory_that_leases_and_watchers_leave() {
+async fn a_sorted_range_fits_in_the_memory_not_used_by_leases_and_watchers() {
     let server = with_large_values(80).await;
     let memory = server.handle.memory();
     for purpose in [Purpose::Lease, Purpose::Watcher] {

@@ -119,9 +119,9 @@ async fn a_mixed_cluster_reports_etcds_version_only_to_peers() {
 async fn migration_actions_return_hashes_and_reject_invalid_arguments() {
     let server = TestMember::new().await;
     server.kv().put(put("k", "v")).await.expect("put failed");
-    let own = server.maintenance().hash_kv(HashKvRequest { revision: 2 }).await;
+    let local_hash = server.maintenance().hash_kv(HashKvRequest { revision: 2 }).await;
     let hashed = migrate_json(&server, Hash, &format!("{} 2", MEMBER.0)).await;
-    assert_eq!(hashed["hash"], own.expect("the revision exists").into_inner().hash);
+    assert_eq!(hashed["hash"], local_hash.expect("the revision exists").into_inner().hash);
     let unknown = migrate(&server, Hash, "5 2").await;
     assert_refused(unknown, Code::NotFound, "etcdserver: member not found");
     for (action, argument) in [(Hash, "5"), (Reopen, "x"), (Reopen, "3.99999")] {
@@ -163,8 +163,9 @@ async fn promotion_over_http_needs_a_root_token_and_returns_etcds_errors() {
     let promote = async |id: u64, token: &str| {
         peer_request(&server, Method::POST, &format!("/members/promote/{id}"), token).await
     };
-    let behind = "etcdserver: can only promote a learner member which is in sync with leader\n";
-    assert_eq!(promote(learner, "").await, (412, behind.to_owned()));
+    let not_in_sync =
+        "etcdserver: can only promote a learner member which is in sync with leader\n";
+    assert_eq!(promote(learner, "").await, (412, not_in_sync.to_owned()));
     let removal = MemberRemoveRequest { id: learner };
     server.cluster().member_remove(removal).await.expect("failed to remove the learner");
 
@@ -183,7 +184,7 @@ async fn promotion_over_http_needs_a_root_token_and_returns_etcds_errors() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn auth_cannot_be_enabled_while_a_members_version_is_unknown() {
-    let server = reopen(TestMember::with_peers_running(None).await).await;
+    let server = reopen(TestMember::with_peer_binary(None).await).await;
     add_root(&server).await;
     let id = add_learner(&server).await;
     let message = format!("member {} does not answer", NodeId(id));
@@ -226,7 +227,7 @@ async fn a_mixed_cluster_rejects_a_grant_that_is_order_dependent_in_etcd() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_learner_refuses_a_downgrade_before_it_checks_the_caller() {
-    let server = TestMember::with_peers_running(None).await;
+    let server = TestMember::with_peer_binary(None).await;
     server.wait_until("the newest level", |state| state.level == Level::NEWEST).await;
     add_root(&server).await;
     let learner = server.start_peer(NodeId(add_learner(&server).await)).await;

@@ -72,7 +72,7 @@ pub(crate) struct TestMember {
     pub(crate) handle: Handle,
     pub(crate) api: Api,
     pub(crate) stopping: watch::Sender<bool>,
-    pub(crate) clients: ClientPort,
+    pub(crate) client_port: ClientPort,
     pub(crate) peers: Router,
     network: Network,
     _dir: TempDir,
@@ -80,12 +80,12 @@ pub(crate) struct TestMember {
 
 impl TestMember {
     pub(crate) async fn new() -> Self {
-        Self::with_peers_running(Some(PeerProgram::Etcd([3, 5, 1]))).await
+        Self::with_peer_binary(Some(PeerProgram::Etcd([3, 5, 1]))).await
     }
 
     /// Starts a member whose mock transport reports `peer_binary` as the server that each peer last
     /// ran.
-    pub(crate) async fn with_peers_running(peer_binary: Option<PeerProgram>) -> Self {
+    pub(crate) async fn with_peer_binary(peer_binary: Option<PeerProgram>) -> Self {
         Self::start(
             Network::default(),
             MEMBER,
@@ -156,7 +156,7 @@ impl TestMember {
         let logins = Logins {
             tokens: AuthToken::Simple,
             passwords: Passwords::new(BCRYPT_COST),
-            by_certificate: true,
+            uses_client_certs: true,
         };
         let api = Api::new(handle.clone(), options, logins, stopping.subscribe());
         let api = api.with_locks(concurrency::with_locks_and_elections);
@@ -170,8 +170,8 @@ impl TestMember {
         Self {
             handle,
             stopping,
-            clients: port.with_router(api.http()),
-            peers: api.peers(),
+            client_port: port.with_router(api.http()),
+            peers: api.peer_router(),
             api,
             network,
             _dir: dir,
@@ -212,14 +212,18 @@ impl TestMember {
 
     /// Returns the client port in the form that tonic's generated clients need.
     pub(crate) fn channel(&self) -> InProcessChannel {
-        InProcessChannel(self.clients.clone())
+        InProcessChannel(self.client_port.clone())
     }
 
     /// Waits until the member's applied state meets a condition.
-    pub(crate) async fn wait_until(&self, what: &str, condition: impl Fn(&Published) -> bool) {
+    pub(crate) async fn wait_until(
+        &self,
+        description: &str,
+        condition: impl Fn(&Published) -> bool,
+    ) {
         let mut published = self.handle.watch_published();
         drop(
-            within(what, published.wait_for(|state| condition(state)))
+            within(description, published.wait_for(|state| condition(state)))
                 .await
                 .expect("the member stopped"),
         );
@@ -231,7 +235,7 @@ impl TestMember {
 
     /// Sends an HTTP request to the client port, and returns the response head and body.
     pub(crate) async fn http_request(&self, request: Request<Body>) -> (Response<()>, String) {
-        let mut router = self.clients.clone();
+        let mut router = self.client_port.clone();
         let response =
             within("a response", router.call(request)).await.expect("routers do not fail");
         let (head, body) = response.into_parts();

@@ -49,7 +49,7 @@ async fn renew(server: &TestMember, token: &str, id: i64) -> Result<i64, Code> {
 }
 
 /// Revokes `ann`'s permission for the keys from `a` to `b`.
-async fn revoke_writing(server: &TestMember, root: &str) {
+async fn revoke_write_permission(server: &TestMember, root: &str) {
     let (role, key, range_end) = ("some".into(), "a".into(), "b".into());
     let revoke = AuthRoleRevokePermissionRequest { role, key, range_end };
     server.auth().role_revoke_permission(with_token(root, revoke)).await.expect("revoke failed");
@@ -157,10 +157,10 @@ async fn lease_calls_need_permission_for_the_attached_keys() {
             .await,
     );
     let request = LeaseTimeToLiveRequest { id: 7, keys: false };
-    let left =
+    let remaining =
         retry_on_apply_timeout(async || lease.lease_time_to_live(with_token(&ann, request)).await)
             .await;
-    left.expect("a request without keys needs no key permission");
+    remaining.expect("a request without keys needs no key permission");
     assert_denied(lease.lease_leases(with_token(&ann, LeaseLeasesRequest {})).await);
     assert_eq!(renew(&server, &ann, 7).await, Err(Code::PermissionDenied));
     assert_eq!(renew(&server, &root, 7).await, Ok(TTL));
@@ -185,7 +185,7 @@ async fn leases_are_renewed_as_long_as_their_keys_can_be_written() {
     server.kv().put(with_token(&root, put("z", "v"))).await.expect("root may write any key");
     assert_eq!([renewed().await, renewed().await], [Ok(TTL), Ok(TTL)]);
 
-    revoke_writing(&server, &root).await;
+    revoke_write_permission(&server, &root).await;
     assert_eq!(renewed().await, denied);
 }
 
@@ -220,7 +220,7 @@ async fn a_delayed_call_is_authorized_when_it_runs() {
     let (server, root, ann) = with_auth_enabled().await;
     let chunks =
         server.kv().range_stream(with_token(&ann, get("a", "b"))).await.expect("permission denied");
-    revoke_writing(&server, &root).await;
+    revoke_write_permission(&server, &root).await;
     server.kv().put(with_token(&root, put("a", "secret"))).await.expect("root may write any key");
     let chunk = chunks.into_inner().message().await.expect("the read preceded the revocation");
     assert_eq!(chunk.and_then(|chunk| chunk.range_response).map(|range| range.kvs), Some(vec![]));
@@ -253,13 +253,13 @@ async fn users_log_in_with_their_password() {
     assert_refused(log_in(&server, "ann", "wrong").await, Code::InvalidArgument, message);
     assert_refused(log_in(&server, "bob", "wrong").await, Code::InvalidArgument, message);
     let mut auth = server.auth();
-    let certified = AuthUserAddRequest {
+    let passwordless_user = AuthUserAddRequest {
         name: "certified".into(),
         options: Some(UserAddOptions { no_password: true }),
         ..AuthUserAddRequest::default()
     };
-    assert_denied(auth.user_add(with_token(&ann, certified.clone())).await);
-    auth.user_add(with_token(&root, certified)).await.expect("the name is unused");
+    assert_denied(auth.user_add(with_token(&ann, passwordless_user.clone())).await);
+    auth.user_add(with_token(&root, passwordless_user)).await.expect("the name is unused");
     let message = "auth: authentication failed, password was given for no password user";
     assert_refused(log_in(&server, "certified", "").await, Code::Unknown, message);
 

@@ -12,7 +12,7 @@ const WATCHES: usize = 4_200;
 
 /// The number of events that each watch must skip. It is large enough that the watch reads them on
 /// the blocking thread pool.
-const BURST: usize = 20;
+const SKIPPED_EVENTS: usize = 20;
 
 #[tokio::test]
 async fn many_watches_that_are_far_behind_all_get_their_event() {
@@ -20,7 +20,7 @@ async fn many_watches_that_are_far_behind_all_get_their_event() {
     let session = server.api.v2_store().log_in(&Caller::default(), None).await.unwrap();
     let (other, query) = (Path::key(b"/other"), Query::new(Path::key(b"/watched")));
     let mut indexes = Vec::new();
-    for path in [&other; BURST].into_iter().chain([&query.path]) {
+    for path in [&other; SKIPPED_EVENTS].into_iter().chain([&query.path]) {
         let event = session.apply(&Request::new(Method::Put, path), Suffix::Name).await.unwrap();
         indexes.push(event.node.modified);
     }
@@ -28,6 +28,6 @@ async fn many_watches_that_are_far_behind_all_get_their_event() {
     for watch in within("the watches", watches).await {
         let (mut events, _) = watch.expect("no watch is refused");
         let event = within("an event", events.next()).await.unwrap().unwrap();
-        assert_eq!(event.node.modified, indexes[BURST]);
+        assert_eq!(event.node.modified, indexes[SKIPPED_EVENTS]);
     }
 }

@@ -106,7 +106,7 @@ async fn an_invalid_watcher_is_refused_on_its_stream() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_continues_after_the_last_request_and_ends_with_the_member() {
+async fn a_stream_stays_open_after_the_last_request_until_the_member_stops() {
     let server = TestMember::new().await;
     let mut stream = WatchClientStream::open(&server).await;
     stream.create(key("a"));

@@ -66,6 +66,6 @@ pub(super) fn write_metrics(pilot: &Pilot, page: &mut Page) {
 
 /// Formats an `etcdctl` command line, with the arguments quoted for a shell.
 pub(super) fn etcdctl_command(arguments: &[String]) -> String {
-    let quoted = arguments.iter().map(|word| datadir::shell_word(Path::new(word)));
+    let quoted = arguments.iter().map(|word| datadir::shell_quote(Path::new(word)));
     format!("etcdctl {}", Vec::from_iter(quoted).join(" "))
 }

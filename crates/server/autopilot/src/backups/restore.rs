@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use backup::{BackupSelection, Manifest, PastTime, RestoreOptions, RestoreOutcome, RestorePoint};
 use config::{AutopilotConfig, BackupConfig, Config, RestoreConfig};
-use datadir::etcd::Restore;
+use datadir::etcd::SnapshotRestore;
 use datadir::{ChosenStores, Parts, StateCopy};
 use jiff::{Timestamp, Zoned};
 use recovery::ForkCause;
@@ -150,7 +150,7 @@ pub async fn restore(
         member.peer_urls.iter().map(move |url| format!("{:.8}={url}", placeholder_name(member)))
     });
     let own_urls = config.advertise_peer_urls.to_strings();
-    let mut restore = Restore {
+    let mut restore = SnapshotRestore {
         snapshot: scratch.join("snapshot"),
         data_dir: scratch.join("data"),
         wal_dir: config.wal_dir.clone(),
@@ -172,7 +172,8 @@ pub async fn restore(
             write_snapshot(&backups, &settings, &scratch, &report_stage).await?;
         let RestoreOutcome { backup, revision, .. } = restored;
         restore.bump = revision_bump(Timestamp::now(), backup.time, revision, highest_revision);
-        let written = restore.run_in_place(&stores, &mut |step| report_stage(step.to_string()));
+        let written = restore
+            .run_allowing_existing_wal_dir(&stores, &mut |step| report_stage(step.to_string()));
         written?;
         fs::remove_file(&restore.snapshot)
             .and_then(|()| fs::rename(restore.data_dir.join("member"), root.join("member")))

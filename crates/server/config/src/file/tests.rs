@@ -114,11 +114,12 @@ fn common_encodings_and_line_endings_are_accepted() {
     for empty in ["", "\n", "# nothing\r\n", "{}"] {
         assert_eq!(read(empty), ConfigFile::default(), "{empty:?}");
     }
-    let latin = ConfigFile::parse(b"name: Gr\xf6\xdfe\n").expect_err("invalid UTF-8").to_string();
-    assert_eq!(latin, "error converting YAML to JSON: yaml: invalid leading UTF-8 octet");
-    let nul =
+    let latin1_error =
+        ConfigFile::parse(b"name: Gr\xf6\xdfe\n").expect_err("invalid UTF-8").to_string();
+    assert_eq!(latin1_error, "error converting YAML to JSON: yaml: invalid leading UTF-8 octet");
+    let nul_error =
         ConfigFile::parse(b"n\0a\0m\0e\0").expect_err("UTF-16 needs a byte-order mark").to_string();
-    assert!(nul.ends_with("yaml: control characters are not allowed"), "{nul}");
+    assert!(nul_error.ends_with("yaml: control characters are not allowed"), "{nul_error}");
 }
 
 #[test]
@@ -189,16 +190,18 @@ fn the_key_tables_refer_only_to_existing_flags() {
 fn list_items_are_not_split_at_commas() {
     let config = |text: &str| {
         let file = ConfigFile::parse(text.as_bytes()).unwrap();
-        crate::Config::from_settings(&crate::RawSettings::with_values_of(file, Vec::new()).unwrap())
-            .unwrap()
+        crate::Config::from_settings(
+            &crate::RawSettings::from_parsed_file(file, Vec::new()).unwrap(),
+        )
+        .unwrap()
     };
-    let listed = config(
+    let parsed_config = config(
         "audit-log-outputs: a,b.log\naudit-log-exclude-prefixes: ['/a,/b', ' c']\n\
          peer-transport-security: {cert-file: c, key-file: k, allowed-cn: ['Doe, Jane']}",
     );
-    assert_eq!(listed.cluster.audit.outputs, [crate::LogOutput::File("a,b.log".into())]);
-    assert_eq!(listed.cluster.audit.excluded_prefixes, ["/a,/b", " c"]);
-    assert!(format!("{:?}", listed.peer_tls).contains("\"Doe, Jane\""));
+    assert_eq!(parsed_config.cluster.audit.outputs, [crate::LogOutput::File("a,b.log".into())]);
+    assert_eq!(parsed_config.cluster.audit.excluded_prefixes, ["/a,/b", " c"]);
+    assert!(format!("{:?}", parsed_config.peer_tls).contains("\"Doe, Jane\""));
     for text in ["tls-san: [a, b]", "tls-san: a,b"] {
         assert_eq!(ConfigFile::parse(text.as_bytes()).unwrap().values, [("tls-san", "a,b".into())]);
     }

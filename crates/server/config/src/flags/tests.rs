@@ -65,10 +65,10 @@ fn legacy_flags_set_their_replacements() {
 
     let invalid = parse_error(&["--experimental-initial-corrupt-check=maybe"], &[]).to_string();
     assert!(invalid.contains("\"maybe\" for -experimental-initial-corrupt-check"), "{invalid}");
-    for former in LegacyFlag::all() {
-        assert!(FLAGS.iter().any(|flag| flag.name == former.flag), "{former:?}");
-        if let Some(gate) = former.gate {
-            assert!(settings(&[&format!("--{}", former.name())]).gates().is_on(gate));
+    for legacy in LegacyFlag::all() {
+        assert!(FLAGS.iter().any(|flag| flag.name == legacy.flag), "{legacy:?}");
+        if let Some(gate) = legacy.gate {
+            assert!(settings(&[&format!("--{}", legacy.name())]).gates().is_on(gate));
         }
     }
 }
@@ -82,9 +82,9 @@ fn the_log_flags_of_etcd_3_4_are_accepted() {
         (&["--log-package-levels", "etcdserver=DEBUG"], "info"),
         (&["--log-package-levels=etcdserver=DEBUG", "--debug"], "debug"),
     ] {
-        let read = settings(arguments);
-        assert_eq!(read.text("log-level"), level, "{arguments:?}");
-        assert!(!read.notices.is_empty(), "{arguments:?}");
+        let parsed = settings(arguments);
+        assert_eq!(parsed.text("log-level"), level, "{arguments:?}");
+        assert!(!parsed.notices.is_empty(), "{arguments:?}");
     }
     for invalid in ["--debug=maybe", "--log-package-levels"] {
         assert!(matches!(parse_error(&[invalid], &[]), FlagParseError::Syntax(_)), "{invalid}");
@@ -106,14 +106,16 @@ experimental-snapshot-catch-up-entries: 10
 experimental-compaction-batch-limit: many
 ";
     std::fs::write(&path, text).expect("the file is writable");
-    let read = settings(&[&format!("--config-file={}", path.display())]);
-    assert!(read.gates().is_on("InitialCorruptCheck") && !read.gates().is_on("LeaseCheckpoint"));
-    let seconds = |name: &str| read.value(name).positive_duration().map(|time| time.as_secs());
+    let parsed = settings(&[&format!("--config-file={}", path.display())]);
+    assert!(
+        parsed.gates().is_on("InitialCorruptCheck") && !parsed.gates().is_on("LeaseCheckpoint")
+    );
+    let seconds = |name: &str| parsed.value(name).positive_duration().map(|time| time.as_secs());
     assert_eq!(seconds("watch-progress-notify-interval"), Some(5));
     assert_eq!(seconds("corrupt-check-time"), Some(7));
-    assert!(read.is_set_explicitly("snapshot-catchup-entries"));
+    assert!(parsed.is_set_explicitly("snapshot-catchup-entries"));
     let unknown_key = StartupNotice::UnknownKey("experimental-compaction-batch-limit".to_owned());
-    assert!(read.notices.contains(&unknown_key));
+    assert!(parsed.notices.contains(&unknown_key));
 }
 
 #[test]
@@ -188,7 +190,10 @@ fn environment_variables_set_flags() {
     assert_eq!(
         settings.notices,
         [
-            StartupNotice::SpecialVariable { name: owned("ETCD_VERSION"), value: owned("v3") },
+            StartupNotice::InformationalVariable {
+                name: owned("ETCD_VERSION"),
+                value: owned("v3")
+            },
             StartupNotice::UsedVariable { name: owned("ETCD_MAX_TXN_OPS"), value: owned("7") },
             StartupNotice::UnknownVariable(owned("ETCD_NONSENSE=1")),
         ]
@@ -217,19 +222,21 @@ fn settings_from_file(text: &str, arguments: &[&str]) -> Result<RawSettings, Fla
 #[test]
 fn a_config_file_overrides_all_flags_and_environment_variables() {
     let text = "listen-client-urls: http://127.0.0.1:1\nmax-wals: 7\nproxy: 'off'\n";
-    let read = settings_from_file(text, &["--name=flag", "--force", "--pre-vote=false"]);
-    let read = read.expect("the file is valid");
-    assert_eq!((read.text("name"), read.bool("pre-vote")), ("default", true));
-    assert_eq!(read.urls("listen-client-urls").to_string(), "http://127.0.0.1:1");
-    let config = crate::Config::from_settings(&read).expect("etcd advertises its default URL");
+    let parsed = settings_from_file(text, &["--name=flag", "--force", "--pre-vote=false"]);
+    let parsed = parsed.expect("the file is valid");
+    assert_eq!((parsed.text("name"), parsed.bool("pre-vote")), ("default", true));
+    assert_eq!(parsed.urls("listen-client-urls").to_string(), "http://127.0.0.1:1");
+    let config = crate::Config::from_settings(&parsed).expect("etcd advertises its default URL");
     assert_eq!(config.advertise_client_urls.to_string(), "http://localhost:2379");
-    let [ignored, file, key, no_effect] = &read.notices[..] else { panic!("{:?}", read.notices) };
+    let [ignored, file, key, no_effect] = &parsed.notices[..] else {
+        panic!("{:?}", parsed.notices)
+    };
     assert_eq!(*ignored, StartupNotice::IgnoredFlag("force".to_owned()));
     assert!(matches!(file, StartupNotice::File(path) if path.ends_with("/etcd.yml")), "{file:?}");
     assert_eq!(*key, StartupNotice::UnknownKey("proxy".to_owned()));
-    let why = "files of the raft log are deleted as soon as they are not needed";
+    let expected_reason = "files of the raft log are deleted as soon as they are not needed";
     let setting = "max-wals in --config-file".to_owned();
-    assert_eq!(*no_effect, StartupNotice::NoEffect { setting, reason: why });
+    assert_eq!(*no_effect, StartupNotice::NoEffect { setting, reason: expected_reason });
     assert!(matches!(settings_from_file("", &["--no-such-flag"]), Err(FlagParseError::Syntax(_))));
 }
 
@@ -259,13 +266,14 @@ fn invalid_config_files_produce_etcds_error_messages() {
 fn settings_without_effect_produce_a_notice() {
     let gate = "--feature-gates=TxnModeWriteWithSharedBuffer=false";
     let flags = ["--backend-bbolt-freelist-type=map", gate];
-    let read = try_settings(&flags, &[("ETCD_MEMORY_MLOCK", "true")]).expect("the flags are valid");
-    let no_effect = |remark: &StartupNotice| match remark {
+    let parsed =
+        try_settings(&flags, &[("ETCD_MEMORY_MLOCK", "true")]).expect("the flags are valid");
+    let no_effect = |notice: &StartupNotice| match notice {
         StartupNotice::NoEffect { setting, .. } => Some(setting.clone()),
         _ => None,
     };
-    let named: Vec<String> = read.notices.iter().filter_map(no_effect).collect();
-    assert_eq!(named, ["--backend-bbolt-freelist-type", "ETCD_MEMORY_MLOCK", gate]);
+    let reported_settings: Vec<String> = parsed.notices.iter().filter_map(no_effect).collect();
+    assert_eq!(reported_settings, ["--backend-bbolt-freelist-type", "ETCD_MEMORY_MLOCK", gate]);
 }
 
 #[test]
@@ -293,10 +301,11 @@ fn no_op_flags_are_accepted() {
 
 #[test]
 fn the_help_lists_only_the_binarys_subcommands() {
-    let plain = "Usage:\n\n  etcdd [flags]\n    Start a member.\n\n  etcdd --version\n";
-    assert!(help(&[]).starts_with(plain));
-    let listed = "member.\n\n  etcdd relay start\n    Relay.\n\n  etcdd --version\n";
-    assert!(help(&[("relay start", "Relay.")]).contains(listed));
+    let without_subcommands =
+        "Usage:\n\n  etcdd [flags]\n    Start a member.\n\n  etcdd --version\n";
+    assert!(help(&[]).starts_with(without_subcommands));
+    let with_subcommand = "member.\n\n  etcdd relay start\n    Relay.\n\n  etcdd --version\n";
+    assert!(help(&[("relay start", "Relay.")]).contains(with_subcommand));
 }
 
 #[test]
@@ -308,10 +317,10 @@ fn flags_are_unique_and_have_valid_defaults() {
         assert!(may_be_empty || flag.kind.parse(flag.default).is_ok(), "{}", flag.name);
         assert!(help(&[]).contains(&format!("  --{} '{}'", flag.name, flag.default)));
     }
-    let read = |argument: &str| parse([argument.to_owned()], []);
-    assert!(matches!(read("--help"), Ok(Invocation::Help)));
-    assert!(matches!(read("-h"), Ok(Invocation::Help)));
-    assert!(matches!(read("--version"), Ok(Invocation::Version)));
+    let parse_one = |argument: &str| parse([argument.to_owned()], []);
+    assert!(matches!(parse_one("--help"), Ok(Invocation::Help)));
+    assert!(matches!(parse_one("-h"), Ok(Invocation::Help)));
+    assert!(matches!(parse_one("--version"), Ok(Invocation::Version)));
 }
 
 #[test]
@@ -338,12 +347,12 @@ fn the_journal_url_is_redacted_in_notices_and_errors() {
 
 #[test]
 fn with_a_journal_the_advertised_urls_default_to_the_listen_urls() {
-    let read = settings(&[
+    let parsed = settings(&[
         "--journal=postgres://localhost/database",
         "--listen-peer-urls=http://127.0.0.2:1",
         "--listen-client-urls=http://127.0.0.2:2",
         "--advertise-client-urls=http://localhost:3",
     ]);
-    assert_eq!(read.urls("initial-advertise-peer-urls").to_string(), "http://127.0.0.2:1");
-    assert_eq!(read.urls("advertise-client-urls").to_string(), "http://localhost:3");
+    assert_eq!(parsed.urls("initial-advertise-peer-urls").to_string(), "http://127.0.0.2:1");
+    assert_eq!(parsed.urls("advertise-client-urls").to_string(), "http://localhost:3");
 }

@@ -13,8 +13,8 @@ pub(crate) enum YamlError {
     ParserPanicked,
     #[error("yaml: line {line}: {problem}")]
     Syntax { line: u64, problem: &'static str },
-    #[error("yaml: line {line}: {why}")]
-    Structure { line: u64, why: YamlStructureError },
+    #[error("yaml: line {line}: {cause}")]
+    Structure { line: u64, cause: YamlStructureError },
 }
 
 /// Why well-formed YAML does not describe a tree of values.

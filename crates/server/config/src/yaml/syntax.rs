@@ -7,7 +7,7 @@
 use std::panic::catch_unwind;
 
 use libyaml_safer::{ErrorKind, EventData, ScalarStyle};
-use saphyr_parser::Event as Standard;
+use saphyr_parser::Event as SaphyrEvent;
 
 use super::error::YamlError;
 
@@ -86,12 +86,12 @@ fn parse_yaml_1_2(text: &str) -> Option<YamlEvents> {
         let (event, span) = parsed.ok()?;
         // This parser numbers the anchors from 1, and 0 means no anchor.
         let (event, anchor) = match event {
-            Standard::DocumentEnd => break,
-            Standard::Alias(anchor) => (YamlEvent::Alias(anchor.to_string()), 0),
-            Standard::SequenceStart(anchor, _) => (YamlEvent::List, anchor),
-            Standard::MappingStart(anchor, _) => (YamlEvent::Map, anchor),
-            Standard::SequenceEnd | Standard::MappingEnd => (YamlEvent::End, 0),
-            Standard::Scalar(value, style, anchor, tag) => {
+            SaphyrEvent::DocumentEnd => break,
+            SaphyrEvent::Alias(anchor) => (YamlEvent::Alias(anchor.to_string()), 0),
+            SaphyrEvent::SequenceStart(anchor, _) => (YamlEvent::List, anchor),
+            SaphyrEvent::MappingStart(anchor, _) => (YamlEvent::Map, anchor),
+            SaphyrEvent::SequenceEnd | SaphyrEvent::MappingEnd => (YamlEvent::End, 0),
+            SaphyrEvent::Scalar(value, style, anchor, tag) => {
                 let is_plain = style == saphyr_parser::ScalarStyle::Plain;
                 let form_from_style = if is_plain { ScalarForm::Plain } else { ScalarForm::Text };
                 let form = apply_tag(form_from_style, tag.as_ref().map(|tag| tag.suffix.as_str()));

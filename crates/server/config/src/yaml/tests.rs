@@ -66,8 +66,8 @@ fn json_is_yaml() {
 fn aliases_and_merge_keys_are_resolved() {
     let tls = map([("cert", text("c")), ("key", text("k"))]);
     let other = map([("cert", text("c")), ("key", text("other"))]);
-    let read = parse("a: &tls\n  cert: c\n  key: k\nb: *tls\nc:\n  <<: *tls\n  key: other\n");
-    assert_eq!(read, Ok(map([("a", tls.clone()), ("b", tls), ("c", other)])));
+    let parsed = parse("a: &tls\n  cert: c\n  key: k\nb: *tls\nc:\n  <<: *tls\n  key: other\n");
+    assert_eq!(parsed, Ok(map([("a", tls.clone()), ("b", tls), ("c", other)])));
     let error = parse("a: &a\n  b: *a\n").expect_err("the alias is recursive").to_string();
     assert!(error.contains("contains itself"), "{error}");
     let error = parse("a: 1\n<<: 2\n").expect_err("only maps can be merged").to_string();

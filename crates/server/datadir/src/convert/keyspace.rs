@@ -34,18 +34,18 @@ impl KeyspaceSummary {
         (step, total): (Step, Option<u64>),
         on_progress: ProgressFn<'_>,
     ) -> Result<Self, Error> {
-        let hashed = hash_kv(published, Revision(0)).map_err(Error::Engine)?;
-        let hashed = hashed.map_err(|refusal| {
+        let hash_response = hash_kv(published, Revision(0)).map_err(Error::Engine)?;
+        let hash_response = hash_response.map_err(|refusal| {
             Error::DataDir(format!("the keyspace cannot be hashed: {refusal:?}"))
         })?;
-        let mut all = HashingRecords::new(published, (step, total), on_progress);
-        while all.next().map_err(Error::Engine)?.is_some() {}
+        let mut reader = HashingRecords::new(published, (step, total), on_progress);
+        while reader.next().map_err(Error::Engine)?.is_some() {}
         Ok(Self {
-            hash: hashed.hash,
-            revision: hashed.hash_revision,
-            compacted: hashed.compact_revision,
-            records: all.records,
-            digest: all.digest.digest128(),
+            hash: hash_response.hash,
+            revision: hash_response.hash_revision,
+            compacted: hash_response.compact_revision,
+            records: reader.records,
+            digest: reader.digest.digest128(),
         })
     }
 
@@ -57,9 +57,9 @@ impl KeyspaceSummary {
         on_progress: ProgressFn<'_>,
     ) -> Result<(), Error> {
         let published = published(from)?;
-        let mut all =
+        let mut reader =
             HashingRecords::new(&published, (Step::Move, Some(self.records)), on_progress);
-        into.replace(&mut all).map_err(Error::Engine)
+        into.replace(&mut reader).map_err(Error::Engine)
     }
 }
 

@@ -10,18 +10,18 @@ use std::path::Path;
 
 use bolt::placeholder::{ADVICE, TITLE};
 
-use super::{StoreNames, io_error, make, sync_dir};
+use super::{StoreNames, ensure_dir, io_error, sync_dir};
 use crate::Error;
 use crate::target::create_file;
 
 /// The working directory, inside `member`, of an in-place conversion from etcd.
-pub(crate) const CONVERTING: &str = "converting";
+pub(crate) const FROM_ETCD_WORK_DIR: &str = "converting";
 
 /// The working directory, inside `member`, of an in-place conversion to etcd.
-pub(crate) const LEAVING: &str = "leaving";
+pub(crate) const TO_ETCD_WORK_DIR: &str = "leaving";
 
 /// The file in [`TO_ETCD_WORK_DIR`] whose creation commits the conversion to etcd.
-pub(crate) const COMMITTED: &str = "committed";
+pub(crate) const COMMIT_MARKER_FILE: &str = "committed";
 
 /// The server whose data a directory contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,16 +56,21 @@ impl DirOwner {
         }
         let has_etcdd_data = StoreNames::file_exists(&member) || member.join("lsm").exists();
         let looks_like_etcd =
-            || member.join("snap").exists() || has_only(&member, &["wal", CONVERTING]);
+            || member.join("snap").exists() || has_only(&member, &["wal", FROM_ETCD_WORK_DIR]);
         // If root started a conversion to etcd, the member's user cannot read its working
         // directory. To be safe, treat the conversion as committed on any error.
-        let is_leaving = || member.join(LEAVING).join(COMMITTED).try_exists().unwrap_or(true);
+        let is_converting_to_etcd =
+            || member.join(TO_ETCD_WORK_DIR).join(COMMIT_MARKER_FILE).try_exists().unwrap_or(true);
         Ok(match DbFileKind::of(&member)? {
             DbFileKind::Other if has_etcdd_data => Self::Both,
             DbFileKind::Other => Self::Etcd,
-            DbFileKind::Missing | DbFileKind::Placeholder if is_leaving() => Self::ConvertingToEtcd,
+            DbFileKind::Missing | DbFileKind::Placeholder if is_converting_to_etcd() => {
+                Self::ConvertingToEtcd
+            }
             DbFileKind::Missing if !has_etcdd_data && looks_like_etcd() => Self::Etcd,
-            DbFileKind::Missing | DbFileKind::Placeholder if member.join(CONVERTING).exists() => {
+            DbFileKind::Missing | DbFileKind::Placeholder
+                if member.join(FROM_ETCD_WORK_DIR).exists() =>
+            {
                 Self::ConvertingFromEtcd
             }
             DbFileKind::Missing | DbFileKind::Placeholder => Self::Etcdd,
@@ -106,30 +111,30 @@ pub(super) fn check_owned_by_etcdd(root: &Path) -> Result<(), Error> {
     let has_only_placeholder = member.is_dir()
         && has_only(&member, &["snap"])
         && DbFileKind::of(&member)? == DbFileKind::Placeholder;
-    let (shown, member) = (root.display(), member.display());
+    let (dir, member) = (root.display(), member.display());
     Err(Error::DataDir(match DirOwner::of(root)? {
         // etcd's restore tool leaves such a directory if its input is the placeholder.
         DirOwner::Etcdd if has_only_placeholder => format!(
-            "{member}/snap/db is a copy of etcdd's placeholder, and {shown} has no data: save the \
+            "{member}/snap/db is a copy of etcdd's placeholder, and {dir} has no data: save the \
              original directory with etcdutl snapshot save --data-dir and restore that file, or \
              remove {member} for a new member"
         ),
         DirOwner::Etcdd => return Ok(()),
         DirOwner::Etcd => format!(
-            "{shown} contains the data of a genuine etcd: a member of etcdd with this --data-dir \
+            "{dir} contains the data of a genuine etcd: a member of etcdd with this --data-dir \
              converts it, if its parts store data on disk"
         ),
         DirOwner::ConvertingFromEtcd => format!(
-            "the conversion of {shown} is not finished: start etcdd with this --data-dir to \
+            "the conversion of {dir} is not finished: start etcdd with this --data-dir to \
              finish it"
         ),
         DirOwner::ConvertingToEtcd => format!(
-            "the conversion of {shown} for etcd is not finished: run etcdutl convert --to etcd \
+            "the conversion of {dir} for etcd is not finished: run etcdutl convert --to etcd \
              --data-dir {} again",
-            shell_word(root)
+            shell_quote(root)
         ),
         DirOwner::Both => format!(
-            "{shown} contains the data of etcdd, and a database of etcd in {member}/snap/db: if a \
+            "{dir} contains the data of etcdd, and a database of etcd in {member}/snap/db: if a \
              backup was copied over it, remove {member} and copy the backup again; if etcd has \
              run on that backup since, remove {member}/parts and {member}/{}; if the file is a \
              snapshot, restore it to an empty directory with etcdutl snapshot restore; if only \
@@ -141,7 +146,7 @@ pub(super) fn check_owned_by_etcdd(root: &Path) -> Result<(), Error> {
 
 /// Quotes a path for use in a shell command that an operator can copy and paste.
 #[must_use]
-pub fn shell_word(path: &Path) -> String {
+pub fn shell_quote(path: &Path) -> String {
     let text = path.to_string_lossy();
     // Quoting fails only for a NUL byte, which no existing path contains.
     shlex::try_quote(&text).map_or_else(|_| text.to_string(), Cow::into_owned)
@@ -156,7 +161,7 @@ pub(crate) fn write_placeholder(member: &Path) -> Result<(), Error> {
     // An empty `snap` directory would look like etcd's. So if it is missing, create it under a
     // temporary name, and rename it once it has the placeholder.
     let dir = if snap.exists() { snap.clone() } else { member.join("snap.tmp") };
-    make(&dir, "cannot access snapshot directory")?;
+    ensure_dir(&dir, "cannot access snapshot directory")?;
     // If a crash leaves this file behind, etcd deletes it because its name starts with `tmp`.
     let (temporary, path) = (dir.join("tmp.placeholder"), dir.join("db"));
     let written = create_file(&temporary).and_then(|mut file| {

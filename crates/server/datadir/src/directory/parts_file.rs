@@ -23,7 +23,7 @@ const UNFINISHED: &str = "etcdd data directory, not finished\n";
 /// The Raft log name recorded by a member that uses a journal (a shared log in an external
 /// database). It is not a valid component name, so releases without journal support reject the
 /// directory.
-pub(crate) const IN_JOURNAL: &str = "in_journal";
+pub(crate) const JOURNAL_LOG_NAME: &str = "in_journal";
 
 /// The names of the Raft log and the engine that write a data directory.
 ///
@@ -42,39 +42,39 @@ impl StoreNames {
     pub(crate) fn of(data_dir: &Path) -> Result<Self, Error> {
         let member = data_dir.join("member");
         check_owned_by_etcdd(data_dir)?;
-        let none = || Error::DataDir(format!("{} holds no data", data_dir.display()));
-        Self::read(&member)?.ok_or_else(none)
+        let no_data_error = || Error::DataDir(format!("{} holds no data", data_dir.display()));
+        Self::read(&member)?.ok_or_else(no_data_error)
     }
 
     /// Checks that the directory is new, or was written by these components.
     pub(super) fn check(&self, member: &Path) -> Result<(), Error> {
-        let Some(found) = Self::read(member)? else { return Ok(()) };
-        if found == *self {
+        let Some(on_disk) = Self::read(member)? else { return Ok(()) };
+        if on_disk == *self {
             return Ok(());
         }
-        let shown = member.display();
-        Err(Error::DataDir(match (found.uses_journal(), self.uses_journal()) {
+        let dir = member.display();
+        Err(Error::DataDir(match (on_disk.uses_journal(), self.uses_journal()) {
             (false, false) => format!(
-                "{shown} was written with --raft-log={} --backend={}, and cannot be read with \
+                "{dir} was written with --raft-log={} --backend={}, and cannot be read with \
                  --raft-log={} --backend={}",
-                found.log, found.engine, self.log, self.engine
+                on_disk.log, on_disk.engine, self.log, self.engine
             ),
             (false, true) => return Err(not_a_journal_member_error(member)),
             (true, false) => format!(
-                "{shown} belongs to a journal's member, and needs --consensus=journal: to leave \
+                "{dir} belongs to a journal's member, and needs --consensus=journal: to leave \
                  the journal, save a snapshot and restore it with etcdutl snapshot restore"
             ),
             (true, true) => format!(
-                "{shown} was written with --backend={}: remove it to use --backend={}, and the \
+                "{dir} was written with --backend={}: remove it to use --backend={}, and the \
                  member loads its state from the journal again",
-                found.engine, self.engine
+                on_disk.engine, self.engine
             ),
         }))
     }
 
     /// Returns whether the member uses a journal instead of a Raft log.
     pub(crate) fn uses_journal(&self) -> bool {
-        self.log == IN_JOURNAL
+        self.log == JOURNAL_LOG_NAME
     }
 
     /// Returns whether the `parts` file exists.
@@ -113,8 +113,8 @@ impl StoreNames {
     /// Infers the names for a directory that has data but no `parts` file. The releases that wrote
     /// such directories supported only `wal` and `lsm`.
     fn infer_legacy(member: &Path) -> Option<Self> {
-        let is_old = member.join("wal").exists() || member.join("lsm").exists();
-        is_old.then(|| Self { log: "wal".to_owned(), engine: "lsm".to_owned() })
+        let has_legacy_data = member.join("wal").exists() || member.join("lsm").exists();
+        has_legacy_data.then(|| Self { log: "wal".to_owned(), engine: "lsm".to_owned() })
     }
 
     fn parse(text: &str) -> Option<Self> {

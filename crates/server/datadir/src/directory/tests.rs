@@ -11,9 +11,9 @@ fn default_stores() -> ChosenStores {
     Parts::compiled_in().choose(Some("wal"), Some("lsm")).expect("wal and lsm are compiled in")
 }
 
-fn inspect_with(root: &Path, chosen: &ChosenStores) -> Result<DataDir, Error> {
-    let data = DataDir::at(&DataLocation { root, wal_dir: None, skips_syncs: false }, chosen);
-    data.inspect(chosen).map(|_| data)
+fn inspect_with(root: &Path, stores: &ChosenStores) -> Result<DataDir, Error> {
+    let data = DataDir::at(&DataLocation { root, wal_dir: None, skips_syncs: false }, stores);
+    data.inspect(stores).map(|_| data)
 }
 
 fn inspect(root: &Path) -> Result<DataDir, String> {
@@ -69,9 +69,9 @@ fn missing_support_for_hard_links_and_directory_fsync_is_tolerated() {
         rename_no_replace(&temporary_file, &path, unsupported_link).expect("the name is free");
         assert!(!temporary_file.exists());
         fs::write(&temporary_file, "newer").expect("the write succeeds");
-        let taken = rename_no_replace(&temporary_file, &path, unsupported_link)
+        let error = rename_no_replace(&temporary_file, &path, unsupported_link)
             .expect_err("the name is taken");
-        assert_eq!(taken.kind(), io::ErrorKind::AlreadyExists);
+        assert_eq!(error.kind(), io::ErrorKind::AlreadyExists);
         assert_eq!(fs::read_to_string(&path).expect("the path exists"), "new");
         fs::remove_file(&path).expect("the file is removed");
     }
@@ -96,23 +96,23 @@ fn a_log_without_its_engine_is_detected() {
 #[test]
 fn a_directory_opens_only_with_the_components_that_wrote_it() {
     let temporary = tempfile::tempdir().expect("a temporary directory");
-    let mut chosen = default_stores();
-    let inspect = |chosen: &ChosenStores| inspect_with(temporary.path(), chosen);
-    let data = inspect(&chosen).expect("the directory is empty");
-    data.create(&chosen).expect("create succeeds");
+    let mut stores = default_stores();
+    let inspect = |stores: &ChosenStores| inspect_with(temporary.path(), stores);
+    let data = inspect(&stores).expect("the directory is empty");
+    data.create(&stores).expect("create succeeds");
     let parts_file = temporary.path().join("member/parts");
     let text = fs::read_to_string(&parts_file).expect("the parts file exists");
     assert_eq!(text, "etcdd data directory 1\nraft-log=wal\nbackend=lsm\n");
-    inspect(&chosen)
+    inspect(&stores)
         .expect("etcdd owns the directory")
-        .create(&chosen)
+        .create(&stores)
         .expect("a second create succeeds");
-    let rejection = |chosen: &ChosenStores| match inspect(chosen) {
+    let rejection = |stores: &ChosenStores| match inspect(stores) {
         Err(Error::DataDir(text)) => text,
         other => panic!("{other:?}"),
     };
-    chosen.names.engine = "other".to_owned();
-    let text = rejection(&chosen);
+    stores.names.engine = "other".to_owned();
+    let text = rejection(&stores);
     assert!(
         text.ends_with(
             "was written with --raft-log=wal --backend=lsm, and cannot be read with \
@@ -121,17 +121,17 @@ fn a_directory_opens_only_with_the_components_that_wrote_it() {
         "{text}"
     );
     // A damaged `parts` file is rejected, even with the components that wrote the directory.
-    chosen.names.engine = "lsm".to_owned();
+    stores.names.engine = "lsm".to_owned();
     for damaged in ["", "etcdd data directory 2\nraft-log=wal\nbackend=lsm\n"] {
         fs::write(&parts_file, damaged).expect("the write succeeds");
-        assert!(rejection(&chosen).contains("does not say which parts wrote the directory"));
+        assert!(rejection(&stores).contains("does not say which parts wrote the directory"));
     }
     // A directory without a `parts` file is assumed to be written by `wal` and `lsm`.
     fs::remove_file(&parts_file).expect("the file is removed");
     fs::create_dir(temporary.path().join("member/lsm")).expect("mkdir succeeds");
-    inspect(&chosen).expect("etcdd owns the directory");
-    chosen.names.log = "other".to_owned();
-    rejection(&chosen);
+    inspect(&stores).expect("etcdd owns the directory");
+    stores.names.log = "other".to_owned();
+    rejection(&stores);
 }
 
 #[test]

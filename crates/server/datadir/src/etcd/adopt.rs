@@ -23,7 +23,7 @@ use crate::{ChosenStores, Error, Progress, StoreNames};
 
 /// The settings of a starting member, whose data directory may belong to etcd.
 #[derive(Clone, Debug)]
-pub struct Adoption {
+pub struct AdoptionSettings {
     /// `--data-dir`
     pub data_dir: PathBuf,
     /// `--wal-dir`
@@ -31,7 +31,7 @@ pub struct Adoption {
     /// `--max-learners`. It must be the limit with which etcd applied its entries.
     pub learners_max: usize,
     /// The member's Raft log and engine.
-    pub chosen: ChosenStores,
+    pub stores: ChosenStores,
 }
 
 /// A callback that determines whether the given members are running or stopped.
@@ -48,7 +48,10 @@ type ProbePeersFn<'a> = &'a mut dyn FnMut(&[Member]) -> Result<ConversionPeers, 
 ///
 /// Fails if another process is using the directory, if its data cannot be converted, or on an I/O
 /// error. The directory then either still belongs to etcd, or the next call resumes the conversion.
-pub fn adopt(adoption: &Adoption, on_progress: &mut dyn FnMut(Progress)) -> Result<(), Error> {
+pub fn adopt(
+    adoption: &AdoptionSettings,
+    on_progress: &mut dyn FnMut(Progress),
+) -> Result<(), Error> {
     adopt_rolling(adoption, &mut |_| Ok(ConversionPeers::Stopped), on_progress)
 }
 
@@ -63,7 +66,7 @@ pub fn adopt(adoption: &Adoption, on_progress: &mut dyn FnMut(Progress)) -> Resu
 /// Same as [`adopt`]. If `probe_peers` fails, or if the member cannot run alongside etcd, the
 /// directory still belongs to etcd.
 pub fn adopt_rolling(
-    adoption: &Adoption,
+    adoption: &AdoptionSettings,
     probe_peers: &mut dyn FnMut(&[Member]) -> Result<ConversionPeers, Error>,
     on_progress: &mut dyn FnMut(Progress),
 ) -> Result<(), Error> {
@@ -81,7 +84,7 @@ pub fn adopt_rolling(
             return fs::remove_dir(&snap).map_err(|error| io_error("removing", &snap, &error));
         }
         Some(AdoptionStep::Convert) => vec![adoption.convert(&swap, probe_peers, on_progress)?],
-        Some(AdoptionStep::MoveBack(separate)) => {
+        Some(AdoptionStep::MoveFromSeparateDir(separate)) => {
             let sources = adoption.lock_both_dirs(&separate)?;
             swap.begin()?;
             swap.mark_separate()?;
@@ -98,12 +101,12 @@ enum AdoptionStep {
     Convert,
     /// Move the member's data into place from this separate directory, which an early release
     /// wrote.
-    MoveBack(PathBuf),
+    MoveFromSeparateDir(PathBuf),
     /// Finish a conversion that was interrupted after its commit point.
     Resume,
 }
 
-impl Adoption {
+impl AdoptionSettings {
     /// Returns whether [`adopt`] has anything to do.
     ///
     /// # Errors
@@ -119,21 +122,21 @@ impl Adoption {
             return Ok(Some(AdoptionStep::Resume));
         }
         let should_convert = owner == DirOwner::Etcd
-            && self.chosen.log.is_durable()
-            && self.chosen.engine.is_durable();
+            && self.stores.log.is_durable()
+            && self.stores.engine.is_durable();
         Ok(separate_dir::find(&self.data_dir)?
-            .map(AdoptionStep::MoveBack)
+            .map(AdoptionStep::MoveFromSeparateDir)
             .or(should_convert.then_some(AdoptionStep::Convert)))
     }
 
-    fn wal(&self) -> PathBuf {
+    fn effective_wal_dir(&self) -> PathBuf {
         self.wal_dir.clone().unwrap_or_else(|| default_wal_dir(&self.data_dir))
     }
 
     /// Returns whether etcd exited before it created its first file.
     fn is_unused(&self) -> bool {
         let snap = fs::read_dir(snap_dir(&self.data_dir));
-        !self.wal().exists() && snap.is_ok_and(|mut entries| entries.next().is_none())
+        !self.effective_wal_dir().exists() && snap.is_ok_and(|mut entries| entries.next().is_none())
     }
 
     /// Writes the new files, and commits the swap. Returns the locks on etcd's files.
@@ -143,28 +146,29 @@ impl Adoption {
         probe_peers: ProbePeersFn<'_>,
         on_progress: ProgressFn<'_>,
     ) -> Result<LockedSource, Error> {
-        let source = lock_etcd_files(&self.data_dir, self.wal())?;
+        let source = lock_etcd_files(&self.data_dir, self.effective_wal_dir())?;
         let written = swap.begin().and_then(|()| {
             let target = TargetDir::create(&swap.new_root(), &[])?;
-            let settings = (&self.chosen, self.learners_max);
+            let settings = (&self.stores, self.learners_max);
             let files = EtcdFiles::open(&self.data_dir, &source, &target, on_progress)?;
             let members = files.other_members()?;
-            let others = if members.is_empty() {
+            let peer_state = if members.is_empty() {
                 Ok(ConversionPeers::Stopped)
             } else {
                 probe_peers(&members)
             };
-            match others? {
+            match peer_state? {
                 ConversionPeers::Stopped => {
                     EtcdImport::from_files(files, settings, &target, on_progress)?
-                        .into_member(&self.chosen, &target)?;
+                        .write_data_dir(&self.stores, &target)?;
                 }
                 ConversionPeers::Running { outdated } => {
-                    let import = MixedImport { root: &self.data_dir, files, outdated };
-                    import.into_member(settings, &target, on_progress)?;
+                    let import =
+                        MixedImport { root: &self.data_dir, files, outdated_peer: outdated };
+                    import.write_data_dir(settings, &target, on_progress)?;
                 }
             }
-            target.finish(&self.chosen.names)
+            target.finish(&self.stores.names)
         });
         written.map_err(|error| with_cleanup_error(error, swap.abort()))?;
         swap.commit()?;
@@ -175,7 +179,7 @@ impl Adoption {
     fn lock_both_dirs(&self, separate: &Path) -> Result<Vec<LockedSource>, Error> {
         let (member, names) = (separate.join("member"), StoreNames::of(separate)?);
         let etcdd_dirs = [member.join(log_dir_name(&names.log)), member.join(&names.engine)];
-        let etcd_dirs = [self.wal(), snap_dir(&self.data_dir)];
+        let etcd_dirs = [self.effective_wal_dir(), snap_dir(&self.data_dir)];
         // A repair can leave a member without an engine, and etcd's log may have been removed.
         // `LockedSource` takes two directories, so if only one exists, pass it twice.
         let existing = |[one, other]: [PathBuf; 2]| match (one.exists(), other.exists()) {

@@ -55,7 +55,7 @@ pub(crate) struct BoltDatabase {
     /// Records that replace the file's v2 store bucket. `Some` also means that the file is treated
     /// as written by etcd, so the other etcdd-specific buckets ([`LIMITS`], [`REGISTRY`] and
     /// [`TIMELINE`]) read as empty.
-    v2: Option<Vec<(Bytes, Bytes)>>,
+    v2_override: Option<Vec<(Bytes, Bytes)>>,
     /// Set by another thread to cancel a load. Reading the next key then returns a fault.
     pub(super) is_cancelled: AtomicBool,
 }
@@ -87,13 +87,18 @@ impl BoltDatabase {
                 )));
             }
         }
-        Ok(Self { path: path.to_owned(), reader, v2: None, is_cancelled: AtomicBool::new(false) })
+        Ok(Self {
+            path: path.to_owned(),
+            reader,
+            v2_override: None,
+            is_cancelled: AtomicBool::new(false),
+        })
     }
 
     /// Hides the buckets that only etcdd uses. An etcd member that was restored from an etcdd
     /// snapshot can still have them in its database, but has never kept them up to date.
     pub(super) fn ignoring_etcdd_buckets(self) -> Self {
-        Self { v2: Some(Vec::new()), ..self }
+        Self { v2_override: Some(Vec::new()), ..self }
     }
 
     /// Reads a version that is stored as text. The text may end with a [`Level`], which identifies
@@ -117,13 +122,14 @@ impl BoltDatabase {
 
     /// Like [`file`](Self::file), but calls `on_version` for each key version that is read.
     fn file_with_callback<'a>(&'a self, on_version: &'a dyn Fn()) -> database::DatabaseFile<'a> {
-        let failed = |error: String| Fault::Io { doing: "reading the database".to_owned(), error };
-        let fault = move |error: bolt::Error| failed(error.to_string());
+        let read_fault =
+            |error: String| Fault::Io { doing: "reading the database".to_owned(), error };
+        let fault = move |error: bolt::Error| read_fault(error.to_string());
         let bucket = move |name: &str| -> Result<BucketRecords<'a>, Fault> {
-            if let Some(records) = self.v2.as_ref().filter(|_| name == V2) {
+            if let Some(records) = self.v2_override.as_ref().filter(|_| name == V2) {
                 return Ok(Box::new(records.iter().cloned().map(Ok::<_, Fault>)));
             }
-            if self.v2.is_some() && [LIMITS, REGISTRY, TIMELINE].contains(&name) {
+            if self.v2_override.is_some() && [LIMITS, REGISTRY, TIMELINE].contains(&name) {
                 return Ok(Box::new(iter::empty()));
             }
             let records = self.reader.records(name.as_bytes()).map_err(fault)?;
@@ -131,7 +137,7 @@ impl BoltDatabase {
             Ok(if name == KEY {
                 Box::new(records.map(move |record| {
                     if self.is_cancelled.load(Ordering::Relaxed) {
-                        return Err(failed("it was abandoned".to_owned()));
+                        return Err(read_fault("it was abandoned".to_owned()));
                     }
                     on_version();
                     record
@@ -179,41 +185,41 @@ impl BoltDatabase {
     /// state has no members yet.
     pub(crate) fn load(
         &self,
-        chosen: &ChosenStores,
+        stores: &ChosenStores,
         target: &TargetDir,
         on_progress: ProgressFn<'_>,
     ) -> Result<Arc<dyn Backend>, Error> {
-        self.load_with(chosen, target, on_progress, &database::load)
+        self.load_with(stores, target, on_progress, &database::load)
     }
 
     /// Like [`load`](Self::load), for a member of a mixed cluster of etcd and etcdd.
     pub(crate) fn load_mixed(
         &self,
         state: &MixedClusterState,
-        chosen: &ChosenStores,
+        stores: &ChosenStores,
         target: &TargetDir,
         on_progress: ProgressFn<'_>,
     ) -> Result<Arc<dyn Backend>, Error> {
-        self.load_with(chosen, target, on_progress, &|file, scratch, into| {
+        self.load_with(stores, target, on_progress, &|file, scratch, into| {
             database::stream_from_etcd(file, scratch, state, &mut |records| into.replace(records))
         })
     }
 
     fn load_with(
         &self,
-        chosen: &ChosenStores,
+        stores: &ChosenStores,
         target: &TargetDir,
         on_progress: ProgressFn<'_>,
         fill: LoadFn<'_>,
     ) -> Result<Arc<dyn Backend>, Error> {
-        let engine = target.member.join(&chosen.names.engine);
+        let engine = target.member.join(&stores.names.engine);
         let scratch = target.scratch.join("engine");
         let versions = self.read_with_progress((Step::Move, None), on_progress, |file| {
             // Use `open` rather than `open_for_tools`, so that the engine's files have their normal
             // size and need fewer syncs. `replace` uses neither the cache nor memtables, so this
             // costs no memory.
-            let into = with_parallel_replace(&chosen.names.engine, chosen.engine.open(&engine)?);
-            let sorter = chosen.engine.open_within(
+            let into = with_parallel_replace(&stores.names.engine, stores.engine.open(&engine)?);
+            let sorter = stores.engine.open_within(
                 &scratch,
                 SCRATCH_CACHE_BYTES,
                 SCRATCH_MEMTABLES_BYTES,
@@ -225,7 +231,7 @@ impl BoltDatabase {
         })?;
         remove_tree(&scratch)?;
         // Reopen the engine, to verify what has actually reached the disk.
-        let backend = chosen.engine.open_for_tools(&engine)?;
+        let backend = stores.engine.open_for_tools(&engine)?;
         // This is the first time that leases, users and alarms are parsed, so an error means that
         // the input file is invalid. Include its path.
         let published = machine::published(&backend)
@@ -268,7 +274,8 @@ pub(super) fn dump_mixed(
         write_items(path, on_progress, |visit| database::dump_for_etcd(published, visit))?;
     // etcd reads the v2 store from the `.snap` file, so the database lacks it. Supply it for the
     // comparison.
-    let written = BoltDatabase { v2: Some(v2_records(published)?), ..BoltDatabase::open(path)? };
+    let written =
+        BoltDatabase { v2_override: Some(v2_records(published)?), ..BoltDatabase::open(path)? };
     written.compare(published, None, on_progress)?;
     Ok(records)
 }
@@ -296,11 +303,11 @@ fn v2_records(published: &Published) -> Result<Vec<(Bytes, Bytes)>, Fault> {
 fn write_items(
     path: &Path,
     on_progress: ProgressFn<'_>,
-    list: impl FnOnce(ItemVisitor<'_>) -> Result<io::Result<()>, Fault>,
+    produce_items: impl FnOnce(ItemVisitor<'_>) -> Result<io::Result<()>, Fault>,
 ) -> Result<u64, Error> {
     let mut done = 0_u64;
     write(path, |writer| {
-        let dumped = list(&mut |item: DumpItem<'_>| match item {
+        let dumped = produce_items(&mut |item: DumpItem<'_>| match item {
             DumpItem::BucketStart(name) => writer.bucket(name.as_bytes()),
             DumpItem::Record(key, value) => {
                 if done.is_multiple_of(RECORDS_PER_REPORT) {

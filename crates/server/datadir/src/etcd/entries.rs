@@ -55,7 +55,7 @@ fn is_only_for_etcd(entry: &Entry, log: &Path) -> bool {
 /// entries.
 pub(super) fn from_etcd(
     entry: Entry,
-    stored: Index,
+    consistent_index: Index,
     auth: &Auth,
     log: &Path,
 ) -> Result<Entry, Error> {
@@ -63,13 +63,17 @@ pub(super) fn from_etcd(
         return Ok(entry);
     }
     let command = match V2Request::of(&entry) {
-        Some(request) => command_from_v2(&request).map_err(|why| entry_error(&entry, log, why))?,
-        None if entry.index <= stored && is_only_for_etcd(&entry, log) => Command::default(),
+        Some(request) => {
+            command_from_v2(&request).map_err(|reason| entry_error(&entry, log, reason))?
+        }
+        None if entry.index <= consistent_index && is_only_for_etcd(&entry, log) => {
+            Command::default()
+        }
         None => command(&entry, log)?,
     };
-    let is_stored =
-        entry.index <= stored && !matches!(CommandOp::of(&command), CommandOp::SetAttributes(_));
-    if is_stored || is_version_or_login(&command) {
+    let is_in_database = entry.index <= consistent_index
+        && !matches!(CommandOp::of(&command), CommandOp::SetAttributes(_));
+    if is_in_database || is_version_or_login(&command) {
         return Ok(Entry { data: Bytes::new(), ..entry });
     }
     // Only etcd 3.4 writes plaintext passwords to its entries.
@@ -215,9 +219,9 @@ fn password(command: &Command) -> Option<(&str, &str)> {
 }
 
 /// Returns the error for an entry that cannot be converted.
-pub(super) fn entry_error(entry: &Entry, log: &Path, why: &str) -> Error {
+pub(super) fn entry_error(entry: &Entry, log: &Path, reason: &str) -> Error {
     let (index, log) = (entry.index, log.display());
-    Error::DataDir(format!("entry {index} of the raft log in {log} cannot be converted: {why}"))
+    Error::DataDir(format!("entry {index} of the raft log in {log} cannot be converted: {reason}"))
 }
 
 #[cfg(test)]
@@ -236,28 +240,35 @@ mod tests {
             .map(|entry| command(&entry?, log))
     }
 
-    fn command_by(user: &str) -> Command {
+    fn command_from_user(user: &str) -> Command {
         let header = RequestHeader { username: user.to_owned(), ..RequestHeader::default() };
         Command { header: Some(header), ..Command::default() }
     }
 
     #[test]
     fn entries_that_etcd_versions_apply_differently_are_rejected() {
-        let passes = |command: &Command| translated(state::encode(command)).map(|one| one.is_ok());
+        let is_translatable =
+            |command: &Command| translated(state::encode(command)).map(|result| result.is_ok());
         for (user, lease, expected) in [("ann", 0, true), ("ann", 7, false), ("root", 7, true)] {
             let request = Some(Request::RequestPut(PutRequest { lease, ..PutRequest::default() }));
             let txn = TxnRequest { failure: vec![RequestOp { request }], ..TxnRequest::default() };
-            assert_eq!(passes(&Command { txn: Some(txn), ..command_by(user) }), [expected; 2]);
+            assert_eq!(
+                is_translatable(&Command { txn: Some(txn), ..command_from_user(user) }),
+                [expected; 2]
+            );
         }
-        let (mut plain, mut hashed) = (command_by("root"), command_by("root"));
+        let (mut plain, mut hashed) = (command_from_user("root"), command_from_user("root"));
         plain.auth_user_add.get_or_insert_default().password = "secret".to_owned();
         hashed.auth_user_add.get_or_insert_default().hashed_password = "aGFzaA==".to_owned();
-        assert_eq!((passes(&plain), passes(&hashed)), ([false, true], [true, false]));
+        assert_eq!(
+            (is_translatable(&plain), is_translatable(&hashed)),
+            ([false, true], [true, false])
+        );
     }
 
     #[test]
     fn a_lease_expiry_gets_an_auth_revision_that_etcd_accepts() {
-        let mut expiry = command_by("root");
+        let mut expiry = command_from_user("root");
         expiry.lease_revoke.get_or_insert_default().id = 7;
         let [_, translated] = translated(state::encode(&expiry));
         assert_eq!(translated.unwrap().header.unwrap().auth_revision, u64::MAX);

@@ -25,17 +25,18 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use super::separate_dir::{self, ORIGIN};
+use super::separate_dir::{self, FINGERPRINT_FILE};
 use super::{DB, default_wal_dir, snap_dir};
 use crate::directory::{
-    CONVERTING, LEAVING, NOTE, io_error, log_dir_name, sync_dir, write_placeholder,
+    FROM_ETCD_WORK_DIR, PARTS_FILE, TO_ETCD_WORK_DIR, io_error, log_dir_name, sync_dir,
+    write_placeholder,
 };
 use crate::target::{create_dirs, create_file, parent_dir, remove_tree};
 use crate::{Error, StoreNames};
 
 /// The directory in `member` that keeps etcd's original files after a conversion. If the name is
 /// taken, a number is appended.
-const FORMER: &str = "etcd-former";
+const ARCHIVE_DIR: &str = "etcd-former";
 
 /// The in-place swap of etcd's files for etcdd's, in one data directory.
 pub(super) struct FromEtcdSwap<'a> {
@@ -50,15 +51,15 @@ pub(super) struct FromEtcdSwap<'a> {
 /// # Errors
 ///
 /// Fails if the data directory cannot be read.
-pub fn former_files(root: &Path) -> Result<Vec<PathBuf>, Error> {
+pub fn archived_etcd_dirs(root: &Path) -> Result<Vec<PathBuf>, Error> {
     let member = root.join("member");
-    let is_former = |name: &OsString| {
-        let rest = name.to_str().and_then(|name| name.strip_prefix(FORMER));
+    let is_archive = |name: &OsString| {
+        let rest = name.to_str().and_then(|name| name.strip_prefix(ARCHIVE_DIR));
         rest.is_some_and(|rest| rest.bytes().all(|byte| byte == b'-' || byte.is_ascii_digit()))
     };
     Ok(sorted_entry_names(&member)?
         .into_iter()
-        .filter(is_former)
+        .filter(is_archive)
         .map(|name| member.join(name))
         .collect())
 }
@@ -69,7 +70,7 @@ pub fn former_files(root: &Path) -> Result<Vec<PathBuf>, Error> {
 /// # Errors
 ///
 /// Fails if the directory has no complete etcdd data, or on an I/O error.
-pub fn remove_former_files(root: &Path) -> Result<Vec<PathBuf>, Error> {
+pub fn remove_archived_etcd_dirs(root: &Path) -> Result<Vec<PathBuf>, Error> {
     if let Some(separate) = separate_dir::find(root)? {
         return Err(Error::DataDir(format!(
             "the member's data is in {}: start etcdd with --data-dir={} first, to move it",
@@ -78,7 +79,7 @@ pub fn remove_former_files(root: &Path) -> Result<Vec<PathBuf>, Error> {
         )));
     }
     StoreNames::of(root)?;
-    let dirs = former_files(root)?;
+    let dirs = archived_etcd_dirs(root)?;
     dirs.iter().try_for_each(|dir| remove_tree(dir))?;
     Ok(dirs)
 }
@@ -86,7 +87,7 @@ pub fn remove_former_files(root: &Path) -> Result<Vec<PathBuf>, Error> {
 impl<'a> FromEtcdSwap<'a> {
     pub(super) fn new(root: &'a Path, wal_dir: Option<&'a Path>) -> Self {
         let member = root.join("member");
-        Self { root, wal_dir, work_dir: member.join(CONVERTING), member }
+        Self { root, wal_dir, work_dir: member.join(FROM_ETCD_WORK_DIR), member }
     }
 
     /// Returns the path at which the caller must write the new data directory.
@@ -99,8 +100,8 @@ impl<'a> FromEtcdSwap<'a> {
         self.abort()?;
         // Remove the leftovers of an earlier conversion to etcd. Once the placeholder is written,
         // they would make that conversion look unfinished.
-        remove_tree(&self.member.join(LEAVING))?;
-        create_dirs(&self.former_dir().join("snap"))?;
+        remove_tree(&self.member.join(TO_ETCD_WORK_DIR))?;
+        create_dirs(&self.pending_archive_dir().join("snap"))?;
         let write_wal_dir =
             |path: &Path| self.write_marker("wal-dir", path.as_os_str().as_encoded_bytes());
         self.wal_dir.map_or(Ok(()), write_wal_dir)
@@ -118,14 +119,14 @@ impl<'a> FromEtcdSwap<'a> {
 
     /// Saves etcd's database in `former`, and replaces it with the placeholder.
     pub(super) fn commit(&self) -> Result<(), Error> {
-        let (db, archive) = (snap_dir(self.root).join(DB), self.former_dir().join("snap"));
+        let (db, archive) = (snap_dir(self.root).join(DB), self.pending_archive_dir().join("snap"));
         // Link or copy instead of moving: if `db` were ever missing, etcd would create a new one.
         if db.exists() && (db.is_symlink() || fs::hard_link(&db, archive.join(DB)).is_err()) {
             copy_file(&db, &archive.join(DB))?;
         }
-        [&archive, &self.former_dir(), &self.work_dir, &self.member]
+        [&archive, &self.pending_archive_dir(), &self.work_dir, &self.member]
             .into_iter()
-            .try_for_each(|at| sync_dir(at))?;
+            .try_for_each(|dir| sync_dir(dir))?;
         write_placeholder(&self.member)
     }
 
@@ -134,7 +135,7 @@ impl<'a> FromEtcdSwap<'a> {
         if !StoreNames::file_exists(&self.member) {
             self.check_wal_dir_flag()?;
         }
-        if self.former_dir().exists() {
+        if self.pending_archive_dir().exists() {
             self.archive_etcd_files()?;
         }
         if self.work_dir.join("separate").exists() {
@@ -146,7 +147,7 @@ impl<'a> FromEtcdSwap<'a> {
         sync_dir(&self.member)
     }
 
-    fn former_dir(&self) -> PathBuf {
+    fn pending_archive_dir(&self) -> PathBuf {
         self.work_dir.join("former")
     }
 
@@ -185,17 +186,17 @@ impl<'a> FromEtcdSwap<'a> {
         for (from, name) in [(snap_dir(self.root), "snap"), (wal, "wal")] {
             // Skip subdirectories. etcd creates none here, but a mount point has `lost+found`.
             let is_etcd_file = |name: &OsString| name != DB && !from.join(name).is_dir();
-            move_entries(&from, &self.former_dir().join(name), &is_etcd_file)?;
+            move_entries(&from, &self.pending_archive_dir().join(name), &is_etcd_file)?;
         }
-        sync_dir(&self.former_dir())?;
-        let mut to = self.member.join(FORMER);
-        for number in (2_u64..).map(|number| format!("{FORMER}-{number}")) {
+        sync_dir(&self.pending_archive_dir())?;
+        let mut to = self.member.join(ARCHIVE_DIR);
+        for number in (2_u64..).map(|number| format!("{ARCHIVE_DIR}-{number}")) {
             if !to.exists() {
                 break;
             }
             to.set_file_name(number);
         }
-        move_entry(&self.former_dir(), &to)?;
+        move_entry(&self.pending_archive_dir(), &to)?;
         sync_dir(&self.member).and_then(|()| sync_dir(&self.work_dir))
     }
 
@@ -213,9 +214,9 @@ impl<'a> FromEtcdSwap<'a> {
         let log = log_dir_name(&stores.log);
         let log_dir = self.wal_dir.map_or_else(|| self.member.join(&log), Path::to_owned);
         move_entries(&new.join(&log), &log_dir, &|_| true)?;
-        let excluded = [&*log, NOTE, ORIGIN, "snap"];
+        let excluded = [&*log, PARTS_FILE, FINGERPRINT_FILE, "snap"];
         move_entries(new, &self.member, &|name| !excluded.iter().any(|other| name == other))?;
-        move_entries(new, &self.member, &|name| name == NOTE)
+        move_entries(new, &self.member, &|name| name == PARTS_FILE)
     }
 
     /// Moves the new files into place from the [separate directory](separate_dir), and removes it.
@@ -226,7 +227,7 @@ impl<'a> FromEtcdSwap<'a> {
                 remove_tree(&separate.join("member"))?;
                 sync_dir(&separate)?;
                 // This fails harmlessly for a mount point, or if the operator has put files there.
-                let _stays = fs::remove_dir(&separate);
+                let _ignored = fs::remove_dir(&separate);
             }
             None if StoreNames::file_exists(&self.member) => {}
             None => {

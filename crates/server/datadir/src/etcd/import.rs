@@ -33,13 +33,13 @@ use crate::{ChosenStores, Error, Parts, log, machine};
 /// The opened files of an etcd member.
 pub(super) struct EtcdFiles {
     /// A temporary copy of the Raft log.
-    pub(super) opened: Opened,
+    pub(super) opened_log: Opened,
     pub(super) database: BoltDatabase,
     /// etcd's consistent index: the last entry whose effect is in the database.
-    pub(super) stored: Index,
+    pub(super) consistent_index: Index,
     /// The log position at which `members` and `v2_store` were recorded. Its index is at most
     /// `consistent_index`.
-    pub(super) position: Position,
+    pub(super) membership_position: Position,
     pub(super) members: Members,
     pub(super) v2_store: SnapV2Store,
     /// etcd's log directory, for error messages.
@@ -54,19 +54,28 @@ impl EtcdFiles {
         target: &TargetDir,
         on_progress: ProgressFn<'_>,
     ) -> Result<Self, Error> {
-        let mut opened = open_log(source, target.scratch.join("log"), on_progress)?;
+        let mut opened_log = open_log(source, target.scratch.join("log"), on_progress)?;
         let dir = snap_dir(root);
-        let (database, stored) = open_database(&dir, &opened, &target.scratch)?;
+        let (database, consistent_index) = open_database(&dir, &opened_log, &target.scratch)?;
         // etcd does not sync commit index updates. But it applies only committed entries, so the
         // commit index is at least the consistent index.
-        opened.hard_state.commit = opened.hard_state.commit.max(stored);
-        if opened.hard_state.commit == Index(0) {
+        opened_log.hard_state.commit = opened_log.hard_state.commit.max(consistent_index);
+        if opened_log.hard_state.commit == Index(0) {
             let text = "has not joined its cluster yet: remove it, and start again";
             return Err(Error::DataDir(format!("the member in {} {text}", root.display())));
         }
-        let (members, v2_store, position) = members(&database, &dir, &opened, stored)?;
+        let (members, v2_store, membership_position) =
+            members(&database, &dir, &opened_log, consistent_index)?;
         let log = source.log().to_owned();
-        Ok(Self { opened, database, stored, position, members, v2_store, log })
+        Ok(Self {
+            opened_log,
+            database,
+            consistent_index,
+            membership_position,
+            members,
+            v2_store,
+            log,
+        })
     }
 
     /// Returns the other members of the cluster. An uncommitted membership change may or may not
@@ -74,8 +83,8 @@ impl EtcdFiles {
     /// it removes.
     pub(super) fn other_members(&self) -> Result<Vec<Member>, Error> {
         let mut members = self.members.clone();
-        log::for_each_entry(&self.opened, self.position.index, &mut |entry| {
-            let is_committed = entry.index <= self.opened.hard_state.commit;
+        log::for_each_entry(&self.opened_log, self.membership_position.index, &mut |entry| {
+            let is_committed = entry.index <= self.opened_log.hard_state.commit;
             let change = MemberChange::of_entry(&entry);
             match change.filter(|change| members.admit(change, usize::MAX).is_ok()) {
                 Some(MemberChange::Add(member)) => {
@@ -97,18 +106,18 @@ impl EtcdFiles {
             }
             Ok(())
         })?;
-        members.current.remove(&self.opened.identity.node);
+        members.current.remove(&self.opened_log.identity.node);
         Ok(members.current.into_values().collect())
     }
 }
 
 /// An import in progress: a new engine loaded from etcd's database, and a copy of etcd's log.
 pub(crate) struct EtcdImport {
-    opened: Opened,
+    opened_log: Opened,
     backend: Arc<dyn Backend>,
     machine: Machine,
     /// etcd's consistent index: the last entry whose effect is in the database.
-    stored: Index,
+    consistent_index: Index,
     /// Tracks the v2 store as the entries are translated.
     v2: V2Replay,
     /// etcd's log directory, for error messages.
@@ -120,13 +129,13 @@ impl EtcdImport {
     pub(crate) fn load(
         root: &Path,
         source: &LockedSource,
-        (chosen, learners_max): (&ChosenStores, usize),
+        (stores, learners_max): (&ChosenStores, usize),
         target: &TargetDir,
         on_progress: ProgressFn<'_>,
     ) -> Result<Self, Error> {
         Self::from_files(
             EtcdFiles::open(root, source, target, on_progress)?,
-            (chosen, learners_max),
+            (stores, learners_max),
             target,
             on_progress,
         )
@@ -135,13 +144,21 @@ impl EtcdImport {
     /// Like [`load`](Self::load), for files that are already open.
     pub(super) fn from_files(
         files: EtcdFiles,
-        (chosen, learners_max): (&ChosenStores, usize),
+        (stores, learners_max): (&ChosenStores, usize),
         target: &TargetDir,
         on_progress: ProgressFn<'_>,
     ) -> Result<Self, Error> {
-        let EtcdFiles { opened, database, stored, position, members, v2_store, log } = files;
-        let backend = database.load(chosen, target, on_progress)?;
-        database::set_members(&*backend, &members, position)?;
+        let EtcdFiles {
+            opened_log,
+            database,
+            consistent_index,
+            membership_position,
+            members,
+            v2_store,
+            log,
+        } = files;
+        let backend = database.load(stores, target, on_progress)?;
+        database::set_members(&*backend, &members, membership_position)?;
         v2_store.write(&*backend)?;
         // etcd stores 3.0 until the cluster has decided on a version, so ignore that value.
         if let Some(version) =
@@ -151,38 +168,39 @@ impl EtcdImport {
         }
         let v2 = V2Replay::new(&v2_store, members, learners_max);
         let machine = machine::open(&backend, learners_max)?;
-        Ok(Self { opened, backend, machine, stored, v2, log })
+        Ok(Self { opened_log, backend, machine, consistent_index, v2, log })
     }
 
     /// Applies the committed entries, and writes the uncommitted ones to the target's log.
-    pub(super) fn into_member(
+    pub(super) fn write_data_dir(
         mut self,
-        chosen: &ChosenStores,
+        stores: &ChosenStores,
         target: &TargetDir,
     ) -> Result<(), Error> {
-        self.apply_up_to(self.opened.hard_state.commit)?;
+        self.apply_up_to(self.opened_log.hard_state.commit)?;
         self.backend.sync()?;
         let published = self.machine.published();
-        let dir = target.member.join(log_dir_name(&chosen.names.log));
-        let new = chosen.log.create(&log_site(&dir), self.opened.identity)?;
-        let translate =
-            &mut |entry| translate(entry, self.stored, published, &mut self.v2, &self.log);
-        log::copy(&self.opened, new, &machine::marker(published), translate)?;
+        let dir = target.member.join(log_dir_name(&stores.names.log));
+        let new = stores.log.create(&log_site(&dir), self.opened_log.identity)?;
+        let translate = &mut |entry| {
+            translate(entry, self.consistent_index, published, &mut self.v2, &self.log)
+        };
+        log::copy(&self.opened_log, new, &machine::marker(published), translate)?;
         match_etcd_segment(&self.log, &dir, published.applied.index)
     }
 
     /// Applies all entries, committed or not. Returns the state, and the member and cluster IDs.
     pub(crate) fn replay_log(mut self) -> Result<(Machine, Identity), Error> {
-        self.apply_up_to(self.opened.last.index)?;
-        Ok((self.machine, self.opened.identity))
+        self.apply_up_to(self.opened_log.last.index)?;
+        Ok((self.machine, self.opened_log.identity))
     }
 
     fn apply_up_to(&mut self, last: Index) -> Result<(), Error> {
-        let Self { opened, machine, stored, v2, log, .. } = self;
-        log::for_each_chunk(opened, machine.published().applied.index, &mut |chunk| {
+        let Self { opened_log, machine, consistent_index, v2, log, .. } = self;
+        log::for_each_chunk(opened_log, machine.published().applied.index, &mut |chunk| {
             // Apply entries one by one, because each translation depends on the preceding state.
             for entry in chunk.into_iter().take_while(|entry| entry.index <= last) {
-                let entry = translate(entry, *stored, machine.published(), v2, log)?;
+                let entry = translate(entry, *consistent_index, machine.published(), v2, log)?;
                 machine.apply(Time::default(), &[entry])?;
             }
             Ok(())
@@ -194,7 +212,7 @@ impl EtcdImport {
 /// Translates an etcd entry for etcdd. Call this exactly once per entry, in log order.
 fn translate(
     entry: Entry,
-    stored: Index,
+    consistent_index: Index,
     state: &Published,
     v2: &mut V2Replay,
     log: &Path,
@@ -202,7 +220,11 @@ fn translate(
     if let Some(command) = v2.apply_entry(&entry, state, log)? {
         return Ok(Entry { data: state::encode(&command), ..entry });
     }
-    entries::preserve_etcd_result(entries::from_etcd(entry, stored, &state.auth, log)?, state, log)
+    entries::preserve_etcd_result(
+        entries::from_etcd(entry, consistent_index, &state.auth, log)?,
+        state,
+        log,
+    )
 }
 
 /// Gives the new log's only segment the name and the length of etcd's last segment.
@@ -220,13 +242,15 @@ fn match_etcd_segment(etcd_log: &Path, new: &Path, marker: Index) -> Result<(), 
         Ok(names.filter(|name| first_index(name).is_some()).collect())
     };
     let (etcd_segments, new_segments) = (segments(etcd_log)?, segments(new)?);
-    let (Some(last), [only]) = (etcd_segments.last(), &new_segments[..]) else { return Ok(()) };
+    let (Some(last), [only_segment]) = (etcd_segments.last(), &new_segments[..]) else {
+        return Ok(());
+    };
     // etcd's tools search for a snapshot marker only in segments that start at or before its index.
     // Keep the name if renaming would hide the marker from them.
     if first_index(last) > Some(marker) {
         return Ok(());
     }
-    let path = new.join(only);
+    let path = new.join(only_segment);
     let extended = fs::File::options().write(true).open(&path).and_then(|file| {
         file.set_len(file.metadata()?.len().max(ETCD_SEGMENT_BYTES))?;
         file.sync_data()
@@ -290,22 +314,22 @@ fn open_database(dir: &Path, log: &Opened, scratch: &Path) -> Result<(BoltDataba
             [KEY, META].iter().try_for_each(|name| writer.bucket(name.as_bytes()))
         })?;
     }
-    let (mut database, mut stored) = open(&path)?;
+    let (mut database, mut db_index) = open(&path)?;
     // The member may have stopped after receiving a snapshot, but before installing it.
-    let received = dir.join(format!("{:016x}.snap.db", first.0));
-    if stored < first && received.exists() {
-        (database, stored) = open(&received)?;
-        if stored > last {
+    let received_snapshot = dir.join(format!("{:016x}.snap.db", first.0));
+    if db_index < first && received_snapshot.exists() {
+        (database, db_index) = open(&received_snapshot)?;
+        if db_index > last {
             return Err(Error::DataDir(format!(
                 "{} is not installed yet: start the member with etcd, and stop it with SIGTERM",
-                received.display()
+                received_snapshot.display()
             )));
         }
     }
-    if (first..=last).contains(&stored) {
-        return Ok((database, stored));
+    if (first..=last).contains(&db_index) {
+        return Ok((database, db_index));
     }
-    if path.starts_with(scratch) && !received.exists() {
+    if path.starts_with(scratch) && !received_snapshot.exists() {
         return Err(Error::DataDir(format!(
             "database file ({}) of the backend is missing, and the raft log begins after entry \
              {first}: replace this member, or restore a snapshot",
@@ -313,7 +337,7 @@ fn open_database(dir: &Path, log: &Opened, scratch: &Path) -> Result<(BoltDataba
         )));
     }
     Err(Error::DataDir(format!(
-        "{} has the entries up to {stored}, but the raft log reaches from {first} to {last}: \
+        "{} has the entries up to {db_index}, but the raft log reaches from {first} to {last}: \
          replace this member, or restore it with etcdutl snapshot restore --skip-hash-check",
         dir.join(DB).display()
     )))
@@ -324,15 +348,19 @@ fn open_database(dir: &Path, log: &Opened, scratch: &Path) -> Result<(BoltDataba
 fn members(
     database: &BoltDatabase,
     dir: &Path,
-    opened: &Opened,
-    stored: Index,
+    opened_log: &Opened,
+    consistent_index: Index,
 ) -> Result<(Members, SnapV2Store, Position), Error> {
-    let marker = opened.marker.position;
+    let marker = opened_log.marker.position;
     // Before etcd 3.6, the member list in the database can miss changes, or still contain the
     // members of the cluster that a restored snapshot came from. So use the `.snap` file.
     if database.version(CLUSTER, CLUSTER_VERSION)? < Some(etcd_version(6)) {
         let (members, v2_store) = snap::read(dir, marker)?;
         return Ok((members, v2_store, marker));
     }
-    Ok((database.file().members()?, SnapV2Store::default(), log::position_at(opened, stored)))
+    Ok((
+        database.file().members()?,
+        SnapV2Store::default(),
+        log::position_at(opened_log, consistent_index),
+    ))
 }

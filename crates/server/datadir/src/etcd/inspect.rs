@@ -51,9 +51,9 @@ pub struct FileHashKv {
 /// Fails if the file is unreadable or damaged, or is not an etcd database.
 pub fn status(path: &Path) -> Result<SnapshotStatus, Error> {
     let database = BoltDatabase::open_any_version(path)?;
-    let (checked, status) =
+    let (digest_result, status) =
         join_parallel("sha256", || check_digest(path), || compute_status(&database))?;
-    status.and_then(|status| checked.map(|_| status))
+    status.and_then(|status| digest_result.map(|_| status))
 }
 
 fn compute_status(database: &BoltDatabase) -> Result<SnapshotStatus, Error> {
@@ -67,9 +67,9 @@ fn compute_status(database: &BoltDatabase) -> Result<SnapshotStatus, Error> {
             let (key, value) = record?;
             hash = crc32c_append(crc32c_append(hash, &key), &value);
             if bucket == KEY {
-                let stored = file.parse_version(&key, value)?;
-                counter.count(&stored);
-                revision = stored.at.main.0;
+                let key_version = file.parse_version(&key, value)?;
+                counter.count(&key_version);
+                revision = key_version.at.main.0;
             }
         }
     }
@@ -131,34 +131,36 @@ pub fn hash_kv(path: &Path, requested: i64) -> Result<FileHashKv, Error> {
     // At or below the compacted revision, only versions that are still current at `revision` are
     // hashed. Unlike an engine, the file does not link a version to its predecessor, so a first
     // pass finds the superseded ones.
-    let (mut counter, mut changed) = (LiveKeyCounter::new(compactions), BTreeMap::new());
+    let (mut counter, mut last_change_by_key) = (LiveKeyCounter::new(compactions), BTreeMap::new());
     // If the transaction at `revision` deletes a key and then puts it again, etcd's hash treats the
     // key as deleted.
     let (mut deleted, mut put_again) = (BTreeSet::new(), BTreeSet::new());
     if compacted.0 > 0 {
-        each_version(&file, revision, |stored, _| {
-            counter.count(stored);
-            if stored.at.main == revision {
-                let key = key_hash(stored);
-                if stored.tombstone {
+        for_each_version(&file, revision, |key_version, _| {
+            counter.count(key_version);
+            if key_version.at.main == revision {
+                let key = key_hash(key_version);
+                if key_version.tombstone {
                     deleted.insert(key);
                     put_again.remove(&key);
                 } else if deleted.contains(&key) {
                     put_again.insert(key);
                 }
             }
-            if stored.at.main > compactions.finished && !is_creation(stored) {
-                changed.insert(key_hash(stored), stored.at);
+            if key_version.at.main > compactions.finished && !is_creation(key_version) {
+                last_change_by_key.insert(key_hash(key_version), key_version.at);
             }
         })?;
     }
     // If etcd finds no live key at `revision`, it hashes the superseded versions too.
-    let is_keep_set_empty = usize::try_from(counter.live_keys()) == Ok(put_again.len());
+    let has_no_live_keys = usize::try_from(counter.live_keys()) == Ok(put_again.len());
     let mut hash = crc32c(KEY.as_bytes());
-    each_version(&file, revision, |stored, (key, value)| {
-        let is_superseded = || changed.get(&key_hash(stored)).is_some_and(|at| *at > stored.at);
-        if stored.at.main > compacted
-            || !stored.tombstone && (!is_superseded() || is_keep_set_empty)
+    for_each_version(&file, revision, |key_version, (key, value)| {
+        let is_superseded = || {
+            last_change_by_key.get(&key_hash(key_version)).is_some_and(|at| *at > key_version.at)
+        };
+        if key_version.at.main > compacted
+            || !key_version.tombstone && (!is_superseded() || has_no_live_keys)
         {
             hash = crc32c_append(crc32c_append(hash, key), value);
         }
@@ -167,18 +169,18 @@ pub fn hash_kv(path: &Path, requested: i64) -> Result<FileHashKv, Error> {
 }
 
 /// Calls `visit` for each key version up to revision `last`, with its raw bbolt key and value.
-fn each_version(
+fn for_each_version(
     file: &DatabaseFile<'_>,
     last: Revision,
     mut visit: impl FnMut(&Stored, (&[u8], &[u8])),
 ) -> Result<(), Error> {
     for record in (file.bucket)(KEY)? {
         let (key, value) = record?;
-        let stored = file.parse_version(&key, value.clone())?;
-        if stored.at.main > last {
+        let key_version = file.parse_version(&key, value.clone())?;
+        if key_version.at.main > last {
             break;
         }
-        visit(&stored, (&key, &value));
+        visit(&key_version, (&key, &value));
     }
     Ok(())
 }
@@ -190,41 +192,42 @@ struct LiveKeyCounter {
     /// The hashes of the live keys in the revisions that an unfinished compaction covers. The
     /// compaction may already have removed any of their versions, so counting creations and
     /// deletions would give a wrong result.
-    uncertain: BTreeSet<u128>,
+    keys_under_compaction: BTreeSet<u128>,
     /// The number of creations minus the number of deletions in all other revisions.
     net_created: i64,
 }
 
 impl LiveKeyCounter {
     fn new(compactions: CompactionRevisions) -> Self {
-        Self { compactions, uncertain: BTreeSet::new(), net_created: 0 }
+        Self { compactions, keys_under_compaction: BTreeSet::new(), net_created: 0 }
     }
 
-    fn count(&mut self, stored: &Stored) {
+    fn count(&mut self, key_version: &Stored) {
         let CompactionRevisions { scheduled, finished } = self.compactions;
-        if stored.at.main > scheduled {
-            self.net_created += i64::from(is_creation(stored)) - i64::from(stored.tombstone);
+        if key_version.at.main > scheduled {
+            self.net_created +=
+                i64::from(is_creation(key_version)) - i64::from(key_version.tombstone);
         } else if scheduled == finished {
             // A finished compaction leaves at most one version of each key.
-            self.net_created += i64::from(!stored.tombstone);
-        } else if stored.tombstone {
-            self.uncertain.remove(&key_hash(stored));
+            self.net_created += i64::from(!key_version.tombstone);
+        } else if key_version.tombstone {
+            self.keys_under_compaction.remove(&key_hash(key_version));
         } else {
-            self.uncertain.insert(key_hash(stored));
+            self.keys_under_compaction.insert(key_hash(key_version));
         }
     }
 
     fn live_keys(&self) -> u64 {
-        (self.uncertain.len() as u64).saturating_add_signed(self.net_created)
+        (self.keys_under_compaction.len() as u64).saturating_add_signed(self.net_created)
     }
 }
 
 /// Returns whether this version created its key, and so starts a generation.
-fn is_creation(stored: &Stored) -> bool {
-    stored.record.as_ref().is_some_and(|record| record.meta.version == 1)
+fn is_creation(key_version: &Stored) -> bool {
+    key_version.record.as_ref().is_some_and(|record| record.meta.version == 1)
 }
 
 /// Returns a hash of the version's key, which takes less memory than the key itself.
-fn key_hash(stored: &Stored) -> u128 {
-    stored.record.as_ref().map_or(0, |record| xxh3_128(&record.key()))
+fn key_hash(key_version: &Stored) -> u128 {
+    key_version.record.as_ref().map_or(0, |record| xxh3_128(&record.key()))
 }

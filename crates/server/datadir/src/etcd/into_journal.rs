@@ -48,11 +48,11 @@ impl JournalRestore {
     /// Fails if the cluster already exists, if the file is damaged, or on a disk or journal error.
     pub fn run(
         &self,
-        chosen: &ChosenStores,
+        stores: &ChosenStores,
         journal: &mut dyn Journal,
         on_progress: &mut dyn FnMut(Progress),
     ) -> Result<RestoredCluster, Error> {
-        check_durable(chosen)?;
+        check_durable(stores)?;
         check_no_cluster(journal)?;
         // Disconnect from the journal, because loading the file can take longer than the external
         // database's idle timeout.
@@ -62,7 +62,7 @@ impl JournalRestore {
         let target =
             TargetDir::create(&self.scratch.join(format!("restore-{:x}", random_id())), &[])?;
         let (checkpoint, revision) = target.undo_on_error(|| {
-            let backend = file.load(&database, (chosen, &target), on_progress)?;
+            let backend = file.load(&database, (stores, &target), on_progress)?;
             let machine = bootstrap_state(&backend, &Members::default(), self.bump)?;
             let published = machine.published();
             Ok((store_checkpoint(journal, published)?, published.snapshot.revision().0))

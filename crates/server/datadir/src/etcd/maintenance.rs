@@ -29,7 +29,7 @@ pub fn defragment(parts: &Parts, root: &Path) -> Result<(), Error> {
     if is_used_by_etcd(root)? {
         return rewrite(root, |_| {});
     }
-    let StoppedMember { chosen, engine, .. } = StoppedMember::find(parts, root, None)?;
+    let StoppedMember { stores: chosen, engine, .. } = StoppedMember::find(parts, root, None)?;
     // Opening a missing engine would create an empty one, and hide the data loss.
     fs::metadata(&engine).map_err(|error| io_error("stat", &engine, &error))?;
     match chosen.engine.open_for_tools(&engine) {
@@ -88,7 +88,7 @@ impl StorageMigration {
             return Ok(MigrationOutcome::Unchanged);
         }
         // The log needs no check, because etcd 3.5 understands all entries that 3.6 and 3.7 write.
-        let migrated = match check_supported(current.max(target)) {
+        let outcome = match check_supported(current.max(target)) {
             Ok(()) => MigrationOutcome::Updated,
             Err(error) if self.is_forced => MigrationOutcome::Forced(error),
             Err(error) => return Err(error),
@@ -99,7 +99,7 @@ impl StorageMigration {
                 meta.insert(STORAGE_VERSION.into(), target.to_string().into());
             }
         })?;
-        Ok(migrated)
+        Ok(outcome)
     }
 }
 
@@ -166,11 +166,11 @@ fn rewrite(root: &Path, change: impl FnOnce(&mut BTreeMap<Bytes, Bytes>)) -> Res
         fs::rename(&copy, dir.join(DB))?;
         sync_directory(&dir)
     };
-    let done =
+    let result =
         written.and_then(|()| replace().map_err(|error| io_error("renaming", &copy, &error)));
     if copy.exists() {
-        return done
+        return result
             .and(fs::remove_file(&copy).map_err(|error| io_error("removing", &copy, &error)));
     }
-    done
+    result
 }

@@ -58,25 +58,25 @@ pub(super) struct MixedImport<'a> {
     pub(super) files: EtcdFiles,
     /// A description of a peer whose etcd is too old to check all permissions in transactions.
     /// `None` if there is no such peer.
-    pub(super) outdated: Option<String>,
+    pub(super) outdated_peer: Option<String>,
 }
 
 impl MixedImport<'_> {
     /// Writes the target's engine and log. `learners_max` is `--max-learners`.
-    pub(super) fn into_member(
+    pub(super) fn write_data_dir(
         self,
-        (chosen, learners_max): (&ChosenStores, usize),
+        (stores, learners_max): (&ChosenStores, usize),
         target: &TargetDir,
         on_progress: ProgressFn<'_>,
     ) -> Result<(), Error> {
         let state = self.initial_state()?;
         let retained_after = self.check_log(state.open_version)?;
-        let empty = chosen.engine.open_for_tools(&target.scratch.join("empty"))?;
-        let any_state = machine::published(&empty)?;
-        let v2 = self.replay_v2_store(&any_state, learners_max)?;
+        let empty_engine = stores.engine.open_for_tools(&target.scratch.join("empty"))?;
+        let empty_state = machine::published(&empty_engine)?;
+        let v2 = self.replay_v2_store(&empty_state, learners_max)?;
 
-        let EtcdFiles { opened, database, .. } = &self.files;
-        let backend = database.load_mixed(&state, chosen, target, on_progress)?;
+        let EtcdFiles { opened_log, database, .. } = &self.files;
+        let backend = database.load_mixed(&state, stores, target, on_progress)?;
         let mut machine = machine::open(&backend, learners_max)?;
         self.replay_membership(&mut machine)?;
         drop(machine);
@@ -87,27 +87,35 @@ impl MixedImport<'_> {
         machine::finish_compaction(&mut machine)?;
         backend.sync()?;
 
-        let position = log::position_at(opened, retained_after);
+        let position = log::position_at(opened_log, retained_after);
         let marker = Marker { position, ..machine::marker(machine.published()) };
         // Unlike in `import.rs`, the segment is not renamed to match etcd's last one. If an old
         // backup is copied over this log, etcd must fail to start: the backup lacks the votes that
         // this member has cast since.
-        let log_dir = target.member.join(log_dir_name(&chosen.names.log));
-        let new = chosen.log.create(&log_site(&log_dir), opened.identity)?;
-        log::copy(opened, new, &marker, &mut Ok)
+        let log_dir = target.member.join(log_dir_name(&stores.names.log));
+        let new = stores.log.create(&log_site(&log_dir), opened_log.identity)?;
+        log::copy(opened_log, new, &marker, &mut Ok)
     }
 
     /// Returns the cluster state to load the database with. It has the cluster version as of the
     /// consistent index. Its v2 store is empty, and is written later.
     fn initial_state(&self) -> Result<MixedClusterState, Error> {
-        let EtcdFiles { opened, database, stored, position, members, v2_store, .. } = &self.files;
+        let EtcdFiles {
+            opened_log,
+            database,
+            consistent_index,
+            membership_position,
+            members,
+            v2_store,
+            ..
+        } = &self.files;
         let mut version = v2_store.version.or(database.file().cluster_version()?);
         let mut newest = version;
-        log::for_each_entry(opened, position.index, &mut |entry| {
-            if entry.index <= opened.hard_state.commit {
+        log::for_each_entry(opened_log, membership_position.index, &mut |entry| {
+            if entry.index <= opened_log.hard_state.commit {
                 newest = version_and_member_set_by(&entry).0.or(newest);
             }
-            if entry.index <= *stored {
+            if entry.index <= *consistent_index {
                 version = newest;
             }
             Ok(())
@@ -116,7 +124,7 @@ impl MixedImport<'_> {
             Some(open_version)
                 if (CLUSTER_VERSION_MIN..=NEWEST_VERSION).contains(&open_version) =>
             {
-                let (members, applied) = (members.clone(), *position);
+                let (members, applied) = (members.clone(), *membership_position);
                 Ok(MixedClusterState {
                     members,
                     applied,
@@ -140,13 +148,13 @@ impl MixedImport<'_> {
     /// Checks that etcdd can apply the entries that are not in the database yet. Returns the index
     /// after which the new log starts.
     fn check_log(&self, version: Version) -> Result<Index, Error> {
-        let EtcdFiles { opened, stored, log, .. } = &self.files;
-        let commit = opened.hard_state.commit;
+        let EtcdFiles { opened_log, consistent_index, log, .. } = &self.files;
+        let commit = opened_log.hard_state.commit;
         let oldest = Index(commit.0.saturating_sub(RETAINED_ENTRIES_MAX));
-        let mut retained_after = opened.marker.position.index.max(oldest);
-        log::for_each_entry(opened, retained_after.min(*stored), &mut |entry| {
+        let mut retained_after = opened_log.marker.position.index.max(oldest);
+        log::for_each_entry(opened_log, retained_after.min(*consistent_index), &mut |entry| {
             let is_fatal = entries::could_stop_member(&entry, version, log)?;
-            if is_fatal && entry.index > *stored {
+            if is_fatal && entry.index > *consistent_index {
                 return Err(entries::entry_error(&entry, log, ONLY_ETCD_CAN_APPLY));
             }
             // Start the new log after the last membership change, because the log's snapshot marker
@@ -164,14 +172,22 @@ impl MixedImport<'_> {
     /// membership changes.
     fn replay_v2_store(
         &self,
-        any_state: &Published,
+        empty_state: &Published,
         learners_max: usize,
     ) -> Result<V2Content, Error> {
-        let EtcdFiles { opened, stored, position, members, v2_store, log, .. } = &self.files;
+        let EtcdFiles {
+            opened_log,
+            consistent_index,
+            membership_position,
+            members,
+            v2_store,
+            log,
+            ..
+        } = &self.files;
         let mut v2 = V2Replay::new(v2_store, members.clone(), learners_max);
-        log::for_each_entry(opened, position.index, &mut |entry| {
-            if entry.index <= *stored {
-                v2.apply_entry(&entry, any_state, log)?;
+        log::for_each_entry(opened_log, membership_position.index, &mut |entry| {
+            if entry.index <= *consistent_index {
+                v2.apply_entry(&entry, empty_state, log)?;
             }
             Ok(())
         })?;
@@ -181,15 +197,19 @@ impl MixedImport<'_> {
     /// Applies only the membership changes and member attributes among the entries up to the
     /// consistent index.
     fn replay_membership(&self, machine: &mut Machine) -> Result<(), Error> {
-        let EtcdFiles { opened, stored, position, log, .. } = &self.files;
-        log::for_each_entry(opened, opened.marker.position.index, &mut |entry| {
-            if entry.index <= *stored {
+        let EtcdFiles { opened_log, consistent_index, membership_position, log, .. } = &self.files;
+        log::for_each_entry(opened_log, opened_log.marker.position.index, &mut |entry| {
+            if entry.index <= *consistent_index {
                 if entries::finishes_migration(&entry, &machine.published().members) {
                     return Err(entries::entry_error(&entry, log, MISSED_MIGRATION_FINISH));
                 }
-                if entry.index > position.index {
-                    let translated =
-                        entries::from_etcd(entry, *stored, &machine.published().auth, log)?;
+                if entry.index > membership_position.index {
+                    let translated = entries::from_etcd(
+                        entry,
+                        *consistent_index,
+                        &machine.published().auth,
+                        log,
+                    )?;
                     machine.apply(Time::default(), &[translated])?;
                 }
             }
@@ -199,9 +219,9 @@ impl MixedImport<'_> {
 
     /// Applies the committed entries that are not in the database yet.
     fn apply_committed(&self, machine: &mut Machine) -> Result<(), Error> {
-        let EtcdFiles { opened, stored, log, .. } = &self.files;
-        log::for_each_entry(opened, *stored, &mut |entry| {
-            if entry.index <= opened.hard_state.commit {
+        let EtcdFiles { opened_log, consistent_index, log, .. } = &self.files;
+        log::for_each_entry(opened_log, *consistent_index, &mut |entry| {
+            if entry.index <= opened_log.hard_state.commit {
                 let applied = machine.apply(Time::default(), std::slice::from_ref(&entry))?;
                 // A divergence risk means that older etcd patch releases apply the entry, while
                 // newer ones reject it.
@@ -216,7 +236,7 @@ impl MixedImport<'_> {
     /// Checks that a member with this state can run alongside etcd.
     fn check_state(&self, published: &Published, version: Version) -> Result<(), Error> {
         let has_auth = published.auth.is_enabled();
-        let why = match (published.downgrade, &self.outdated) {
+        let reason = match (published.downgrade, &self.outdated_peer) {
             (Some(target), _) => format!(
                 "a downgrade to {target} is in progress; start this member with etcd, and finish \
                  or cancel it"
@@ -225,18 +245,18 @@ impl MixedImport<'_> {
                 "authentication is enabled, and the cluster's version is {version}; upgrade etcd \
                  to 3.5 first, or stop all members and move them together"
             ),
-            (None, Some(outdated)) if has_auth => format!(
+            (None, Some(outdated_peer)) if has_auth => format!(
                 "authentication is enabled, and a member does not check all permissions in \
-                 transactions ({outdated}); upgrade etcd to its newest patch first, or accept the \
+                 transactions ({outdated_peer}); upgrade etcd to its newest patch first, or accept the \
                  risk with --unsafe-allow-outdated-etcd"
             ),
             (None, _) => return Ok(()),
         };
-        Err(self.cannot_convert(&why))
+        Err(self.cannot_convert(&reason))
     }
 
-    fn cannot_convert(&self, why: &str) -> Error {
+    fn cannot_convert(&self, reason: &str) -> Error {
         let root = self.root.display();
-        Error::DataDir(format!("{root} cannot be converted while other members run: {why}"))
+        Error::DataDir(format!("{root} cannot be converted while other members run: {reason}"))
     }
 }

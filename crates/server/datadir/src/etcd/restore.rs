@@ -23,7 +23,7 @@ use super::database::{BoltDatabase, NEWEST_VERSION};
 use super::inspect::check_digest;
 use super::parallel::join_parallel;
 use crate::convert::{check_durable, log_site};
-use crate::directory::{TIMELINE, io_error, log_dir_name, sync_ancestors};
+use crate::directory::{TIMELINE_FILE, io_error, log_dir_name, sync_ancestors};
 use crate::progress::ProgressFn;
 use crate::target::{TargetDir, create_dirs, parent_dir, remove_tree};
 use crate::{ChosenStores, Error, Progress, clean_stop, log, machine};
@@ -39,7 +39,7 @@ const FIRST_TERM: Term = Term(1);
 /// The settings of a restore: a snapshot file, and the member that will start from it. The fields
 /// mirror the flags of `etcdutl snapshot restore`.
 #[derive(Clone, Debug)]
-pub struct Restore {
+pub struct SnapshotRestore {
     /// The snapshot file, which is not modified.
     pub snapshot: PathBuf,
     /// The new data directory. It must be empty or missing.
@@ -94,7 +94,7 @@ enum InitialClusterError {
     DuplicateUrl { cluster: String },
 }
 
-impl Restore {
+impl SnapshotRestore {
     /// Writes the data directory with the chosen components, and verifies it against the file. A
     /// failure leaves nothing behind. After an interruption, no server opens the directory, and the
     /// restore can be run again.
@@ -105,10 +105,10 @@ impl Restore {
     /// empty or the log directory exists, or on an I/O error.
     pub fn run(
         &self,
-        chosen: &ChosenStores,
+        stores: &ChosenStores,
         on_progress: &mut dyn FnMut(Progress),
     ) -> Result<(), Error> {
-        check_durable(chosen)?;
+        check_durable(stores)?;
         self.members()?;
         if TargetDir::is_available(&self.data_dir) != Ok(true) {
             let path = &self.data_dir;
@@ -119,7 +119,7 @@ impl Restore {
         if let Some(path) = self.wal_dir.as_ref().filter(|path| path.exists()) {
             return Err(Error::DataDir(format!("wal-dir {path:?} exists")));
         }
-        self.run_in_place(chosen, on_progress)
+        self.run_allowing_existing_wal_dir(stores, on_progress)
     }
 
     /// Like [`run`](Self::run), but the log directory may exist, for example as an empty mount
@@ -128,9 +128,9 @@ impl Restore {
     /// # Errors
     ///
     /// Same as [`run`](Self::run).
-    pub fn run_in_place(
+    pub fn run_allowing_existing_wal_dir(
         &self,
-        chosen: &ChosenStores,
+        stores: &ChosenStores,
         on_progress: &mut dyn FnMut(Progress),
     ) -> Result<(), Error> {
         let (identity, members) = self.members()?;
@@ -140,8 +140,8 @@ impl Restore {
         let new_parents: Vec<_> = self.data_dir.ancestors().skip(1).take_while(is_new).collect();
         let target = TargetDir::create(&self.data_dir, &[])?;
         let written = target.undo_on_error(|| {
-            let backend = file.load(&database, (chosen, &target), on_progress)?;
-            self.write(backend, (identity, &members), (chosen, &target))
+            let backend = file.load(&database, (stores, &target), on_progress)?;
+            self.write(backend, (identity, &members), (stores, &target))
         });
         if written.is_err() {
             // Remove the parents that this call created, unless another process has used them.
@@ -156,7 +156,7 @@ impl Restore {
     ///
     /// Fails if the flags are inconsistent.
     pub fn members(&self) -> Result<(Identity, Members), Error> {
-        self.parse_membership().map_err(|why| Error::DataDir(why.to_string()))
+        self.parse_membership().map_err(|error| Error::DataDir(error.to_string()))
     }
 
     /// Initializes the loaded engine for the new cluster, creates the Raft log, and marks the
@@ -165,29 +165,29 @@ impl Restore {
         &self,
         backend: Arc<dyn Backend>,
         (identity, members): (Identity, &Members),
-        (chosen, target): (&ChosenStores, &TargetDir),
+        (stores, target): (&ChosenStores, &TargetDir),
     ) -> Result<(), Error> {
         let machine = bootstrap_state(&backend, members, self.bump)?;
         backend.sync()?;
-        let default_log_dir = || target.member.join(log_dir_name(&chosen.names.log));
+        let default_log_dir = || target.member.join(log_dir_name(&stores.names.log));
         let log_dir = self.wal_dir.clone().unwrap_or_else(default_log_dir);
         if let Some(wal_parent) = self.wal_dir.as_deref().and_then(parent_dir) {
             create_dirs(wal_parent).and_then(|()| sync_ancestors(wal_parent))?;
         }
-        let mut opened = chosen.log.create(&log_site(&log_dir), identity)?;
+        let mut opened_log = stores.log.create(&log_site(&log_dir), identity)?;
         let state = HardState { term: FIRST_TERM, ..HardState::default() };
         // The log starts after a snapshot marker, so members that join later receive a full
         // snapshot.
         let initialized =
-            log::initialize(&mut *opened.log, state, &machine::marker(machine.published()));
+            log::initialize(&mut *opened_log.log, state, &machine::marker(machine.published()));
         let applied = machine.published().applied.index;
-        drop((opened, machine, backend));
+        drop((opened_log, machine, backend));
         // The log may be outside the target, so `undo_on_error` does not remove it. Remove it here
         // on failure. An earlier failure must not do so, because the log might then belong to
         // another member.
         let written =
             initialized.and_then(|()| write_state_files(&target.member, &log_dir, applied));
-        let finished = written.and_then(|()| target.finish(&chosen.names));
+        let finished = written.and_then(|()| target.finish(&stores.names));
         finished.or_else(|error| remove_tree(&log_dir).and(Err(error)))
     }
 
@@ -196,20 +196,20 @@ impl Restore {
         let advertised = Urls::parse_list(&self.peer_urls)?;
         let cluster = urls::parse_cluster(&self.cluster)?;
         let name = &self.name;
-        let own = cluster
+        let own_urls = cluster
             .get(name)
             .ok_or_else(|| InitialClusterError::NameNotListed { name: name.to_string() })?;
-        let missing = |all: &Urls, from: &Urls| {
+        let first_missing_url = |all: &Urls, from: &Urls| {
             all.iter().find(|url| !from.iter().any(|other| is_same_endpoint(url, other))).cloned()
         };
-        if let Some(url) = missing(own, &advertised) {
+        if let Some(url) = first_missing_url(own_urls, &advertised) {
             return Err(InitialClusterError::NotAdvertised {
                 name: name.to_string(),
                 url: url.to_string(),
                 advertised: self.peer_urls.to_string(),
             });
         }
-        if let Some(url) = missing(&advertised, own) {
+        if let Some(url) = first_missing_url(&advertised, own_urls) {
             return Err(InitialClusterError::NotListed {
                 url: url.to_string(),
                 cluster: self.cluster.to_string(),
@@ -222,7 +222,7 @@ impl Restore {
         let bootstrap_members = bootstrap_members(&cluster, &self.token).into_iter();
         let current: BTreeMap<_, _> =
             bootstrap_members.map(|member| (NodeId(member.id), member)).collect();
-        let node = ids::bootstrap_member(own, &self.token);
+        let node = ids::bootstrap_member(own_urls, &self.token);
         let identity = Identity { node, cluster: ids::cluster(current.keys().copied()) };
         Ok((identity, Members { current, removed: BTreeSet::new() }))
     }
@@ -234,7 +234,7 @@ impl Restore {
 fn write_state_files(member: &Path, log: &Path, applied: Index) -> Result<(), Error> {
     home::HighWaterMark::at(member).raise(applied.0)?;
     let write = || {
-        let timeline = fs::File::create(member.join(TIMELINE))?;
+        let timeline = fs::File::create(member.join(TIMELINE_FILE))?;
         serde_json::to_writer(&timeline, &TimelineRecord::default())?;
         timeline.sync_all()?;
         clean_stop::write(member, log, applied)
@@ -263,7 +263,7 @@ impl SnapshotFile<'_> {
     pub(super) fn load(
         &self,
         database: &BoltDatabase,
-        (chosen, target): (&ChosenStores, &TargetDir),
+        (stores, target): (&ChosenStores, &TargetDir),
         on_progress: ProgressFn<'_>,
     ) -> Result<Arc<dyn Backend>, Error> {
         let check = || self.require_digest(self.skips_hash_check || check_digest(self.path)?);
@@ -272,10 +272,10 @@ impl SnapshotFile<'_> {
             home::lower_priority(DIGEST_NICE);
             check().inspect_err(|_| is_cancelled.store(true, Ordering::Relaxed))
         };
-        let (checked, loaded) =
-            join_parallel("sha256", check, || database.load(chosen, target, on_progress))?;
+        let (digest_result, loaded) =
+            join_parallel("sha256", check, || database.load(stores, target, on_progress))?;
         // Report a digest mismatch first, because it explains any error from the load.
-        checked.and(loaded)
+        digest_result.and(loaded)
     }
 
     fn require_digest(&self, is_present: bool) -> Result<(), Error> {

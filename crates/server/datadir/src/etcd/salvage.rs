@@ -10,7 +10,7 @@ use state::Machine;
 use units::{Entry, Index, Time};
 
 use super::is_used_by_etcd;
-use super::save::{LEARNERS_MAX, Save};
+use super::save::{LEARNERS_MAX, SnapshotSave};
 use crate::convert::{StoppedMember, log_site};
 use crate::log::for_each_chunk;
 use crate::progress::ProgressFn;
@@ -38,14 +38,14 @@ pub struct SalvageReport {
 
 /// A temporary copy of a damaged data directory.
 struct DamagedCopy<'a> {
-    save: &'a Save,
+    save: &'a SnapshotSave,
     original: &'a StoppedMember,
     target: &'a TargetDir,
     log: PathBuf,
     engine: PathBuf,
 }
 
-impl Save {
+impl SnapshotSave {
     /// Like [`run`](Self::run), but accepts a missing or damaged log or engine.
     ///
     /// # Errors
@@ -57,7 +57,7 @@ impl Save {
         parts: &Parts,
         on_progress: &mut dyn FnMut(Progress),
     ) -> Result<SalvageReport, Error> {
-        self.check_file()?;
+        self.check_output_path()?;
         if is_used_by_etcd(&self.data_dir)? {
             return Err(Error::DataDir(format!(
                 "{} was written by etcd: use etcdutl snapshot save, or if its log is damaged, \
@@ -79,7 +79,7 @@ impl Save {
 impl DamagedCopy<'_> {
     /// Salvages from the member's engine, or from an empty one if that is missing or damaged.
     fn salvage(&self, on_progress: ProgressFn<'_>) -> Result<SalvageReport, Error> {
-        let damage = if self.original.chosen.engine.is_there(&self.engine) {
+        let damage = if self.original.stores.engine.is_there(&self.engine) {
             match self.salvage_with(&self.engine, None, on_progress) {
                 Err(Error::Engine(
                     fault @ (backend::Fault::Corrupt { .. } | backend::Fault::Foreign { .. }),
@@ -99,9 +99,9 @@ impl DamagedCopy<'_> {
         engine_damage: Option<String>,
         on_progress: ProgressFn<'_>,
     ) -> Result<SalvageReport, Error> {
-        let backend = self.original.chosen.engine.open_for_tools(engine)?;
+        let backend = self.original.stores.engine.open_for_tools(engine)?;
         let mut machine = machine::open(&backend, LEARNERS_MAX)?;
-        let stored = machine.published().applied.index.0;
+        let engine_index = machine.published().applied.index.0;
         let log_damage = self.replay(&mut machine)?;
         if machine.published().applied.index == Index(0) {
             let engine = engine_damage.unwrap_or_else(|| "the engine is empty".to_owned());
@@ -115,8 +115,8 @@ impl DamagedCopy<'_> {
         Ok(SalvageReport {
             revision: saved.revision,
             index: saved.index,
-            replayed: saved.index - stored,
-            committed: self.original.high_water_mark()?.0.max(stored),
+            replayed: saved.index - engine_index,
+            committed: self.original.high_water_mark()?.0.max(engine_index),
             engine_damage,
             log_damage,
         })
@@ -125,29 +125,29 @@ impl DamagedCopy<'_> {
     /// Applies the log entries after the machine's applied index. Returns a description of the
     /// log's damage, if any.
     fn replay(&self, machine: &mut Machine) -> Result<Option<String>, Error> {
-        let (log, site) = (&self.original.chosen.log, log_site(&self.log));
-        let (marker, shown) = (machine::marker(machine.published()), self.original.log.display());
+        let (log, site) = (&self.original.stores.log, log_site(&self.log));
+        let (marker, path) = (machine::marker(machine.published()), self.original.log.display());
         let applied = marker.position;
-        if self.original.chosen.names.uses_journal() {
+        if self.original.stores.names.uses_journal() {
             return Ok(Some("this member's newest entries are only in its journal".to_owned()));
         }
         if !log.is_there(&site)? {
             return Ok(Some(format!(
-                "the raft log in {shown} is missing; if it is elsewhere, set --wal-dir"
+                "the raft log in {path} is missing; if it is elsewhere, set --wal-dir"
             )));
         }
         let mut apply =
             |entries: Vec<Entry>| Ok(machine.apply(Time::default(), &entries).map(drop)?);
         match log.open(&site) {
-            Ok(opened) if Start::of(&opened, &marker).is_ok() => {
-                for_each_chunk(&opened, applied.index, &mut apply)?;
-                self.original.check_log_owner(opened.identity, machine)?;
-                Ok(opened.repaired.map(|_| {
-                    format!("the last write to the raft log in {shown} is incomplete or damaged")
+            Ok(opened_log) if Start::of(&opened_log, &marker).is_ok() => {
+                for_each_chunk(&opened_log, applied.index, &mut apply)?;
+                self.original.check_log_owner(opened_log.identity, machine)?;
+                Ok(opened_log.repaired.map(|_| {
+                    format!("the last write to the raft log in {path} is incomplete or damaged")
                 }))
             }
             Ok(_) => Ok(Some(format!(
-                "the raft log in {shown} does not continue from index {}",
+                "the raft log in {path} does not continue from index {}",
                 applied.index
             ))),
             Err(fault @ (raftlog::Fault::Corrupt { .. } | raftlog::Fault::Foreign { .. })) => {

@@ -24,7 +24,7 @@ pub(super) const LEARNERS_MAX: usize = usize::MAX;
 /// The settings for saving a data directory to a snapshot file. The fields mirror the arguments of
 /// `etcdutl snapshot save`.
 #[derive(Clone, Debug)]
-pub struct Save {
+pub struct SnapshotSave {
     /// The data directory. It is not modified, and no server may use it during the save.
     pub data_dir: PathBuf,
     /// The Raft log directory, if it is outside the data directory.
@@ -45,7 +45,7 @@ pub struct SavedSnapshot {
     pub outdated_log: Option<PathBuf>,
 }
 
-impl Save {
+impl SnapshotSave {
     /// Replays the log on a copy of the engine, writes the file, and verifies it against that copy.
     /// The file is renamed into place only when it is complete.
     ///
@@ -62,26 +62,26 @@ impl Save {
         on_progress: &mut dyn FnMut(Progress),
     ) -> Result<SavedSnapshot, Error> {
         let root = &self.data_dir;
-        self.check_file()?;
+        self.check_output_path()?;
         if is_used_by_etcd(root)? {
-            let chosen = parts.choose(None, None)?;
-            check_durable(&chosen)?;
+            let stores = parts.choose(None, None)?;
+            check_durable(&stores)?;
             let source = lock_etcd_files(
                 root,
                 self.wal_dir.clone().unwrap_or_else(|| default_wal_dir(root)),
             )?;
             return self.with_scratch(root, &source, |target| {
                 let import =
-                    EtcdImport::load(root, &source, (&chosen, LEARNERS_MAX), target, on_progress)?;
+                    EtcdImport::load(root, &source, (&stores, LEARNERS_MAX), target, on_progress)?;
                 let (machine, _) = import.replay_log()?;
                 self.write(machine.published(), target, on_progress)
             });
         }
-        let stopped = StoppedMember::find(parts, root, self.wal_dir.as_deref())?;
-        let source = stopped.lock()?;
-        self.with_scratch(&stopped.root, &source, |target| {
+        let member = StoppedMember::find(parts, root, self.wal_dir.as_deref())?;
+        let source = member.lock()?;
+        self.with_scratch(&member.root, &source, |target| {
             let ReplayedState { mut machine, is_log_stale, .. } =
-                stopped.replay_log(&source, LEARNERS_MAX, target, on_progress)?;
+                member.replay_log(&source, LEARNERS_MAX, target, on_progress)?;
             machine::finish_compaction(&mut machine)?;
             let outdated_log = is_log_stale.then(|| source.log().to_owned());
             Ok(SavedSnapshot {
@@ -92,7 +92,7 @@ impl Save {
     }
 
     /// Checks that the output path is a regular file, or does not exist yet.
-    pub(super) fn check_file(&self) -> Result<(), Error> {
+    pub(super) fn check_output_path(&self) -> Result<(), Error> {
         let file = &self.file;
         if file.file_name().is_none() || file.metadata().is_ok_and(|metadata| !metadata.is_file()) {
             return Err(Error::DataDir(format!("{} is not a regular file", file.display())));

@@ -21,7 +21,7 @@ use crate::target::TargetDir;
 const NAME: &str = "etcdd";
 
 /// The file in the separate directory's `member` that holds the fingerprint.
-pub(super) const ORIGIN: &str = "origin";
+pub(super) const FINGERPRINT_FILE: &str = "origin";
 
 /// The length of the database prefix that is hashed. It covers both bbolt meta pages at any page
 /// size, and etcd rewrites those at every start.
@@ -59,7 +59,7 @@ pub(crate) fn find(root: &Path) -> Result<Option<PathBuf>, Error> {
 pub(crate) fn check_log(member: &Path, own_log: &Path, chosen_log: &Path) -> Result<(), Error> {
     let is_different =
         own_log.canonicalize().is_ok_and(|own_log| chosen_log.canonicalize().ok() != Some(own_log));
-    if !is_different || !member.join(ORIGIN).exists() {
+    if !is_different || !member.join(FINGERPRINT_FILE).exists() {
         return Ok(());
     }
     Err(Error::DataDir(format!(
@@ -71,15 +71,15 @@ pub(crate) fn check_log(member: &Path, own_log: &Path, chosen_log: &Path) -> Res
 
 /// Returns the separate directory, if a finished one exists. Does not check the content of `root`.
 pub(super) fn locate(root: &Path) -> Result<Option<PathBuf>, Error> {
-    let (inside, next_to) = (root.join(NAME), sibling(root));
-    match (is_converted(&inside)?, is_converted(&next_to)?) {
+    let (inside, sibling_dir) = (root.join(NAME), sibling(root));
+    match (is_converted(&inside)?, is_converted(&sibling_dir)?) {
         (false, false) => Ok(None),
         (true, false) => Ok(Some(inside)),
-        (false, true) => Ok(Some(next_to)),
+        (false, true) => Ok(Some(sibling_dir)),
         (true, true) => Err(Error::DataDir(format!(
             "both {} and {} were converted from etcd's data: remove the one that is not wanted",
             inside.display(),
-            next_to.display()
+            sibling_dir.display()
         ))),
     }
 }
@@ -106,7 +106,7 @@ fn has_fingerprint(db: &Path, origin: &Path) -> Result<bool, Error> {
 }
 
 fn origin(separate: &Path) -> PathBuf {
-    separate.join("member").join(ORIGIN)
+    separate.join("member").join(FINGERPRINT_FILE)
 }
 
 /// Returns the path `DIR.etcdd`. Resolves `root` first, because it may be a symlink or end in `.`.

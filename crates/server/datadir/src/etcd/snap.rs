@@ -29,15 +29,16 @@ pub(super) fn read(dir: &Path, position: Position) -> Result<(Members, SnapV2Sto
     }
     let path = snap_path(dir, position);
     let bytes = fs::read(&path).map_err(|error| io_error("reading", &path, &error))?;
-    let failed = |why| Error::DataDir(format!("{} cannot be converted: {why}", path.display()));
-    let damaged = || failed("it is damaged");
+    let conversion_error =
+        |reason| Error::DataDir(format!("{} cannot be converted: {reason}", path.display()));
+    let damaged = || conversion_error("it is damaged");
     let (json, learners) = decode(bytes.into()).ok_or_else(damaged)?;
     let store: Value = serde_json::from_slice(&json).map_err(|_| damaged())?;
-    let v2 =
-        parse_v2_store(&store).ok_or_else(|| failed("its keys of the v2 API are malformed"))?;
+    let v2 = parse_v2_store(&store)
+        .ok_or_else(|| conversion_error("its keys of the v2 API are malformed"))?;
     let members = read_store(&json).map(|store| store.members);
     let members = members.filter(|members| !members.current.is_empty());
-    let members = members.ok_or_else(|| failed("its members are malformed"))?;
+    let members = members.ok_or_else(|| conversion_error("its members are malformed"))?;
     Ok((members.with_learners(&learners), v2))
 }
 

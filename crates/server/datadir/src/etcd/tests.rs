@@ -17,11 +17,11 @@ use super::database::{self, BoltDatabase, etcd_version};
 use super::mixed_import::RETAINED_ENTRIES_MAX;
 use super::to_etcd_swap::ToEtcdSwap;
 use super::{
-    Adoption, ConversionPeers, DB, WAL, adopt_rolling, default_wal_dir, former_files, hash_kv,
-    snap, snap_dir,
+    AdoptionSettings, ConversionPeers, DB, WAL, adopt_rolling, archived_etcd_dirs, default_wal_dir,
+    hash_kv, snap, snap_dir,
 };
 use crate::convert::{StoppedMember, check_log_matches_engine, log_site};
-use crate::directory::{CONVERTING, DirOwner, LEAVING};
+use crate::directory::{DirOwner, FROM_ETCD_WORK_DIR, TO_ETCD_WORK_DIR};
 use crate::{Conversion, Error, Parts, log, machine};
 
 const RUNNING: ConversionPeers = ConversionPeers::Running { outdated: None };
@@ -63,7 +63,7 @@ fn v2(method: &str, path: &'static str, value: &'static str) -> Bytes {
 
 /// Encodes the `etcdctl migrate finish` command, which makes a cluster with these members
 /// etcdd-only.
-fn finish(ids: &[u64]) -> Bytes {
+fn migrate_finish(ids: &[u64]) -> Bytes {
     let current = ids.iter().map(|id| (NodeId(*id), member(*id))).collect();
     state::encode(&state::open::finish(&Members { current, ..Members::default() }))
 }
@@ -84,13 +84,13 @@ fn enable_auth() -> Vec<Bytes> {
     ]
 }
 
-fn entries_of(opened: &Opened) -> Vec<Entry> {
+fn entries_of(opened_log: &Opened) -> Vec<Entry> {
     let mut entries = Vec::new();
     let mut collect = |entry: Entry| -> Result<(), Error> {
         entries.push(entry);
         Ok(())
     };
-    log::for_each_entry(opened, opened.marker.position.index, &mut collect).unwrap();
+    log::for_each_entry(opened_log, opened_log.marker.position.index, &mut collect).unwrap();
     entries
 }
 
@@ -107,18 +107,18 @@ impl Fixture {
             data: data.clone(),
         }));
         let commit = entries.len() - uncommitted.len();
-        Self::of(entries, 3 + stored.len(), commit)
+        Self::from_entries(entries, 3 + stored.len(), commit)
     }
 
     /// Writes an etcd data directory with this log. The first `consistent_index` entries are in the
     /// database, and the first `commit` entries are committed.
-    fn of(entries: Vec<Entry>, stored: usize, commit: usize) -> Self {
+    fn from_entries(entries: Vec<Entry>, consistent_index: usize, commit: usize) -> Self {
         let (temp_dir, parts) = (tempfile::tempdir().unwrap(), Parts::compiled_in());
         let root = temp_dir.path().join("data");
         let engine = parts.choose(None, None).unwrap().engine;
         let backend = engine.open_for_tools(&temp_dir.path().join("engine")).unwrap();
         let mut machine = machine::open(&backend, 1).unwrap();
-        let mut applied = entries[..stored].to_vec();
+        let mut applied = entries[..consistent_index].to_vec();
         for entry in &mut applied {
             // etcd keeps v2 keys out of its database, and treats migration commands as no-ops.
             if V2Request::of(entry).is_some_and(|request| request.to_store_request().is_some())
@@ -134,11 +134,11 @@ impl Fixture {
 
         let (_, wal) = parts.logs.choose(Some(WAL)).unwrap();
         let identity = Identity { node: NodeId(1), cluster: ClusterId(7) };
-        let mut opened = wal.create(&log_site(&default_wal_dir(&root)), identity).unwrap();
+        let mut opened_log = wal.create(&log_site(&default_wal_dir(&root)), identity).unwrap();
         let hard_state =
             HardState { term: Term(3), vote: Some(NodeId(2)), commit: Index(commit as u64) };
-        opened.log.append(&entries, Some(hard_state)).unwrap();
-        opened.log.sync().unwrap();
+        opened_log.log.append(&entries, Some(hard_state)).unwrap();
+        opened_log.log.sync().unwrap();
         Self { temp_dir, root, wal_dir: None, entries, hard_state }
     }
 
@@ -162,11 +162,11 @@ impl Fixture {
 
     /// Converts the directory to etcdd. Returns the IDs of the members that the conversion probed.
     fn adopt(&self, probe_result: Result<ConversionPeers, Error>) -> Result<Vec<u64>, Error> {
-        let adoption = Adoption {
+        let adoption = AdoptionSettings {
             data_dir: self.root.clone(),
             wal_dir: self.wal_dir.clone(),
             learners_max: 1,
-            chosen: Parts::compiled_in().choose(None, None).unwrap(),
+            stores: Parts::compiled_in().choose(None, None).unwrap(),
         };
         let mut probed = Vec::new();
         let mut probe = |members: &[Member]| {
@@ -192,32 +192,32 @@ impl Fixture {
     }
 
     fn published(&self) -> Result<Arc<Published>, Error> {
-        let stopped =
+        let stopped_member =
             StoppedMember::find(&Parts::compiled_in(), &self.root, self.wal_dir.as_deref())?;
-        machine::published(&stopped.chosen.engine.open_for_tools(&stopped.engine)?)
+        machine::published(&stopped_member.stores.engine.open_for_tools(&stopped_member.engine)?)
             .map(|published| Arc::new(published.closed()))
     }
 
     /// Checks that the log has the original term, vote and entries after this index.
-    fn check_log(&self, opened: &Opened, after: usize) {
-        assert_eq!(opened.hard_state, self.hard_state);
-        assert_eq!(opened.marker.position.term, self.entries[after - 1].term);
-        assert_eq!(entries_of(opened), self.entries[after..]);
+    fn check_log(&self, opened_log: &Opened, after: usize) {
+        assert_eq!(opened_log.hard_state, self.hard_state);
+        assert_eq!(opened_log.marker.position.term, self.entries[after - 1].term);
+        assert_eq!(entries_of(opened_log), self.entries[after..]);
     }
 
     /// Checks the result of converting the [`typical`](Self::typical) member back to etcd.
     fn check_owned_by_etcd(&self) {
         assert_eq!(DirOwner::of(&self.root), Ok(DirOwner::Etcd));
-        assert_eq!(former_files(&self.root), Ok(Vec::new()));
-        assert!(!self.root.join("member").join(LEAVING).exists());
+        assert_eq!(archived_etcd_dirs(&self.root), Ok(Vec::new()));
+        assert!(!self.root.join("member").join(TO_ETCD_WORK_DIR).exists());
         self.check_log(&self.open_log(), 8);
         assert_eq!(hash_kv(&snap_dir(&self.root).join(DB), 0).unwrap().revision, 3);
     }
 }
 
-fn open_log(temp_dir: &Path) -> Opened {
+fn open_log(wal_dir: &Path) -> Opened {
     let (_, wal) = Parts::compiled_in().logs.choose(Some(WAL)).unwrap();
-    wal.open(&log_site(temp_dir)).unwrap()
+    wal.open(&log_site(wal_dir)).unwrap()
 }
 
 #[test]
@@ -279,9 +279,15 @@ fn the_peer_probe_includes_members_that_are_only_in_the_log() {
         let (kind, data) = (EntryKind::ConfChange, change.encode_to_vec().into());
         entries.push(Entry { kind, term: Term(2), index: Index(index), data });
     }
-    assert_eq!(Fixture::of(entries, 3, 4).adopt(Ok(ConversionPeers::Stopped)), Ok(vec![3, 4]));
-    let alone = Fixture::of(state::bootstrap(&[member(1)]), 1, 1);
-    assert_eq!(alone.adopt(Err(Error::DataDir("must not probe".to_owned()))), Ok(Vec::new()));
+    assert_eq!(
+        Fixture::from_entries(entries, 3, 4).adopt(Ok(ConversionPeers::Stopped)),
+        Ok(vec![3, 4])
+    );
+    let single_member = Fixture::from_entries(state::bootstrap(&[member(1)]), 1, 1);
+    assert_eq!(
+        single_member.adopt(Err(Error::DataDir("must not probe".to_owned()))),
+        Ok(Vec::new())
+    );
 }
 
 #[test]
@@ -307,7 +313,7 @@ fn a_member_that_cannot_run_alongside_etcd_is_not_converted() {
         let error = fixture.adopt(probe_result).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
         assert_eq!(DirOwner::of(&fixture.root), Ok(DirOwner::Etcd));
-        assert!(!fixture.root.join("member").join(CONVERTING).exists());
+        assert!(!fixture.root.join("member").join(FROM_ETCD_WORK_DIR).exists());
     }
     Fixture::new([&with_auth(5), &[], &[]]).adopt(Ok(RUNNING)).unwrap();
     Fixture::typical().adopt(outdated()).unwrap();
@@ -344,15 +350,15 @@ fn deleted_v2_keys_do_not_block_a_conversion_to_etcd() {
 
 #[test]
 fn in_place_conversion_is_rejected_once_the_migration_is_finished_or_finishing() {
-    for (others, expected) in
+    for (peer_state, expected) in
         [(ConversionPeers::Stopped, "migrate reopen"), (RUNNING, "not applied yet")]
     {
-        let fixture = Fixture::new([&[version(5)], &[], &[finish(&[1, 2, 3])]]);
-        fixture.adopt(Ok(others)).unwrap();
+        let fixture = Fixture::new([&[version(5)], &[], &[migrate_finish(&[1, 2, 3])]]);
+        fixture.adopt(Ok(peer_state)).unwrap();
         let converted = fixture.conversion().to_etcd_in_place(&Parts::compiled_in(), &mut |_| {});
         let error = converted.unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
-        assert!(!fixture.root.join("member").join(LEAVING).exists());
+        assert!(!fixture.root.join("member").join(TO_ETCD_WORK_DIR).exists());
         fixture.published().unwrap();
     }
 }
@@ -361,15 +367,19 @@ fn in_place_conversion_is_rejected_once_the_migration_is_finished_or_finishing()
 fn a_member_never_stays_in_mixed_mode_past_the_migrate_finish_entry() {
     // The membership comes from the log before etcd 3.6, and from the database since then.
     for minor in [5, 6] {
-        let fixture = Fixture::new([&[version(minor), finish(&[1, 2, 3]), put("a")], &[], &[]]);
+        let fixture =
+            Fixture::new([&[version(minor), migrate_finish(&[1, 2, 3]), put("a")], &[], &[]]);
         let error = fixture.adopt(Ok(RUNNING)).unwrap_err().to_string();
         assert!(error.contains("entry 5 ") && error.contains("has closed the cluster"), "{error}");
         assert_eq!(DirOwner::of(&fixture.root), Ok(DirOwner::Etcd));
 
         // Every member rejected the first `finish`, which has the wrong member list. The second one
         // is not in the database yet, so etcdd applies it.
-        let fixture =
-            Fixture::new([&[version(minor), finish(&[1, 2])], &[finish(&[1, 2, 3])], &[]]);
+        let fixture = Fixture::new([
+            &[version(minor), migrate_finish(&[1, 2])],
+            &[migrate_finish(&[1, 2, 3])],
+            &[],
+        ]);
         fixture.adopt(Ok(RUNNING)).unwrap();
         let published = fixture.published().unwrap();
         assert_eq!((published.level, published.open_version()), (Level::MIGRATION, None));
@@ -382,7 +392,7 @@ fn an_unreadable_conversion_to_etcd_counts_as_committed() {
     fixture.adopt(Ok(RUNNING)).unwrap();
     // Permissions would not stop root, so cause the error by putting a file where the directory
     // belongs.
-    fs::write(fixture.root.join("member").join(LEAVING), "").unwrap();
+    fs::write(fixture.root.join("member").join(TO_ETCD_WORK_DIR), "").unwrap();
     assert_eq!(DirOwner::of(&fixture.root), Ok(DirOwner::ConvertingToEtcd));
 }
 
@@ -391,28 +401,28 @@ fn a_conversion_to_etcd_resumes_after_a_crash_at_any_step() {
     let (parts, count) = (Parts::compiled_in(), ToEtcdSwap::steps().len());
     // `steps_done` is the number of steps that run after the commit. `None` simulates a crash
     // before the commit. The second-to-last step hands the directory over to etcd.
-    for done in [None].into_iter().chain((0..count).map(Some)) {
+    for steps_done in [None].into_iter().chain((0..count).map(Some)) {
         let fixture = Fixture::typical().with_wal_dir();
         fixture.adopt(Ok(RUNNING)).unwrap();
         let conversion = fixture.conversion();
         let swap = ToEtcdSwap::new(&fixture.root, fixture.wal_dir.as_deref());
         drop(conversion.prepare(&swap, &parts, &mut |_| {}).unwrap());
-        if let Some(done) = done {
+        if let Some(steps_done) = steps_done {
             swap.commit().unwrap();
-            for step in &ToEtcdSwap::steps()[..done] {
+            for step in &ToEtcdSwap::steps()[..steps_done] {
                 step(&swap).unwrap();
             }
         }
-        assert_eq!(fixture.published().is_ok(), done.is_none());
+        assert_eq!(fixture.published().is_ok(), steps_done.is_none());
         let is_etcd_dir = BoltDatabase::open(&snap_dir(&fixture.root).join(DB)).is_ok();
-        assert_eq!(is_etcd_dir, done == Some(count - 1));
-        if done.is_some() && !is_etcd_dir {
+        assert_eq!(is_etcd_dir, steps_done == Some(count - 1));
+        if steps_done.is_some() && !is_etcd_dir {
             let other = Conversion { wal_dir: None, ..conversion.clone() };
             let error = other.to_etcd_in_place(&parts, &mut |_| {}).unwrap_err().to_string();
             assert!(error.contains("again with --wal-dir="), "{error}");
         }
         let converted = conversion.to_etcd_in_place(&parts, &mut |_| {}).unwrap();
-        assert_eq!(converted.is_some(), done.is_none());
+        assert_eq!(converted.is_some(), steps_done.is_none());
         fixture.check_owned_by_etcd();
     }
 }
@@ -444,7 +454,7 @@ fn a_restore_loads_an_intact_file_and_cleans_up_after_a_damaged_one() {
     hasher.update(&content);
     let intact = [&content[..], &hasher.finish()[..]].concat();
     let parent = fixture.temp_dir.path().join("new");
-    let restore = super::Restore {
+    let restore = super::SnapshotRestore {
         snapshot: fixture.temp_dir.path().join("snapshot"),
         data_dir: parent.join("nested/data"),
         wal_dir: None,

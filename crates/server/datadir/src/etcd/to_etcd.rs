@@ -45,12 +45,12 @@ impl Conversion {
         on_progress: &mut dyn FnMut(Progress),
     ) -> Result<Converted, Error> {
         let (_, wal) = parts.logs.choose(Some(WAL))?;
-        let stopped =
+        let member =
             StoppedMember::find_convertible(parts, &self.data_dir, self.wal_dir.as_deref())?;
-        let source = stopped.lock()?;
-        let target = TargetDir::create(&self.output_dir, &[&stopped.root, source.log()])?;
+        let source = member.lock()?;
+        let target = TargetDir::create(&self.output_dir, &[&member.root, source.log()])?;
         let converted = target.undo_on_error(|| {
-            EtcdExport::open(&stopped, &source, &target, on_progress)?.write(
+            EtcdExport::open(&member, &source, &target, on_progress)?.write(
                 &*wal,
                 &self.output_dir,
                 on_progress,
@@ -103,20 +103,20 @@ impl Conversion {
         on_progress: ProgressFn<'_>,
     ) -> Result<(Converted, LockedSource), Error> {
         let (_, wal) = parts.logs.choose(Some(WAL))?;
-        let stopped =
+        let member =
             StoppedMember::find_convertible(parts, &self.data_dir, self.wal_dir.as_deref())?;
-        if stopped.root != self.data_dir {
+        if member.root != self.data_dir {
             return Err(Error::DataDir(format!(
                 "the member's data is in {}: convert it with --output-dir",
-                stopped.root.display()
+                member.root.display()
             )));
         }
-        let source = stopped.lock()?;
+        let source = member.lock()?;
         let written = swap.abort().and_then(|()| {
             let target = TargetDir::create(&swap.new_root(), &[source.log()])?;
-            let export = EtcdExport::open(&stopped, &source, &target, on_progress)?;
+            let export = EtcdExport::open(&member, &source, &target, on_progress)?;
             if export.published.open_version().is_none() {
-                return Err(etcdd_only_error(&stopped.root, &export.published));
+                return Err(etcdd_only_error(&member.root, &export.published));
             }
             let converted = export.write(&*wal, &swap.new_root(), on_progress)?;
             target.finish_for_etcd()?;
@@ -129,9 +129,9 @@ impl Conversion {
 
 /// An opened copy of a member's data, checked and ready to be written in etcd's format.
 struct EtcdExport<'a> {
-    stopped: &'a StoppedMember,
+    member: &'a StoppedMember,
     source: &'a LockedSource,
-    opened: Opened,
+    opened_log: Opened,
     published: Arc<Published>,
     /// Keeps the engine of `published` open.
     _backend: Arc<dyn Backend>,
@@ -139,21 +139,21 @@ struct EtcdExport<'a> {
 
 impl<'a> EtcdExport<'a> {
     fn open(
-        stopped: &'a StoppedMember,
+        member: &'a StoppedMember,
         source: &'a LockedSource,
         target: &TargetDir,
         on_progress: ProgressFn<'_>,
     ) -> Result<Self, Error> {
-        let (opened, backend) = stopped.open_copy(source, target, on_progress)?;
-        let published = apply_committed(&opened, &backend)?;
+        let (opened_log, backend) = member.open_copy(source, target, on_progress)?;
+        let published = apply_committed(&opened_log, &backend)?;
         if published.applied.index == Index(0) {
-            return Err(no_data_error(&stopped.root));
+            return Err(no_data_error(&member.root));
         }
         if published.open_version().is_none() {
-            check_no_v2(&opened, &published, &stopped.root)?;
-            check_no_limits(&opened, &published, &stopped.root)?;
+            check_no_v2(&opened_log, &published, &member.root)?;
+            check_no_limits(&opened_log, &published, &member.root)?;
         }
-        let export = Self { stopped, source, opened, published, _backend: backend };
+        let export = Self { member, source, opened_log, published, _backend: backend };
         if export.published.open_version().is_some() {
             export.check_mixed_member()?;
         }
@@ -162,23 +162,23 @@ impl<'a> EtcdExport<'a> {
 
     /// Checks that etcd can replace this member of a mixed cluster.
     fn check_mixed_member(&self) -> Result<(), Error> {
-        let (root, log) = (&self.stopped.root, self.source.log());
+        let (root, log) = (&self.member.root, self.source.log());
         let location = DataLocation { root, wal_dir: Some(log), skips_syncs: false };
-        let chosen = &self.stopped.chosen;
-        let contents = DataDir::at(&location, chosen).inspect(chosen)?;
-        if contents.note.is_some() || !contents.has_engine {
+        let stores = &self.member.stores;
+        let contents = DataDir::at(&location, stores).inspect(stores)?;
+        if contents.repair_marker.is_some() || !contents.has_engine {
             return Err(Error::DataDir(format!(
                 "the data in {} is damaged or outdated: replace this member",
                 root.display()
             )));
         }
-        log::for_each_entry(&self.opened, self.published.applied.index, &mut |entry| {
+        log::for_each_entry(&self.opened_log, self.published.applied.index, &mut |entry| {
             if entries::migration_command(&entry).is_none() {
                 return Ok(());
             }
-            let why = "it closes or opens the cluster, and is not applied yet; start this member \
+            let reason = "it closes or opens the cluster, and is not applied yet; start this member \
                        with etcdd, wait until it is ready, and stop it with SIGTERM";
-            Err(entries::entry_error(&entry, log, why))
+            Err(entries::entry_error(&entry, log, reason))
         })
     }
 
@@ -189,7 +189,7 @@ impl<'a> EtcdExport<'a> {
         root: &Path,
         on_progress: ProgressFn<'_>,
     ) -> Result<Converted, Error> {
-        let Self { stopped, source, opened, published, .. } = &self;
+        let Self { member, source, opened_log, published, .. } = &self;
         let (dir, is_mixed) = (snap_dir(root), published.open_version().is_some());
         create_dirs(&dir)?;
         let records = if is_mixed {
@@ -199,8 +199,8 @@ impl<'a> EtcdExport<'a> {
         };
         snap::write(&dir, published)?;
         sync_dir(&dir)?;
-        let new = wal.create(&log_site(&default_wal_dir(root)), opened.identity)?;
-        log::copy(opened, new, &machine::marker(published), &mut |entry| {
+        let new = wal.create(&log_site(&default_wal_dir(root)), opened_log.identity)?;
+        log::copy(opened_log, new, &machine::marker(published), &mut |entry| {
             if is_mixed {
                 Ok(entry)
             } else {
@@ -208,7 +208,7 @@ impl<'a> EtcdExport<'a> {
             }
         })?;
         let FileHashKv { hash, revision, compacted } = hash_kv(&dir.join(DB), 0)?;
-        let names = stopped.chosen.names.clone();
+        let names = member.stores.names.clone();
         Ok(Converted {
             from: (names.log, names.engine),
             to: (WAL.to_owned(), "bbolt".to_owned()),
@@ -216,8 +216,8 @@ impl<'a> EtcdExport<'a> {
             compacted,
             hash,
             records,
-            entries: opened.last.index.0 - published.applied.index.0,
-            repaired: opened.repaired.clone(),
+            entries: opened_log.last.index.0 - published.applied.index.0,
+            repaired: opened_log.repaired.clone(),
         })
     }
 }
@@ -231,30 +231,33 @@ fn no_data_error(root: &Path) -> Error {
 /// For an etcdd-only cluster, this applies all of them if possible, because older etcd versions do
 /// not support all of its commands. For a mixed cluster, it stops after the last entry that
 /// switches between mixed and etcdd-only.
-fn apply_committed(opened: &Opened, backend: &Arc<dyn Backend>) -> Result<Arc<Published>, Error> {
+fn apply_committed(
+    opened_log: &Opened,
+    backend: &Arc<dyn Backend>,
+) -> Result<Arc<Published>, Error> {
     let mut machine = machine::open(backend, 0)?;
-    check_log_matches_engine(opened, machine.published())?;
-    let (commit, mut last_transition) = (opened.hard_state.commit, Index(0));
-    log::for_each_entry(opened, machine.published().applied.index, &mut |entry| {
+    check_log_matches_engine(opened_log, machine.published())?;
+    let (commit, mut last_transition) = (opened_log.hard_state.commit, Index(0));
+    log::for_each_entry(opened_log, machine.published().applied.index, &mut |entry| {
         if entry.index <= commit && entries::migration_command(&entry).is_some() {
             last_transition = entry.index;
         }
         Ok(())
     })?;
-    apply_up_to(opened, &mut machine, last_transition)?;
+    apply_up_to(opened_log, &mut machine, last_transition)?;
     // In a mixed cluster, leave the remaining entries to etcd. They may include an entry that etcdd
     // cannot apply, but etcd can.
     if machine.published().open_version().is_none() || machine.published().applied.index == Index(0)
     {
-        apply_up_to(opened, &mut machine, commit)?;
+        apply_up_to(opened_log, &mut machine, commit)?;
     }
     machine::finish_compaction(&mut machine)?;
     Ok(Arc::clone(machine.published()))
 }
 
-fn apply_up_to(opened: &Opened, machine: &mut Machine, last: Index) -> Result<(), Error> {
+fn apply_up_to(opened_log: &Opened, machine: &mut Machine, last: Index) -> Result<(), Error> {
     let mut should_apply = true;
-    log::for_each_chunk(opened, machine.published().applied.index, &mut |mut chunk| {
+    log::for_each_chunk(opened_log, machine.published().applied.index, &mut |mut chunk| {
         chunk.retain(|entry| {
             // Stop before an entry that adds a learner. Its result depends on `--max-learners`,
             // which is unknown here, so leave it to etcd.
@@ -267,9 +270,9 @@ fn apply_up_to(opened: &Opened, machine: &mut Machine, last: Index) -> Result<()
 }
 
 /// Fails if the state contains v2 API data, or if an unapplied entry may create some.
-fn check_no_v2(opened: &Opened, published: &Published, root: &Path) -> Result<(), Error> {
+fn check_no_v2(opened_log: &Opened, published: &Published, root: &Path) -> Result<(), Error> {
     let mut has_data = published.v2()?.has_data()?;
-    log::for_each_chunk(opened, published.applied.index, &mut |chunk| {
+    log::for_each_chunk(opened_log, published.applied.index, &mut |chunk| {
         let entries = chunk.into_iter().filter(|entry| entry.kind == EntryKind::Normal);
         has_data |= entries
             .filter_map(|entry| state::v2::request(&state::decode(entry.data).ok()?))
@@ -290,7 +293,8 @@ fn check_no_v2(opened: &Opened, published: &Published, root: &Path) -> Result<()
 /// Returns the error for an in-place conversion of a member of an etcdd-only cluster.
 fn etcdd_only_error(root: &Path, published: &Published) -> Error {
     let members = published.members.current.values();
-    let urls: Vec<&str> = members.filter_map(|one| Some(&**one.client_urls.first()?)).collect();
+    let urls: Vec<&str> =
+        members.filter_map(|member| Some(&**member.client_urls.first()?)).collect();
     Error::DataDir(format!(
         "the cluster of {} is closed, so etcd cannot run in it: start this member and run `etcdctl \
          migrate reopen --endpoints={}`, or stop all members and convert each with --output-dir",
@@ -301,9 +305,9 @@ fn etcdd_only_error(root: &Path, published: &Published) -> Error {
 
 /// Fails if the state contains prefix quotas or per-user rate limits, or if an unapplied entry
 /// changes them. etcd would silently drop them.
-fn check_no_limits(opened: &Opened, published: &Published, root: &Path) -> Result<(), Error> {
+fn check_no_limits(opened_log: &Opened, published: &Published, root: &Path) -> Result<(), Error> {
     let mut has_limits = !published.limits().is_empty();
-    log::for_each_entry(opened, published.applied.index, &mut |entry| {
+    log::for_each_entry(opened_log, published.applied.index, &mut |entry| {
         has_limits |= entry.kind == EntryKind::Normal
             && state::decode(entry.data)
                 .is_ok_and(|it| state::required_level(&it) == Level::LIMITS);

@@ -26,12 +26,12 @@ use std::io::Write;
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
-use super::from_etcd_swap::{former_files, move_entries, sorted_entry_names};
+use super::from_etcd_swap::{archived_etcd_dirs, move_entries, sorted_entry_names};
 use super::{DB, WAL, default_wal_dir, snap_dir};
-use crate::clean_stop::STOPPED;
+use crate::clean_stop::CLEAN_STOP_FILE;
 use crate::directory::{
-    COMMITTED, FORCE_IDS, FORCE_TOKEN, LEAVING, TIMELINE, TIMES, io_error, log_dir_name, sync_dir,
-    write_placeholder,
+    COMMIT_MARKER_FILE, FORCE_IDS_FILE, FORCE_TOKEN_FILE, TIMELINE_FILE, TIMES_FILE,
+    TO_ETCD_WORK_DIR, io_error, log_dir_name, sync_dir, write_placeholder,
 };
 use crate::target::{create_file, remove_tree};
 use crate::{Error, StoreNames};
@@ -40,11 +40,11 @@ use crate::{Error, StoreNames};
 /// directories.
 const ETCDD_ENTRIES: [&str; 10] = [
     home::HighWaterMark::FILE,
-    FORCE_IDS,
-    FORCE_TOKEN,
-    STOPPED,
-    TIMELINE,
-    TIMES,
+    FORCE_IDS_FILE,
+    FORCE_TOKEN_FILE,
+    CLEAN_STOP_FILE,
+    TIMELINE_FILE,
+    TIMES_FILE,
     "lsm",
     "repair",
     "reserve",
@@ -65,7 +65,7 @@ type SwapStep<'a> = fn(&ToEtcdSwap<'a>) -> Result<(), Error>;
 impl<'a> ToEtcdSwap<'a> {
     pub(super) fn new(root: &'a Path, wal_dir: Option<&'a Path>) -> Self {
         let member = root.join("member");
-        Self { root, wal_dir, work_dir: member.join(LEAVING), member }
+        Self { root, wal_dir, work_dir: member.join(TO_ETCD_WORK_DIR), member }
     }
 
     /// Returns the path at which the caller must write the new data directory.
@@ -87,7 +87,7 @@ impl<'a> ToEtcdSwap<'a> {
         }
         write_placeholder(&self.member)?;
         sync_dir(&self.member)?;
-        let (path, wal_dir) = (self.work_dir.join(COMMITTED), self.absolute_wal_dir()?);
+        let (path, wal_dir) = (self.work_dir.join(COMMIT_MARKER_FILE), self.absolute_wal_dir()?);
         let partial = path.with_added_extension("tmp");
         let write = |mut file: File| file.write_all(&wal_dir).and_then(|()| file.sync_all());
         let written =
@@ -124,7 +124,7 @@ impl<'a> ToEtcdSwap<'a> {
         sync_dir(&self.member)
     }
 
-    fn wal(&self) -> PathBuf {
+    fn effective_wal_dir(&self) -> PathBuf {
         self.wal_dir.map_or_else(|| default_wal_dir(self.root), Path::to_owned)
     }
 
@@ -139,7 +139,7 @@ impl<'a> ToEtcdSwap<'a> {
     /// Checks that `--wal-dir` has not changed since the commit. Otherwise an unrelated log could
     /// be deleted, or the new log could be split between two directories.
     fn check_wal_dir_flag(&self) -> Result<(), Error> {
-        let path = self.work_dir.join(COMMITTED);
+        let path = self.work_dir.join(COMMIT_MARKER_FILE);
         let recorded = fs::read(&path).map_err(|error| io_error("reading", &path, &error))?;
         if recorded == self.absolute_wal_dir()? {
             return Ok(());
@@ -174,7 +174,7 @@ impl<'a> ToEtcdSwap<'a> {
             remove_entries(wal_dir, &|name| is_segment(name) || is_non_wal_log_file(name))?;
         }
         remove_entries(&snap_dir(self.root), &|name| name != DB && name != "lost+found")?;
-        former_files(self.root)?.iter().try_for_each(|dir| remove_tree(dir))?;
+        archived_etcd_dirs(self.root)?.iter().try_for_each(|dir| remove_tree(dir))?;
         let log = self.member.join(log_dir_name(&stores.log));
         if stores.log != WAL && self.wal_dir.is_none() {
             remove_tree(&log)?;
@@ -193,7 +193,7 @@ impl<'a> ToEtcdSwap<'a> {
     }
 
     fn install_log(&self) -> Result<(), Error> {
-        move_entries(&default_wal_dir(&self.new_root()), &self.wal(), &|_| true)
+        move_entries(&default_wal_dir(&self.new_root()), &self.effective_wal_dir(), &|_| true)
     }
 
     fn install_snap_file(&self) -> Result<(), Error> {
@@ -231,7 +231,8 @@ impl<'a> ToEtcdSwap<'a> {
                     .extension()
                     .is_some_and(|extension| extension == "wal" || extension == "snap")
         };
-        for dir in [self.wal(), snap_dir(self.root)].iter().filter(|dir| dir.is_dir()) {
+        for dir in [self.effective_wal_dir(), snap_dir(self.root)].iter().filter(|dir| dir.is_dir())
+        {
             let files = sorted_entry_names(dir)?
                 .into_iter()
                 .filter(is_etcd_file)

@@ -89,23 +89,23 @@ impl<P: ?Sized> Choices<P> {
     }
 
     /// Explains why a component is not available, and which feature would compile it in.
-    fn unavailable_message(&self, asked: Option<&str>) -> String {
+    fn unavailable_message(&self, value: Option<&str>) -> String {
         let PartKind { flag, noun, features } = self.kind;
-        let Some(asked) = asked else {
+        let Some(value) = value else {
             let features: Vec<&str> = features.iter().map(|(_, feature)| *feature).collect();
             return format!(
                 "no {noun} is compiled in: build with one of the features {}",
                 features.join(", ")
             );
         };
-        let has: Vec<&str> = self.names().collect();
-        let has = if has.is_empty() { "none".to_owned() } else { has.join(", ") };
-        match features.iter().find(|(name, _)| *name == asked) {
+        let names: Vec<&str> = self.names().collect();
+        let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        match features.iter().find(|(name, _)| *name == value) {
             Some((_, feature)) => format!(
-                "--{flag}={asked} is not compiled in: build with the feature {feature} (this build \
-                 has {has})"
+                "--{flag}={value} is not compiled in: build with the feature {feature} (this build \
+                 has {names})"
             ),
-            None => format!("--{flag}={asked}: there is no such {noun} (this build has {has})"),
+            None => format!("--{flag}={value}: there is no such {noun} (this build has {names})"),
         }
     }
 }

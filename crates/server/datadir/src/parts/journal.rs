@@ -121,7 +121,7 @@ impl Journals {
             return Err(Unavailable(text.to_owned()));
         }
         let (_, part) = self.0.choose(Some(scheme))?;
-        part.connector(location).map_err(|why| Unavailable(format!("--journal: {why}")))
+        part.connector(location).map_err(|reason| Unavailable(format!("--journal: {reason}")))
     }
 }
 
@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn errors_suggest_a_fix_and_never_contain_the_password() {
-        let none = Journals(Choices::of(KIND, []));
+        let no_journals = Journals(Choices::of(KIND, []));
         for (url, cluster, expected) in [
             ("postgres://a:secret@b/c", "d", "build with the feature journal-postgres"),
             ("mysql://a:secret@b/c", "d", "--journal=mysql: there is no such kind of journal"),
@@ -190,7 +190,7 @@ mod tests {
             ("a:secret://@b", "d", "--journal needs a URL"),
         ] {
             let location = JournalLocation::new(url, cluster, "");
-            let text = none.connector(&location).unwrap_err().0;
+            let text = no_journals.connector(&location).unwrap_err().0;
             assert!(text.contains(expected), "{text}");
             assert!(!format!("{text} {location:?}").contains("secret"), "{text}");
         }

@@ -98,7 +98,8 @@ impl LeaderRecordFile {
     /// Persists the identity, and returns an empty log that continues after `marker`. The caller
     /// must have checked that any stored term and leader belong to this cluster.
     pub(crate) fn into_log(mut self, identity: Identity, marker: &Marker) -> Result<Opened, Fault> {
-        let (term, vote) = self.stored.map_or((Term(0), None), |known| (known.term, known.leader));
+        let (term, vote) =
+            self.stored.map_or((Term(0), None), |record| (record.term, record.leader));
         self.store(LeaderRecord { identity, term, leader: vote })?;
         let hard_state = HardState { term, vote, commit: marker.position.index };
         let mut entries = Disk::new().create(identity)?.log;
@@ -120,11 +121,11 @@ impl LeaderRecordFile {
         if self.stored == Some(record) {
             return Ok(());
         }
-        let (next, path) = (self.directory.join(TEMPORARY_FILE), self.directory.join(FILE));
-        let written = create_file(&next).and_then(|mut file| {
+        let (temporary, path) = (self.directory.join(TEMPORARY_FILE), self.directory.join(FILE));
+        let written = create_file(&temporary).and_then(|mut file| {
             file.write_all(&record.encode())?;
             file.sync_all()?;
-            fs::rename(&next, &path)?;
+            fs::rename(&temporary, &path)?;
             // Sync the parent too, because the directory itself may be new.
             self.directory.ancestors().take(2).try_for_each(home::fsync_dir)
         });
@@ -147,9 +148,9 @@ impl LeaderRecord {
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {
-        let (checked, checksum) = bytes.split_last_chunk::<4>()?;
-        let is_intact = crc32c::crc32c(checked) == u32::from_le_bytes(*checksum);
-        let mut rest = checked.strip_prefix(MAGIC).filter(|_| is_intact)?;
+        let (payload, checksum) = bytes.split_last_chunk::<4>()?;
+        let is_intact = crc32c::crc32c(payload) == u32::from_le_bytes(*checksum);
+        let mut rest = payload.strip_prefix(MAGIC).filter(|_| is_intact)?;
         let mut number = || rest.try_get_u64_le().ok();
         let identity = Identity { cluster: ClusterId(number()?), node: NodeId(number()?) };
         let (term, leader) = (Term(number()?), number()?);
@@ -205,10 +206,13 @@ impl LogPart for JournalMemberLogPart {
     }
 }
 
-fn foreign_fault(site: &LogSite<'_>, what: &str) -> Fault {
-    Fault::Foreign { directory: site.directory.display().to_string(), what: what.to_owned() }
+fn foreign_fault(site: &LogSite<'_>, reason: &str) -> Fault {
+    Fault::Foreign { directory: site.directory.display().to_string(), what: reason.to_owned() }
 }
 
-fn io_fault(doing: &str, path: &Path, error: &io::Error) -> Fault {
-    Fault::Io { doing: format!("{doing} {}", path.display()), error: go::os_error_message(error) }
+fn io_fault(operation: &str, path: &Path, error: &io::Error) -> Fault {
+    Fault::Io {
+        doing: format!("{operation} {}", path.display()),
+        error: go::os_error_message(error),
+    }
 }

@@ -126,7 +126,7 @@ impl LeaseRequests {
 
     /// Lists all leases that this member knows of.
     pub(crate) async fn list(&self) -> Result<Vec<LeaseId>, Error> {
-        match self.requests.query_machine(|ticket| MachineRequest::Leases { ticket }).await? {
+        match self.requests.query_machine(|ticket| MachineRequest::ListLeases { ticket }).await? {
             MachineResponse::Leases(leases) => Ok(leases),
             response => unreachable!("expected the leases, got {response:?}"),
         }
@@ -255,7 +255,7 @@ impl LeaseRequests {
         self.catch_up().await?;
         let response =
             self.requests.query_machine(|ticket| MachineRequest::TimeToLive { ticket, id }).await?;
-        let MachineResponse::Remaining(ttl_on_leader) = response else {
+        let MachineResponse::TimeToLive(ttl_on_leader) = response else {
             unreachable!("expected a remaining TTL, got {response:?}");
         };
         let Some(ttl) = ttl_on_leader.ok_or(Error::LeaderChanged)? else { return Ok(None) };

@@ -274,14 +274,14 @@ impl MachineContext<StopReason> for EffectExecutor {
             MachineEffect::Deliver { stream, item } => {
                 self.queues.streams.deliver(stream, item, &self.metrics);
             }
-            MachineEffect::MergeSoon => self.stores.merge_soon(),
+            MachineEffect::MergeFilesSoon => self.stores.merge_soon(),
             MachineEffect::Propose { command, leader_term: required_term } => {
                 // The receiver is gone if the member has stopped.
                 drop(self.own_proposals.send((command, required_term)));
             }
             MachineEffect::Publish(published) => self.publish(published)?,
             MachineEffect::ReadChanges(request) => self.read_for_watchers(request),
-            MachineEffect::Tokens(changes) => self.tokens.apply(changes),
+            MachineEffect::UpdateTokens(changes) => self.tokens.apply(changes),
         }
         Ok(())
     }

@@ -88,7 +88,7 @@ fn unix_time(seconds: f64) -> SystemTime {
 }
 
 /// The Unix time at which the golang-jwt tokens were issued. They expire 5 minutes later.
-const CREATED: f64 = 1_700_000_000.0;
+const ISSUED_AT: f64 = 1_700_000_000.0;
 
 /// Returns the claims in the golang-jwt tokens.
 fn alice() -> Claims {

@@ -2,19 +2,19 @@
 
 use identity::Error;
 
-use crate::{CREATED, METHODS, alice, fixture_path, golang_token, jwt, load, unix_time};
+use crate::{ISSUED_AT, METHODS, alice, fixture_path, golang_token, jwt, load, unix_time};
 
 #[test]
 fn every_method_signs_and_verifies() {
     for (method, private, public) in METHODS {
         let signer = jwt(&format!("sign-method={method},priv-key=@{private}"));
-        let token = signer.sign("alice", 7, unix_time(CREATED)).expect("there is a private key");
-        assert_eq!(signer.verify(&token, unix_time(CREATED)), Some(alice()), "{method}");
+        let token = signer.sign("alice", 7, unix_time(ISSUED_AT)).expect("there is a private key");
+        assert_eq!(signer.verify(&token, unix_time(ISSUED_AT)), Some(alice()), "{method}");
         if !public.is_empty() {
             let verifier = jwt(&format!("sign-method={method},pub-key=@{public}"));
-            assert_eq!(verifier.verify(&token, unix_time(CREATED)), Some(alice()), "{method}");
+            assert_eq!(verifier.verify(&token, unix_time(ISSUED_AT)), Some(alice()), "{method}");
             assert_eq!(
-                verifier.sign("alice", 7, unix_time(CREATED)),
+                verifier.sign("alice", 7, unix_time(ISSUED_AT)),
                 Err(Error::VerifyOnly),
                 "{method}"
             );
@@ -27,10 +27,10 @@ fn tokens_are_interchangeable_with_those_of_golang_jwt() {
     for (method, private, _) in METHODS {
         let signer = jwt(&format!("sign-method={method},priv-key=@{private}"));
         let token = golang_token(method);
-        assert_eq!(signer.verify(&token, unix_time(CREATED)), Some(alice()), "{method}");
+        assert_eq!(signer.verify(&token, unix_time(ISSUED_AT)), Some(alice()), "{method}");
         // Only these methods are deterministic; the others use randomized signatures.
         if ["HS", "RS", "Ed"].contains(&&method[..2]) {
-            assert_eq!(signer.sign("alice", 7, unix_time(CREATED)), Ok(token), "{method}");
+            assert_eq!(signer.sign("alice", 7, unix_time(ISSUED_AT)), Ok(token), "{method}");
         }
     }
 }
@@ -49,7 +49,7 @@ fn all_key_formats_of_golang_jwt_are_accepted() {
     ];
     for (method, keys) in formats {
         let claims = jwt(&format!("sign-method={method},{keys}"))
-            .verify(&golang_token(method), unix_time(CREATED));
+            .verify(&golang_token(method), unix_time(ISSUED_AT));
         assert_eq!(claims, Some(alice()), "{method} {keys}");
     }
 }
@@ -64,7 +64,11 @@ fn pem_files_may_have_crlf_and_a_byte_order_mark() {
         std::fs::write(&file, text).expect("the directory is writable");
         let option = if name == "rsa.pem" { "priv-key" } else { "pub-key" };
         let key = jwt(&format!("sign-method=RS256,{option}={}", file.display()));
-        assert_eq!(key.verify(&golang_token("RS256"), unix_time(CREATED)), Some(alice()), "{name}");
+        assert_eq!(
+            key.verify(&golang_token("RS256"), unix_time(ISSUED_AT)),
+            Some(alice()),
+            "{name}"
+        );
     }
 }
 
@@ -76,23 +80,23 @@ fn only_the_configured_method_and_key_are_valid() {
     for (method, key) in &keys {
         for (other, ..) in METHODS.iter().filter(|(other, ..)| other != method) {
             assert_eq!(
-                key.verify(&golang_token(other), unix_time(CREATED)),
+                key.verify(&golang_token(other), unix_time(ISSUED_AT)),
                 None,
                 "{method} {other}"
             );
         }
     }
     let other = jwt("sign-method=ES256,priv-key=@p256-other.pem");
-    let token = other.sign("alice", 7, unix_time(CREATED)).expect("there is a private key");
+    let token = other.sign("alice", 7, unix_time(ISSUED_AT)).expect("there is a private key");
     assert_eq!(
-        jwt("sign-method=ES256,priv-key=@p256.pem").verify(&token, unix_time(CREATED)),
+        jwt("sign-method=ES256,priv-key=@p256.pem").verify(&token, unix_time(ISSUED_AT)),
         None
     );
     // Algorithm confusion: a token signed with the public key as an HMAC secret must be rejected.
     let public = jwt("sign-method=HS256,priv-key=@rsa-public.pem");
-    let token = public.sign("alice", 7, unix_time(CREATED)).expect("there is a secret");
+    let token = public.sign("alice", 7, unix_time(ISSUED_AT)).expect("there is a secret");
     assert_eq!(
-        jwt("sign-method=RS256,pub-key=@rsa-public.pem").verify(&token, unix_time(CREATED)),
+        jwt("sign-method=RS256,pub-key=@rsa-public.pem").verify(&token, unix_time(ISSUED_AT)),
         None
     );
 }
@@ -155,14 +159,14 @@ fn a_pss_salt_can_have_any_length() {
     for line in include_str!("fixtures/salted-tokens").lines() {
         let (method, token) = line.split_once(' ').expect("a line has a method and a token");
         let signer = jwt(&format!("sign-method={method},priv-key=@rsa.pem"));
-        let other = signer.sign("root", 7, unix_time(CREATED)).expect("there is a private key");
+        let other = signer.sign("root", 7, unix_time(ISSUED_AT)).expect("there is a private key");
         let (claims, _) = other.rsplit_once('.').expect("a token has a signature");
         let (_, signature) = token.rsplit_once('.').expect("a token has a signature");
         for key in ["priv-key=@rsa.pem", "pub-key=@rsa-certificate.pem"] {
             let key = jwt(&format!("sign-method={method},{key}"));
-            assert_eq!(key.verify(token, unix_time(CREATED)), Some(alice()), "{method}");
+            assert_eq!(key.verify(token, unix_time(ISSUED_AT)), Some(alice()), "{method}");
             assert_eq!(
-                key.verify(&format!("{claims}.{signature}"), unix_time(CREATED)),
+                key.verify(&format!("{claims}.{signature}"), unix_time(ISSUED_AT)),
                 None,
                 "{method}"
             );

@@ -78,19 +78,19 @@ pub(super) fn take_string<'a>(rest: &mut &'a [u8]) -> Option<HpackString<'a>> {
 }
 
 /// Writes a string without Huffman coding.
-pub(super) fn put_string(to: &mut Vec<u8>, text: impl ExactSizeIterator<Item = u8>) {
+pub(super) fn put_string(output: &mut Vec<u8>, text: impl ExactSizeIterator<Item = u8>) {
     let length = text.len();
-    if let Some(mut more) = length.checked_sub(0x7f) {
-        to.push(0x7f);
-        while more > 0x7f {
-            to.push(more as u8 | 0x80);
-            more >>= 7;
+    if let Some(mut remainder) = length.checked_sub(0x7f) {
+        output.push(0x7f);
+        while remainder > 0x7f {
+            output.push(remainder as u8 | 0x80);
+            remainder >>= 7;
         }
-        to.push(more as u8);
+        output.push(remainder as u8);
     } else {
-        to.push(length as u8);
+        output.push(length as u8);
     }
-    to.extend(text);
+    output.extend(text);
 }
 
 /// Decodes a Huffman-coded string, bit by bit. `first_code` is the first code with the current
@@ -98,22 +98,22 @@ pub(super) fn put_string(to: &mut Vec<u8>, text: impl ExactSizeIterator<Item = u
 fn huffman_decode(bytes: &[u8]) -> Option<Vec<u8>> {
     // The shortest code has five bits.
     let mut text = Vec::with_capacity(bytes.len() * 8 / 5);
-    let (mut bits, mut code, mut first, mut before) = (0, 0, 0, 0);
-    for bit in bytes.iter().flat_map(|byte| (0..8).rev().map(move |at| byte >> at & 1)) {
+    let (mut bits, mut code, mut first_code, mut shorter_codes) = (0, 0, 0, 0);
+    for bit in bytes.iter().flat_map(|byte| (0..8).rev().map(move |shift| byte >> shift & 1)) {
         bits += 1;
         code = code << 1 | u32::from(bit);
-        first <<= 1;
+        first_code <<= 1;
         let codes = *CODE_COUNTS.get(bits)?;
-        if code - first < codes {
-            let symbol = before + code - first;
+        if code - first_code < codes {
+            let symbol = shorter_codes + code - first_code;
             if symbol == END_OF_STRING {
                 return None;
             }
             text.push(SYMBOLS.get(symbol as usize).copied().unwrap_or(PLACEHOLDER));
-            (bits, code, first, before) = (0, 0, 0, 0);
+            (bits, code, first_code, shorter_codes) = (0, 0, 0, 0);
         } else {
-            first += codes;
-            before += codes;
+            first_code += codes;
+            shorter_codes += codes;
         }
     }
     // The padding of the last byte must consist of ones.

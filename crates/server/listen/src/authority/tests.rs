@@ -87,15 +87,15 @@ fn invalid_authorities_are_replaced_regardless_of_how_reads_split_them() {
     // Huffman-coded.
     let name = [0x10, 0x88, 0xb8, 0x3b, 0x53, 0x39, 0xec, 0x32, 0x7d, 0x7f];
     let coded = [0x89, 0x41, 0xe9, 0x2b, 0x08, 0x2d, 0x9d, 0xcc, 0x42, 0xff];
-    let again = headers(5, &[&[0x3f, 0xe1, 0x1f], REQUEST, &name, &coded]);
+    let third = headers(5, &[&[0x3f, 0xe1, 0x1f], REQUEST, &name, &coded]);
     let sent =
-        [preface_and_settings(), first, second, data.clone(), by_index.clone(), again].concat();
+        [preface_and_settings(), first, second, data.clone(), by_index.clone(), third].concat();
 
     let block =
         [&[0, 0, 0, 0, 15][..], REQUEST, AUTHORITY, &text("http---127.0.0.1-2379")].concat();
     let first = frame(HEADERS, PRIORITY | END_HEADERS, 1, &block);
-    let again = headers(5, &[&[0x3f, 0xe1, 0x1f], REQUEST, &name, &text("some-service")]);
-    let expected = [preface_and_settings(), first, data, by_index, again].concat();
+    let third = headers(5, &[&[0x3f, 0xe1, 0x1f], REQUEST, &name, &text("some-service")]);
+    let expected = [preface_and_settings(), first, data, by_index, third].concat();
 
     assert_eq!(rewrite(sent.chunks(1)), (expected.clone(), false));
     for at in 0..=sent.len() {
@@ -230,8 +230,8 @@ fn huffman_decoding_matches_rfc_7541() {
         assert_eq!(string.as_deref(), Some(text));
     }
     // The Huffman code is complete, with one symbol for each byte value and one for EOS.
-    let share = |(bits, &codes): (usize, &u32)| u64::from(codes) << (30 - bits);
-    assert_eq!(CODE_COUNTS.iter().enumerate().map(share).sum::<u64>(), 1 << 30);
+    let code_space = |(bits, &codes): (usize, &u32)| u64::from(codes) << (30 - bits);
+    assert_eq!(CODE_COUNTS.iter().enumerate().map(code_space).sum::<u64>(), 1 << 30);
     assert_eq!(CODE_COUNTS.iter().sum::<u32>(), 257);
 }
 

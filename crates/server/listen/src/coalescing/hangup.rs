@@ -32,8 +32,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> CoalescingSocket<S> {
         let mut grace_timer: Option<Pin<Box<Sleep>>> = None;
         future::poll_fn(|context| {
             self.state().is_reading = false;
-            if let Poll::Ready(done) = work.as_mut().poll(context) {
-                return Poll::Ready(Some(done));
+            if let Poll::Ready(output) = work.as_mut().poll(context) {
+                return Poll::Ready(Some(output));
             }
             if grace_timer.is_none() && self.state().poll_eof(context).is_ready() {
                 grace_timer = Some(Box::pin(sleep(HALF_CLOSE_GRACE)));

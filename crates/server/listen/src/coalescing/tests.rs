@@ -82,13 +82,13 @@ fn small_writes_are_coalesced() {
     let socket = MockSocket::default();
     let mut coalescing = CoalescingSocket::new(socket.clone());
     let driver = coalescing.clone();
-    let seen = socket.clone();
+    let observer = socket.clone();
     let work = async move {
         for word in ["one ", "two ", "three"] {
             coalescing.write_all(word.as_bytes()).await.expect("the write succeeds");
             coalescing.flush().await.expect("the write succeeds");
         }
-        assert!(seen.writes().is_empty(), "the task may write more");
+        assert!(observer.writes().is_empty(), "the task may write more");
     };
     driver.run(work).now_or_never().expect("the future is ready");
     assert_eq!(socket.writes(), [b"one two three"]);
@@ -133,11 +133,11 @@ async fn a_full_socket_gets_the_remaining_bytes_when_writable() {
         // Stay pending, like a connection that is waiting for requests.
         poll_fn(|_| Poll::<()>::Pending).await;
     };
-    let served = tokio::spawn(async move { driver.run(work).await });
+    let task = tokio::spawn(async move { driver.run(work).await });
     let mut read = [0; 16];
     peer.read_exact(&mut read).await.expect("all bytes arrive");
     assert_eq!(&read, b"longer than that");
-    served.abort();
+    task.abort();
 }
 
 #[test]
@@ -190,7 +190,7 @@ async fn reading_stops_if_the_peer_does_not_read() {
     let mut coalescing = CoalescingSocket::new(join(socket, blocked));
     let driver = coalescing.clone();
     peer.write_all(&vec![b'x'; 4 * BLOCKED_READ_BYTES_MAX]).await.expect("the pipe has capacity");
-    let (count, mut counted) = watch::channel(0);
+    let (count, mut count_rx) = watch::channel(0);
     let work = async move {
         coalescing.write_all(b"an answer").await.expect("the write is buffered");
         yield_now().await;
@@ -200,20 +200,20 @@ async fn reading_stops_if_the_peer_does_not_read() {
             count.send_modify(|count| *count += read);
         }
     };
-    let mut served = pin!(driver.run(work));
+    let mut task = pin!(driver.run(work));
     // Poll more often than is needed to reach the read limit.
     for _ in 0..10 * BLOCKED_READ_BYTES_MAX / POLL_READ_BYTES_MAX {
-        assert!((&mut served).now_or_never().is_none());
+        assert!((&mut task).now_or_never().is_none());
     }
-    assert_eq!(*counted.borrow_and_update(), BLOCKED_READ_BYTES_MAX);
+    assert_eq!(*count_rx.borrow_and_update(), BLOCKED_READ_BYTES_MAX);
     let mut read = [0; 9];
     tokio::select! {
-        () = &mut served => {}
+        () = &mut task => {}
         response = responses.read_exact(&mut read) => { response.expect("all bytes arrive"); }
     }
-    let all = counted.wait_for(|count| *count == 4 * BLOCKED_READ_BYTES_MAX);
+    let all_read = count_rx.wait_for(|count| *count == 4 * BLOCKED_READ_BYTES_MAX);
     tokio::select! {
-        () = &mut served => {}
-        all = all => { all.expect("reading continues"); }
+        () = &mut task => {}
+        all_read = all_read => { all_read.expect("reading continues"); }
     }
 }

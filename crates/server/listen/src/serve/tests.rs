@@ -18,11 +18,11 @@ use crate::{BindError, Keepalive, PortSharing};
 mod limits;
 mod secured;
 
-async fn listening() -> Listeners {
-    listening_at("http://127.0.0.1:0").await.expect("a port is free")
+async fn listen_on_free_port() -> Listeners {
+    listen_at("http://127.0.0.1:0").await.expect("a port is free")
 }
 
-async fn listening_at(url: &str) -> Result<Listeners, BindError> {
+async fn listen_at(url: &str) -> Result<Listeners, BindError> {
     let urls = Urls::parse_list(url).expect("the URLs are valid");
     BoundSockets::bind(&urls, PortSharing::Exclusive).await.and_then(BoundSockets::listen)
 }
@@ -56,7 +56,7 @@ async fn http_get(mut stream: impl AsyncReadExt + AsyncWriteExt + Unpin, path: &
 #[tokio::test]
 async fn in_flight_requests_complete_before_shutdown() {
     // No other test uses this address, so the port stays closed after shutdown.
-    let listeners = listening_at("http://127.0.0.2:0").await.expect("a port is free");
+    let listeners = listen_at("http://127.0.0.2:0").await.expect("a port is free");
     let address = listeners.address().expect("the socket is bound");
     let (started, has_started) = watch::channel(false);
     let (release, released) = watch::channel(false);
@@ -84,11 +84,13 @@ async fn a_connection_that_ignores_pings_is_closed() {
     const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
     const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
     const PING: u8 = 6;
-    let listeners = listening().await;
+    let listeners = listen_on_free_port().await;
     let address = listeners.address().expect("the socket is bound");
-    let soon = Duration::from_millis(50);
-    let options =
-        Options { keepalive: Keepalive { interval: soon, timeout: soon }, ..Options::PEERS };
+    let short_interval = Duration::from_millis(50);
+    let options = Options {
+        keepalive: Keepalive { interval: short_interval, timeout: short_interval },
+        ..Options::PEERS
+    };
     let (_stop, serving) = serve(listeners, Router::new(), options);
     let mut client = TcpStream::connect(address).await.expect("the server accepts");
     client.write_all(PREFACE).await.expect("the write succeeds");
@@ -108,7 +110,7 @@ async fn a_connection_that_ignores_pings_is_closed() {
 
 #[tokio::test]
 async fn binding_an_address_in_use_fails() {
-    let first = listening().await;
+    let first = listen_on_free_port().await;
     let url = format!("http://{}", first.address().expect("the socket is bound"));
     let urls = Urls::parse(&[url]).expect("the URL is valid");
     let error = BoundSockets::bind(&urls, PortSharing::Exclusive)
@@ -127,8 +129,8 @@ async fn the_file_of_a_unix_socket_exists_as_long_as_the_server_listens() {
     // A stale socket file left by a killed process is replaced.
     drop(std::os::unix::net::UnixListener::bind(&path).expect("the address is free"));
     assert!(path.exists());
-    let listeners = listening_at(&url).await.expect("the socket is not in use");
-    let error = listening_at(&url).await.err().expect("the socket is in use").to_string();
+    let listeners = listen_at(&url).await.expect("the socket is not in use");
+    let error = listen_at(&url).await.err().expect("the socket is in use").to_string();
     assert_eq!(error, format!("listen unix {}: bind: address already in use", path.display()));
     let router = Router::new().route("/", get(async || "done"));
     let (stop, serving) = serve(listeners, router, Options::PEERS);
@@ -143,7 +145,7 @@ async fn the_file_of_a_unix_socket_exists_as_long_as_the_server_listens() {
 async fn a_file_that_is_not_a_socket_is_not_replaced() {
     let file = tempfile::NamedTempFile::new().expect("a temporary file is created");
     let url = format!("unix://{}", file.path().display());
-    let error = listening_at(&url).await.err().expect("the path is taken").to_string();
+    let error = listen_at(&url).await.err().expect("the path is taken").to_string();
     assert!(error.ends_with("bind: address already in use"), "{error}");
     assert!(file.path().exists());
 }

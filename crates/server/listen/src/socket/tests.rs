@@ -41,14 +41,14 @@ async fn bind(url: &str, ports: PortSharing) -> Result<BoundAddress, BindError> 
     BoundAddress::bind(urls.iter().next().expect("there is one URL"), ports).await
 }
 
-async fn bound(url: &str) -> BoundAddress {
+async fn bind_exclusive(url: &str) -> BoundAddress {
     bind(url, PortSharing::Exclusive).await.expect("a port is free")
 }
 
 #[tokio::test]
 async fn a_wildcard_address_accepts_both_families() {
     for url in ["http://0.0.0.0:0", "http://[::]:0"] {
-        let (listener, _) = bound(url).await.listen().expect("listening succeeds");
+        let (listener, _) = bind_exclusive(url).await.listen().expect("listening succeeds");
         let port = listener.tcp_address().expect("the socket is bound").port();
         for address in
             [SocketAddr::from((Ipv4Addr::LOCALHOST, port)), (Ipv6Addr::LOCALHOST, port).into()]
@@ -64,7 +64,7 @@ async fn a_wildcard_address_accepts_both_families() {
 
 #[tokio::test]
 async fn datagrams_to_a_wildcard_address_are_received_by_a_socket_for_each_family() {
-    let BoundSocket::Udp(sockets) = bound("quic://0.0.0.0:0").await.kind else {
+    let BoundSocket::Udp(sockets) = bind_exclusive("quic://0.0.0.0:0").await.kind else {
         panic!("QUIC uses UDP")
     };
     let addresses: Vec<SocketAddr> =
@@ -77,9 +77,10 @@ async fn datagrams_to_a_wildcard_address_are_received_by_a_socket_for_each_famil
 
 #[tokio::test]
 async fn tcp_keepalive_detects_a_dead_client_within_a_minute() {
-    let (listener, _) = bound("http://127.0.0.1:0").await.listen().expect("listening succeeds");
-    let AnyListener::Tcp(at) = &listener else { panic!("expected a TCP listener") };
-    let address = at.local_addr().expect("the socket is bound");
+    let (listener, _) =
+        bind_exclusive("http://127.0.0.1:0").await.listen().expect("listening succeeds");
+    let AnyListener::Tcp(tcp_listener) = &listener else { panic!("expected a TCP listener") };
+    let address = tcp_listener.local_addr().expect("the socket is bound");
     let mut client = TcpStream::connect(address).await.expect("the server accepts");
     client.write_all(b"a").await.expect("the write succeeds");
     let (stream, _) = listener.accept().await.expect("a client has connected");

@@ -10,7 +10,7 @@ use super::StreamExecutor;
 use crate::requests::RequestLimiter;
 
 fn streams() -> StreamExecutor {
-    StreamExecutor::new(RequestLimiter::new(usize::MAX).usage_without_slot())
+    StreamExecutor::new(RequestLimiter::new(usize::MAX).load_without_slot())
 }
 
 #[tokio::test]
@@ -45,16 +45,16 @@ async fn a_stream_that_panics_does_not_affect_the_others() {
 async fn streams_are_dropped_with_their_connection() {
     let streams = streams();
     let executor = streams.clone();
-    let (never, ended) = oneshot::channel::<()>();
+    let (sender, ended) = oneshot::channel::<()>();
     executor.execute(async move {
-        let held = ended;
+        let receiver = ended;
         std::future::pending::<()>().await;
-        drop(held);
+        drop(receiver);
     });
     let polled = Rc::new(Cell::new(false));
-    let seen = Rc::clone(&polled);
-    streams.serve(async move { seen.set(true) }).await;
+    let polled_clone = Rc::clone(&polled);
+    streams.serve(async move { polled_clone.set(true) }).await;
     assert!(polled.get());
     drop(executor);
-    assert!(never.is_closed(), "the stream is dropped");
+    assert!(sender.is_closed(), "the stream is dropped");
 }

@@ -47,7 +47,7 @@ impl FrameTracker {
 
     /// Returns the worst-case memory for the unfinished header block. In HPACK, a single byte can
     /// encode a whole header.
-    pub(super) fn unfinished_headers(&self) -> usize {
+    pub(super) fn unfinished_header_bytes(&self) -> usize {
         self.block_bytes.saturating_mul(HEADER_OVERHEAD_BYTES).min(BLOCK_BYTES_MAX)
     }
 
@@ -92,7 +92,7 @@ impl FrameTracker {
                 // The highest bit is reserved.
                 let stream = u32::from_be_bytes(stream) & (u32::MAX >> 1);
                 if stream <= self.latest_stream {
-                    self.overhead = self.overhead.saturating_add(self.unfinished_headers());
+                    self.overhead = self.overhead.saturating_add(self.unfinished_header_bytes());
                 }
                 (self.block_bytes, self.latest_stream) = (0, self.latest_stream.max(stream));
             }
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn data_trailers_and_unfinished_headers_count_however_they_are_split() {
+    fn data_trailers_and_unfinished_headers_count_regardless_of_read_boundaries() {
         const PING: u8 = 6;
         let frames = [
             PREFACE.to_vec(),
@@ -128,12 +128,12 @@ mod tests {
             }
             assert_eq!(received.bytes, 100);
             assert_eq!(received.overhead, 2 * FRAME_OVERHEAD_BYTES + 2 * HEADER_OVERHEAD_BYTES);
-            assert_eq!(received.unfinished_headers(), 20 * HEADER_OVERHEAD_BYTES);
+            assert_eq!(received.unfinished_header_bytes(), 20 * HEADER_OVERHEAD_BYTES);
         }
     }
 
     #[test]
-    fn all_bytes_of_http1_count() {
+    fn all_http1_bytes_are_counted() {
         let mut received = FrameTracker::default();
         received.advance(b"POST / HTTP/1.1");
         assert_eq!((received.is_http2(), received.bytes), (false, 15));

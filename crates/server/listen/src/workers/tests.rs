@@ -20,19 +20,19 @@ async fn thread_of(assignment: &ThreadAssignment) -> ThreadId {
 #[tokio::test]
 async fn a_connection_goes_to_the_least_loaded_thread() {
     let workers = workers(2);
-    let enter = || workers.assign().expect("a thread starts");
-    let (one, other) = (enter(), enter());
+    let assign = || workers.assign().expect("a thread starts");
+    let (one, other) = (assign(), assign());
     let (first, second) = (thread_of(&one).await, thread_of(&other).await);
     assert_ne!(first, second);
     assert_ne!(first, thread::current().id());
     drop(other);
-    let other = enter();
+    let other = assign();
     assert_eq!(thread_of(&other).await, second, "the second thread had no connection");
     drop(one);
-    let (one, third) = (enter(), enter());
+    let (one, third) = (assign(), assign());
     assert_eq!(thread_of(&one).await, first);
     drop(one);
-    let one = enter();
+    let one = assign();
     assert_eq!(thread_of(&one).await, first, "the second thread has two connections");
     drop((one, other, third));
 }

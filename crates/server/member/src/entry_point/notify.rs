@@ -18,8 +18,11 @@ pub(crate) fn ready(socket: Option<&str>) {
     // Like etcd, this reports success if no daemon waits for the message.
     match socket.filter(|socket| !socket.is_empty()).map_or(Ok(()), send_ready) {
         Ok(()) => info!("successfully notified init daemon"),
-        Err(why) => {
-            error!("error" = go::os_error_message(&why), "failed to notify systemd for readiness");
+        Err(error) => {
+            error!(
+                "error" = go::os_error_message(&error),
+                "failed to notify systemd for readiness"
+            );
         }
     }
 }

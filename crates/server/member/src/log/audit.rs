@@ -67,13 +67,13 @@ impl AuditWriter {
         let writer = Self { log: Arc::new(AuditLog::new(filter, queues)), outputs };
         for (name, state) in config.outputs.iter().zip(&writer.outputs) {
             let output = AuditOutput::open(name, config.rotation.as_ref())
-                .map_err(|why| LogOutputError::Audit { why: Box::new(why) })?;
+                .map_err(|why| LogOutputError::Audit { error: Box::new(why) })?;
             let (writer_state, reporter_state) = (Arc::clone(state), Arc::clone(state));
-            let named = |name: &str| thread::Builder::new().name(name.to_owned());
-            named("audit-log")
+            let thread_builder = |name: &str| thread::Builder::new().name(name.to_owned());
+            thread_builder("audit-log")
                 .spawn(move || writer_state.run_writer(output))
                 .and_then(|_| {
-                    named("audit-drops").spawn(move || reporter_state.run_drop_reporter())
+                    thread_builder("audit-drops").spawn(move || reporter_state.run_drop_reporter())
                 })
                 .map_err(|error| LogOutputError::AuditThread { error })?;
         }
@@ -98,13 +98,13 @@ impl Drop for AuditWriter {
 
 impl AuditOutputState {
     fn run_writer(&self, mut output: AuditOutput) {
-        let (mut lines, mut noted_drops, mut is_last) = (Arc::new(Vec::new()), 0, false);
-        while !is_last {
+        let (mut lines, mut recorded_drops, mut is_final_batch) = (Arc::new(Vec::new()), 0, false);
+        while !is_final_batch {
             thread::sleep(BATCH_DELAY);
-            is_last = self.is_stopping.load(Ordering::Acquire);
+            is_final_batch = self.is_stopping.load(Ordering::Acquire);
             self.queue.take(
                 Arc::make_mut(&mut lines),
-                if is_last { Duration::ZERO } else { IDLE_CHECK_INTERVAL },
+                if is_final_batch { Duration::ZERO } else { IDLE_CHECK_INTERVAL },
             );
             *self.in_flight.lock() = Arc::clone(&lines);
             let mut unwritten = &lines[..];
@@ -115,9 +115,9 @@ impl AuditOutputState {
             *self.in_flight.lock() = Arc::default();
             // Record the number of dropped records in the audit log itself, so that the gap is
             // visible.
-            let dropped = self.queue.dropped() - noted_drops;
+            let dropped = self.queue.dropped() - recorded_drops;
             if dropped > 0 && output.write(&mut &AuditQueue::dropped_line(dropped)[..]).is_ok() {
-                noted_drops += dropped;
+                recorded_drops += dropped;
             }
         }
         self.stopped.notify_one();

@@ -12,8 +12,8 @@ pub(crate) enum LogOutputError {
     Journal { path: String, error: String },
     #[error("{path:?}: {error}")]
     Unresolvable { path: PathBuf, error: io::Error },
-    #[error("--audit-log-outputs: {why}")]
-    Audit { why: Box<Self> },
+    #[error("--audit-log-outputs: {error}")]
+    Audit { error: Box<Self> },
     #[error("cannot start the audit log: {error}")]
     AuditThread { error: io::Error },
 }

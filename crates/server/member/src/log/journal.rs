@@ -54,7 +54,7 @@ impl SystemdJournal {
         }
         match self.socket.send_to(&message, &self.path) {
             Ok(_) => Ok(()),
-            Err(error) if is_too_long(&error) => self.send_file(&message),
+            Err(error) if is_too_long(&error) => self.send_as_memfd(&message),
             Err(error) => Err(error),
         }
     }
@@ -62,7 +62,7 @@ impl SystemdJournal {
     /// Sends a message that is too large for a datagram, by passing a memfd. journald accepts the
     /// memfd only if it is sealed.
     #[cfg(target_os = "linux")]
-    fn send_file(&self, message: &[u8]) -> io::Result<()> {
+    fn send_as_memfd(&self, message: &[u8]) -> io::Result<()> {
         use std::io::Write as _;
         use std::os::fd::AsFd as _;
 

@@ -115,8 +115,8 @@ fn compressed_name(path: &Path) -> PathBuf {
 
 fn rotated_name(path: &Path, is_local_time: bool, now: Timestamp) -> PathBuf {
     let zone = if is_local_time { TimeZone::system() } else { TimeZone::UTC };
-    let (beginning, end) = name_affixes(path);
-    path.with_file_name(format!("{beginning}{}{end}", now.to_zoned(zone).strftime(TIME_FORMAT)))
+    let (prefix, suffix) = name_affixes(path);
+    path.with_file_name(format!("{prefix}{}{suffix}", now.to_zoned(zone).strftime(TIME_FORMAT)))
 }
 
 /// Returns the parent directory of a file, or `.` for a bare file name.

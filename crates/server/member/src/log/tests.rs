@@ -81,7 +81,7 @@ fn the_exit_reason_is_logged_at_any_level() {
 }
 
 #[test]
-fn the_caller_is_a_crate_and_a_file() {
+fn the_caller_field_shows_the_crate_and_the_file() {
     assert_eq!(caller("crates/transport/grpc/src/link.rs", 7), "grpc/link.rs:7");
     assert_eq!(caller("crates/server/member/src/config/flags.rs", 7), "member/flags.rs:7");
     assert_eq!(caller("/home/x/h2-0.4/src/proto/streams.rs", 7), "h2-0.4/streams.rs:7");

@@ -27,15 +27,15 @@ const FACTORY: Option<JournalConsensusFactory> = None;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum JournalFlagError {
     #[error("--journal and its flags need --consensus=journal")]
-    OtherConsensus,
+    ConsensusIsNotJournal,
     #[error("--consensus=journal is not compiled in: build with the feature journal-postgres")]
     NotCompiledIn,
     #[error("--consensus=journal needs --journal, the journal's URL")]
-    NoUrl,
+    MissingUrl,
     #[error("--journal-checkpoint-bytes must be >0")]
     ZeroCheckpointBytes,
-    #[error("{flag} cannot be used with --consensus=journal: {why}")]
-    Conflict { flag: String, why: String },
+    #[error("{flag} cannot be used with --consensus=journal: {reason}")]
+    Conflict { flag: String, reason: String },
 }
 
 /// Returns the factory if the configuration uses a journal, and `None` if it does not. Fails if the
@@ -44,18 +44,18 @@ pub(super) fn choose(config: &Config) -> Result<Option<JournalConsensusFactory>,
     let journal = match (config.consensus.as_deref() == Some(NAME), &config.cluster.journal) {
         (false, None) => return Ok(None),
         (false, Some(_)) => {
-            return Err(JournalFlagError::OtherConsensus);
+            return Err(JournalFlagError::ConsensusIsNotJournal);
         }
         (true, journal) => journal.as_ref().filter(|journal| !journal.location.url.is_empty()),
     };
     let factory = FACTORY.ok_or(JournalFlagError::NotCompiledIn)?;
-    let journal = journal.ok_or(JournalFlagError::NoUrl)?;
+    let journal = journal.ok_or(JournalFlagError::MissingUrl)?;
     if journal.checkpoint_bytes_min == 0 {
         return Err(JournalFlagError::ZeroCheckpointBytes);
     }
     match conflicting_flag(config) {
-        Some((flag, why)) => {
-            Err(JournalFlagError::Conflict { flag: flag.to_string(), why: why.to_string() })
+        Some((flag, reason)) => {
+            Err(JournalFlagError::Conflict { flag: flag.to_string(), reason: reason.to_string() })
         }
         None => Ok(Some(factory)),
     }
@@ -82,5 +82,5 @@ fn conflicting_flag(config: &Config) -> Option<(&'static str, &'static str)> {
         (has_log, "--raft-log", NO_LOG),
     ]
     .into_iter()
-    .find_map(|(is_set, flag, why)| is_set.then_some((flag, why)))
+    .find_map(|(is_set, flag, reason)| is_set.then_some((flag, reason)))
 }

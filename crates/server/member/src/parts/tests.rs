@@ -152,7 +152,7 @@ fn the_transport_is_inferred_from_the_peer_url_scheme() {
 fn raft_flags_are_rejected_with_a_journal() {
     let parts = Parts::compiled_in();
     let journal = ["--consensus=journal", "--journal=postgres://a:secret@localhost/b"];
-    for (more, expected) in [
+    for (extra_flags, expected) in [
         ("--consensus=raft", "--journal and its flags need --consensus=journal"),
         ("--journal=", "--consensus=journal needs --journal"),
         ("--journal-checkpoint-bytes=0", "--journal-checkpoint-bytes must be >0"),
@@ -164,7 +164,7 @@ fn raft_flags_are_rejected_with_a_journal() {
         ("--wal-dir=a", "--wal-dir cannot"),
         ("--raft-log=wal", "--raft-log cannot"),
     ] {
-        let flags: Vec<&str> = journal.into_iter().chain(more.split(' ')).collect();
+        let flags: Vec<&str> = journal.into_iter().chain(extra_flags.split(' ')).collect();
         let text = choice_error(&parts, &flags);
         assert!(text.starts_with(expected), "{text}");
     }

@@ -30,7 +30,7 @@ impl MemberDiagnostics {
         let mut diagnostics = Self::default();
         #[cfg(feature = "profile")]
         if config.profiles {
-            profile::sample_heap();
+            profile::enable_heap_sampling();
             diagnostics.routes = debug::pprof_router(&config::secrets::command_line());
             info!("path" = "/debug/pprof", "pprof is enabled");
         }
@@ -73,8 +73,8 @@ enum TracingError {
 fn distributed_tracer(
     config: &TracingConfig,
 ) -> Result<(Arc<dyn Tracer>, FlushSpans), TracingError> {
-    let spans = spans::OtlpTracer::start(config)?;
-    Ok((Arc::new(spans.clone()), Box::new(|| Box::pin(spans.stop()))))
+    let tracer = spans::OtlpTracer::start(config)?;
+    Ok((Arc::new(tracer.clone()), Box::new(|| Box::pin(tracer.stop()))))
 }
 
 #[cfg(not(feature = "distributed-tracing"))]

@@ -8,7 +8,7 @@ use tracing::{info, warn};
 use units::{Index, NodeId};
 use urls::Urls;
 
-use crate::plan::MemberPlan;
+use crate::context::MemberContext;
 
 /// etcd warns about limits above these values, and operators search their logs for those warnings.
 const RECOMMENDED_REQUEST_BYTES: usize = 10 << 20;
@@ -16,7 +16,7 @@ const RECOMMENDED_QUOTA_BYTES: u64 = 8 << 30;
 
 /// Logs the settings, and warns if a limit is very high or if storage is in memory only.
 pub(crate) fn starting(
-    MemberPlan { config, chosen, release, .. }: &MemberPlan,
+    MemberContext { config, chosen, release, .. }: &MemberContext,
     data: &DataDirContents,
 ) {
     let (kind, message) = if data.has_log {
@@ -81,15 +81,15 @@ pub(crate) fn serving_peers(config: &Config, id: NodeId) {
 }
 
 /// Logs a line for each peer URL, such as "stopping serving peer traffic".
-pub(crate) fn peer_traffic(config: &Config, doing: &str) {
+pub(crate) fn peer_traffic(config: &Config, action: &str) {
     for url in config.listen_peer_urls.iter() {
-        info!("address" = url.address(), "{doing} peer traffic");
+        info!("address" = url.address(), "{action} peer traffic");
     }
 }
 
 /// Logs that the member has published itself to the cluster. Warns if authentication is enabled,
 /// but a peer URL accepts unauthenticated connections.
-pub(crate) fn joined(MemberPlan { config, security, .. }: &MemberPlan, handle: &Handle) {
+pub(crate) fn joined(MemberContext { config, security, .. }: &MemberContext, handle: &Handle) {
     if handle.peek(|state| state.auth.is_enabled()) {
         security.warn_if_peers_unauthenticated(&config.listen_peer_urls);
     }
@@ -109,22 +109,22 @@ pub(crate) fn serving_clients(config: &Config) {
     info!("ready to serve client requests");
     info!("service" = "", "status" = "SERVING", "grpc service status changed");
     for url in config.listen_client_urls.iter() {
-        let how = if url.is_secure() {
+        let message = if url.is_secure() {
             "serving client traffic securely"
         } else {
             "serving client traffic insecurely; this is strongly discouraged!"
         };
-        info!("traffic" = "grpc+http", "address" = url.address(), "{how}");
+        info!("traffic" = "grpc+http", "address" = url.address(), "{message}");
     }
 }
 
 /// Logs that `--force-new-cluster` has finished. `previous_commit` is the commit index from before
 /// the forced start.
-pub(crate) fn forced(handle: &Handle, former_commit: Index) {
+pub(crate) fn forced_new_cluster(handle: &Handle, previous_commit: Index) {
     info!(
         "cluster-id" = %handle.identity().cluster,
         "local-member-id" = %handle.identity().node,
-        "wal-commit-index" = former_commit.0,
+        "wal-commit-index" = previous_commit.0,
         "commit-index" = handle.published().applied.index.0,
         "forcing restart member"
     );

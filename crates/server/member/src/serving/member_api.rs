@@ -11,15 +11,15 @@ use tokio::sync::watch;
 use super::diagnostics::MemberDiagnostics;
 use super::front_ends::{ClientPort, ConsoleSettings, FrontEnds};
 use crate::autopilot_tasks::AutopilotTasks;
-use crate::plan::MemberPlan;
+use crate::context::MemberContext;
 
 /// Builds the authentication settings, and reads the key files for signing tokens.
-pub(super) fn load_logins(config: &Config) -> Result<Logins, Error> {
+pub(super) fn load_auth_settings(config: &Config) -> Result<Logins, Error> {
     let tokens = AuthToken::parse(&config.auth_token);
     Ok(Logins {
         tokens: tokens.map_err(|error| Error::Bootstrap(error.to_string()))?,
         passwords: Passwords::new(config.bcrypt_cost),
-        by_certificate: config.client_tls.asks_clients,
+        uses_client_certs: config.client_tls.asks_clients,
     })
 }
 
@@ -27,13 +27,13 @@ pub(super) fn load_logins(config: &Config) -> Result<Logins, Error> {
 /// and settings.
 pub(super) fn build_api(
     (handle, autopilot_tasks): (&Handle, &AutopilotTasks),
-    plan: &MemberPlan,
+    ctx: &MemberContext,
     logins: Logins,
     diagnostics: &MemberDiagnostics,
-    (stopping, wait): (watch::Receiver<bool>, watch::Receiver<Option<String>>),
+    (stopping, wait_reason): (watch::Receiver<bool>, watch::Receiver<Option<String>>),
 ) -> (Api, ClientPort) {
-    let (config, limits) = (&plan.config, api_options(plan));
-    let (gates, release) = (config.feature_gate_states().into_iter(), plan.release);
+    let (config, limits) = (&ctx.config, api_options(ctx));
+    let (gates, release) = (config.feature_gate_states().into_iter(), ctx.release);
     let features = gates.map(|(name, stage, is_on)| FeatureGate { name, stage, is_on }).collect();
     let build_info = BuildInfo { features, runtime: GO_VERSION, release };
     let mut member_info = host::Introduction::default();
@@ -47,16 +47,16 @@ pub(super) fn build_api(
     autopilot.saves_backups = settings.backups.is_some();
     handle.introduce(member_info);
     let api = Api::new(handle.clone(), limits, logins, stopping.clone())
-        .with_facts(build_info)
-        .with_times(plan.times.clone())
-        .with_wait(wait);
+        .with_build_info(build_info)
+        .with_revision_times(ctx.time_map.clone())
+        .with_startup_status(wait_reason);
     let api = if config.cluster.serves_as_learner() { api.with_serving_learner() } else { api };
     let api = if config.cluster.hide_tenant_metrics { api.without_tenant_metrics() } else { api };
     let api = if config.cluster.divert_clients { api.with_diversion() } else { api };
-    let api = if let Some(audit) = &plan.audit { api.with_audit_log(audit.log()) } else { api };
+    let api = if let Some(audit) = &ctx.audit { api.with_audit_log(audit.log()) } else { api };
     let has_own_ca = settings.machine_dir.is_some();
     let api = if has_own_ca { api.with_own_ca() } else { api };
-    let mut settings = Vec::from_iter(config.shared_settings());
+    let mut settings = Vec::from_iter(config.cross_checked_settings());
     if config.cluster.force_new {
         let value = if config.cluster.is_force_one_shot() { "once" } else { "true" };
         settings.push(("force-new-cluster", value.into()));
@@ -93,7 +93,7 @@ pub(super) fn build_api(
     (api, port.with_router(diagnostics.routes.clone()))
 }
 
-fn api_options(MemberPlan { config, chosen, .. }: &MemberPlan) -> api::Options {
+fn api_options(MemberContext { config, chosen, .. }: &MemberContext) -> api::Options {
     api::Options {
         txn_ops_max: config.txn_ops_max,
         request_bytes_max: config.request_bytes_max,

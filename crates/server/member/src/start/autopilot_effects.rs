@@ -15,22 +15,22 @@ use units::NodeId;
 use urls::{Urls, ids};
 
 use super::early_peer_port::EarlyPeerPort;
-use crate::plan::MemberPlan;
+use crate::context::MemberContext;
 
 /// Executes one autopilot effect. While the effect runs, `port` publishes this machine's *presence*
 /// (whether it has data) to the other machines.
 pub(super) async fn execute(
-    plan: &MemberPlan,
+    ctx: &MemberContext,
     port: &mut EarlyPeerPort,
     effect: Effect,
 ) -> Result<Event, Error> {
-    let (config, connector) = (&plan.config, plan.dialer().connector);
-    let mut publish = |presence| port.publish_presence(presence, plan.security.peers.as_ref());
-    let occupied = |what: &str| MachinePresence::Occupied(what.to_owned());
+    let (config, connector) = (&ctx.config, ctx.dialer().connector);
+    let mut publish = |presence| port.publish_presence(presence, ctx.security.peers.as_ref());
+    let occupied = |description: &str| MachinePresence::Occupied(description.to_owned());
     Ok(match effect {
         Effect::RunDiscoveryRound(dir_state) => {
             publish(match dir_state {
-                DataDirState::Nothing if plan.data.has_replaced_data() => {
+                DataDirState::Nothing if ctx.data.has_replaced_data() => {
                     occupied("has member.replaced")
                 }
                 DataDirState::Nothing => presence::empty_presence(config),
@@ -49,7 +49,7 @@ pub(super) async fn execute(
             #[cfg(feature = "backups")]
             Some(target) => {
                 match backups::must_restore(target, &config.cluster.autopilot.restore).await {
-                    Ok(has_any) => Event::BackupsListed(has_any),
+                    Ok(has_backups) => Event::BackupsListed(has_backups),
                     Err(why) => {
                         Event::Declined(format!("--backup-target, which may have backups: {why}"))
                     }
@@ -66,10 +66,10 @@ pub(super) async fn execute(
         #[cfg(feature = "backups")]
         Effect::Restore(members) => {
             publish(occupied("restores a backup"))?;
-            if plan.data.member.exists() {
-                plan.data.set_aside(lifecycle::SetAsideReason::Unused)?;
+            if ctx.data.member.exists() {
+                ctx.data.set_aside(lifecycle::SetAsideReason::Unused)?;
             }
-            backups::restore(config, &plan.chosen.stores, &members)
+            backups::restore(config, &ctx.chosen.stores, &members)
                 .await
                 .map_err(|why| Error::Bootstrap(why.to_string()))?;
             Event::Done

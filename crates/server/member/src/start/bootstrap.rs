@@ -22,15 +22,15 @@ const RESOLVE_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// compute the same cluster. Error messages match etcd's.
 pub(super) async fn initial_cluster(config: &Config) -> Result<InitialCluster, Error> {
     let (cluster, name) = (&config.initial_cluster, &config.name);
-    let unknown =
+    let not_listed_error =
         || format!("couldn't find local name {name:?} in the initial cluster configuration");
-    let own = cluster.get(name).ok_or_else(|| Error::Bootstrap(unknown()))?;
+    let own = cluster.get(name).ok_or_else(|| Error::Bootstrap(not_listed_error()))?;
     // As in etcd, only bootstrap members are checked. The peer URLs of a joining member are already
     // registered in the cluster.
     if config.initial_cluster_state == ClusterState::New {
-        check_advertised(config, own).await.map_err(|why| Error::Bootstrap(why.to_string()))?;
+        check_advertised(config, own).await.map_err(|cause| Error::Bootstrap(cause.to_string()))?;
     }
-    check_duplicates(cluster).map_err(|why| Error::Bootstrap(why.to_string()))?;
+    check_duplicates(cluster).map_err(|cause| Error::Bootstrap(cause.to_string()))?;
     let members = datadir::etcd::bootstrap_members(cluster, &config.initial_cluster_token);
     let own = members.iter().find(|member| member.name == *name).expect("the name is listed");
     let cluster = ids::cluster(members.iter().map(|member| NodeId(member.id)));
@@ -47,9 +47,11 @@ pub(super) fn other_peer_urls(config: &Config) -> Vec<Url> {
 pub(super) async fn match_members(config: &Config, membership: Membership) -> Event {
     match match_all(config, &membership).await {
         Ok(own) => Event::MembersMatched { membership, local_id: Some(own), mismatch: None },
-        Err(why) => {
-            let mismatch =
-                Some(format!("error validating peerURLs {}: {why}", format_like_etcd(&membership)));
+        Err(cause) => {
+            let mismatch = Some(format!(
+                "error validating peerURLs {}: {cause}",
+                format_like_etcd(&membership)
+            ));
             // Compare the URLs literally, because resolving the name of a member that is gone can
             // take long.
             let urls = config.initial_cluster[&config.name].to_strings();
@@ -77,16 +79,16 @@ enum ClusterFlagMismatch {
     DuplicateUrl { cluster: String },
     #[error(
         "--initial-cluster has {listed} but missing from \
-         --initial-advertise-peer-urls={advertised} ({why})"
+         --initial-advertise-peer-urls={advertised} ({cause})"
     )]
-    NotAdvertised { listed: String, advertised: String, why: UrlMismatch },
+    NotAdvertised { listed: String, advertised: String, cause: UrlMismatch },
     #[error(
         "--initial-advertise-peer-urls has {unlisted} but missing from \
          --initial-cluster={cluster}"
     )]
     NotListed { unlisted: String, cluster: String },
-    #[error("failed to resolve {advertised} to match --initial-cluster={cluster} ({why})")]
-    Unresolved { advertised: String, cluster: String, why: UrlMismatch },
+    #[error("failed to resolve {advertised} to match --initial-cluster={cluster} ({cause})")]
+    Unresolved { advertised: String, cluster: String, cause: UrlMismatch },
 }
 
 /// Returns this member's ID if every member of the cluster matches one in `--initial-cluster`.
@@ -103,31 +105,31 @@ async fn match_all(
     let mut listed: Vec<(&String, &Urls)> = config.initial_cluster.iter().collect();
     // Sort as etcd does, because the error message includes the last mismatch.
     listed.sort_by_key(|(_, urls)| ids::bootstrap_member(urls, token));
-    let mut own = None;
+    let mut local_id = None;
     for member in members {
         let mut last_mismatch = String::new();
         let mut matching = None;
-        for (at, (_, urls)) in listed.iter().enumerate() {
+        for (index, (_, urls)) in listed.iter().enumerate() {
             match check_same_addresses(&member.peer_urls, &urls.to_strings()).await {
                 Ok(()) => {
-                    matching = Some(at);
+                    matching = Some(index);
                     break;
                 }
                 Err(mismatch) => last_mismatch = mismatch.to_string(),
             }
         }
-        let Some(at) = matching else {
+        let Some(index) = matching else {
             return Err(ClusterFlagMismatch::UnmatchedMember {
                 id: NodeId(member.id),
                 urls: member.peer_urls.join(" "),
                 last_mismatch,
             });
         };
-        if *listed.remove(at).0 == config.name {
-            own = Some(NodeId(member.id));
+        if *listed.remove(index).0 == config.name {
+            local_id = Some(NodeId(member.id));
         }
     }
-    Ok(own.expect("every member in --initial-cluster has matched, including the local one"))
+    Ok(local_id.expect("every member in --initial-cluster has matched, including the local one"))
 }
 
 /// Formats a member list as it appears in etcd's error messages.
@@ -160,28 +162,28 @@ fn check_duplicates(cluster: &BTreeMap<String, Urls>) -> Result<(), ClusterFlagM
 /// Checks that `--initial-cluster` and `--initial-advertise-peer-urls` have the same URLs for this
 /// member.
 async fn check_advertised(config: &Config, listed: &Urls) -> Result<(), ClusterFlagMismatch> {
-    let (advertised, own) = (config.advertise_peer_urls.to_strings(), listed.to_strings());
-    let Err(why) = check_same_addresses(&advertised, &own).await else { return Ok(()) };
+    let (advertised, listed_urls) = (config.advertise_peer_urls.to_strings(), listed.to_strings());
+    let Err(cause) = check_same_addresses(&advertised, &listed_urls).await else { return Ok(()) };
     let missing = |from: &[String], all: &[String]| {
         all.iter().filter(|url| !from.contains(url)).cloned().collect::<Vec<_>>()
     };
     // etcd's messages show the advertised URLs as the value of `--initial-cluster`, too.
     let cluster = format_initial_cluster([(&config.name, &config.advertise_peer_urls)]);
-    let unadvertised = missing(&advertised, &own);
+    let unadvertised = missing(&advertised, &listed_urls);
     if !unadvertised.is_empty() {
         let listed: Vec<_> =
             unadvertised.iter().map(|url| format!("{}={url}", config.name)).collect();
         return Err(ClusterFlagMismatch::NotAdvertised {
             listed: listed.join(","),
             advertised: advertised.join(","),
-            why,
+            cause,
         });
     }
-    let unlisted = missing(&own, &advertised);
+    let unlisted = missing(&listed_urls, &advertised);
     if !unlisted.is_empty() {
         return Err(ClusterFlagMismatch::NotListed { unlisted: unlisted.join(","), cluster });
     }
-    Err(ClusterFlagMismatch::Unresolved { advertised: advertised.join(","), cluster, why })
+    Err(ClusterFlagMismatch::Unresolved { advertised: advertised.join(","), cluster, cause })
 }
 
 /// Why two lists of URLs do not resolve to the same addresses. The messages are etcd's.
@@ -189,30 +191,33 @@ async fn check_advertised(config: &Config, listed: &Urls) -> Result<(), ClusterF
 enum UrlMismatch {
     #[error(transparent)]
     Invalid(#[from] urls::BadUrl),
-    #[error("len({one}) != len({other})")]
-    Count { one: String, other: String },
+    #[error("len({left}) != len({right})")]
+    Count { left: String, right: String },
     #[error("context deadline exceeded")]
     ResolveTimeout,
-    #[error("resolved urls: {one:?} != {other:?}")]
-    Addresses { one: String, other: String },
+    #[error("resolved urls: {left:?} != {right:?}")]
+    Addresses { left: String, right: String },
 }
 
 /// Checks that two lists of URLs are equal, either literally or after resolving their host names.
 /// The error describes the difference as etcd does.
-async fn check_same_addresses(one: &[String], other: &[String]) -> Result<(), UrlMismatch> {
-    if one.len() != other.len() {
-        return Err(UrlMismatch::Count { one: go::quote_each(one), other: go::quote_each(other) });
+async fn check_same_addresses(left: &[String], right: &[String]) -> Result<(), UrlMismatch> {
+    if left.len() != right.len() {
+        return Err(UrlMismatch::Count {
+            left: go::quote_each(left),
+            right: go::quote_each(right),
+        });
     }
-    if one == other {
+    if left == right {
         return Ok(());
     }
-    let (one, other) = (Urls::parse(one)?, Urls::parse(other)?);
-    let both = async { (resolve_all(&one).await, resolve_all(&other).await) };
-    let (one, other) =
+    let (left, right) = (Urls::parse(left)?, Urls::parse(right)?);
+    let both = async { (resolve_all(&left).await, resolve_all(&right).await) };
+    let (left, right) =
         time::timeout(RESOLVE_TIMEOUT, both).await.map_err(|_| UrlMismatch::ResolveTimeout)?;
-    match one.iter().zip(&other).find(|(one, other)| one != other) {
-        Some((one, other)) => {
-            Err(UrlMismatch::Addresses { one: one.to_string(), other: other.to_string() })
+    match left.iter().zip(&right).find(|(left, right)| left != right) {
+        Some((left, right)) => {
+            Err(UrlMismatch::Addresses { left: left.to_string(), right: right.to_string() })
         }
         None => Ok(()),
     }
@@ -225,8 +230,8 @@ async fn resolve_all(urls: &Urls) -> Vec<String> {
     for url in urls.iter() {
         loop {
             match resolve(url).await {
-                Ok(place) => {
-                    resolved.push(format!("{}://{place}", url.scheme()));
+                Ok(address) => {
+                    resolved.push(format!("{}://{address}", url.scheme()));
                     break;
                 }
                 Err(error) => {
@@ -244,9 +249,10 @@ async fn resolve(url: &Url) -> std::io::Result<String> {
     if url.is_unix() {
         return Ok(url.address());
     }
-    let mut found = tokio::net::lookup_host((url.host(), url.port())).await?;
-    let found = found.next().ok_or_else(|| std::io::Error::other("the host has no address"))?;
-    Ok(found.to_string())
+    let mut addresses = tokio::net::lookup_host((url.host(), url.port())).await?;
+    let addresses =
+        addresses.next().ok_or_else(|| std::io::Error::other("the host has no address"))?;
+    Ok(addresses.to_string())
 }
 
 #[cfg(test)]

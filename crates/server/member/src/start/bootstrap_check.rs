@@ -10,12 +10,12 @@ use lifecycle::bootstrap_check::{BootstrapCheck, Effect, Event};
 use tokio::time::sleep;
 use units::NodeId;
 
-use crate::peer_client::{self, ProbeScope};
-use crate::plan::MemberPlan;
+use crate::context::MemberContext;
+use crate::peer_client::{self, ProbedCluster};
 use crate::timelines::member_view;
 
 /// Runs the check until it stops the member, or until the future is dropped.
-pub(super) async fn run(mut check: BootstrapCheck, plan: Arc<MemberPlan>, handle: Handle) {
+pub(super) async fn run(mut check: BootstrapCheck, ctx: Arc<MemberContext>, handle: Handle) {
     let mut event = Event::Done;
     loop {
         let effect = check.next(std::mem::replace(&mut event, Event::Done));
@@ -29,7 +29,7 @@ pub(super) async fn run(mut check: BootstrapCheck, plan: Arc<MemberPlan>, handle
             }
             Effect::FetchMembers(members) => {
                 let (dialer, timeline) =
-                    (plan.dialer(), handle.peek(|it| Arc::clone(it.timeline())));
+                    (ctx.dialer(), handle.peek(|it| Arc::clone(it.timeline())));
                 let lists = join_all(
                     members
                         .iter()
@@ -41,9 +41,9 @@ pub(super) async fn run(mut check: BootstrapCheck, plan: Arc<MemberPlan>, handle
             }
             Effect::Trust(peer) => handle.trust(peer),
             Effect::Probe(members) => {
-                let expected = ProbeScope::Id(handle.identity().cluster);
+                let expected = ProbedCluster::Id(handle.identity().cluster);
                 event = Event::Probed(
-                    peer_client::probe_members(members, &expected, &plan.dialer()).await,
+                    peer_client::probe_members(members, &expected, &ctx.dialer()).await,
                 );
             }
             Effect::EnableMixedMode(version) => handle.bootstrap_as_mixed(version),

@@ -26,14 +26,15 @@ use crate::Error;
 /// Returns an error if a peer's data differs, unless a majority of the voters has this member's
 /// hash.
 pub(crate) async fn check(handle: &Handle) -> Result<(), Error> {
-    let own = handle.identity().node;
-    info!("local-member-id" = %own, "starting initial corruption check");
-    let fetch_error =
-        |error: HostError| Error::Inconsistent(format!("{own} failed to fetch hash ({error})"));
-    let local = handle.hash(own, Revision(0)).await.map_err(fetch_error)?;
+    let local_id = handle.identity().node;
+    info!("local-member-id" = %local_id, "starting initial corruption check");
+    let fetch_error = |error: HostError| {
+        Error::Inconsistent(format!("{local_id} failed to fetch hash ({error})"))
+    };
+    let local = handle.hash(local_id, Revision(0)).await.map_err(fetch_error)?;
     let members = Arc::clone(&handle.published().members);
-    let (mut has_mismatch, mut agreeing) = (false, vec![own]);
-    for id in members.current.keys().copied().filter(|id| *id != own) {
+    let (mut has_mismatch, mut agreeing) = (false, vec![local_id]);
+    for id in members.current.keys().copied().filter(|id| *id != local_id) {
         match handle.hash(id, local.revision).await {
             Ok(remote) if remote.hash == local.hash => agreeing.push(id),
             Ok(_) if is_empty_compaction_hash(handle, &local, id).await => {
@@ -51,12 +52,12 @@ pub(crate) async fn check(handle: &Handle) -> Result<(), Error> {
         // Keep running if the majority agrees, because the peer that differs may need this member
         // for its repair.
         if members.is_majority(|id| agreeing.contains(&id)) {
-            warn!("local-member-id" = %own, "a peer differs; the majority has this member's hash");
+            warn!("local-member-id" = %local_id, "a peer differs; the majority has this member's hash");
             return Ok(());
         }
-        return Err(Error::Inconsistent(format!("{own} found data inconsistency with peers")));
+        return Err(Error::Inconsistent(format!("{local_id} found data inconsistency with peers")));
     }
-    info!("local-member-id" = %own, "initial corruption checking passed; no corruption");
+    info!("local-member-id" = %local_id, "initial corruption checking passed; no corruption");
     Ok(())
 }
 
@@ -80,7 +81,7 @@ async fn is_empty_compaction_hash(handle: &Handle, local: &KeyspaceHash, id: Nod
 
 /// Logs two different hashes. Returns whether they are comparable, and so prove an inconsistency.
 fn report_mismatch(local: &KeyspaceHash, remote: &KeyspaceHash, id: NodeId) -> bool {
-    let what = if local.compacted == remote.compacted { "hash" } else { "compact revision" };
+    let field_name = if local.compacted == remote.compacted { "hash" } else { "compact revision" };
     warn!(
         "local-member-revision" = local.revision.0,
         "local-member-compact-revision" = local.compacted.0,
@@ -89,7 +90,7 @@ fn report_mismatch(local: &KeyspaceHash, remote: &KeyspaceHash, id: NodeId) -> b
         "remote-peer-revision" = remote.revision.0,
         "remote-peer-compact-revision" = remote.compacted.0,
         "remote-peer-hash" = remote.hash,
-        "found different {what} values from remote peer"
+        "found different {field_name} values from remote peer"
     );
     // If only one of the members has compacted, different hashes prove nothing.
     local.compacted == remote.compacted

@@ -4,14 +4,14 @@
 mod dns;
 mod service;
 
-use crate::plan::MemberPlan;
+use crate::context::MemberContext;
 use crate::{ClusterState, Config, Error};
 
 /// Returns the configuration with `initial_cluster` set to the discovered members. If discovery is
 /// not configured, the configuration is unchanged.
-pub(crate) async fn discover(plan: &MemberPlan) -> Result<Config, Error> {
-    let mut config = plan.config.clone();
-    let token = &plan.config.cluster.discovery_token;
+pub(crate) async fn discover(ctx: &MemberContext) -> Result<Config, Error> {
+    let mut config = ctx.config.clone();
+    let token = &ctx.config.cluster.discovery_token;
     let found = if let Some(domain) = &config.cluster.discovery_srv {
         let found = dns::discover_members(&config, domain).await;
         found.map_err(|why| format!("error setting up initial cluster: {why}"))
@@ -28,12 +28,12 @@ pub(crate) async fn discover(plan: &MemberPlan) -> Result<Config, Error> {
     // Check the consensus and transport again, because they were chosen before the members were
     // known.
     let members = config.initial_cluster.len();
-    if let Some(max) = plan.chosen.consensus.members_max().filter(|max| members > *max) {
+    if let Some(max) = ctx.chosen.consensus.members_max().filter(|max| members > *max) {
         return Err(Error::Bootstrap(format!(
             "discovery has found {members} members, but --consensus supports at most {max}"
         )));
     }
-    let schemes = plan.chosen.transport.schemes();
+    let schemes = ctx.chosen.transport.schemes();
     if let Some(url) = config.peer_urls().find(|url| !schemes.contains(&url.scheme())) {
         return Err(Error::Bootstrap(format!(
             "discovery has found the peer URL {url}, but --peer-transport cannot connect to it"

@@ -37,9 +37,9 @@ const GRPC_UNAVAILABLE_HEADERS: [(&str, &str); 2] =
 /// server.
 pub(super) struct EarlyPeerPort {
     urls: Urls,
-    ports: PortSharing,
+    sharing: PortSharing,
     /// The bound sockets, while no server is using them.
-    bound: Option<BoundSockets>,
+    sockets: Option<BoundSockets>,
     status: watch::Sender<ConversionStatus>,
     presence: watch::Sender<MachinePresence>,
     /// The endpoint that reports `presence`.
@@ -50,8 +50,8 @@ pub(super) struct EarlyPeerPort {
 }
 
 impl EarlyPeerPort {
-    pub(super) fn new(bound: BoundSockets, config: &Config) -> Self {
-        let (urls, ports) = (config.listen_peer_urls.clone(), port_sharing(config));
+    pub(super) fn new(sockets: BoundSockets, config: &Config) -> Self {
+        let (urls, sharing) = (config.listen_peer_urls.clone(), port_sharing(config));
         let (status, stop) =
             (watch::Sender::new(ConversionStatus::Starting), watch::Sender::new(false));
         let presence = watch::Sender::new(MachinePresence::Occupied("has data of etcd".into()));
@@ -59,8 +59,8 @@ impl EarlyPeerPort {
         let machine_dir = config.cluster.autopilot.machine_dir.as_ref();
         Self {
             urls,
-            ports,
-            bound: Some(bound),
+            sharing,
+            sockets: Some(sockets),
             status,
             presence,
             presence_route,
@@ -93,9 +93,9 @@ impl EarlyPeerPort {
     }
 
     fn serve(&mut self, acceptor: Option<&Acceptor>) -> Result<(), BindError> {
-        let Some(mut bound) = self.bound.take() else { return Ok(()) };
+        let Some(mut sockets) = self.sockets.take() else { return Ok(()) };
         // Only a transport can serve UDP sockets.
-        drop(bound.take_udp());
+        drop(sockets.take_udp());
         let current = self.status.subscribe();
         let router = self.presence_route.clone().fallback(move || {
             ready((
@@ -107,18 +107,18 @@ impl EarlyPeerPort {
         let (routes, options) =
             peer_routes(router, self.enrollment_routes.clone(), acceptor.cloned());
         let (workers, stop) = (ConnectionThreads::per_core(), self.stop.subscribe());
-        let serving = bound.listen()?.serve(routes, workers, options, stop, Duration::ZERO);
+        let serving = sockets.listen()?.serve(routes, workers, options, stop, Duration::ZERO);
         self.serving.spawn(serving);
         Ok(())
     }
 
     /// Stops the server, and returns the bound sockets. The sockets from an earlier call must have
     /// been dropped.
-    pub(super) async fn take(&mut self) -> Result<BoundSockets, BindError> {
+    pub(super) async fn take_sockets(&mut self) -> Result<BoundSockets, BindError> {
         self.close().await;
-        match self.bound.take() {
-            Some(bound) => Ok(bound),
-            None => BoundSockets::bind(&self.urls, self.ports).await,
+        match self.sockets.take() {
+            Some(sockets) => Ok(sockets),
+            None => BoundSockets::bind(&self.urls, self.sharing).await,
         }
     }
 

@@ -3,36 +3,36 @@
 
 use std::path::Path;
 
-use config::{BadConfig, Error, LOSS_REMEDY, OUTDATED_REMEDY};
-use datadir::shell_word;
+use config::{BadConfig, Error, JOURNAL_LOSS_REMEDY, OUTDATED_LOG_REMEDY};
+use datadir::shell_quote;
 use lifecycle::fencing::FenceReason;
 use lifecycle::force::ForceRefusal;
-use lifecycle::{Ending, RepairNote, StartRefusal, StopReason};
+use lifecycle::{Ending, RepairMarker, StartRefusal, StopReason};
 use units::NodeId;
 
+use crate::context::MemberContext;
 use crate::failure::MemberFailure;
-use crate::plan::MemberPlan;
 
-pub(super) fn from_refusal(refusal: StartRefusal, plan: &MemberPlan) -> Error {
-    let (log, engine) = (plan.data.log.display(), plan.data.engine.display());
-    let salvage = plan.salvage_hint();
+pub(super) fn from_refusal(refusal: StartRefusal, ctx: &MemberContext) -> Error {
+    let (log, engine) = (ctx.data.log.display(), ctx.data.engine.display());
+    let salvage = ctx.salvage_hint();
     match refusal {
-        StartRefusal::Fenced(fence) => Error::DataDir(fenced_message(&fence, plan)),
+        StartRefusal::Fenced(fence) => Error::DataDir(fenced_message(&fence, ctx)),
         StartRefusal::Force(refusal @ ForceRefusal::Interrupted) => {
-            let leftover = leftover_marker_hint(&plan.data.member.join("forced"));
+            let leftover = leftover_marker_hint(&ctx.data.member.join("forced"));
             Error::DataDir(format!("{refusal}; {leftover}"))
         }
         StartRefusal::Force(refusal) => Error::Bootstrap(refusal.to_string()),
-        StartRefusal::Forked(why) => {
-            let leftover = leftover_marker_hint(&plan.data.note_path(RepairNote::Forked));
-            Error::DataDir(format!("{why}; {leftover}"))
+        StartRefusal::Forked(reason) => {
+            let leftover = leftover_marker_hint(&ctx.data.repair_marker_path(RepairMarker::Forked));
+            Error::DataDir(format!("{reason}; {leftover}"))
         }
-        StartRefusal::Outdated(why) => {
-            let leftover = leftover_marker_hint(&plan.data.note_path(RepairNote::Outdated));
-            Error::DataDir(format!("{why}; {OUTDATED_REMEDY}; {leftover}; {salvage}"))
+        StartRefusal::Outdated(reason) => {
+            let leftover = leftover_marker_hint(&ctx.data.repair_marker_path(RepairMarker::Outdated));
+            Error::DataDir(format!("{reason}; {OUTDATED_LOG_REMEDY}; {leftover}; {salvage}"))
         }
         StartRefusal::Wiped(id) => {
-            Error::DataDir(format!("{}; {OUTDATED_REMEDY}", emptied_message(id, plan)))
+            Error::DataDir(format!("{}; {OUTDATED_LOG_REMEDY}", wiped_message(id, ctx)))
         }
         StartRefusal::Removed => Error::Ended(Ending::Removed),
         StartRefusal::EngineMissing => {
@@ -56,19 +56,19 @@ pub(super) fn from_refusal(refusal: StartRefusal, plan: &MemberPlan) -> Error {
              the given URLs"
                 .to_owned(),
         ),
-        StartRefusal::MemberMismatch(why) | StartRefusal::IncompatiblePeers(why) => {
-            Error::Bootstrap(why)
+        StartRefusal::MemberMismatch(reason) | StartRefusal::IncompatiblePeers(reason) => {
+            Error::Bootstrap(reason)
         }
         StartRefusal::TooManyLearners => Error::Bootstrap(BadConfig::TooManyLearners.to_string()),
         StartRefusal::Journal(fault) => Error::Bootstrap(fault.to_string()),
-        StartRefusal::NotInJournal { local_cluster: known } => {
-            let missing = format!("the journal {} has no cluster with this name", plan.journal());
-            Error::Bootstrap(match known {
-                Some(known) => format!(
-                    "{missing}, but {} has data of cluster {known}: check --journal and \
+        StartRefusal::NotInJournal { local_cluster: cluster_id } => {
+            let missing = format!("the journal {} has no cluster with this name", ctx.journal());
+            Error::Bootstrap(match cluster_id {
+                Some(cluster_id) => format!(
+                    "{missing}, but {} has data of cluster {cluster_id}: check --journal and \
                      --journal-cluster; if both are right, the journal has lost the cluster: \
-                     {LOSS_REMEDY}",
-                    plan.config.data_dir.display()
+                     {JOURNAL_LOSS_REMEDY}",
+                    ctx.config.data_dir.display()
                 ),
                 None => {
  format!("{missing}, and --initial-cluster-state=existing does not create it") }
@@ -79,46 +79,48 @@ pub(super) fn from_refusal(refusal: StartRefusal, plan: &MemberPlan) -> Error {
 
 /// Converts a failure to an error. If the member's data is damaged, the message explains how to
 /// salvage what is still readable.
-pub(super) fn from_failure(failure: MemberFailure, plan: &MemberPlan) -> Error {
-    if let MemberFailure::Stopped(StopReason::LogAndEngineMismatch(what)) = &failure {
-        let (log, engine) = (plan.data.log.display(), plan.data.engine.display());
+pub(super) fn from_failure(failure: MemberFailure, ctx: &MemberContext) -> Error {
+    if let MemberFailure::Stopped(StopReason::LogAndEngineMismatch(detail)) = &failure {
+        let (log, engine) = (ctx.data.log.display(), ctx.data.engine.display());
         return Error::DataDir(format!(
-            "the raft log in {log} does not match the data in {engine}: {what}; if you have \
+            "the raft log in {log} does not match the data in {engine}: {detail}; if you have \
              copied one data directory over another, files of both are left, such as `redo`: move \
              {} away, and copy it again; {}",
-            plan.data.member.display(),
-            plan.salvage_hint()
+            ctx.data.member.display(),
+            ctx.salvage_hint()
         ));
     }
     let is_stale = matches!(failure, MemberFailure::Stopped(StopReason::StaleLog { .. }));
     let mut error = failure.into_error();
     let text = match &mut error {
         Error::Engine(
-            backend::Fault::Corrupt { what, .. } | backend::Fault::Foreign { what, .. },
+            backend::Fault::Corrupt { what: detail, .. }
+            | backend::Fault::Foreign { what: detail, .. },
         )
-        | Error::Ended(Ending::Engine(backend::Fault::Corrupt { what, .. }))
+        | Error::Ended(Ending::Engine(backend::Fault::Corrupt { what: detail, .. }))
         | Error::Raftlog(
-            raftlog::Fault::Corrupt { what, .. } | raftlog::Fault::Foreign { what, .. },
+            raftlog::Fault::Corrupt { what: detail, .. }
+            | raftlog::Fault::Foreign { what: detail, .. },
         )
-        | Error::Ended(Ending::Log(raftlog::Fault::Corrupt { what, .. })) => what,
-        Error::Ended(Ending::Unfit(what)) if is_stale => what,
+        | Error::Ended(Ending::Log(raftlog::Fault::Corrupt { what: detail, .. })) => detail,
+        Error::Ended(Ending::Unfit(detail)) if is_stale => detail,
         _ => return error,
     };
-    *text = format!("{text}; {}", plan.salvage_hint());
+    *text = format!("{text}; {}", ctx.salvage_hint());
     error
 }
 
 /// Returns the message for a member that has run before, but has no Raft log.
-pub(super) fn emptied_message(id: NodeId, plan: &MemberPlan) -> String {
-    let log = plan.data.log.display();
+pub(super) fn wiped_message(id: NodeId, ctx: &MemberContext) -> String {
+    let log = ctx.data.log.display();
     format!("member {id} has already been bootstrapped, but {log} contains no raft log")
 }
 
 /// Returns the exit message of a *fenced* member. Such a member must not run, because a restore or
 /// `--force-new-cluster` on another machine has replaced its cluster with a *successor*.
-pub(super) fn fenced_message(fence: &FenceReason, plan: &MemberPlan) -> String {
-    let flag = format!("--data-dir {}", shell_word(&plan.config.data_dir));
-    let log = plan.config.wal_dir.iter().map(|path| format!(" --wal-dir {}", shell_word(path)));
+pub(super) fn fenced_message(fence: &FenceReason, ctx: &MemberContext) -> String {
+    let flag = format!("--data-dir {}", shell_quote(&ctx.config.data_dir));
+    let log = ctx.config.wal_dir.iter().map(|path| format!(" --wal-dir {}", shell_quote(path)));
     let log = String::from_iter(log);
     format!(
         "{fence}; to keep the successor, save this member's data with `etcdutl snapshot save \

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
-use crate::plan::{MemberPlan, run_blocking, run_detached};
+use crate::context::{MemberContext, run_blocking, run_detached};
 
 /// An in-place conversion that runs on a dedicated thread. The thread sends the list of the other
 /// members, and then waits for a decision on whether to convert for a mixed cluster with etcd, or
@@ -31,8 +31,8 @@ pub(super) struct InPlaceConversion {
 }
 
 impl InPlaceConversion {
-    pub(super) fn start(plan: &MemberPlan) -> Result<Self, Error> {
-        let settings = plan.etcd_conversion().expect("a member with a journal never converts");
+    pub(super) fn start(ctx: &MemberContext) -> Result<Self, Error> {
+        let settings = ctx.etcd_conversion().expect("a member with a journal never converts");
         let ((members_tx, members_rx), (decision_tx, decision_rx)) =
             (oneshot::channel(), oneshot::channel());
         let result = run_detached("convert", move || {
@@ -84,9 +84,8 @@ impl InPlaceConversion {
 /// Writes the placeholder. Older etcdd releases mistake that file for an etcd database. So call
 /// this only if those releases cannot run in the cluster anyway: in a mixed cluster with etcd, or
 /// once the cluster has reached [`Level::PLACEHOLDER`].
-pub(crate) async fn write_placeholder(plan: &Arc<MemberPlan>) {
-    if let Err(error) =
-        run_blocking::<_, Error>(plan, |plan| Ok(plan.data.write_placeholder()?)).await
+pub(crate) async fn write_placeholder(ctx: &Arc<MemberContext>) {
+    if let Err(error) = run_blocking::<_, Error>(ctx, |ctx| Ok(ctx.data.write_placeholder()?)).await
     {
         warn!("error" = %error, "failed to write member/snap/db; the next start tries again");
     }
@@ -95,20 +94,20 @@ pub(crate) async fn write_placeholder(plan: &Arc<MemberPlan>) {
 /// Writes the placeholder now if the cluster's command level (its set of enabled features) allows
 /// it. Otherwise spawns a task that waits for that level.
 pub(crate) async fn ensure_placeholder(
-    plan: &Arc<MemberPlan>,
+    ctx: &Arc<MemberContext>,
     handle: &Handle,
     tasks: &mut JoinSet<()>,
 ) {
     let mut states = handle.watch_published();
     let level = states.borrow().level;
     if level >= Level::PLACEHOLDER {
-        write_placeholder(plan).await;
+        write_placeholder(ctx).await;
     } else {
-        let plan = Arc::clone(plan);
+        let ctx = Arc::clone(ctx);
         tasks.spawn(async move {
             if states.wait_for(|state| state.level >= Level::PLACEHOLDER).await.is_ok() {
                 drop(states);
-                write_placeholder(&plan).await;
+                write_placeholder(&ctx).await;
             }
         });
     }

@@ -8,17 +8,17 @@ use lifecycle::Event;
 use tracing::{debug, info, warn};
 use units::ClusterId;
 
-use crate::plan::{MemberPlan, run_detached};
+use crate::context::{MemberContext, run_detached};
 
 /// Reads the cluster ID from the journal, if the cluster exists.
-pub(super) async fn read_head(plan: &MemberPlan) -> Result<Event, Error> {
-    call_journal(plan, |journal| Ok(journal.head()?.map(|head| head.cluster))).await
+pub(super) async fn read_head(ctx: &MemberContext) -> Result<Event, Error> {
+    call_journal(ctx, |journal| Ok(journal.head()?.map(|head| head.cluster))).await
 }
 
 /// Creates the cluster with a random ID. If another member has created it first, reads that
 /// cluster's ID instead.
-pub(super) async fn create_cluster(plan: &MemberPlan) -> Result<Event, Error> {
-    call_journal(plan, |journal| match journal.create(ClusterId(random_id()), None) {
+pub(super) async fn create_cluster(ctx: &MemberContext) -> Result<Event, Error> {
+    call_journal(ctx, |journal| match journal.create(ClusterId(random_id()), None) {
         Ok(head) => {
             info!("cluster-id" = %head.cluster, "created the cluster in the journal");
             let others = journal.other_clusters()?;
@@ -42,10 +42,10 @@ pub(super) async fn create_cluster(plan: &MemberPlan) -> Result<Event, Error> {
 
 /// Connects to the journal, and runs a blocking `operation` on a dedicated thread.
 async fn call_journal(
-    plan: &MemberPlan,
+    ctx: &MemberContext,
     operation: fn(&mut dyn Journal) -> Result<Option<ClusterId>, Fault>,
 ) -> Result<Event, Error> {
-    let connector = plan.journal().clone();
+    let connector = ctx.journal().clone();
     let result = run_detached("journal-start", move || operation(&mut *connector.open()))?;
     Ok(Event::JournalResponded(result.await?))
 }

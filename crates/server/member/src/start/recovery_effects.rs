@@ -10,15 +10,15 @@ use datadir::random_id;
 use lifecycle::force::{ForceFlag, RecoveryInputs};
 use lifecycle::{Effect, Event};
 
-use crate::plan::MemberPlan;
+use crate::context::MemberContext;
 use crate::timelines;
 
 /// Collects the flags and the stored records that concern forced starts and restores.
-pub(super) fn load_facts(plan: &MemberPlan) -> Result<RecoveryInputs, Error> {
-    let (config, cluster, files) = (&plan.config, &plan.config.cluster, plan.recovery_files());
+pub(super) fn load_recovery_inputs(ctx: &MemberContext) -> Result<RecoveryInputs, Error> {
+    let (config, cluster, files) = (&ctx.config, &ctx.config.cluster, ctx.recovery_files());
     // Ignore errors here. The inspection fails for an etcd data directory, and a later startup step
     // reports any other cause.
-    let contents = plan.data.inspect(&plan.chosen.stores).ok();
+    let contents = ctx.data.inspect(&ctx.chosen.stores).ok();
     let initial_members =
         datadir::etcd::bootstrap_members(&config.initial_cluster, &config.initial_cluster_token);
     let others = initial_members.into_iter().filter(|member| member.name != config.name);
@@ -35,36 +35,36 @@ pub(super) fn load_facts(plan: &MemberPlan) -> Result<RecoveryInputs, Error> {
         has_log: contents.is_some_and(|it| it.has_log),
         peer_urls: config.advertise_peer_urls.to_strings().join(","),
         initial_peers: others.flat_map(|member| member.peer_urls).collect(),
-        restore_scope: timelines::restore_sites(config),
+        restore_scope: timelines::restore_scope(config),
         random: (random_id() >> 32) as u32,
     })
 }
 
 /// Fetches the timeline reports at `urls`, and looks for a known machine that has restored this
 /// cluster.
-pub(super) async fn find_timelines(plan: &MemberPlan, urls: Vec<String>) -> Result<Event, Error> {
-    let record = plan.recovery_files().timeline()?;
+pub(super) async fn find_timelines(ctx: &MemberContext, urls: Vec<String>) -> Result<Event, Error> {
+    let record = ctx.recovery_files().timeline()?;
     let (reports, restored) = tokio::join!(
-        timelines::fetch_reports(plan, urls),
-        lineage::find_restored(&plan.config, &record)
+        timelines::fetch_reports(ctx, urls),
+        lineage::find_restored(&ctx.config, &record)
     );
     Ok(Event::TimelinesFound { reports, restored })
 }
 
-pub(super) async fn check_quorum_lost(plan: &MemberPlan) -> Event {
-    let connector = plan.dialer().connector;
-    Event::QuorumChecked(presence::check_quorum_lost(&plan.config, &connector).await)
+pub(super) async fn check_quorum_lost(ctx: &MemberContext) -> Event {
+    let connector = ctx.dialer().connector;
+    Event::QuorumChecked(presence::check_quorum_lost(&ctx.config, &connector).await)
 }
 
 /// Executes an effect that stores the member's timeline, or the record of how it has used
 /// `--force-new-cluster`. Blocks on disk I/O.
-pub(super) fn save_record(plan: &MemberPlan, effect: Effect) -> Result<(), datadir::Error> {
+pub(super) fn save_record(ctx: &MemberContext, effect: Effect) -> Result<(), datadir::Error> {
     match effect {
-        Effect::SaveTimeline(record) => _ = timelines::save_record(plan, &record),
-        Effect::SaveForce(record) => plan.recovery_files().set_force_record(&record)?,
+        Effect::SaveTimeline(record) => _ = timelines::save_record(ctx, &record),
+        Effect::SaveForce(record) => ctx.recovery_files().set_force_record(&record)?,
         Effect::FinishForce(record) => {
-            plan.data.clear_outdated_notes()?;
-            plan.recovery_files().set_timeline(&record)?;
+            ctx.data.clear_outdated_markers()?;
+            ctx.recovery_files().set_timeline(&record)?;
         }
         effect => unreachable!("{effect:?} does not save a record"),
     }

@@ -10,8 +10,8 @@ use listen::BoundSockets;
 use raftlog::{Identity, Marker, Opened};
 use tracing::info;
 
-use crate::peer_client::{self, ProbeScope};
-use crate::plan::{MemberPlan, run_blocking};
+use crate::context::{MemberContext, run_blocking};
+use crate::peer_client::{self, ProbedCluster};
 use crate::serving::{serve_peers, start_peer_thread};
 use crate::timelines;
 
@@ -20,75 +20,79 @@ const MIXED_CLUSTER_REMEDY: &str = "a cluster that is open for etcd has no repai
      this member: remove it, and add it again with an empty data directory";
 
 /// Replaces the engine with a verified copy. The peer sockets are closed when this returns.
-pub(crate) async fn run(plan: &Arc<MemberPlan>, peer_listeners: BoundSockets) -> Result<(), Error> {
+pub(crate) async fn run(
+    ctx: &Arc<MemberContext>,
+    peer_listeners: BoundSockets,
+) -> Result<(), Error> {
     // Keep the log open until the end, because its lock keeps other processes out.
-    let mut log = run_blocking::<_, Error>(plan, |plan| {
-        let log = plan.open_log()?;
-        plan.data.create(&plan.chosen.stores)?;
+    let mut log = run_blocking::<_, Error>(ctx, |ctx| {
+        let log = ctx.open_log()?;
+        ctx.data.create(&ctx.chosen.stores)?;
         Ok(log)
     })
     .await?;
-    let own = log.identity.node;
-    info!("local-member-id" = %own, "starting a repair");
-    let copy = fetch_copy(plan, peer_listeners, log.identity).await;
-    run_blocking(plan, move |plan| {
-        let copy = copy.and_then(|copy| check_history(&plan.data, &log, &copy).map(|()| copy));
+    let local_id = log.identity.node;
+    info!("local-member-id" = %local_id, "starting a repair");
+    let copy = fetch_copy(ctx, peer_listeners, log.identity).await;
+    run_blocking(ctx, move |ctx| {
+        let copy = copy.and_then(|copy| check_history(&ctx.data, &log, &copy).map(|()| copy));
         if let Ok(copy) = &copy {
             info!("index" = copy.position.index.0, "replacing the data with the verified copy");
-            let fit_log =
+            let reset_log =
                 || host::reset_log_to_copy(&mut log, copy).map_err(datadir::Error::Raftlog);
-            plan.data.install_repair_copy(fit_log)?;
+            ctx.data.install_repair_copy(reset_log)?;
         }
         // Clean up even after a failure, so that the next start tries to run with the old engine,
         // because the cluster may need this member's vote.
-        plan.data.clean_up_repair()?;
+        ctx.data.clean_up_repair()?;
         copy
     })
     .await?;
-    info!("local-member-id" = %own, "repaired local member");
+    info!("local-member-id" = %local_id, "repaired local member");
     Ok(())
 }
 
 /// Fetches a verified copy, and returns its log position. Fails if an earlier start has blocked
 /// repairs.
 async fn fetch_copy(
-    plan: &Arc<MemberPlan>,
+    ctx: &Arc<MemberContext>,
     mut peer_listeners: BoundSockets,
     identity: Identity,
 ) -> Result<Marker, Error> {
-    run_blocking::<_, Error>(plan, |plan| Ok(plan.data.check_repairable()?)).await?;
-    check_etcdd_only(plan, identity).await?;
-    let record = plan.recovery_files().timeline()?;
-    timelines::check_repair(plan, &record).await?;
+    run_blocking::<_, Error>(ctx, |ctx| Ok(ctx.data.check_repairable()?)).await?;
+    check_etcdd_only(ctx, identity).await?;
+    let record = ctx.recovery_files().timeline()?;
+    timelines::check_repair_is_possible(ctx, &record).await?;
     let (workers, peer_io) = start_peer_thread(&mut peer_listeners)?;
-    let rescue = Arc::new(OfflineRepairDriver::for_timeline(&record.timeline));
+    let repair_driver = Arc::new(OfflineRepairDriver::for_timeline(&record.timeline));
     let (transport, peer_services) =
-        plan.start_transport(identity, peer_io, Arc::clone(&rescue) as _)?;
-    let serving = serve_peers(peer_listeners, peer_services, workers, plan)?;
-    let config = state::Config { node: identity.node, ..plan.host_config().state };
-    let copy = rescue.fetch_copy(&*transport, &plan.repair_scratch(), config).await;
+        ctx.start_transport(identity, peer_io, Arc::clone(&repair_driver) as _)?;
+    let serving = serve_peers(peer_listeners, peer_services, workers, ctx)?;
+    let config = state::Config { node: identity.node, ..ctx.host_config().state };
+    let copy = repair_driver.fetch_copy(&*transport, &ctx.repair_scratch(), config).await;
     drop(transport);
     serving.stop().await;
-    let engine = plan.data.engine.display();
+    let engine = ctx.data.engine.display();
     copy.map_err(|why| {
-        Error::DataDir(format!("cannot repair {engine}: {why}; {}", plan.salvage_hint()))
+        Error::DataDir(format!("cannot repair {engine}: {why}; {}", ctx.salvage_hint()))
     })
 }
 
 /// Fails if a member in `--initial-cluster` belongs to a mixed cluster. The peers are probed
 /// because this member cannot read its own engine. Peers that the flag does not list reject the
 /// repair themselves.
-async fn check_etcdd_only(plan: &MemberPlan, identity: Identity) -> Result<(), Error> {
-    let config = &plan.config;
+async fn check_etcdd_only(ctx: &MemberContext, identity: Identity) -> Result<(), Error> {
+    let config = &ctx.config;
     let mut others =
         datadir::etcd::bootstrap_members(&config.initial_cluster, &config.initial_cluster_token);
     others.retain(|member| member.name != config.name);
     let others =
-        peer_client::probe_members(others, &ProbeScope::Id(identity.cluster), &plan.dialer()).await;
+        peer_client::probe_members(others, &ProbedCluster::Id(identity.cluster), &ctx.dialer())
+            .await;
     let Some(mixed) = others.iter().find(|other| other.is_in_mixed_cluster()) else {
         return Ok(());
     };
-    let (engine, name) = (plan.data.engine.display(), &mixed.member.name);
+    let (engine, name) = (ctx.data.engine.display(), &mixed.member.name);
     Err(Error::DataDir(format!(
         "cannot repair {engine}: member {name} {}; {MIXED_CLUSTER_REMEDY}",
         mixed.outcome
@@ -100,7 +104,7 @@ async fn check_etcdd_only(plan: &MemberPlan, identity: Identity) -> Result<(), E
 /// because that history's index and term keep growing, and would eventually pass the check.
 fn check_history(data: &DataDir, log: &Opened, copy: &Marker) -> Result<(), Error> {
     if let Some(evidence) = host::find_history_conflict(log, copy) {
-        data.refuse_repairs(&evidence)?;
+        data.block_repairs(&evidence)?;
     }
     Ok(data.check_repairable()?)
 }

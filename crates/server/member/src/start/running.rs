@@ -19,8 +19,8 @@ use tokio::time::{sleep, timeout};
 
 use super::{bootstrap_check, etcd_conversion};
 use crate::autopilot_tasks::AutopilotTasks;
+use crate::context::{MemberContext, OpenedStorage, PeerServices, run_blocking};
 use crate::failure::MemberFailure;
-use crate::plan::{MemberPlan, OpenedStorage, PeerServices, run_blocking};
 use crate::serving::{MemberServers, start_peer_thread};
 use crate::timelines::{self, MonitorTask};
 
@@ -57,18 +57,18 @@ struct PendingStartup {
 impl RunningMember {
     /// Starts the member's threads and its transport.
     pub(super) async fn start(
-        plan: &Arc<MemberPlan>,
+        ctx: &Arc<MemberContext>,
         storage: OpenedStorage,
         mut port: BoundSockets,
         ignores_peers: bool,
     ) -> Result<Self, MemberFailure> {
         let (workers, peer_io) = start_peer_thread(&mut port)?;
-        match run_blocking(plan, move |plan| plan.start(storage, peer_io, ignores_peers)).await {
+        match run_blocking(ctx, move |ctx| ctx.start(storage, peer_io, ignores_peers)).await {
             Ok((handle, peer_services)) => {
                 let peer_port = Some((port, peer_services, workers));
                 let pending =
                     Mutex::new(PendingStartup { ignores_peers, peer_port, joining: None });
-                let autopilot_tasks = AutopilotTasks::new(&handle, plan);
+                let autopilot_tasks = AutopilotTasks::new(&handle, ctx);
                 Ok(Self { handle, api: None, autopilot_tasks, tasks: JoinSet::new(), pending })
             }
             Err(failure) => {
@@ -86,17 +86,17 @@ impl RunningMember {
 
     pub(super) fn serve_peers(
         &mut self,
-        plan: &Arc<MemberPlan>,
+        ctx: &Arc<MemberContext>,
         servers: &mut MemberServers,
     ) -> Result<(), MemberFailure> {
         // From here on, peers can ask which restores and forced starts this member has recorded, so
         // load those records first.
-        self.autopilot_tasks.pilot.set_forks(plan.recovery_files().timeline()?.forks);
+        self.autopilot_tasks.pilot.set_forks(ctx.recovery_files().timeline()?.forks);
         let pending = self.pending.get_mut();
         let port = pending.peer_port.take().expect("the peers are served once");
-        self.api = Some(servers.serve_peers((&self.handle, &self.autopilot_tasks), port, plan)?);
-        if let Some(check) = BootstrapCheck::new(plan.flags(), pending.ignores_peers) {
-            self.tasks.spawn(bootstrap_check::run(check, Arc::clone(plan), self.handle.clone()));
+        self.api = Some(servers.serve_peers((&self.handle, &self.autopilot_tasks), port, ctx)?);
+        if let Some(check) = BootstrapCheck::new(ctx.start_flags(), pending.ignores_peers) {
+            self.tasks.spawn(bootstrap_check::run(check, Arc::clone(ctx), self.handle.clone()));
         }
         Ok(())
     }
@@ -105,26 +105,26 @@ impl RunningMember {
     /// another machine has replaced this member's cluster.
     pub(super) fn start_monitor(
         &mut self,
-        plan: &Arc<MemberPlan>,
+        ctx: &Arc<MemberContext>,
         force: ForceTiming,
     ) -> Result<(), MemberFailure> {
         let config = MonitorConfig {
-            election_timeout: plan.config.election_timeout,
-            has_autopilot: plan.config.cluster.autopilot.is_on,
-            restore_sites: timelines::restore_sites(&plan.config),
+            election_timeout: ctx.config.election_timeout,
+            has_autopilot: ctx.config.cluster.autopilot.is_on,
+            restore_sites: timelines::restore_scope(&ctx.config),
             force,
         };
         let task = MonitorTask {
-            plan: Arc::clone(plan),
+            ctx: Arc::clone(ctx),
             handle: self.handle.clone(),
             pilot: self.autopilot_tasks.pilot.clone(),
-            removal_claims: plan
+            removal_claims: ctx
                 .resources
                 .removal_claims
                 .clone()
                 .expect("the member has no journal"),
         };
-        self.tasks.spawn(task.run(TimelineMonitor::new(config, plan.recovery_files().timeline()?)));
+        self.tasks.spawn(task.run(TimelineMonitor::new(config, ctx.recovery_files().timeline()?)));
         Ok(())
     }
 
@@ -156,8 +156,8 @@ impl RunningMember {
 
     /// Writes the placeholder file that keeps etcd from starting on the data directory. The write
     /// is deferred while the cluster may still have older etcdd releases, which misread that file.
-    pub(crate) async fn ensure_placeholder(&mut self, plan: &Arc<MemberPlan>) {
-        etcd_conversion::ensure_placeholder(plan, &self.handle, &mut self.tasks).await;
+    pub(crate) async fn ensure_placeholder(&mut self, ctx: &Arc<MemberContext>) {
+        etcd_conversion::ensure_placeholder(ctx, &self.handle, &mut self.tasks).await;
     }
 }
 

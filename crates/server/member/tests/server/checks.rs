@@ -54,9 +54,9 @@ async fn a_member_that_waits_for_its_cluster_is_live_but_not_ready() {
 
 #[test]
 fn an_https_metrics_url_requires_a_certificate() {
-    let refused = Config::from_flags(["--listen-metrics-urls=https://127.0.0.1:2381"]);
+    let error = Config::from_flags(["--listen-metrics-urls=https://127.0.0.1:2381"]);
     assert_eq!(
-        refused.expect_err("no certificate is configured").to_string(),
+        error.expect_err("no certificate is configured").to_string(),
         "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url"
     );
 }
@@ -104,20 +104,20 @@ async fn a_member_whose_data_differs_fails_the_initial_check() {
     stop(second).await;
 
     corrupt_value(&config(1), b"a value to be spoilt");
-    let refused =
+    let error =
         within("the failed start", Member::start(config(1))).await.err().expect("the data differs");
-    assert!(refused.to_string().ends_with("found data inconsistency with peers"), "{refused}");
+    assert!(error.to_string().ends_with("found data inconsistency with peers"), "{error}");
     stop(first).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_periodic_check_names_the_corrupt_member() {
-    assert_corrupt_member_is_named(&["--corrupt-check-time=50ms"]).await;
+async fn the_periodic_check_identifies_the_corrupt_member() {
+    assert_corrupt_member_is_identified(&["--corrupt-check-time=50ms"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_compact_hash_check_names_the_corrupt_member() {
-    assert_corrupt_member_is_named(&[
+async fn the_compact_hash_check_identifies_the_corrupt_member() {
+    assert_corrupt_member_is_identified(&[
         "--feature-gates=CompactHashCheck=true",
         "--compact-hash-check-time=50ms",
     ])
@@ -125,7 +125,7 @@ async fn the_compact_hash_check_names_the_corrupt_member() {
 }
 
 /// Corrupts a value on one of three members, and waits for a CORRUPT alarm with that member's ID.
-async fn assert_corrupt_member_is_named(flags: &[&str]) {
+async fn assert_corrupt_member_is_identified(flags: &[&str]) {
     let nodes = ["a", "b", "c"].map(TestNode::new);
     let cluster = initial_cluster(&nodes);
     let config = |at: usize| nodes[at].config(&cluster, flags);
@@ -145,10 +145,11 @@ async fn assert_corrupt_member_is_named(flags: &[&str]) {
     })
     .await;
     let mut published = a.handle().watch_published();
-    let raised = published.wait_for(|state| state.alarms.any(AlarmType::Corrupt));
-    let alarms = within("the alarm", raised).await.expect("it runs").alarms.of(AlarmType::Corrupt);
-    let named: Vec<u64> = alarms.iter().map(|alarm| alarm.member_id).collect();
-    assert_eq!(named, [c.handle().identity().node.0]);
+    let alarm_raised = published.wait_for(|state| state.alarms.any(AlarmType::Corrupt));
+    let alarms =
+        within("the alarm", alarm_raised).await.expect("it runs").alarms.of(AlarmType::Corrupt);
+    let corrupt_ids: Vec<u64> = alarms.iter().map(|alarm| alarm.member_id).collect();
+    assert_eq!(corrupt_ids, [c.handle().identity().node.0]);
     assert_eq!(compact().await, Err(Refusal::Corrupt.into()));
 }
 

@@ -27,7 +27,7 @@ const LEASE: i64 = 4711;
 const KEYS: usize = 300;
 
 /// Writes everything that a conversion could lose: history, deleted keys, leases, a compaction.
-async fn fill(node: &TestNode) {
+async fn write_sample_data(node: &TestNode) {
     let channel = node.connect().await;
     let mut kv = KvClient::new(channel.clone());
     let grant = LeaseGrantRequest { id: LEASE, ttl: 3600 };
@@ -106,17 +106,17 @@ fn read_tree(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 
 /// Returns the member's configuration with the given data directory, Raft log and engine.
 fn config_at(node: &TestNode, data: &Path, cluster: &str, (log, engine): (&str, &str)) -> Config {
-    let more = [&*format!("--raft-log={log}"), &format!("--backend={engine}")];
-    Config { data_dir: data.to_owned(), ..node.config(cluster, &more) }
+    let extra_flags = [&*format!("--raft-log={log}"), &format!("--backend={engine}")];
+    Config { data_dir: data.to_owned(), ..node.config(cluster, &extra_flags) }
 }
 
 /// Runs a member, fills it with data, and stops it. Returns the node and its keyspace hash, once
 /// the member's files are unlocked.
-async fn stopped_with_data(log: &str, engine: &str) -> (TestNode, u32) {
+async fn stopped_member_with_data(log: &str, engine: &str) -> (TestNode, u32) {
     let node = TestNode::new("one");
     let config = config_at(&node, &node.data_dir(), &node.initial_cluster_entry(), (log, engine));
     let member = start(config).await;
-    fill(&node).await;
+    write_sample_data(&node).await;
     let hash = hash(&node).await;
     stop(member).await;
     // A conversion succeeds only once the stopped member has released its locks.
@@ -126,7 +126,7 @@ async fn stopped_with_data(log: &str, engine: &str) -> (TestNode, u32) {
     (node, hash)
 }
 
-fn durable<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
+fn durable_names<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
     names.filter(|name| *name != "memory").map(str::to_owned).collect()
 }
 
@@ -134,28 +134,28 @@ fn durable<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_engine_and_log_converts_to_every_other() {
     let parts = Parts::compiled_in();
-    let (logs, engines) = (durable(parts.logs.names()), durable(parts.engines.names()));
+    let (logs, engines) = (durable_names(parts.logs.names()), durable_names(parts.engines.names()));
     let mut round = 0;
     for (nth, engine) in engines.iter().enumerate() {
         let log = &logs[nth % logs.len()];
-        let (node, expected_hash) = stopped_with_data(log, engine).await;
+        let (node, expected_hash) = stopped_member_with_data(log, engine).await;
         let before = read_tree(&node.data_dir());
         for to_engine in &engines {
             round += 1;
             let to_log = &logs[round / 2 % logs.len()];
-            let what = format!("{log} {engine} to {to_log} {to_engine}");
+            let label = format!("{log} {engine} to {to_log} {to_engine}");
             let output = node.dir.path().join(format!("to-{to_log}-{to_engine}"));
             let converted = convert(&conversion(&node, &output, to_log, to_engine));
-            let converted = converted.unwrap_or_else(|error| panic!("{what}: {error}"));
-            assert_eq!(converted.hash, expected_hash, "{what}");
+            let converted = converted.unwrap_or_else(|error| panic!("{label}: {error}"));
+            assert_eq!(converted.hash, expected_hash, "{label}");
             assert!(converted.entries > 0 && converted.repaired.is_none(), "{converted:?}");
-            assert!(read_tree(&node.data_dir()) == before, "{what} changed the source");
-            assert_eq!(file_names(&output), ["member"], "{what}");
+            assert!(read_tree(&node.data_dir()) == before, "{label} changed the source");
+            assert_eq!(file_names(&output), ["member"], "{label}");
             let config =
                 config_at(&node, &output, &node.initial_cluster_entry(), (to_log, to_engine));
             let member = start(config).await;
-            assert_eq!(hash(&node).await, expected_hash, "{what}");
-            assert_eq!(lease_keys(&node).await, 3, "{what}");
+            assert_eq!(hash(&node).await, expected_hash, "{label}");
+            assert_eq!(lease_keys(&node).await, 3, "{label}");
             put(&node, "after", "1").await;
             stop(member).await;
         }
@@ -167,7 +167,7 @@ async fn a_converted_member_rejoins_its_cluster() {
     let nodes = ["a", "b", "c"].map(TestNode::new);
     let cluster = initial_cluster(&nodes);
     let mut members = start_all(&nodes, &[]).await;
-    fill(&nodes[0]).await;
+    write_sample_data(&nodes[0]).await;
     // Convert the members one at a time, while the cluster accepts writes.
     for (nth, to) in [("sled", "redb"), ("wal", "fjall"), ("sled", "lsm")].into_iter().enumerate() {
         let node = &nodes[nth];
@@ -192,7 +192,7 @@ struct AbortAt(Step);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_rejects_a_partially_converted_directory() {
-    let (node, expected_hash) = stopped_with_data("wal", "lsm").await;
+    let (node, expected_hash) = stopped_member_with_data("wal", "lsm").await;
     let before = read_tree(&node.data_dir());
     let mut steps = Vec::new();
     let complete = conversion(&node, &node.dir.path().join("whole"), "wal", "lsm");
@@ -214,8 +214,8 @@ async fn a_member_rejects_a_partially_converted_directory() {
         assert_eq!(aborted.0, step);
         for parts in [("wal", "lsm"), ("sled", "redb")] {
             let config = config_at(&node, &output, &node.initial_cluster_entry(), parts);
-            let refused = Member::start(config).await.err().expect("the output is incomplete");
-            assert!(refused.to_string().contains("is not finished: remove it"), "{refused}");
+            let error = Member::start(config).await.err().expect("the output is incomplete");
+            assert!(error.to_string().contains("is not finished: remove it"), "{error}");
         }
         assert_eq!(convert(&conversion).expect("it is converted").hash, expected_hash);
     }
@@ -234,7 +234,7 @@ fn damage(path: &Path) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_conversion_detects_corruption_and_does_not_copy_it() {
-    let (node, expected_hash) = stopped_with_data("wal", "lsm").await;
+    let (node, expected_hash) = stopped_member_with_data("wal", "lsm").await;
     let intact = read_tree(&node.data_dir());
     let large = intact.iter().filter(|(path, content)| {
         let is_data = path.iter().any(|name| name == "wal" || name == "lsm");
@@ -277,33 +277,35 @@ async fn a_directory_in_use_is_not_converted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rejected_conversion_changes_no_file() {
-    let (node, _) = stopped_with_data("wal", "lsm").await;
+    let (node, _) = stopped_member_with_data("wal", "lsm").await;
     let before = read_tree(node.dir.path());
     let output = node.dir.path().join("output");
-    let refused = |conversion: &Conversion| {
+    let conversion_error = |conversion: &Conversion| {
         let error = convert(conversion).expect_err("it is refused").to_string();
         assert!(read_tree(node.dir.path()) == before && !output.exists(), "{error}");
         error
     };
     let valid = || conversion(&node, &output, "wal", "redb");
     assert_eq!(
-        refused(&conversion(&node, &output, "wal", "memory")),
+        conversion_error(&conversion(&node, &output, "wal", "memory")),
         "--backend=memory stores nothing on disk, and cannot be converted from or to"
     );
     assert_eq!(
-        refused(&conversion(&node, &output, "memory", "redb")),
+        conversion_error(&conversion(&node, &output, "memory", "redb")),
         "--raft-log=memory stores nothing on disk, and cannot be converted from or to"
     );
-    let error = refused(&conversion(&node, &output, "wal", "bolt"));
+    let error = conversion_error(&conversion(&node, &output, "wal", "bolt"));
     assert!(error.starts_with("--backend=bolt: there is no such engine"), "{error}");
     let inside = Conversion { output_dir: node.data_dir().join("member/new"), ..valid() };
-    assert!(refused(&inside).ends_with("choose an output directory outside it"));
+    assert!(conversion_error(&inside).ends_with("choose an output directory outside it"));
     let same = Conversion { output_dir: node.data_dir(), ..valid() };
-    assert!(refused(&same).ends_with("is not empty"));
+    assert!(conversion_error(&same).ends_with("is not empty"));
     let missing = Conversion { data_dir: node.dir.path().join("nothing"), ..valid() };
-    assert!(refused(&missing).ends_with("holds no data"));
+    assert!(conversion_error(&missing).ends_with("holds no data"));
     let elsewhere = Conversion { wal_dir: Some(node.dir.path().join("wal")), ..valid() };
-    assert!(refused(&elsewhere).contains("set --wal-dir to that; etcdutl snapshot salvage"));
+    assert!(
+        conversion_error(&elsewhere).contains("set --wal-dir to that; etcdutl snapshot salvage")
+    );
 }
 
 /// `wal_dir` locates the source's log. After the conversion, the log is inside the data directory.

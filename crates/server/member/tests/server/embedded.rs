@@ -28,17 +28,17 @@ async fn an_embedded_client_needs_a_token_like_any_other() {
     client.user_grant_role("root", "root").await.expect("both exist");
     client.auth_enable().await.expect("root exists");
 
-    let refused = client.put(Put::new("a", "2")).await.expect_err("it has no token");
-    assert_eq!(refused.reason(), Reason::UserEmpty);
-    let refused = client.get(Get::new("a")).await.expect_err("it has no token");
-    assert_eq!(refused.reason(), Reason::UserEmpty);
+    let error = client.put(Put::new("a", "2")).await.expect_err("it has no token");
+    assert_eq!(error.reason(), Reason::UserEmpty);
+    let error = client.get(Get::new("a")).await.expect_err("it has no token");
+    assert_eq!(error.reason(), Reason::UserEmpty);
 
     // Compactions are authorized only by the API layer's per-RPC checks, not by the state machine,
     // so test them separately.
     let (mut caller, compaction) =
         (Caller::default(), CompactionRequest { revision: 2, physical: false });
-    let refused = services.kv.compact(&caller, compaction).await.expect_err("it has no token");
-    assert_eq!(Reason::of(refused.message()), Reason::UserEmpty);
+    let error = services.kv.compact(&caller, compaction).await.expect_err("it has no token");
+    assert_eq!(Reason::of(error.message()), Reason::UserEmpty);
     let login = AuthenticateRequest { name: "root".into(), password: "secret".into() };
     let login = services.auth.authenticate(&caller, login).await.expect("the password is right");
     caller.token = Some(login.token.into());
@@ -54,8 +54,8 @@ async fn a_transaction_nested_too_deeply_to_decode_is_rejected() {
         let request = Some(Request::RequestTxn(inner));
         TxnRequest { success: vec![RequestOp { request }], ..TxnRequest::default() }
     });
-    let refused = member.services().kv.txn(&Caller::default(), nested).await;
-    let refused = refused.expect_err("it is nested too deep");
-    assert_eq!(Reason::of(refused.message()), Reason::TooManyOperations);
+    let error = member.services().kv.txn(&Caller::default(), nested).await;
+    let error = error.expect_err("it is nested too deep");
+    assert_eq!(Reason::of(error.message()), Reason::TooManyOperations);
     stop(member).await;
 }

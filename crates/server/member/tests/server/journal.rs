@@ -23,11 +23,12 @@ impl JournalPart for InMemoryJournal {
 async fn start(
     node: &TestNode,
     journal: &Arc<InMemoryJournal>,
-    more: &[&str],
+    extra_flags: &[&str],
 ) -> Result<Member, Error> {
     let flags = ["--consensus=journal", "--journal=own://", "--journal-cluster=a"];
     let assembly = Assembly::usual().with_journal("own", Arc::<InMemoryJournal>::clone(journal));
-    within("the member", assembly.start(node.solo_config(&[&flags[..], more].concat()))).await
+    within("the member", assembly.start(node.solo_config(&[&flags[..], extra_flags].concat())))
+        .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -52,8 +53,8 @@ async fn a_restarted_member_has_its_keys_and_a_new_id_even_after_a_wipe() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_with_data_does_not_create_its_cluster_again() {
     let (node, empty) = (TestNode::new("one"), Arc::default());
-    let refused = start(&node, &empty, &["--initial-cluster-state=existing"]).await.err();
-    assert!(refused.is_some_and(|error| error.to_string().contains("does not create it")));
+    let failure = start(&node, &empty, &["--initial-cluster-state=existing"]).await.err();
+    assert!(failure.is_some_and(|error| error.to_string().contains("does not create it")));
     stop(start(&node, &Arc::default(), &[]).await.expect("it creates the cluster")).await;
     let text = start(&node, &empty, &[]).await.err().expect("the cluster is missing").to_string();
     assert!(text.contains("the journal has lost the cluster"), "{text}");

@@ -42,8 +42,8 @@ async fn an_incomplete_etcd_data_directory_is_not_modified() {
     let snap = config.data_dir.join("member/snap");
     std::fs::create_dir_all(&snap).expect("it can be created");
     std::fs::write(snap.join("db"), "an etcd's").expect("it can be written");
-    let refused = Member::start(config.clone()).await.err().expect("the etcd data is incomplete");
-    assert!(matches!(refused, Error::DataDir(_)), "{refused}");
+    let error = Member::start(config.clone()).await.err().expect("the etcd data is incomplete");
+    assert!(matches!(error, Error::DataDir(_)), "{error}");
     assert_eq!(file_names(&config.data_dir.join("member")), ["snap"]);
 }
 
@@ -54,16 +54,16 @@ async fn a_rejected_first_start_creates_no_files() {
     let both = format!("{},{}", node.initial_cluster_entry(), other.initial_cluster_entry());
     let joining = node.config(&both, &["--initial-cluster-state=existing"]);
     let member = start(other.solo_config(&[])).await;
-    for (config, why) in
+    for (config, expected) in
         [(unlisted, "couldn't find local name"), (joining.clone(), "member count is unequal")]
     {
-        let refused = Member::start(config).await.err().expect("it is refused");
-        assert!(refused.to_string().contains(why), "{refused}");
-        assert_eq!(file_names(node.dir.path()), [""; 0], "{why}");
+        let error = Member::start(config).await.err().expect("it is refused");
+        assert!(error.to_string().contains(expected), "{error}");
+        assert_eq!(file_names(node.dir.path()), [""; 0], "{expected}");
     }
     stop(member).await;
-    let refused = Member::start(joining).await.err().expect("no member responds");
-    assert!(refused.to_string().contains("cannot fetch cluster info"), "{refused}");
+    let error = Member::start(joining).await.err().expect("no member responds");
+    assert!(error.to_string().contains("cannot fetch cluster info"), "{error}");
     assert_eq!(file_names(node.dir.path()), [""; 0]);
 }
 
@@ -80,13 +80,13 @@ async fn a_member_with_an_engine_but_no_raft_log_does_not_start() {
 
     let without_wal_dir = node.solo_config(&[]);
     let log = without_wal_dir.data_dir.join("member/wal");
-    let refused = Member::start(without_wal_dir).await.err().expect("its log is not there");
+    let error = Member::start(without_wal_dir).await.err().expect("its log is not there");
     let expected = format!(
         "the raft log in {} is missing, although this member has stored data up to index ",
         log.display()
     );
-    assert!(refused.to_string().starts_with(&expected), "{refused}");
-    assert!(!refused.to_string().contains("  "), "{refused}");
+    assert!(error.to_string().starts_with(&expected), "{error}");
+    assert!(!error.to_string().contains("  "), "{error}");
     assert!(!log.exists(), "the failed start must not create a log");
 
     let member = start(node.solo_config(&[&flag])).await;

@@ -163,7 +163,7 @@ async fn engine_syncs(node: &TestNode) -> f64 {
 async fn add_and_promote_learner(
     node: &TestNode,
     learner: &TestNode,
-    more: &[&str],
+    extra_flags: &[&str],
 ) -> (Member, String) {
     let mut cluster = ClusterClient::new(node.connect().await);
     let add = MemberAddRequest { peer_urls: vec![learner.peer_url.clone()], is_learner: true };
@@ -176,10 +176,11 @@ async fn add_and_promote_learner(
     while engine_syncs(node).await < before + 2.0 {
         put(node, "filler", "to be sent as a snapshot").await;
     }
-    let listing = format!("{},{}", node.initial_cluster_entry(), learner.initial_cluster_entry());
+    let initial_cluster =
+        format!("{},{}", node.initial_cluster_entry(), learner.initial_cluster_entry());
     let mut flags = vec!["--initial-cluster-state=existing"];
-    flags.extend(more);
-    let member = start(learner.config(&listing, &flags)).await;
+    flags.extend(extra_flags);
+    let member = start(learner.config(&initial_cluster, &flags)).await;
     let exposition = http_get(&learner.client_url, "/metrics").await;
     // The promotion succeeds soon, because the learner has received the snapshot.
     while cluster.member_promote(MemberPromoteRequest { id }).await.is_err() {}
@@ -254,6 +255,6 @@ fn find_mismatch(line: &str, scrapes: &[BTreeMap<String, MetricFamily>]) -> Opti
     if family.bounds != parse_bounds(buckets) {
         return Some(format!("{name} has the bounds {:?}", family.bounds));
     }
-    let is_used = found.iter().any(|family| family.sum != 0.0);
-    (mark == "+" && !is_used).then(|| format!("{name} is zero"))
+    let is_nonzero = found.iter().any(|family| family.sum != 0.0);
+    (mark == "+" && !is_nonzero).then(|| format!("{name} is zero"))
 }

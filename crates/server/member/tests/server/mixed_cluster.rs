@@ -15,8 +15,9 @@ async fn spawn_fake_etcd(node: &TestNode, minor: u16) -> String {
     let etcd = TestNode::new("etcd");
     let address = etcd.peer_url.strip_prefix("http://").expect("the URL uses plain HTTP");
     let listener = TcpListener::bind(address).await.expect("the port is free");
-    let (own, other) = (&etcd.peer_url, &node.peer_url);
-    let members = format!(r#"[{{"id":1,"peerURLs":["{own}"]}},{{"id":2,"peerURLs":["{other}"]}}]"#);
+    let (etcd_url, member_url) = (&etcd.peer_url, &node.peer_url);
+    let members =
+        format!(r#"[{{"id":1,"peerURLs":["{etcd_url}"]}},{{"id":2,"peerURLs":["{member_url}"]}}]"#);
     let version = format!(r#"{{"etcdserver":"3.{minor}.9","etcdcluster":"3.{minor}.0"}}"#);
     let probing = r#"{"OK":true,"Now":"2026-01-01T00:00:00Z"}"#.to_owned();
     let endpoints = [("/members", members), ("/version", version), ("/raft/probing", probing)];
@@ -39,7 +40,7 @@ async fn serve_connection(
         if let Some(rest) = line.strip_prefix("GET ") {
             path = rest.split(' ').next().unwrap_or_default().to_owned();
         } else if line.is_empty() {
-            let endpoint = endpoints.iter().find(|(known, _)| *known == path);
+            let endpoint = endpoints.iter().find(|(endpoint_path, _)| *endpoint_path == path);
             let found = endpoint.map(|(_, body)| ("200 OK", body.as_str()));
             let (status, body) = found.unwrap_or(("404 Not Found", ""));
             let head = format!("HTTP/1.1 {status}\r\nX-Etcd-Cluster-ID: c1\r\n");
@@ -59,9 +60,9 @@ async fn joining_an_unsupported_etcd_fails_with_its_version_and_creates_no_files
     let node = TestNode::new("one");
     let flags = ["--initial-cluster-state=existing", LONG_TIMEOUT];
     let config = node.config(&spawn_fake_etcd(&node, 3).await, &flags);
-    let refused = within("the failed start", Member::start(config)).await.err();
-    let refused = refused.expect("it is refused").to_string();
-    assert!(refused.contains("runs etcd 3.3.9: etcdd can run only beside"), "{refused}");
+    let error = within("the failed start", Member::start(config)).await.err();
+    let error = error.expect("it is refused").to_string();
+    assert!(error.contains("runs etcd 3.3.9: etcdd can run only beside"), "{error}");
     assert_eq!(file_names(node.dir.path()), [""; 0]);
 }
 

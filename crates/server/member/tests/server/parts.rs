@@ -34,9 +34,9 @@ fn transport_name(choice: &str) -> &str {
 }
 
 async fn start_error(config: Config) -> String {
-    let refused = Member::start(config).await.err().expect("it does not start");
-    assert!(matches!(refused, Error::DataDir(_) | Error::Config(_)), "{refused}");
-    refused.to_string()
+    let start_failure = Member::start(config).await.err().expect("it does not start");
+    assert!(matches!(start_failure, Error::DataDir(_) | Error::Config(_)), "{start_failure}");
+    start_failure.to_string()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -118,7 +118,7 @@ async fn check_metrics(node: &TestNode, choice: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn in_memory_components_lose_their_data_and_cannot_restart_with_a_durable_one() {
+async fn in_memory_components_lose_data_and_prevent_a_restart_if_paired_with_durable_ones() {
     let both = ["--raft-log=memory", "--backend=memory"];
     let node = TestNode::new("one");
     for _ in 0..2 {
@@ -127,7 +127,7 @@ async fn in_memory_components_lose_their_data_and_cannot_restart_with_a_durable_
         put(&node, "a", "1").await;
         stop(member).await;
     }
-    for (flag, why) in [
+    for (flag, expected) in [
         ("--backend=memory", "of the backend is missing"),
         ("--raft-log=memory", "add it again with an empty data directory"),
     ] {
@@ -136,7 +136,7 @@ async fn in_memory_components_lose_their_data_and_cannot_restart_with_a_durable_
         put(&node, "a", "1").await;
         stop(member).await;
         let error = start_error(node.solo_config(&[flag])).await;
-        assert!(error.contains(why), "{error}");
+        assert!(error.contains(expected), "{error}");
     }
 }
 
@@ -196,9 +196,9 @@ async fn a_member_of_a_larger_cluster_cannot_restart_as_solo() {
     stop_all(members).await;
     // The log contains the membership, so the single-member `--initial-cluster` has no effect.
     let config = nodes[0].solo_config(&["--consensus=solo"]);
-    let refused = Member::start(config).await.err().expect("it does not start");
+    let start_failure = Member::start(config).await.err().expect("it does not start");
     assert_eq!(
-        refused.to_string(),
+        start_failure.to_string(),
         "the cluster has 2 members, but the chosen consensus supports at most 1"
     );
 }

@@ -9,12 +9,12 @@ use transport::Sink;
 
 use crate::test_node::{TestNode, add_voter, get, put, start, stop, within};
 
-fn config_error(peer_url: &str, more: &[&str]) -> String {
+fn config_error(peer_url: &str, extra_flags: &[&str]) -> String {
     let listen = format!("--listen-peer-urls={peer_url}");
     let advertise = format!("--initial-advertise-peer-urls={peer_url}");
     let cluster = format!("--initial-cluster=default={peer_url}");
     let flags = [listen.as_str(), &advertise, &cluster];
-    let config = Config::from_flags(flags.into_iter().chain(more.iter().copied()));
+    let config = Config::from_flags(flags.into_iter().chain(extra_flags.iter().copied()));
     match config {
         Err(error) => error.to_string(),
         Ok(config) => Parts::compiled_in().check(&config).expect_err("it is refused").to_string(),
@@ -28,9 +28,9 @@ async fn a_member_joins_and_restarts_over_quic() {
         (TestNode::with_transport("a", "quic"), TestNode::with_transport("b", "quic"));
     let first_member = start(first.solo_config(&[])).await;
     put(&first, "a", "1").await;
-    let refused = add_voter(&first, "http://127.0.0.1:1").await;
+    let error = add_voter(&first, "http://127.0.0.1:1").await;
     assert_eq!(
-        refused.expect_err("the transport does not support the URL").message(),
+        error.expect_err("the transport does not support the URL").message(),
         "etcdserver: given member URLs are invalid (http://127.0.0.1:1: this cluster needs peer \
          URLs with quic://)"
     );
@@ -65,18 +65,18 @@ impl TransportPart for UnbindableTransport {
 async fn a_member_that_cannot_listen_for_peers_does_not_start() {
     let node = TestNode::with_transport("a", "quic");
     let address = node.peer_url.trim_start_matches("quic://");
-    let taken = UdpSocket::bind(address).expect("the address is free");
+    let occupying_socket = UdpSocket::bind(address).expect("the address is free");
     let starting = Member::start(node.solo_config(&[]));
-    let refused = within("the failure", starting).await.err().expect("it does not start");
-    let why = format!("listen udp {address}: bind: address already in use");
-    assert_eq!(refused.to_string(), why);
-    drop(taken);
+    let error = within("the failure", starting).await.err().expect("it does not start");
+    let message = format!("listen udp {address}: bind: address already in use");
+    assert_eq!(error.to_string(), message);
+    drop(occupying_socket);
     // A member also does not start if its transport fails for any other reason.
     let mut parts = Parts::compiled_in();
     parts.transports.offer("quic", Arc::new(UnbindableTransport));
     let starting = Assembly::of(parts).start(node.solo_config(&[]));
-    let refused = within("the failure", starting).await.err().expect("it does not start");
-    assert_eq!(refused.to_string(), "listen udp somewhere: the address cannot be used");
+    let error = within("the failure", starting).await.err().expect("it does not start");
+    assert_eq!(error.to_string(), "listen udp somewhere: the address cannot be used");
     // A failed start releases all of its addresses.
     let member = start(node.solo_config(&[])).await;
     put(&node, "a", "1").await;
@@ -103,8 +103,8 @@ async fn the_local_addr_feature_gate_dials_from_the_advertised_address() {
         let mut parts = Parts::compiled_in();
         parts.transports.offer("grpc", Arc::new(AddressReportingTransport));
         let config = node.config(&format!("a={advertised}"), &flags);
-        let refused = within("the failure", Assembly::of(parts).start(config)).await.err();
-        assert_eq!(refused.expect("it does not start").to_string(), expected);
+        let error = within("the failure", Assembly::of(parts).start(config)).await.err();
+        assert_eq!(error.expect("it does not start").to_string(), expected);
     }
 }
 
@@ -126,14 +126,17 @@ fn conflicting_transport_settings_are_rejected_with_the_reason() {
         "peer URLs quic://127.0.0.1:2380 and http://127.0.0.2:2380 need different transports: use \
          one scheme for all"
     );
-    let why = config_error(quic, &["--peer-client-cert-auth"]);
-    assert!(why.ends_with("members with quic:// URLs use self-signed certificates"), "{why}");
+    let message = config_error(quic, &["--peer-client-cert-auth"]);
+    assert!(
+        message.ends_with("members with quic:// URLs use self-signed certificates"),
+        "{message}"
+    );
     assert_eq!(
         config_error(quic, &["--tls-max-version=TLS1.2"]),
         "quic:// peer URLs need TLS 1.3, but --tls-max-version excludes it"
     );
     let clients =
         ["--listen-client-urls=quic://127.0.0.1:2379", "--advertise-client-urls=http://a:1"];
-    let why = config_error(quic, &clients);
-    assert!(why.starts_with("URL quic://127.0.0.1:2379: its scheme"), "{why}");
+    let message = config_error(quic, &clients);
+    assert!(message.starts_with("URL quic://127.0.0.1:2379: its scheme"), "{message}");
 }

@@ -10,9 +10,9 @@ use crate::test_node::{TestNode, get, initial_cluster, put, start_together, stop
 /// time. This test kills a leader of each kind, and restarts it with the other implementation.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_of_raft_and_raftrs_members_loses_no_write_on_leader_failure() {
-    let [ours, theirs] = ["--consensus=raft", "--consensus=raftrs"];
+    let [raft, raftrs] = ["--consensus=raft", "--consensus=raftrs"];
     let nodes = ["a", "b", "c"].map(TestNode::new);
-    let mut choices = [ours, theirs, ours];
+    let mut choices = [raft, raftrs, raft];
     let configs = [0, 1, 2].map(|nth| nodes[nth].config(&initial_cluster(&nodes), &[choices[nth]]));
     let mut members: Vec<_> = start_together(configs).await.into_iter().map(Some).collect();
     let mut keys = Vec::new();
@@ -21,7 +21,7 @@ async fn a_cluster_of_raft_and_raftrs_members_loses_no_write_on_leader_failure()
         put(&nodes[leader], before, "v").await;
         drop(members[leader].take());
         put(&nodes[(leader + 1) % 3], after, "v").await;
-        choices[leader] = if choices[leader] == ours { theirs } else { ours };
+        choices[leader] = if choices[leader] == raft { raftrs } else { raft };
         let config = || nodes[leader].config(&initial_cluster(&nodes), &[choices[leader]]);
         members[leader] = Some(within("the restart", start_when_released(&config)).await);
         keys.extend([before, after]);

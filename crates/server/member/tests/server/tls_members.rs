@@ -56,13 +56,13 @@ impl TestPki {
         )
     }
 
-    fn config(&self, node: &TestNode, cluster: &str, more: &[&str]) -> Config {
+    fn config(&self, node: &TestNode, cluster: &str, extra_flags: &[&str]) -> Config {
         let tls = member_tls_flags(self.files.path(), &node.name);
         let mut flags: Vec<&str> = tls.iter().map(String::as_str).collect();
         // The strict check would reject membership changes until all members had been connected for
         // a while.
         flags.push("--strict-reconfig-check=false");
-        flags.extend(more);
+        flags.extend(extra_flags);
         node.config(cluster, &flags)
     }
 }
@@ -142,10 +142,10 @@ async fn auto_tls_generates_self_signed_certificates() {
 async fn missing_certificate_files_prevent_startup() {
     let pki = TestPki::new();
     let node = TestNode::with_tls("a", pki.client());
-    let refused = Member::start(pki.config(&node, &node.initial_cluster_entry(), &[])).await;
-    let refused = refused.err().expect("the files are missing");
+    let error = Member::start(pki.config(&node, &node.initial_cluster_entry(), &[])).await;
+    let error = error.err().expect("the files are missing");
     let path = pki.path("a.pem").display().to_string();
-    assert_eq!(refused.to_string(), format!("open {path}: no such file or directory"));
-    assert!(matches!(refused, Error::Tls(_)), "{refused:?}");
+    assert_eq!(error.to_string(), format!("open {path}: no such file or directory"));
+    assert!(matches!(error, Error::Tls(_)), "{error:?}");
     assert_eq!(file_names(node.dir.path()), [""; 0]);
 }

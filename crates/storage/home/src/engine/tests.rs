@@ -28,8 +28,8 @@ struct FaultInjector {
 impl ContentStore for MemoryContentStore {
     type Options = FaultInjector;
 
-    const KIND: HomeKind =
-        HomeKind { owner: "tests", format: 1, marker: "engine", content: "memory" };
+    const KIND: StorageDirKind =
+        StorageDirKind { owner: "tests", format: 1, marker: "engine", content: "memory" };
 
     fn create(
         dir: ContentDir,

@@ -55,9 +55,9 @@ pub fn reported_corrupt_file(open: OpenEngineFn<'_>, directory: &Path) -> PathBu
     }
 }
 
-struct Empty;
+struct EmptyRecords;
 
-impl Records for Empty {
+impl Records for EmptyRecords {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
         Ok(None)
     }
@@ -69,11 +69,11 @@ fn count_content_dirs(directory: &Path) -> usize {
 }
 
 /// Tests that a replaced database stays on disk while views read it, and is deleted afterwards.
-pub fn a_replaced_content_stays_for_its_views_and_goes_with_them(open: OpenEngineFn<'_>) {
+pub fn a_replaced_database_is_deleted_after_its_last_view(open: OpenEngineFn<'_>) {
     let (_temp_dir, directory) = populated_directory(open);
     let engine = open(&directory).expect("the engine opens");
     let view = engine.view();
-    engine.replace(&mut Empty).expect("the replacement succeeds");
+    engine.replace(&mut EmptyRecords).expect("the replacement succeeds");
     assert_eq!(count_content_dirs(&directory), 2);
     assert!(view.get(TABLE, &7_u32.to_be_bytes()).expect("the read succeeds").is_some());
     drop(view);
@@ -83,7 +83,7 @@ pub fn a_replaced_content_stays_for_its_views_and_goes_with_them(open: OpenEngin
 }
 
 /// Tests that a view keeps the files locked. Otherwise, two engines could write to the same file.
-pub fn a_view_keeps_the_lock_of_its_files(open: OpenEngineFn<'_>) {
+pub fn a_view_keeps_the_files_locked(open: OpenEngineFn<'_>) {
     let (_temp_dir, directory) = populated_directory(open);
     let engine = open(&directory).expect("the engine opens");
     let view = engine.view();

@@ -30,24 +30,24 @@ pub fn crash(directory: &Path, shut_down: impl FnOnce()) {
 /// Returns all files and directories under a directory, sorted by path, with the content of each
 /// file. Fails if one of them is deleted concurrently.
 fn files(directory: &Path) -> io::Result<Vec<(PathBuf, Option<Vec<u8>>)>> {
-    let mut found = Vec::new();
+    let mut entries = Vec::new();
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         if path.is_dir() {
-            found.extend(files(&path)?);
-            found.push((path, None));
+            entries.extend(files(&path)?);
+            entries.push((path, None));
         } else {
             let content = fs::read(&path)?;
-            found.push((path, Some(content)));
+            entries.push((path, Some(content)));
         }
     }
-    found.sort();
-    Ok(found)
+    entries.sort();
+    Ok(entries)
 }
 
 /// Writes a file, and leaves its trailing zeros sparse.
 fn write(path: &Path, content: &[u8]) -> io::Result<()> {
-    let shut_down = content.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-    fs::write(path, &content[..shut_down])?;
+    let data_len = content.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    fs::write(path, &content[..data_len])?;
     File::options().write(true).open(path)?.set_len(content.len() as u64)
 }

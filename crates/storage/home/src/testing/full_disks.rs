@@ -106,7 +106,7 @@ pub fn assert_records_exist(engine: &dyn Backend, count: u32) {
 
 /// Tests that the engine accepts no more writes after one has run out of space, because the state
 /// of its files is unknown.
-pub fn a_write_without_room_ends_the_engine(disk: &TmpfsDisk, open: OpenEngineFn<'_>) {
+pub fn a_write_to_a_full_disk_stops_the_engine(disk: &TmpfsDisk, open: OpenEngineFn<'_>) {
     let engine = disk.open(open);
     put(&*engine, 0..1000);
     engine.sync().expect("the disk has space");
@@ -125,7 +125,7 @@ pub fn a_write_without_room_ends_the_engine(disk: &TmpfsDisk, open: OpenEngineFn
 }
 
 /// Tests that a replacement that runs out of space leaves the old data unchanged.
-pub fn a_replacement_without_room_leaves_the_old_content(disk: &TmpfsDisk, open: OpenEngineFn<'_>) {
+pub fn a_replacement_on_a_full_disk_keeps_the_old_data(disk: &TmpfsDisk, open: OpenEngineFn<'_>) {
     let engine = disk.open(open);
     put(&*engine, 0..STORED_RECORDS);
     engine.sync().expect("the disk has space");
@@ -143,7 +143,7 @@ pub fn a_replacement_without_room_leaves_the_old_content(disk: &TmpfsDisk, open:
 
 /// Tests that a defragmentation without space for the live records changes nothing, and that a
 /// later one succeeds.
-pub fn a_defragmentation_without_room_changes_nothing(disk: &TmpfsDisk, open: OpenEngineFn<'_>) {
+pub fn a_defragmentation_on_a_full_disk_changes_nothing(disk: &TmpfsDisk, open: OpenEngineFn<'_>) {
     let engine = disk.open(open);
     put(&*engine, 0..STORED_RECORDS + 1);
     engine.sync().expect("the disk has space");

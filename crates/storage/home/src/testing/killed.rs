@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use super::OpenEngineFn;
 
-const COUNT: Table = Table { id: 1, name: "count" };
+const COUNTERS: Table = Table { id: 1, name: "count" };
 const HISTORY: Table = Table { id: 2, name: "traces" };
 
 /// The environment variable that passes the engine's directory to the child process.
@@ -35,24 +35,24 @@ fn open_after_crash(open: OpenEngineFn<'_>, directory: &Path) -> Box<dyn Backend
 }
 
 fn read_number(view: &dyn View, key: &'static str) -> u32 {
-    let found = view.get(COUNT, key.as_bytes()).expect("the read succeeds");
+    let found = view.get(COUNTERS, key.as_bytes()).expect("the read succeeds");
     found.map_or(0, |bytes| u32::from_be_bytes((*bytes).try_into().expect("four bytes")))
 }
 
 fn put_number(batch: &mut Batch, key: &'static str, number: u32) {
-    batch.put(COUNT, key, number.to_be_bytes().to_vec());
+    batch.put(COUNTERS, key, number.to_be_bytes().to_vec());
 }
 
 fn read_history(view: &dyn View) -> Vec<(u32, Bytes)> {
-    let mut found = Vec::new();
+    let mut records = Vec::new();
     let all = (Bound::Unbounded, Bound::Unbounded);
     view.scan(HISTORY, all, Direction::Ascending, Projection::Records, &mut |key, value| {
         let key = u32::from_be_bytes(key.try_into().expect("four bytes"));
-        found.push((key, Bytes::copy_from_slice(value)));
+        records.push((key, Bytes::copy_from_slice(value)));
         Step::Next
     })
     .expect("the read succeeds");
-    found
+    records
 }
 
 /// Runs a test of this binary as a child process, and kills it after it has reported `lines` syncs.
@@ -92,8 +92,8 @@ fn write_forever(engine: &dyn Backend) -> ! {
             put_number(&mut batch, "count", number);
             batch.put(HISTORY, number.to_be_bytes().to_vec(), value(number));
             // Records that are repeatedly overwritten and deleted keep the compactions busy.
-            batch.put(COUNT, format!("hot {}", number % 50), value(number));
-            batch.delete_range(COUNT, "hot 2", Some(Bytes::from("hot 3")));
+            batch.put(COUNTERS, format!("hot {}", number % 50), value(number));
+            batch.delete_range(COUNTERS, "hot 2", Some(Bytes::from("hot 3")));
             engine.write(batch).expect("the write succeeds");
         }
         engine.sync().expect("the sync succeeds");
@@ -102,7 +102,7 @@ fn write_forever(engine: &dyn Backend) -> ! {
 }
 
 /// Tests that a killed process leaves a prefix of its batches that includes all synced ones.
-pub fn a_killed_process_leaves_a_prefix(test: &str, open: OpenEngineFn<'_>) {
+pub fn a_killed_process_keeps_all_synced_batches(test: &str, open: OpenEngineFn<'_>) {
     if let Some(engine) = child_engine(open) {
         write_forever(&*engine);
     }
@@ -140,20 +140,20 @@ fn kill_and_check_prefix(test: &str, kills: usize, open: OpenEngineFn<'_>) {
 
 /// The record source for one call to `replace`. The first field is the generation, which counts the
 /// replacements. The second is the number of records returned so far.
-struct Replacement(u32, u32);
+struct ReplacementRecords(u32, u32);
 
-impl Records for Replacement {
+impl Records for ReplacementRecords {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
-        let Self(content, at) = self;
-        *at += 1;
-        Ok(match *at {
+        let Self(generation, position) = self;
+        *position += 1;
+        Ok(match *position {
             1 => {
-                let number = Bytes::copy_from_slice(&content.to_be_bytes());
-                Some((COUNT, Bytes::from("content"), number))
+                let number = Bytes::copy_from_slice(&generation.to_be_bytes());
+                Some((COUNTERS, Bytes::from("content"), number))
             }
-            at if at <= REPLACEMENT_RECORDS + 1 => {
-                let key = Bytes::copy_from_slice(&(at - 1).to_be_bytes());
-                Some((HISTORY, key, value(*content)))
+            position if position <= REPLACEMENT_RECORDS + 1 => {
+                let key = Bytes::copy_from_slice(&(position - 1).to_be_bytes());
+                Some((HISTORY, key, value(*generation)))
             }
             _ => None,
         })
@@ -162,37 +162,41 @@ impl Records for Replacement {
 
 /// Replaces all data in a loop, and writes a batch after each replacement.
 fn replace_forever(engine: &dyn Backend) -> ! {
-    let mut content = read_number(&*engine.view(), "content");
+    let mut generation = read_number(&*engine.view(), "content");
     loop {
-        content += 1;
-        engine.replace(&mut Replacement(content, 0)).expect("the replacement succeeds");
-        println!("\nsynced {content}");
+        generation += 1;
+        engine.replace(&mut ReplacementRecords(generation, 0)).expect("the replacement succeeds");
+        println!("\nsynced {generation}");
         let mut batch = Batch::new();
-        put_number(&mut batch, "added", content);
+        put_number(&mut batch, "added", generation);
         engine.write(batch).expect("the write succeeds");
     }
 }
 
 /// Tests that a process killed during a replacement leaves either the old or the new data.
-pub fn a_killed_process_leaves_the_old_content_or_the_new(test: &str, open: OpenEngineFn<'_>) {
+pub fn a_killed_replacement_leaves_the_old_or_the_new_data(test: &str, open: OpenEngineFn<'_>) {
     if let Some(engine) = child_engine(open) {
         replace_forever(&*engine);
     }
     let temp_dir = tempfile::tempdir().expect("a temp directory is created");
     let directory = temp_dir.path().join("engine");
     for round in 1..=12 {
-        let replaced = kill_after(round, test, &directory);
+        let durable_generation = kill_after(round, test, &directory);
         let engine = open_after_crash(open, &directory);
         let view = engine.view();
-        let content = read_number(&*view, "content");
-        assert!(content >= replaced, "generation {replaced} was durable, but found {content}");
+        let generation = read_number(&*view, "content");
+        assert!(
+            generation >= durable_generation,
+            "generation {durable_generation} was durable, but found {generation}"
+        );
         let expected: Vec<_> =
-            (1..=REPLACEMENT_RECORDS).map(|number| (number, value(content))).collect();
-        assert!(read_history(&*view) == expected, "generation {content} is incomplete");
+            (1..=REPLACEMENT_RECORDS).map(|number| (number, value(generation))).collect();
+        assert!(read_history(&*view) == expected, "generation {generation} is incomplete");
         let added = read_number(&*view, "added");
-        assert!(added == 0 || added == content, "found a batch from generation {added}");
-        let contents = std::fs::read_dir(&directory).expect("the test directory is accessible");
-        let contents = contents.filter_map(Result::ok).filter(|entry| entry.path().is_dir());
-        assert_eq!(contents.count(), 1, "incomplete databases are removed");
+        assert!(added == 0 || added == generation, "found a batch from generation {added}");
+        let content_dirs = std::fs::read_dir(&directory).expect("the test directory is accessible");
+        let content_dirs =
+            content_dirs.filter_map(Result::ok).filter(|entry| entry.path().is_dir());
+        assert_eq!(content_dirs.count(), 1, "incomplete databases are removed");
     }
 }

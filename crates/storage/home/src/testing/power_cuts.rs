@@ -28,14 +28,14 @@ type ModelState = BTreeMap<Bytes, Bytes>;
 pub struct EngineHistory {
     states: Vec<ModelState>,
     /// For each acknowledged engine sync: the disk's sync count, and the index into `states`.
-    acknowledged: Vec<(u64, usize)>,
+    acknowledged_syncs: Vec<(u64, usize)>,
 }
 
 impl EngineHistory {
     /// Creates an engine, and makes it write, sync, compact, defragment and replace its data.
     /// `disk_syncs` returns the number of syncs that the disk has completed.
     pub fn record(open: OpenEngineFn<'_>, directory: &Path, disk_syncs: &dyn Fn() -> u64) -> Self {
-        let mut this = Self { states: vec![ModelState::new()], acknowledged: vec![(0, 0)] };
+        let mut this = Self { states: vec![ModelState::new()], acknowledged_syncs: vec![(0, 0)] };
         let engine = open(directory).expect("the engine is created");
         for batches in
             [SMALL_ROUND_BATCHES, SMALL_ROUND_BATCHES, LARGE_ROUND_BATCHES, SMALL_ROUND_BATCHES]
@@ -46,8 +46,8 @@ impl EngineHistory {
         this.write_and_sync(&*engine, SMALL_ROUND_BATCHES, disk_syncs);
         let replacement: ModelState =
             (0..KEYS / 8).map(|number| (key(number), incompressible_value(number))).collect();
-        engine.replace(&mut Replacement(replacement.clone())).expect("the disk has space");
-        this.acknowledged.push((disk_syncs(), this.states.len()));
+        engine.replace(&mut ModelRecords(replacement.clone())).expect("the disk has space");
+        this.acknowledged_syncs.push((disk_syncs(), this.states.len()));
         this.states.push(replacement);
         this.write_and_sync(&*engine, SMALL_ROUND_BATCHES, disk_syncs);
         this
@@ -68,16 +68,17 @@ impl EngineHistory {
         crash: &dyn Fn(Box<dyn Backend>),
     ) -> Result<(), Fault> {
         let engine = open(directory)?;
-        let mut found = read(&*engine);
-        let position = self.states.iter().rposition(|state| *state == found);
+        let mut engine_state = read(&*engine);
+        let position = self.states.iter().rposition(|state| *state == engine_state);
         let position = position.expect("the data matches the state after some batch");
-        let acknowledged = self.acknowledged.iter().rfind(|(syncs, _)| *syncs <= disk_syncs);
-        let (_, synced) = acknowledged.expect("the initial state needs no sync");
+        let acknowledged_syncs =
+            self.acknowledged_syncs.iter().rfind(|(syncs, _)| *syncs <= disk_syncs);
+        let (_, synced) = acknowledged_syncs.expect("the initial state needs no sync");
         assert!(position >= *synced, "{synced} batches were synced, but only {position} remain");
-        write(&*engine, &mut found, self.states.len() as u64);
+        write(&*engine, &mut engine_state, self.states.len() as u64);
         engine.sync().expect("the sync succeeds");
         crash(engine);
-        assert!(read(&*open(directory)?) == found, "the second power cut changed the data");
+        assert!(read(&*open(directory)?) == engine_state, "the second power cut changed the data");
         Ok(())
     }
 
@@ -86,14 +87,14 @@ impl EngineHistory {
             // Sync the first two batches separately, to cover incremental syncs too.
             if (1..=2).contains(&number) {
                 engine.sync_incrementally().expect("the sync succeeds");
-                self.acknowledged.push((disk_syncs(), self.states.len() - 1));
+                self.acknowledged_syncs.push((disk_syncs(), self.states.len() - 1));
             }
             let mut state = self.states.last().expect("there is an initial state").clone();
             write(engine, &mut state, self.states.len() as u64);
             self.states.push(state);
         }
         engine.sync().expect("the sync succeeds");
-        self.acknowledged.push((disk_syncs(), self.states.len() - 1));
+        self.acknowledged_syncs.push((disk_syncs(), self.states.len() - 1));
     }
 }
 
@@ -123,20 +124,25 @@ fn write(engine: &dyn Backend, state: &mut ModelState, number: u64) {
 }
 
 fn read(engine: &dyn Backend) -> ModelState {
-    let (mut found, all) = (ModelState::new(), (Bound::Unbounded, Bound::Unbounded));
-    let mut keep = |key: &[u8], value: &[u8]| {
-        found.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+    let (mut engine_state, all) = (ModelState::new(), (Bound::Unbounded, Bound::Unbounded));
+    let mut insert_record = |key: &[u8], value: &[u8]| {
+        engine_state.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
         Step::Next
     };
-    let scanned =
-        engine.view().scan(TABLE, all, Direction::Ascending, Projection::Records, &mut keep);
+    let scanned = engine.view().scan(
+        TABLE,
+        all,
+        Direction::Ascending,
+        Projection::Records,
+        &mut insert_record,
+    );
     scanned.expect("an engine that opens is readable");
-    found
+    engine_state
 }
 
-struct Replacement(ModelState);
+struct ModelRecords(ModelState);
 
-impl Records for Replacement {
+impl Records for ModelRecords {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
         Ok(self.0.pop_first().map(|(key, value)| (TABLE, key, value)))
     }

@@ -54,7 +54,7 @@ fn fewer_batches_than_were_synced_is_reported_as_corruption() {
         assert_eq!(watermark.check(temp_dir.path(), Some(&u64::to_be_bytes(last))), Ok(last));
     }
     for last in [Some(&u64::to_be_bytes(4)[..]), Some(&[9]), None] {
-        let checked = watermark.check(temp_dir.path(), last);
-        assert!(matches!(checked, Err(Fault::Corrupt { .. })), "{checked:?}");
+        let result = watermark.check(temp_dir.path(), last);
+        assert!(matches!(result, Err(Fault::Corrupt { .. })), "{result:?}");
     }
 }

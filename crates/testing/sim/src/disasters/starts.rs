@@ -145,7 +145,7 @@ impl DisasterRun<'_> {
                 Event::Inspected(DataDirKind::Etcdd(DataDirContents {
                     has_engine: has_data,
                     has_log: has_data,
-                    note: None,
+                    repair_marker: None,
                 }))
             }
             Effect::Open => Event::Opened(log_summary(at)),

@@ -727,8 +727,8 @@ impl MachineContext<MemberStop> for RunningMember {
             }
             // An in-memory engine has no files to merge. Clients name their user and need no token.
             MachineEffect::Compacted { .. }
-            | MachineEffect::MergeSoon
-            | MachineEffect::Tokens(_) => {}
+            | MachineEffect::MergeFilesSoon
+            | MachineEffect::UpdateTokens(_) => {}
         }
         Ok(())
     }

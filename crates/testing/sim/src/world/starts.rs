@@ -6,7 +6,7 @@ use lifecycle::bootstrap_check::{self, BootstrapCheck};
 use lifecycle::peer_versions::{ProbeOutcome, ProbedPeer};
 use lifecycle::{
     DataDirKind, Effect, Event, FailureCause, InitialCluster, Lifecycle, LogSummary, MemberView,
-    Membership, RepairNote, StartFlags, StopReason,
+    Membership, RepairMarker, StartFlags, StopReason,
 };
 use transport::{PeerProgram, Standing};
 use units::NodeId;
@@ -274,7 +274,7 @@ impl World {
         Some(Box::new(MemberView { has_leader, ..MemberView::of(member.identity(), &state) }))
     }
 
-    /// Stops a member that has detected that its log is outdated. Writes a repair note if its
+    /// Stops a member that has detected that its log is outdated. Writes a repair marker if its
     /// lifecycle state machine requests one.
     pub(super) fn stop_outdated(
         &mut self,
@@ -286,7 +286,7 @@ impl World {
         member.quarantine = None;
         let machine = member.lifecycle.as_mut().expect("the member runs");
         if machine.next(Event::Failed(FailureCause::Stopped(reason)))
-            == Effect::WriteNote(RepairNote::Outdated)
+            == Effect::WriteNote(RepairMarker::Outdated)
         {
             member.disk.mark_outdated();
         }

@@ -109,9 +109,9 @@ fn a_corrupted_message_is_rejected_or_becomes_a_frame_that_starts_with_its_type(
         let mut bytes = OLD_HEARTBEAT[..random.usize(1..=OLD_HEARTBEAT.len())].to_vec();
         let at = random.usize(..bytes.len());
         bytes[at] = random.u8(..);
-        let envelope = MessageHead::decode(bytes.as_slice());
+        let head = MessageHead::decode(bytes.as_slice());
         if let Ok((_, frame)) = decode(bytes.into()).and_then(to_frame) {
-            assert_eq!(frame[..3], [FRAME_VERSION, 0x08, envelope.unwrap().kind as u8]);
+            assert_eq!(frame[..3], [FRAME_VERSION, 0x08, head.unwrap().kind as u8]);
         }
     }
 }

@@ -50,19 +50,22 @@ impl FilteringSink {
     }
 
     /// Returns whether this transport serves members that have no route.
-    fn is_fallback(&self) -> bool {
+    fn serves_unrouted_peers(&self) -> bool {
         self.kind == TransportKind::Native || self.routes.is_mixed()
     }
 
     /// Returns whether this transport is the one that sends to the peer.
     fn is_selected(&self, id: NodeId) -> bool {
-        self.routes.get(id).map_or_else(|| self.is_fallback(), |to| to.route() == self.own_route())
+        self.routes.get(id).map_or_else(
+            || self.serves_unrouted_peers(),
+            |peer_route| peer_route.route() == self.own_route(),
+        )
     }
 
     /// Returns whether traffic from this peer may be delivered to the member. If the peer used an
     /// unexpected protocol, also triggers a new probe.
     fn accepts_from(&self, from: NodeId) -> bool {
-        let Some(peer) = self.routes.get(from) else { return self.is_fallback() };
+        let Some(peer) = self.routes.get(from) else { return self.serves_unrouted_peers() };
         let route = peer.route();
         if route == self.own_route() {
             return true;
@@ -153,7 +156,8 @@ impl Sink for FilteringSink {
     fn peer_down(&self, peer: NodeId) {
         // A native route is reset when its connection closes, so it is already `Unknown` when this
         // report arrives.
-        let route = self.routes.get(peer).map_or(RouteKind::Native, |to| to.route());
+        let route =
+            self.routes.get(peer).map_or(RouteKind::Native, |peer_route| peer_route.route());
         if self.kind == TransportKind::Native
             && matches!(route, RouteKind::Native | RouteKind::Unknown)
         {

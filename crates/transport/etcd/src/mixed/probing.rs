@@ -82,16 +82,16 @@ impl TransportPair {
         loop {
             let headers = self.etcd.probe_headers().unwrap_or_default();
             match self.prober.probe_with_headers(&route.peer.urls, &headers).await {
-                Ok(probed) => {
+                Ok(result) => {
                     last_error.clear();
-                    self.record_probe(&route, probed.server);
+                    self.record_probe(&route, result.server);
                 }
                 // A busy peer can miss a probe. Its open connection proves that it has not
                 // restarted.
                 Err(_) if self.is_connected(id) => {}
                 Err(error) => {
                     // The peer cannot be probed, but its own requests may identify it.
-                    match self.etcd.inbound_server_kind(id).await {
+                    match self.etcd.identify_from_inbound(id).await {
                         Some(server @ PeerProgram::Etcd(_)) => self.record_probe(&route, server),
                         // Require an inbound connection, because the etcdd peer may have exited
                         // since it sent its probe.
@@ -133,7 +133,7 @@ impl TransportPair {
         let id = route.peer.id;
         let (previous_route, previous_server) = route.record(server);
         log_change(id, previous_server, server);
-        if previous_route == RouteKind::of(server) {
+        if previous_route == RouteKind::for_implementation(server) {
             return;
         }
         self.publish_etcd_peers();
@@ -148,8 +148,8 @@ impl TransportPair {
 /// Logs a change of a peer's implementation. A peer that has always been a compatible etcdd is not
 /// logged.
 fn log_change(id: NodeId, previous: Option<PeerProgram>, server: PeerProgram) {
-    let route = RouteKind::of(server);
-    let is_same_route = previous.map_or(RouteKind::Native, RouteKind::of) == route;
+    let route = RouteKind::for_implementation(server);
+    let is_same_route = previous.map_or(RouteKind::Native, RouteKind::for_implementation) == route;
     if is_same_route && (route != RouteKind::Etcd || previous == Some(server)) {
         return;
     }

@@ -26,7 +26,7 @@ pub(super) enum RouteKind {
 
 impl RouteKind {
     /// Returns the route to a peer that runs this implementation.
-    pub(super) fn of(server: PeerProgram) -> Self {
+    pub(super) fn for_implementation(server: PeerProgram) -> Self {
         match server {
             PeerProgram::Etcd(_) => Self::Etcd,
             PeerProgram::Etcdd(status) if status.suits_open_cluster() => Self::Native,
@@ -53,13 +53,16 @@ impl PeerRoute {
         self.state.lock().0
     }
 
-    pub(super) fn server_kind(&self) -> Option<PeerProgram> {
+    pub(super) fn implementation(&self) -> Option<PeerProgram> {
         self.state.lock().1
     }
 
     /// Stores the result of a probe. Returns the previous route and implementation.
     pub(super) fn record(&self, server: PeerProgram) -> (RouteKind, Option<PeerProgram>) {
-        std::mem::replace(&mut *self.state.lock(), (RouteKind::of(server), Some(server)))
+        std::mem::replace(
+            &mut *self.state.lock(),
+            (RouteKind::for_implementation(server), Some(server)),
+        )
     }
 
     /// Resets a native route after a disconnection, because the peer may come back as an
@@ -101,6 +104,10 @@ impl RouteTable {
     /// Returns the peers that are reached with etcd's protocol.
     pub(super) fn etcd_peers(&self) -> Vec<NodeId> {
         let table = self.table.read();
-        table.values().filter(|peer| peer.route() == RouteKind::Etcd).map(|to| to.peer.id).collect()
+        table
+            .values()
+            .filter(|peer| peer.route() == RouteKind::Etcd)
+            .map(|route| route.peer.id)
+            .collect()
     }
 }

@@ -57,10 +57,11 @@ fn only_an_unknown_lease_is_reported_as_expired() {
 
 #[test]
 fn etcd_error_messages_map_to_request_errors() {
-    let behind = "etcdserver: can only promote a learner member which is in sync with leader\n";
+    let not_ready_text =
+        "etcdserver: can only promote a learner member which is in sync with leader\n";
     let (promote, hash) = (PeerRequest::Promote(7), PeerRequest::Hash(99));
     let cases: [(PeerRequest, u16, &str, RequestError); 5] = [
-        (promote, 412, behind, RequestError::LearnerNotReady),
+        (promote, 412, not_ready_text, RequestError::LearnerNotReady),
         (promote, 412, MEMBER_NOT_LEARNER, Refusal::MemberNotLearner.into()),
         (promote, 404, MEMBER_NOT_FOUND, Refusal::MemberNotFound.into()),
         (hash, 400, "mvcc: required revision is a future revision\n", Refusal::Future.into()),
@@ -76,10 +77,10 @@ fn etcd_error_messages_map_to_request_errors() {
 #[test]
 fn a_hash_response_without_a_revision_defaults_to_the_requested_one() {
     for (requested, revision) in [(4, 4), (0, 9)] {
-        let hashed = HashReport { hash: 1_084_519_789, revision, compacted: -1, newest: 9 };
+        let report = HashReport { hash: 1_084_519_789, revision, compacted: -1, newest: 9 };
         assert_eq!(
             decode(PeerRequest::Hash(requested), 200, OLD_HASH_BODY),
-            Some(PeerResponse::HashReport(hashed))
+            Some(PeerResponse::HashReport(report))
         );
     }
 }
@@ -106,8 +107,8 @@ fn corrupted_bodies_never_expire_a_lease_or_cause_a_panic() {
                 let response = decode(rpc, 200, &body);
                 assert_ne!(response, Some(PeerResponse::TimeToLive(LeaseTtlReply::default())));
             }
-            let requested = decode_lease_request(TIME_TO_LIVE_PATH, body.into());
-            assert!(matches!(requested, None | Some(PeerRequest::TimeToLive(_))));
+            let request = decode_lease_request(TIME_TO_LIVE_PATH, body.into());
+            assert!(matches!(request, None | Some(PeerRequest::TimeToLive(_))));
         }
     }
 }

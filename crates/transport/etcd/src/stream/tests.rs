@@ -67,11 +67,11 @@ fn decode_stream(
 fn both_streams_are_decoded_in_chunks_of_any_size() {
     for kind in StreamKind::ALL {
         let bytes = encode_stream(kind);
-        for chunk in 1..=bytes.len() {
+        for chunk_bytes in 1..=bytes.len() {
             assert_eq!(
-                decode_stream(kind, &bytes, chunk),
+                decode_stream(kind, &bytes, chunk_bytes),
                 Ok(messages()),
-                "{kind:?} in chunks of {chunk} bytes"
+                "{kind:?} in chunks of {chunk_bytes} bytes"
             );
         }
     }

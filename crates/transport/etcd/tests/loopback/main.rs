@@ -91,7 +91,7 @@ fn messages_rpcs_and_snapshots_arrive_with_and_without_tls() {
         send_until_delivered(&one, &two, Lane::Bulk, MessageType::MsgProp);
         assert_eq!(two.etcd.connected(NodeId(1)), None, "the frame was posted, not streamed");
 
-        let encode = |encode: PeerResponse| Ok(encode.into_wire());
+        let encode = |response: PeerResponse| Ok(response.into_wire());
         for (ticket, rpc, result) in [
             (1, PeerRequest::KeepAlive(60), encode(PeerResponse::Renewed(60))),
             (2, PeerRequest::KeepAlive(0), encode(PeerResponse::Renewed(0))),
@@ -219,7 +219,7 @@ fn status_403_is_only_reported_as_a_removal_if_its_text_says_so() {
 fn a_probe_distinguishes_etcd_from_old_and_current_etcdd() {
     let (runtime, temp_dir) = (runtime(), TempDir::new().unwrap());
     let prober = Prober::new(&Settings::default(), WAIT_MAX, None);
-    let probe = |urls: &[String]| runtime.block_on(prober.probe(urls)).map(|probed| probed.server);
+    let probe = |urls: &[String]| runtime.block_on(prober.probe(urls)).map(|result| result.server);
 
     let etcd =
         serve_endpoints(&runtime, version_endpoint().route("/raft/probing", get(|| async { "" })));
@@ -262,7 +262,7 @@ fn a_server_of_another_cluster_counts_as_absent() {
     let urls = serve_endpoints(&runtime, endpoints.route("/members", get(members)));
     let probe = |expected: ExpectedCluster| {
         let prober = Prober::new(&Settings::default(), WAIT_MAX, None).expecting(expected);
-        runtime.block_on(prober.probe(&urls)).map(|probed| probed.server)
+        runtime.block_on(prober.probe(&urls)).map(|result| result.server)
     };
     let etcd = Ok(PeerProgram::Etcd([3, 5, 33]));
     assert_eq!(probe(ExpectedCluster::Id(ClusterId(0xc1))), etcd);

@@ -80,7 +80,7 @@ pub(super) async fn receive(
     let mut ping_task = JoinSet::new();
     ping_task.spawn(send_pings(pings));
     let silent_intervals = AtomicU32::new(0);
-    let silence = async {
+    let idle_timeout = async {
         while silent_intervals.fetch_add(1, Ordering::Relaxed) < SILENT_INTERVALS_MAX {
             time::sleep(PING_INTERVAL).await;
         }
@@ -89,7 +89,7 @@ pub(super) async fn receive(
     tokio::select! {
         biased;
         result = read_frames(frames, bytes_max, on_progress, deliver) => result,
-        () = silence => Err(timed_out()),
+        () = idle_timeout => Err(timed_out()),
     }
 }
 

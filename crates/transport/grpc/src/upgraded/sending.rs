@@ -74,7 +74,7 @@ async fn upgrade(
 }
 
 /// Responds to pings, without sending frames, until `event` completes. Returns its output.
-pub(crate) async fn pong_until<T>(
+pub(crate) async fn respond_to_pings_until<T>(
     socket: &mut impl Stream,
     event: impl Future<Output = T>,
 ) -> io::Result<T> {
@@ -177,19 +177,20 @@ impl<S: Stream> UpgradedWriter<S> {
 
     /// Appends a batch to `unsent`, with a length prefix before each frame.
     fn encode(&mut self, batch: Vec<Bytes>) -> io::Result<()> {
-        let mut copied = Vec::new();
+        let mut copy_buffer = Vec::new();
         for frame in batch {
             let length = u32::try_from(frame.len()).ok().filter(|length| *length != PONG);
             let is_copied = frame.len() <= COPIED_BYTES_MAX;
-            copied.reserve(size_of::<u32>() + if is_copied { frame.len() } else { 0 });
-            copied.put_u32(length.ok_or_else(|| io::Error::other("a frame has 4 GiB or more"))?);
+            copy_buffer.reserve(size_of::<u32>() + if is_copied { frame.len() } else { 0 });
+            copy_buffer
+                .put_u32(length.ok_or_else(|| io::Error::other("a frame has 4 GiB or more"))?);
             if is_copied {
-                copied.extend_from_slice(&frame);
+                copy_buffer.extend_from_slice(&frame);
             } else {
-                self.unsent.extend([std::mem::take(&mut copied).into(), frame]);
+                self.unsent.extend([std::mem::take(&mut copy_buffer).into(), frame]);
             }
         }
-        self.unsent.extend((!copied.is_empty()).then(|| copied.into()));
+        self.unsent.extend((!copy_buffer.is_empty()).then(|| copy_buffer.into()));
         Ok(())
     }
 

@@ -11,11 +11,11 @@ use super::{RETRIES_MAX, StreamTracker};
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns whether the tracker reports an exit. Waits long enough for all probes to finish.
-async fn detects_exit<F>(tracker: &StreamTracker, refuses: impl Fn() -> F) -> bool
+async fn detects_exit<F>(tracker: &StreamTracker, is_refused: impl Fn() -> F) -> bool
 where
     F: Future<Output = bool>,
 {
-    time::timeout(TIMEOUT * 10, tracker.wait_for_exit(TIMEOUT, &refuses)).await.is_ok()
+    time::timeout(TIMEOUT * 10, tracker.wait_for_exit(TIMEOUT, &is_refused)).await.is_ok()
 }
 
 #[tokio::test(start_paused = true)]
@@ -35,11 +35,11 @@ async fn an_exit_is_reported_once_after_the_last_stream_closes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_peer_that_accepts_connections_is_probed_a_limited_number_of_times() {
-    for (accepted, expected) in [(RETRIES_MAX, true), (RETRIES_MAX + 1, false)] {
+    for (accepted_probes, expected) in [(RETRIES_MAX, true), (RETRIES_MAX + 1, false)] {
         let (tracker, probes) = (StreamTracker::default(), Cell::new(0));
         drop(tracker.track_stream());
-        let refuses = || ready(probes.replace(probes.get() + 1) >= accepted);
-        assert_eq!(detects_exit(&tracker, refuses).await, expected);
+        let is_refused = || ready(probes.replace(probes.get() + 1) >= accepted_probes);
+        assert_eq!(detects_exit(&tracker, is_refused).await, expected);
         assert_eq!(probes.get(), RETRIES_MAX + 1);
     }
 }
@@ -55,9 +55,9 @@ async fn a_probe_that_times_out_is_not_reported_as_an_exit() {
 async fn a_peer_that_reconnects_during_the_probe_is_not_reported_as_exited() {
     let (tracker, streams) = (StreamTracker::default(), RefCell::new(Vec::new()));
     drop(tracker.track_stream());
-    let refuses = || {
+    let is_refused = || {
         streams.borrow_mut().push(tracker.track_stream());
         ready(true)
     };
-    assert!(!detects_exit(&tracker, refuses).await);
+    assert!(!detects_exit(&tracker, is_refused).await);
 }

@@ -296,7 +296,7 @@ impl<D: Dialer> IncomingSource<D> {
                     }
                     Some(TransferCommand::Abort) | None => break,
                 },
-                ticked = tick, if is_interrupted => if ticked.is_err() { break },
+                tick_result = tick, if is_interrupted => if tick_result.is_err() { break },
             }
         }
         Err(cause.unwrap_or_else(|| UnreadableSnapshot("the connection was lost".to_owned())))

@@ -69,7 +69,7 @@ pub(crate) fn send<D, F>(
     remote.spawn(async move {
         let link = Arc::clone(&guard.link);
         let start = Instant::now();
-        match transmit_resuming(&link, snapshot, transmit).await {
+        match transmit_with_resume(&link, snapshot, transmit).await {
             Ok(bytes) => {
                 info!(
                     "local-member-id" = %link.local.options.id,
@@ -113,14 +113,14 @@ impl<D: Dialer> Drop for TransferGuard<D> {
 
 /// Retries `transmit` until the peer accepts or rejects the snapshot, or until the transfer has
 /// made no progress for too long.
-async fn transmit_resuming<D: Dialer, F: Future<Output = Result<u64, TransferError>>>(
+async fn transmit_with_resume<D: Dialer, F: Future<Output = Result<u64, TransferError>>>(
     link: &Arc<PeerLink<D>>,
     mut snapshot: OutgoingSnapshot,
     transmit: impl Fn(Arc<PeerLink<D>>, OutgoingSnapshot) -> F,
 ) -> Result<u64, TransferError> {
     // `received_bytes` is the highest offset that the peer has reported. `interruption` is the time
     // and cause of the first interruption since that offset last increased.
-    let (mut received, mut interruption) = (0, None::<(Instant, String)>);
+    let (mut received_bytes, mut interruption) = (0, None::<(Instant, String)>);
     loop {
         let reason = match transmit(Arc::clone(link), snapshot.clone()).await {
             Ok(bytes) => return Ok(bytes),
@@ -137,8 +137,8 @@ async fn transmit_resuming<D: Dialer, F: Future<Output = Result<u64, TransferErr
                     "cause" = cause,
                     "resuming database snapshot"
                 );
-                if offset > received {
-                    (received, interruption) = (offset, None);
+                if offset > received_bytes {
+                    (received_bytes, interruption) = (offset, None);
                 }
                 snapshot.resume_at = Some(offset);
                 continue;
@@ -167,7 +167,7 @@ pub struct OutgoingSnapshot {
 }
 
 /// Why a snapshot source was not read to the end.
-enum ReadAbort {
+enum SourceReadError {
     /// The source failed.
     Source(UnreadableSnapshot),
     /// The upload has stopped, or this attempt only queries the resume offset. In both cases, the
@@ -177,8 +177,8 @@ enum ReadAbort {
 
 impl OutgoingSnapshot {
     pub(crate) fn new(header: Bytes, source: Box<dyn Source>) -> Self {
-        let (read_so_far, recent) = (RunningChecksum::new(&header), VecDeque::new());
-        let content = ReplayableSource { source, end_result: None, read_so_far, recent };
+        let (read_so_far, recent_chunks) = (RunningChecksum::new(&header), VecDeque::new());
+        let content = ReplayableSource { source, end_result: None, read_so_far, recent_chunks };
         Self { header, content: Arc::new(Mutex::new(content)), resume_at: None }
     }
 
@@ -207,15 +207,15 @@ impl OutgoingSnapshot {
         let response = match upload(receiver).await {
             Ok(()) => Ok(()),
             Err(TransferError::Rejected(reason)) => Err(reason),
-            Err(broken) => return Err(broken),
+            Err(error) => return Err(error),
         };
         let reason = match (reader.await, response) {
             (Ok(Ok(bytes)), Ok(())) => return Ok(bytes),
             (Err(panic), _) => panic.to_string(),
             // If the source fails, the peer rejects the incomplete snapshot. Report the source's
             // error, which is the root cause.
-            (Ok(Err(ReadAbort::Source(error))), _) => error.0,
-            (Ok(Err(ReadAbort::Rejected)), Ok(())) => {
+            (Ok(Err(SourceReadError::Source(error))), _) => error.0,
+            (Ok(Err(SourceReadError::Rejected)), Ok(())) => {
                 "the peer accepted the snapshot before all of it was sent".to_owned()
             }
             (_, Err(reason)) => reason,
@@ -229,15 +229,15 @@ impl OutgoingSnapshot {
         self,
         messages: &mpsc::Sender<SnapshotMessage>,
         rate: NonZeroU64,
-    ) -> Result<u64, ReadAbort> {
+    ) -> Result<u64, SourceReadError> {
         let send = |message: SnapshotMessage| {
-            messages.blocking_send(message).map_err(|_| ReadAbort::Rejected)
+            messages.blocking_send(message).map_err(|_| SourceReadError::Rejected)
         };
         let header = self.resume_at.map(|offset| resume_header(offset, &self.header));
         send(SnapshotMessage::Header(header.unwrap_or(self.header)))?;
         let mut offset = self.resume_at.unwrap_or(0);
         if offset == UNKNOWN_OFFSET {
-            return Err(ReadAbort::Rejected);
+            return Err(SourceReadError::Rejected);
         }
         loop {
             let rate = if self.content.lock().source.is_urgent() { u64::MAX } else { rate.get() };
@@ -250,7 +250,7 @@ impl OutgoingSnapshot {
                 // A second header tells the receiver not to wait for a resumption. Ignore a
                 // failure, because the receiver may be gone already.
                 drop(send(SnapshotMessage::Header(Bytes::new())));
-                ReadAbort::Source(error)
+                SourceReadError::Source(error)
             })?;
             let SnapshotMessage::Content(mut content) = message else {
                 return send(message).map(|()| offset);
@@ -271,7 +271,7 @@ struct ReplayableSource {
     end_result: Option<Result<(), UnreadableSnapshot>>,
     read_so_far: RunningChecksum,
     /// The most recent chunks, each with its offset.
-    recent: VecDeque<(u64, Bytes)>,
+    recent_chunks: VecDeque<(u64, Bytes)>,
 }
 
 impl ReplayableSource {
@@ -284,18 +284,18 @@ impl ReplayableSource {
                     checksum: self.read_so_far.checksum,
                 });
             }
-            while self.recent.get(1).is_some_and(|(next, _)| offset - next >= REPLAY_BYTES) {
-                self.recent.pop_front();
+            while self.recent_chunks.get(1).is_some_and(|(next, _)| offset - next >= REPLAY_BYTES) {
+                self.recent_chunks.pop_front();
             }
             match self.source.next() {
                 Ok(Some(chunk)) => {
                     self.read_so_far.update(&chunk);
-                    self.recent.push_back((offset, chunk));
+                    self.recent_chunks.push_back((offset, chunk));
                 }
                 end => self.end_result = Some(end.map(drop)),
             }
         }
-        let content = self.recent.iter().rev().find_map(|(start, chunk)| {
+        let content = self.recent_chunks.iter().rev().find_map(|(start, chunk)| {
             let skipped = usize::try_from(offset.checked_sub(*start)?).ok()?;
             (skipped < chunk.len()).then(|| SnapshotMessage::Content(chunk.slice(skipped..)))
         });

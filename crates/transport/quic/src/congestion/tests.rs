@@ -13,7 +13,7 @@ use tokio::net::UdpSocket;
 use tokio::runtime::Runtime;
 use tokio::time;
 
-use super::{CubicOrBbr, FAR_RTT};
+use super::{CubicOrBbr, DISTANT_RTT_MIN};
 use crate::dialer::QuicDialer;
 use crate::tuning;
 use crate::wire::PROTOCOL;
@@ -80,7 +80,7 @@ async fn delaying_relay(server: SocketAddr, delay: Duration) -> SocketAddr {
 }
 
 /// Connects to the address, and returns whether the congestion controller considers it distant.
-async fn is_far(dialer: &QuicDialer, address: SocketAddr) -> bool {
+async fn is_distant(dialer: &QuicDialer, address: SocketAddr) -> bool {
     let connection = dialer.connect("127.0.0.1", address.port()).await.expect("a member listens");
     // The controller measures round trips only after the handshake.
     let (mut stream, _) = connection.open_bi().await.expect("one stream may be opened");
@@ -88,22 +88,22 @@ async fn is_far(dialer: &QuicDialer, address: SocketAddr) -> bool {
     stream.finish().expect("the stream is still open");
     assert_eq!(stream.stopped().await, Ok(None), "the server received all data");
     let controller = connection.congestion_state().into_any();
-    controller.downcast::<CubicOrBbr>().expect("the controller is a `CubicOrBbr`").is_far
+    controller.downcast::<CubicOrBbr>().expect("the controller is a `CubicOrBbr`").is_distant
 }
 
 #[test]
-fn the_shortest_round_trip_decides_whether_a_peer_is_far_away() {
+fn the_minimum_round_trip_time_selects_the_congestion_controller() {
     let (_temp_dir, settings) = self_signed_settings();
     let dialer = QuicDialer::new(&settings, None).expect("TLS 1.3 is enabled");
     Runtime::new().expect("a runtime can be built").block_on(async {
         let server = start_server(&settings);
         let address = server.local_addr().expect("the socket is bound");
         // On a busy CPU, all round trips of a connection may be slow, so try several connections.
-        let mut seen_near = false;
+        let mut any_was_nearby = false;
         for _ in 0..20 {
-            seen_near = seen_near || !is_far(&dialer, address).await;
+            any_was_nearby = any_was_nearby || !is_distant(&dialer, address).await;
         }
-        assert!(seen_near);
-        assert!(is_far(&dialer, delaying_relay(address, FAR_RTT / 2).await).await);
+        assert!(any_was_nearby);
+        assert!(is_distant(&dialer, delaying_relay(address, DISTANT_RTT_MIN / 2).await).await);
     });
 }

@@ -72,17 +72,18 @@ impl ReservedSocket {
         &mut self,
         cluster: ClusterId,
         id: NodeId,
-        security: &tls::Settings,
+        tls_settings: &tls::Settings,
         sink: Arc<dyn Sink>,
     ) -> (Quic, Receiver<QuicTunnel>) {
-        self.try_start(cluster, id, security, sink).expect("a member can listen on a bound socket")
+        self.try_start(cluster, id, tls_settings, sink)
+            .expect("a member can listen on a bound socket")
     }
 
     pub(crate) fn try_start(
         &mut self,
         cluster: ClusterId,
         id: NodeId,
-        security: &tls::Settings,
+        tls_settings: &tls::Settings,
         sink: Arc<dyn Sink>,
     ) -> io::Result<(Quic, Receiver<QuicTunnel>)> {
         let runtime = Builder::new_multi_thread().worker_threads(4).enable_all().build();
@@ -91,10 +92,10 @@ impl ReservedSocket {
         let options = Options { frame_bytes_max: FRAME_BYTES_MAX, ..options };
         let socket = self.socket.try_clone().expect("a socket can be cloned");
         let handle = runtime.handle().clone();
-        let started =
-            Quic::new(options, security, vec![socket], handle, Arc::new(BlockingSink(sink)));
+        let result =
+            Quic::new(options, tls_settings, vec![socket], handle, Arc::new(BlockingSink(sink)));
         self.runtime = Some(runtime);
-        started
+        result
     }
 
     pub(crate) fn runtime(&self) -> &Runtime {

@@ -14,40 +14,51 @@ use crate::member::{ReservedSocket, TestTls};
 use crate::network::{RelayFaults, UdpRelay};
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
-const ONE: NodeId = NodeId(1);
-const TWO: NodeId = NodeId(2);
+const SENDER: NodeId = NodeId(1);
+const RECEIVER: NodeId = NodeId(2);
 
 /// Two members. The first reaches the second through a [`UdpRelay`].
 struct RelayedPair {
     relay: UdpRelay,
-    one: Quic,
+    sender: Quic,
     sender_events: Arc<Recorder>,
-    events: Arc<Recorder>,
-    _two: Quic,
+    receiver_events: Arc<Recorder>,
+    _receiver: Quic,
     _sockets: (ReservedSocket, ReservedSocket),
     /// Keeps the certificate files, because each handshake reads them.
-    _security: TestTls,
+    _test_tls: TestTls,
 }
 
 impl RelayedPair {
     fn new(faults: RelayFaults) -> Self {
-        let security = TestTls::self_signed();
-        let (mut socket_one, mut socket_two) = (ReservedSocket::new(), ReservedSocket::new());
-        let relay = UdpRelay::in_front_of(socket_two.address(), faults);
-        let (sender_events, events) = (Recorder::new(), Recorder::new());
-        let (one, _) = socket_one.start(CLUSTER, ONE, &security.settings, sender_events.clone());
-        let (two, _) = socket_two.start(CLUSTER, TWO, &security.settings, events.clone());
-        two.set_peers(&[Peer { id: ONE, urls: vec![socket_one.url()] }]);
-        one.set_peers(&[Peer { id: TWO, urls: vec![relay.url()] }]);
-        let _sockets = (socket_one, socket_two);
-        Self { relay, one, sender_events, events, _two: two, _sockets, _security: security }
+        let test_tls = TestTls::self_signed();
+        let (mut sender_socket, mut receiver_socket) =
+            (ReservedSocket::new(), ReservedSocket::new());
+        let relay = UdpRelay::in_front_of(receiver_socket.address(), faults);
+        let (sender_events, receiver_events) = (Recorder::new(), Recorder::new());
+        let (sender, _) =
+            sender_socket.start(CLUSTER, SENDER, &test_tls.settings, sender_events.clone());
+        let (receiver, _) =
+            receiver_socket.start(CLUSTER, RECEIVER, &test_tls.settings, receiver_events.clone());
+        receiver.set_peers(&[Peer { id: SENDER, urls: vec![sender_socket.url()] }]);
+        sender.set_peers(&[Peer { id: RECEIVER, urls: vec![relay.url()] }]);
+        let _sockets = (sender_socket, receiver_socket);
+        Self {
+            relay,
+            sender,
+            sender_events,
+            receiver_events,
+            _receiver: receiver,
+            _sockets,
+            _test_tls: test_tls,
+        }
     }
 
     fn send(&self, lane: Lane, numbers: std::ops::Range<u32>) {
         for number in numbers {
             let mut frame = number.to_le_bytes().to_vec();
             frame.resize(4 + number as usize % 3000, 7);
-            self.one.send(TWO, lane, Bytes::from(frame));
+            self.sender.send(RECEIVER, lane, Bytes::from(frame));
         }
     }
 }
@@ -68,7 +79,7 @@ fn frames_arrive_in_order_although_datagrams_are_lost() {
         for lane in Lane::ALL {
             pair.send(lane, 0..300);
         }
-        pair.events.wait_until("all frames arrive", |events| {
+        pair.receiver_events.wait_until("all frames arrive", |events| {
             Lane::ALL.into_iter().all(|lane| frame_numbers(events, lane) == Vec::from_iter(0..300))
         });
         let nothing_dropped = |events: &Heard| events.unreachable.is_empty();
@@ -80,16 +91,17 @@ fn frames_arrive_in_order_although_datagrams_are_lost() {
 fn a_connection_survives_a_change_of_addresses() {
     let pair = RelayedPair::new(RelayFaults::NONE);
     pair.send(Lane::Append, 0..100);
-    pair.events.wait_until("the first frames arrive", |events| events.frames.len() == 100);
+    pair.receiver_events.wait_until("the first frames arrive", |events| events.frames.len() == 100);
     for round in 1..4 {
         pair.relay.rebind();
         pair.send(Lane::Append, round * 100..(round + 1) * 100);
         let count = (round as usize + 1) * 100;
-        pair.events.wait_until("more frames arrive", |events| events.frames.len() == count);
+        pair.receiver_events
+            .wait_until("more frames arrive", |events| events.frames.len() == count);
     }
-    pair.events.wait_until("the frames are in order", |events| {
+    pair.receiver_events.wait_until("the frames are in order", |events| {
         frame_numbers(events, Lane::Append) == Vec::from_iter(0..400)
     });
-    assert!(pair.one.connected(TWO).is_some());
+    assert!(pair.sender.connected(RECEIVER).is_some());
     pair.sender_events.wait_until("no frame was dropped", |events| events.unreachable.is_empty());
 }

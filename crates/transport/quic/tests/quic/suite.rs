@@ -13,13 +13,13 @@ use crate::member::{ReservedSocket, TestTls};
 
 struct Loopback {
     sockets: BTreeMap<NodeId, ReservedSocket>,
-    security: TestTls,
+    test_tls: TestTls,
     timeouts: Timeouts,
 }
 
 impl Loopback {
-    fn new(security: TestTls) -> Self {
-        Self { sockets: BTreeMap::new(), security, timeouts: Timeouts::Unlimited }
+    fn new(test_tls: TestTls) -> Self {
+        Self { sockets: BTreeMap::new(), test_tls, timeouts: Timeouts::Unlimited }
     }
 }
 
@@ -31,7 +31,7 @@ impl World for Loopback {
     fn start(&mut self, cluster: ClusterId, id: NodeId, sink: Arc<dyn Sink>) -> Arc<dyn Transport> {
         let socket = self.sockets.entry(id).or_insert_with(ReservedSocket::new);
         socket.timeouts = self.timeouts;
-        Arc::new(socket.start(cluster, id, &self.security.settings, sink).0)
+        Arc::new(socket.start(cluster, id, &self.test_tls.settings, sink).0)
     }
 
     fn stop(&mut self, id: NodeId) {

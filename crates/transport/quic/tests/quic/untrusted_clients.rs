@@ -84,17 +84,17 @@ fn hello_bytes() -> Bytes {
 
 struct Fixture {
     socket: ReservedSocket,
-    security: TestTls,
+    test_tls: TestTls,
     events: Arc<Recorder>,
-    one: Quic,
+    transport: Quic,
 }
 
 impl Fixture {
-    fn new(security: TestTls) -> Self {
+    fn new(test_tls: TestTls) -> Self {
         let (mut socket, events) = (ReservedSocket::new(), Recorder::new());
-        let (one, _) = socket.start(CLUSTER, ONE, &security.settings, events.clone());
-        one.set_peers(&[Peer { id: TWO, urls: vec!["quic://127.0.0.1:1".to_owned()] }]);
-        Self { socket, security, events, one }
+        let (transport, _) = socket.start(CLUSTER, ONE, &test_tls.settings, events.clone());
+        transport.set_peers(&[Peer { id: TWO, urls: vec!["quic://127.0.0.1:1".to_owned()] }]);
+        Self { socket, test_tls, events, transport }
     }
 
     /// Runs a client against the member.
@@ -105,7 +105,7 @@ impl Fixture {
         let to = self.socket.address();
         self.socket
             .runtime()
-            .block_on(async { scenario(RawClient::new(), to, &self.security.settings).await })
+            .block_on(async { scenario(RawClient::new(), to, &self.test_tls.settings).await })
     }
 
     /// Checks that the member still receives frames from another member.
@@ -235,27 +235,27 @@ fn unfinished_frames_and_requests_occupy_bounded_memory() {
         let body = vec![0; FRAME_BYTES_MAX - 1];
         soon(lane.write_all(&body)).await.expect("the lane is open");
         // Incomplete requests share a read budget of one frame, so all but the first one wait.
-        let mut waiting = Vec::new();
+        let mut requests = Vec::new();
         while let Ok(stream) = timeout(QUIET_PERIOD, connection.open_bi()).await {
             let (mut send, recv) = stream.expect("the connection is open");
             soon(send.write_all(&[&[2][..], &length].concat())).await.expect("write works");
             let mut sent = 0;
             // The first request gets the budget, which may take a long time on a busy machine.
-            let wait = if waiting.is_empty() { WAIT_MAX } else { QUIET_PERIOD };
+            let wait = if requests.is_empty() { WAIT_MAX } else { QUIET_PERIOD };
             while let Ok(Ok(count)) = timeout(wait, send.write(&body[sent..])).await {
                 sent += count;
                 if sent == body.len() {
                     break;
                 }
             }
-            waiting.push((send, recv, sent));
-            if waiting.len() == 4 {
+            requests.push((send, recv, sent));
+            if requests.len() == 4 {
                 break;
             }
         }
-        let complete = waiting.iter().filter(|(_, _, sent)| *sent == body.len()).count();
+        let complete = requests.iter().filter(|(_, _, sent)| *sent == body.len()).count();
         assert_eq!(complete, 1, "one request holds the whole read budget");
-        assert!(waiting.iter().all(|(_, _, sent)| *sent == body.len() || *sent <= 5 << 20));
+        assert!(requests.iter().all(|(_, _, sent)| *sent == body.len() || *sent <= 5 << 20));
         // The other lanes still work.
         let mut heartbeat_lane = soon(connection.open_uni()).await.expect("a lane opens");
         let heartbeat = [&[1][..], &4_u32.to_be_bytes(), b"beat"].concat();
@@ -266,23 +266,24 @@ fn unfinished_frames_and_requests_occupy_bounded_memory() {
     });
     // Nothing listens at the client's peer URL, so the member could only reach it over the client's
     // own connection, which is now closed.
-    harness::until("the peer is disconnected", || fixture.one.connected(TWO).is_none());
+    harness::until("the peer is disconnected", || fixture.transport.connected(TWO).is_none());
 }
 
 #[test]
 fn certificates_are_checked_on_both_sides() {
     let (ca, other_ca) = (Authority::new("ours"), Authority::new("another"));
     let fixture = Fixture::new(TestTls::signed_by(&ca, Subject::here("member")));
-    let elsewhere = Subject { hosts: &["192.0.2.7"], ..Subject::here("stolen") };
-    let unsigned = TestTls::self_signed();
-    for (presented, case) in [
+    let wrong_address = Subject { hosts: &["192.0.2.7"], ..Subject::here("stolen") };
+    let self_signed = TestTls::self_signed();
+    for (client_settings, case) in [
         (TestTls::signed_by(&other_ca, Subject::here("member")).settings, "untrusted CA"),
-        (unsigned.settings.clone(), "self-signed"),
-        (TestTls::signed_by(&ca, elsewhere).settings, "for another address"),
+        (self_signed.settings.clone(), "self-signed"),
+        (TestTls::signed_by(&ca, wrong_address).settings, "for another address"),
     ] {
-        let trusting = tls::Settings { trusts_any_server: true, trusted: None, ..presented };
+        let unverified_settings =
+            tls::Settings { trusts_any_server: true, trusted: None, ..client_settings };
         fixture.run_client(async |client: RawClient, to, _| {
-            let connecting = client.start_connect(to, &trusting, PROTOCOL);
+            let connecting = client.start_connect(to, &unverified_settings, PROTOCOL);
             // In TLS 1.3, the client completes its handshake before the server has verified the
             // client certificate.
             let Ok(connection) = soon(connecting).await else { return };
@@ -293,11 +294,11 @@ fn certificates_are_checked_on_both_sides() {
     // A member does not send anything to a peer whose certificate it rejects.
     let impostor = Fixture::new(TestTls::signed_by(&other_ca, Subject::here("member")));
     let address = impostor.socket.address();
-    fixture.one.set_peers(&[
+    fixture.transport.set_peers(&[
         Peer { id: ONE, urls: vec![] },
         Peer { id: TWO, urls: vec![format!("quic://{address}")] },
     ]);
-    fixture.one.send(TWO, Lane::Append, Bytes::from_static(b"secret"));
+    fixture.transport.send(TWO, Lane::Append, Bytes::from_static(b"secret"));
     fixture.events.wait_until("the frame is dropped", |events| events.unreachable == [TWO]);
     impostor.events.wait_until("no frame arrives", |events| events.frames.is_empty());
     fixture.assert_still_receives();
@@ -319,12 +320,12 @@ fn settings_without_tls_13_are_rejected() {
 
 #[test]
 fn a_tunnel_carries_bytes_in_both_directions() {
-    let security = TestTls::self_signed();
+    let test_tls = TestTls::self_signed();
     let mut socket = ReservedSocket::new();
-    let (_one, mut tunnels) = socket.start(CLUSTER, ONE, &security.settings, Recorder::new());
+    let (_transport, mut tunnels) = socket.start(CLUSTER, ONE, &test_tls.settings, Recorder::new());
     socket.runtime().block_on(soon(async {
         let port = socket.address().port();
-        let tunnel_client = open_tunnel(None, &security.settings, "127.0.0.1", port).await;
+        let tunnel_client = open_tunnel(None, &test_tls.settings, "127.0.0.1", port).await;
         let mut tunnel_client = tunnel_client.expect("the member accepts the connection");
         tunnel_client.write_all(b"request").await.expect("the stream is open");
         let mut tunnel = tunnels.recv().await.expect("the tunnel arrives");

@@ -39,7 +39,7 @@ fn member(id: u64) -> SampledMember {
         program: Some(Implementation::Etcdd),
         status: Some(status),
         metrics: Some(ScrapedMetrics::parse("etcdd_disk_free_bytes{directory=\"data\"} 9e9")),
-        clock_ms: Some(-500..=500),
+        clock_offset_ms: Some(-500..=500),
         ..SampledMember::default()
     }
 }
@@ -86,7 +86,8 @@ fn status(member: &mut SampledMember) -> &mut MemberStatus {
 }
 
 fn stop(member: &mut SampledMember, state: MemberState) {
-    (member.state, member.status, member.metrics, member.clock_ms) = (state, None, None, None);
+    (member.state, member.status, member.metrics, member.clock_offset_ms) =
+        (state, None, None, None);
 }
 
 fn evaluate(evidence: Evidence) -> DoctorReport {
@@ -389,8 +390,11 @@ fn syncs_and_round_trips_are_compared_with_the_heartbeat() {
 
 #[test]
 fn clock_skew_is_reported_only_beyond_the_measurement_error() {
-    assert_eq!(findings_of(cluster(|members| members[0].clock_ms = Some(1_400..=2_400))), NONE);
-    let ahead = cluster(|members| members[2].clock_ms = Some(1_600..=2_600));
+    assert_eq!(
+        findings_of(cluster(|members| members[0].clock_offset_ms = Some(1_400..=2_400))),
+        NONE
+    );
+    let ahead = cluster(|members| members[2].clock_offset_ms = Some(1_600..=2_600));
     assert_eq!(findings_of(ahead), ["clock-skew m3,m1"]);
 }
 

@@ -48,7 +48,7 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut D
         }
         report.findings.extend(check_round_trips(evidence, member, metrics, thresholds));
         // The clock offset is computed from the `Date` header of the member's `/metrics` response.
-        if member.clock_ms.is_none() {
+        if member.clock_offset_ms.is_none() {
             report.skip(format!("the clock of {}", member.label()), "its page has no Date header");
         }
     }
@@ -164,11 +164,15 @@ fn check_round_trips(
     })
 }
 
-/// Reports clock skew. Each member's clock offset (`clock_ms`) is known only within bounds, so this
+/// Reports clock skew. Each member's clock offset (`clock_offset_ms`) is known only within bounds, so this
 /// uses the smallest skew that the bounds allow.
 fn check_clock_skew(latest: &ClusterSample, thresholds: &Thresholds) -> Option<Finding> {
-    let offsets =
-        || latest.members.iter().filter_map(|sampled| Some((sampled, sampled.clock_ms.as_ref()?)));
+    let offsets = || {
+        latest
+            .members
+            .iter()
+            .filter_map(|sampled| Some((sampled, sampled.clock_offset_ms.as_ref()?)))
+    };
     let (ahead, highest) = offsets().max_by_key(|(_, bounds)| *bounds.start())?;
     let (behind, lowest) = offsets().min_by_key(|(_, bounds)| *bounds.end())?;
     let skew = Duration::from_millis((highest.start() - lowest.end()).try_into().ok()?);

@@ -22,7 +22,7 @@ const CALL_GAP_MAX: Duration = Duration::from_millis(750);
 
 /// The longest expected delay before a client reopens a closed stream, or retries an admitted call
 /// that has timed out. The Go client reopens a keep-alive stream after 500 ms.
-const STREAM_GAP_MAX: Duration = Duration::from_secs(1);
+const REOPEN_GAP_MAX: Duration = Duration::from_secs(1);
 
 /// The maximum number of tracked calls. A full tracker uses about 12 MB.
 const TRACKED_CALLS_MAX: usize = 100_000;
@@ -66,21 +66,21 @@ struct RetryStreak {
 
 impl RetryProgress {
     /// Returns whether both the age and the number of attempts have reached the threshold.
-    pub(super) fn reaches(self, limit: Self) -> bool {
-        self.age >= limit.age && self.attempts >= limit.attempts
+    pub(super) fn reaches(self, threshold: Self) -> bool {
+        self.age >= threshold.age && self.attempts >= threshold.attempts
     }
 }
 
 impl CallAttempt {
-    pub(super) fn of_call(method: Method, caller: &Caller, digest: u64) -> Self {
+    pub(super) fn for_call(method: Method, caller: &Caller, hash: u64) -> Self {
         let client_ip = caller.connection.address.map(|address| address.ip());
-        Self { key: (client_ip, method.path(), digest), timeout: caller.timeout }
+        Self { key: (client_ip, method.path(), hash), timeout: caller.timeout }
     }
 
     /// Describes an attempt to open a stream. There is no request to hash, so a client's streams
     /// differ only in their method and in whether they require a leader.
-    pub(super) fn of_stream(method: Method, caller: &Caller) -> Self {
-        Self { timeout: None, ..Self::of_call(method, caller, caller.requires_leader.into()) }
+    pub(super) fn for_stream(method: Method, caller: &Caller) -> Self {
+        Self { timeout: None, ..Self::for_call(method, caller, caller.requires_leader.into()) }
     }
 }
 
@@ -113,9 +113,9 @@ impl RetryTracker {
 
     /// Extends the streak of an attempt that was admitted and may run until `end`. A retry shortly
     /// after `end` then continues the streak instead of starting a new one.
-    pub(super) fn expect_retry(&mut self, attempt: CallAttempt, end: Instant) {
+    pub(super) fn extend_streak(&mut self, attempt: CallAttempt, end: Instant) {
         if let Some(streak) = self.streaks.get_mut(&attempt.key) {
-            streak.expires = streak.expires.max(end + STREAM_GAP_MAX);
+            streak.expires = streak.expires.max(end + REOPEN_GAP_MAX);
         }
     }
 
@@ -132,12 +132,10 @@ mod tests {
     /// the call at each attempt. All times are in milliseconds.
     fn ages<const N: usize>(attempts: [(u64, u64, Option<u64>); N]) -> [u128; N] {
         let (mut tracker, start) = (RetryTracker::default(), Instant::now());
-        attempts.map(|(at, digest, timeout)| {
-            let attempt = CallAttempt {
-                key: (None, "", digest),
-                timeout: timeout.map(Duration::from_millis),
-            };
-            tracker.record(attempt, start + Duration::from_millis(at)).unwrap().age.as_millis()
+        attempts.map(|(time_ms, hash, timeout)| {
+            let attempt =
+                CallAttempt { key: (None, "", hash), timeout: timeout.map(Duration::from_millis) };
+            tracker.record(attempt, start + Duration::from_millis(time_ms)).unwrap().age.as_millis()
         })
     }
 
@@ -156,10 +154,8 @@ mod tests {
     #[test]
     fn a_full_tracker_records_no_new_calls_until_some_expire() {
         let (mut tracker, now) = (RetryTracker::default(), Instant::now());
-        let attempt = |digest: usize| CallAttempt { key: (None, "", digest as u64), timeout: None };
-        assert!(
-            (0..TRACKED_CALLS_MAX).all(|digest| tracker.record(attempt(digest), now).is_some())
-        );
+        let attempt = |hash: usize| CallAttempt { key: (None, "", hash as u64), timeout: None };
+        assert!((0..TRACKED_CALLS_MAX).all(|hash| tracker.record(attempt(hash), now).is_some()));
         assert_eq!(tracker.record(attempt(TRACKED_CALLS_MAX), now), None);
         assert!(tracker.record(attempt(TRACKED_CALLS_MAX), now + 2 * CALL_GAP_MAX).is_some());
     }

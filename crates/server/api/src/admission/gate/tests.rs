@@ -17,9 +17,9 @@ const HEALTHY: ServingStatus = ServingStatus {
     lacks_leader: false,
 };
 
-fn admit(method: Method, headers: &HeaderMap, condition: ServingStatus) -> Result<(), Status> {
+fn admit(method: Method, headers: &HeaderMap, serving_status: ServingStatus) -> Result<(), Status> {
     let caller = Caller::new(&Arc::default(), headers);
-    super::admit(method, headers, condition.unavailable_reason(requirements(method, &caller)))
+    super::admit(method, headers, serving_status.unavailable_reason(requirements(method, &caller)))
 }
 
 fn headers(name: &'static str, value: &[u8]) -> HeaderMap {

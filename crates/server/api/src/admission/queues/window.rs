@@ -20,7 +20,7 @@ pub(super) struct AdaptiveWindow {
 }
 
 impl AdaptiveWindow {
-    pub(super) fn up_to(bytes_max: usize) -> Self {
+    pub(super) fn with_max(bytes_max: usize) -> Self {
         Self { bytes: AtomicUsize::new(0), bytes_max }
     }
 
@@ -49,15 +49,15 @@ mod tests {
 
     #[test]
     fn the_window_grows_with_link_latency_but_not_with_queueing_delay() {
-        let window = AdaptiveWindow::up_to(7_000_000);
-        let after = |weight, load_ahead, millis| {
+        let window = AdaptiveWindow::with_max(7_000_000);
+        let window_after = |weight, load_ahead, millis| {
             window.record_commit(weight, load_ahead, Duration::from_millis(millis));
             window.bytes()
         };
-        assert_eq!(after(1_000_000, 0, 10), 0, "a delay due to size is ignored");
-        assert_eq!(after(1_000, 1_000_000, 500), 0);
-        assert_eq!(after(1_000, 0, 30), 2_999_000);
-        assert_eq!(after(1_000, 0, 5_000), 7_000_000);
-        assert_eq!(after(1_000, 1_000, 1), 99_000);
+        assert_eq!(window_after(1_000_000, 0, 10), 0, "a delay due to size is ignored");
+        assert_eq!(window_after(1_000, 1_000_000, 500), 0);
+        assert_eq!(window_after(1_000, 0, 30), 2_999_000);
+        assert_eq!(window_after(1_000, 0, 5_000), 7_000_000);
+        assert_eq!(window_after(1_000, 1_000, 1), 99_000);
     }
 }

@@ -189,7 +189,7 @@ async fn role_names(
         if caller.token.is_some() {
             return Ok(Vec::new());
         }
-        let certified_name = caller.certified_user().filter(|_| shared.logins.by_certificate);
+        let certified_name = caller.certified_user().filter(|_| shared.logins.uses_client_certs);
         let user = certified_name.map(|name| user(shared, name)).transpose()?.flatten();
         login.user = user.as_ref().map(|user| user.user.clone()).unwrap_or_default();
         return Ok(user.map_or_else(|| vec![GUEST.to_owned()], role_names_of));
@@ -199,7 +199,7 @@ async fn role_names(
     let _permit = shared.login_permit(caller).await?;
     let matches = match &user {
         Some(user) => passwords.matches(&password, user.password.as_bytes()).await,
-        None => passwords.match_unknown_user(&password).await.map(|()| false),
+        None => passwords.simulate_password_check(&password).await.map(|()| false),
     };
     if user.is_some() {
         login.user.clone_from(name);

@@ -133,7 +133,7 @@ impl V2Watchers {
             handle.read_on(move || read(&reader_handle.published())).await
         });
         let result = task.join_next().await.and_then(Result::ok).ok_or_else(error::stopped)?;
-        result.map_err(error::of_read)?.map_err(error::of_refusal)
+        result.map_err(error::from_read_error)?.map_err(error::from_refusal)
     }
 }
 

@@ -183,8 +183,8 @@ impl WatchEncoder {
             WatchPiece::new(WatchResponse { events, ..WatchResponse::default() }, None)
         } else {
             let fields = WatchResponse { events, fragment, ..self.envelope.clone() };
-            let chunk_bytes = fields.encoded_len() + bytes_left;
-            WatchPiece::new(fields, Some(chunk_bytes))
+            let message_len = fields.encoded_len() + bytes_left;
+            WatchPiece::new(fields, Some(message_len))
         };
         Ok(Some((chunk, self.has_more_events().then_some(self))))
     }

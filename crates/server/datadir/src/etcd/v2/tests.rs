@@ -12,7 +12,9 @@ use v2store::{Path as V2Path, Scope};
 
 use super::*;
 use crate::convert::{StoppedMember, log_site};
-use crate::etcd::{Adoption, Restore, Save, WAL, adopt, default_wal_dir, snap, snap_dir};
+use crate::etcd::{
+    AdoptionSettings, SnapshotRestore, SnapshotSave, WAL, adopt, default_wal_dir, snap, snap_dir,
+};
 use crate::{Conversion, Parts, machine};
 
 const EXPIRY_NS: i64 = 1_800_000_000_000_000_001;
@@ -50,18 +52,18 @@ fn write_etcd_dir(root: &Path, requests: &[V2Request]) {
     fs::create_dir_all(snap_dir(root)).unwrap();
     let (_, wal) = Parts::compiled_in().logs.choose(Some(WAL)).unwrap();
     let identity = Identity { node: NodeId(1), cluster: ClusterId(7) };
-    let mut opened = wal.create(&log_site(&default_wal_dir(root)), identity).unwrap();
+    let mut opened_log = wal.create(&log_site(&default_wal_dir(root)), identity).unwrap();
     let state =
         HardState { term: Term(1), commit: Index(entries.len() as u64), ..HardState::default() };
-    opened.log.append(&entries, Some(state)).unwrap();
-    opened.log.sync().unwrap();
+    opened_log.log.append(&entries, Some(state)).unwrap();
+    opened_log.log.sync().unwrap();
 }
 
 /// Checks the v2 nodes that the requests in the test below create. Returns the state's command
 /// level.
 fn check_nodes(root: &Path) -> state::Level {
-    let stopped = StoppedMember::find(&Parts::compiled_in(), root, None).unwrap();
-    let backend = stopped.chosen.engine.open_for_tools(&stopped.engine).unwrap();
+    let stopped_member = StoppedMember::find(&Parts::compiled_in(), root, None).unwrap();
+    let backend = stopped_member.stores.engine.open_for_tools(&stopped_member.engine).unwrap();
     let published = machine::published(&backend).unwrap();
     let store = published.v2().unwrap();
     let queue = store.get(&V2Path::key(b"/q"), Scope::Node).unwrap().unwrap();
@@ -77,7 +79,7 @@ fn check_nodes(root: &Path) -> state::Level {
 #[test]
 fn v2_data_survives_conversion_and_restore_but_blocks_a_conversion_to_etcd() {
     let temp_dir = tempfile::tempdir().unwrap();
-    let [root, file, restored, back] =
+    let [root, file, restored, output_dir] =
         ["etcd", "file.db", "restored", "back"].map(|name| temp_dir.path().join(name));
     let publish = request("PUT", "/0/members/1/attributes", r#"{"name":"a","clientURLs":[]}"#);
     let requests = [
@@ -94,15 +96,19 @@ fn v2_data_survives_conversion_and_restore_but_blocks_a_conversion_to_etcd() {
     ];
     write_etcd_dir(&root, &requests);
     let parts = Parts::compiled_in();
-    let chosen = || parts.choose(None, None).unwrap();
-    let adoption =
-        Adoption { data_dir: root.clone(), wal_dir: None, learners_max: 1, chosen: chosen() };
+    let stores = || parts.choose(None, None).unwrap();
+    let adoption = AdoptionSettings {
+        data_dir: root.clone(),
+        wal_dir: None,
+        learners_max: 1,
+        stores: stores(),
+    };
     adopt(&adoption, &mut |_| {}).unwrap();
     check_nodes(&root);
 
-    let save = Save { data_dir: root.clone(), wal_dir: None, file: file.clone() };
+    let save = SnapshotSave { data_dir: root.clone(), wal_dir: None, file: file.clone() };
     save.run(&parts, &mut |_| {}).unwrap();
-    let restore = Restore {
+    let restore = SnapshotRestore {
         snapshot: file,
         data_dir: restored.clone(),
         wal_dir: None,
@@ -113,16 +119,11 @@ fn v2_data_survives_conversion_and_restore_but_blocks_a_conversion_to_etcd() {
         skips_hash_check: false,
         bump: 0,
     };
-    restore.run(&chosen(), &mut |_| {}).unwrap();
+    restore.run(&stores(), &mut |_| {}).unwrap();
     assert_eq!(check_nodes(&restored), state::Level::V2);
 
-    let conversion = Conversion {
-        data_dir: root,
-        wal_dir: None,
-        output_dir: back,
-        backend: None,
-        raft_log: None,
-    };
+    let conversion =
+        Conversion { data_dir: root, wal_dir: None, output_dir, backend: None, raft_log: None };
     let error = conversion.to_etcd(&parts, &mut |_| {}).unwrap_err();
     assert!(error.to_string().contains("of the v2 API"), "{error}");
 }
@@ -154,8 +155,8 @@ fn a_snap_file_has_nodes_and_the_index_of_the_last_write() {
     });
     let store = snap::parse_v2_store(&json).unwrap();
     assert_eq!((store.index, store.last_write), (7, 6));
-    let seen = |node: &Node| (node.is_directory, node.expiry_ns, node.created, node.modified);
-    let nodes: Vec<_> = store.nodes.iter().map(seen).collect();
+    let summarize = |node: &Node| (node.is_directory, node.expiry_ns, node.created, node.modified);
+    let nodes: Vec<_> = store.nodes.iter().map(summarize).collect();
     assert_eq!(nodes, [(true, EXPIRY_NS, 4, 5), (false, 0, 4, 5)]);
 
     json["Root"]["Children"]["1"]["Children"]["d"]["ExpireTime"] = "soon".into();

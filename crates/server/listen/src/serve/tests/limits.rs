@@ -18,7 +18,7 @@ use tokio::time;
 use tonic::transport::Endpoint;
 use tower_service::Service;
 
-use super::{ConnectionThreads, Options, WAIT_MAX, for_all_clients, listening};
+use super::{ConnectionThreads, Options, WAIT_MAX, for_all_clients, listen_on_free_port};
 use crate::requests::GUARANTEED_REQUESTS;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -58,11 +58,11 @@ async fn serve(router: Router) -> SocketAddr {
 }
 
 async fn serve_with_budget(router: Router, memory: &Memory) -> (SocketAddr, watch::Sender<bool>) {
-    let (service, listening) =
-        (for_all_clients(router), listening().await.with_memory_budget(memory.clone()));
-    let address = listening.address().expect("the socket is bound");
+    let (service, listeners) =
+        (for_all_clients(router), listen_on_free_port().await.with_memory_budget(memory.clone()));
+    let address = listeners.address().expect("the socket is bound");
     let (stop, stopped) = watch::channel(false);
-    tokio::spawn(listening.serve(
+    tokio::spawn(listeners.serve(
         service,
         ConnectionThreads::on_current_runtime(),
         Options::PEERS,
@@ -73,13 +73,13 @@ async fn serve_with_budget(router: Router, memory: &Memory) -> (SocketAddr, watc
 }
 
 async fn serve_with(router: Router, options: Options) -> SocketAddr {
-    let listening = listening().await;
-    let address = listening.address().expect("the socket is bound");
+    let listeners = listen_on_free_port().await;
+    let address = listeners.address().expect("the socket is bound");
     // The server stops when the test's runtime does. The sender must live that long.
     let stop = watch::Sender::new(false);
     let stopped = stop.subscribe();
     tokio::spawn(async move {
-        listening
+        listeners
             .serve(
                 for_all_clients(router),
                 ConnectionThreads::on_current_runtime(),
@@ -135,7 +135,7 @@ impl RawH2Client {
 }
 
 #[tokio::test]
-async fn thousands_of_calls_may_be_cancelled_before_they_begin() {
+async fn thousands_of_early_cancellations_do_not_close_the_connection() {
     let address = serve(Router::new().route("/", post(async || "done"))).await;
     let mut client = RawH2Client::connect(address).await;
     let mut frames = Vec::new();
@@ -150,7 +150,7 @@ async fn thousands_of_calls_may_be_cancelled_before_they_begin() {
 }
 
 #[tokio::test]
-async fn thousands_of_small_messages_may_wait_to_be_read() {
+async fn thousands_of_unread_small_messages_do_not_close_the_connection() {
     const MESSAGES: usize = 40_000;
     /// The same size as a lease keep-alive request.
     const MESSAGE: [u8; 15] = [b'x'; 15];
@@ -180,12 +180,13 @@ async fn thousands_of_small_messages_may_wait_to_be_read() {
 #[tokio::test]
 async fn unread_request_bytes_count_toward_the_budget() {
     const BYTES: usize = 128 << 10;
-    let never = async |request: Request<Body>| {
+    let stalled_handler = async |request: Request<Body>| {
         std::future::pending::<()>().await;
         drop(request);
     };
     let memory = Memory::new(512 << 20);
-    let (address, _stop) = serve_with_budget(Router::new().route("/", post(never)), &memory).await;
+    let (address, _stop) =
+        serve_with_budget(Router::new().route("/", post(stalled_handler)), &memory).await;
     let mut client = RawH2Client::connect(address).await;
     client.write(&frame(HEADERS, END_HEADERS, 1, REQUEST)).await;
     client.write(&frame(DATA, 0, 1, &[0; 1 << 10]).repeat(BYTES >> 10)).await;
@@ -217,7 +218,7 @@ async fn a_long_body_does_not_enlarge_the_buffer_of_an_http1_connection() {
 }
 
 #[tokio::test]
-async fn pings_may_come_at_any_rate() {
+async fn pings_are_not_rate_limited() {
     let mut client = RawH2Client::connect(serve(Router::new()).await).await;
     for _ in 0..1_000 {
         client.ping().await;
@@ -225,7 +226,7 @@ async fn pings_may_come_at_any_rate() {
 }
 
 #[tokio::test]
-async fn headers_may_be_long() {
+async fn large_headers_are_accepted() {
     let length = async |headers: HeaderMap| headers["token"].len().to_string();
     let address = serve(Router::new().route("/", get(length))).await;
     let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("the URL is valid");
@@ -301,7 +302,7 @@ async fn an_endless_request_is_dropped_when_its_client_disconnects() {
 
 /// The clock is paused, and auto-advances to the next timer whenever all tasks are idle.
 #[tokio::test(start_paused = true)]
-async fn a_connection_may_be_idle_between_two_requests() {
+async fn an_idle_connection_stays_open_between_requests() {
     let address = serve(Router::new().route("/", get(async || "done"))).await;
     let mut client = TcpStream::connect(address).await.expect("the server accepts");
     for _ in 0..3 {

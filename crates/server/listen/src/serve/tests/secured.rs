@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time;
 
 use super::super::ClientInfo;
-use super::{ConnectionThreads, Options, WAIT_MAX, http_get, listening_at};
+use super::{ConnectionThreads, Options, WAIT_MAX, http_get, listen_at};
 
 /// Larger than the socket buffers, so that the server has to wait for the reader.
 const LARGE_BYTES: usize = 16 << 20;
@@ -32,13 +32,16 @@ struct TlsFixture {
 
 /// Starts a server with three endpoints: a small response, a large one, and the name in the
 /// client's certificate.
-async fn serving(workers: ConnectionThreads, url: impl FnOnce(&TempDir) -> String) -> TlsFixture {
+async fn start_server(
+    workers: ConnectionThreads,
+    url: impl FnOnce(&TempDir) -> String,
+) -> TlsFixture {
     let directory = TempDir::new().expect("a temporary directory is created");
     let settings =
         Authority::new("an authority").settings(directory.path(), Subject::here("client"));
     let acceptor = Acceptor::new(&settings, &[b"h2", b"http/1.1"]);
     let connector = Connector::new(&settings, &[b"http/1.1"]);
-    let bound = listening_at(&url(&directory)).await.expect("the address is free");
+    let bound = listen_at(&url(&directory)).await.expect("the address is free");
     let address = bound.address();
     let (stop, stopped) = watch::channel(false);
     let router = Router::new()
@@ -55,7 +58,7 @@ async fn serving(workers: ConnectionThreads, url: impl FnOnce(&TempDir) -> Strin
 }
 
 async fn start_on_tcp_port() -> TlsFixture {
-    serving(ConnectionThreads::per_core(), |_| "https://127.0.0.1:0".to_owned()).await
+    start_server(ConnectionThreads::per_core(), |_| "https://127.0.0.1:0".to_owned()).await
 }
 
 impl TlsFixture {
@@ -89,7 +92,7 @@ async fn responses_arrive_complete_over_tls() {
 async fn silent_clients_delay_neither_other_clients_nor_shutdown() {
     // All tasks run on this thread, so that the test controls their clock.
     let fixture =
-        serving(ConnectionThreads::on_current_runtime(), |_| "https://127.0.0.1:0".to_owned())
+        start_server(ConnectionThreads::on_current_runtime(), |_| "https://127.0.0.1:0".to_owned())
             .await;
     let mut silent = Vec::new();
     for _ in 0..100 {
@@ -128,7 +131,7 @@ async fn clients_without_tls_or_certificate_are_disconnected() {
 
 #[tokio::test]
 async fn tls_works_on_a_unix_socket() {
-    let fixture = serving(ConnectionThreads::per_core(), |directory| {
+    let fixture = start_server(ConnectionThreads::per_core(), |directory| {
         format!("unixs://{}", directory.path().join("socket").display())
     });
     let fixture = fixture.await;
@@ -143,7 +146,7 @@ async fn tls_works_on_a_unix_socket() {
 /// Listens on a TLS URL and a plaintext URL with the same address.
 #[tokio::test]
 async fn tls_is_optional_if_both_schemes_share_an_address() {
-    let fixture = serving(ConnectionThreads::per_core(), |_| {
+    let fixture = start_server(ConnectionThreads::per_core(), |_| {
         "http://127.0.0.1:0,https://127.0.0.1:0".to_owned()
     })
     .await;
@@ -159,11 +162,11 @@ async fn tls_is_optional_if_both_schemes_share_an_address() {
     fixture.shut_down().await;
     drop(silent);
 
-    let both = |directory: &TempDir| {
+    let both_schemes = |directory: &TempDir| {
         let path = directory.path().join("socket");
         format!("unix://{0},unixs://{0}", path.display())
     };
-    let fixture = serving(ConnectionThreads::per_core(), both).await;
+    let fixture = start_server(ConnectionThreads::per_core(), both_schemes).await;
     let connect = || UnixStream::connect(fixture.directory.path().join("socket"));
     assert!(
         http_get(connect().await.expect("the server accepts"), "/name").await.ends_with("None")

@@ -17,9 +17,9 @@ const CHUNK_BYTES: usize = 64 << 10;
 pub(super) struct AuditOutput {
     target: LogOutput,
     rotation: Option<Rotation>,
-    opened: Option<LogSink>,
+    sink: Option<LogSink>,
     /// Whether the output may end with a partial line.
-    is_torn: bool,
+    has_partial_line: bool,
 }
 
 impl AuditOutput {
@@ -32,8 +32,8 @@ impl AuditOutput {
         let mut output = Self {
             target: target.clone(),
             rotation: rotation.cloned(),
-            opened: None,
-            is_torn: false,
+            sink: None,
+            has_partial_line: false,
         };
         if let LogOutput::File(path) = &mut output.target
             && let Ok(metadata) = path.metadata()
@@ -48,20 +48,21 @@ impl AuditOutput {
                 *path = path
                     .canonicalize()
                     .map_err(|error| LogOutputError::Unresolvable { path: path.clone(), error })?;
-                output.is_torn = ends_mid_line(path, metadata.len());
+                output.has_partial_line = ends_mid_line(path, metadata.len());
             }
         }
-        output.opened = Some(output.reopen()?);
+        output.sink = Some(output.reopen()?);
         Ok(output)
     }
 
     /// Writes the lines, and advances the slice past those that were written.
     pub(super) fn write(&mut self, lines: &mut &[u8]) -> io::Result<()> {
         // The systemd journal takes one line per message.
-        let bytes = if self.target == LogOutput::Journal { 0 } else { CHUNK_BYTES };
+        let chunk_bytes = if self.target == LogOutput::Journal { 0 } else { CHUNK_BYTES };
         while !lines.is_empty() {
-            let line_end = lines.iter().skip(bytes).position(|byte| *byte == b'\n');
-            let (chunk, rest) = lines.split_at(line_end.map_or(lines.len(), |at| bytes + at + 1));
+            let line_end = lines.iter().skip(chunk_bytes).position(|byte| *byte == b'\n');
+            let (chunk, rest) =
+                lines.split_at(line_end.map_or(lines.len(), |at| chunk_bytes + at + 1));
             self.write_chunk(chunk)?;
             *lines = rest;
         }
@@ -69,12 +70,12 @@ impl AuditOutput {
     }
 
     fn write_chunk(&mut self, chunk: &[u8]) -> io::Result<()> {
-        let output = match self.opened.take().filter(|output| !self.is_unlinked(output)) {
+        let output = match self.sink.take().filter(|output| !self.is_unlinked(output)) {
             Some(output) => output,
             None => self.reopen().map_err(io::Error::other)?,
         };
-        let output = self.opened.insert(output);
-        if self.is_torn {
+        let output = self.sink.insert(output);
+        if self.has_partial_line {
             output.write(LogLevel::Info, "audit/", b"\n")?;
         }
         let before = regular_file(output).map(|(_, metadata)| metadata);
@@ -86,17 +87,19 @@ impl AuditOutput {
                 if after.ino() == before.ino() { before.len().min(after.len()) } else { 0 };
             file.set_len(length).is_ok()
         };
-        self.is_torn = written.is_err() && !regular_file(output).zip(before).is_some_and(roll_back);
+        self.has_partial_line =
+            written.is_err() && !regular_file(output).zip(before).is_some_and(roll_back);
         written
     }
 
     /// Returns whether the open file was deleted or renamed, as logrotate does.
     fn is_unlinked(&self, output: &LogSink) -> bool {
-        let (LogOutput::File(path), Some((_, opened))) = (&self.target, regular_file(output))
+        let (LogOutput::File(path), Some((_, open_metadata))) =
+            (&self.target, regular_file(output))
         else {
             return false;
         };
-        !path.metadata().is_ok_and(|at_path| at_path.ino() == opened.ino())
+        !path.metadata().is_ok_and(|path_metadata| path_metadata.ino() == open_metadata.ino())
     }
 
     fn reopen(&self) -> Result<LogSink, LogOutputError> {

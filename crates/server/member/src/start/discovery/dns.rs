@@ -41,10 +41,11 @@ pub(super) async fn discover_members(
     let mut listed = Vec::new();
     for url in lookup_srv(domain.clone()).await?.iter() {
         // As in etcd, a record that cannot be used is skipped.
-        let Ok(found) = resolve(url).await.inspect_err(|why| warn_skipped(&why.to_string())) else {
+        let Ok(addresses) = resolve(url).await.inspect_err(|why| warn_skipped(&why.to_string()))
+        else {
             continue;
         };
-        let name = match found.iter().find_map(|address| own.get(address)) {
+        let name = match addresses.iter().find_map(|address| own.get(address)) {
             Some(own) if own.scheme() == url.scheme() => config.name.clone(),
             Some(own) => {
                 warn_skipped(&format!(
@@ -86,6 +87,6 @@ async fn resolve(url: &Url) -> Result<Vec<SocketAddr>, DnsDiscoveryError> {
         .collect())
 }
 
-fn warn_skipped(why: &str) {
-    warn!("error" = why, "failed to resolve during SRV discovery");
+fn warn_skipped(reason: &str) {
+    warn!("error" = reason, "failed to resolve during SRV discovery");
 }

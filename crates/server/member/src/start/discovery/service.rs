@@ -65,10 +65,10 @@ pub(super) async fn discover_members(
                 return Ok(members);
             }
             Ok(None) => backoff = BACKOFF_MIN,
-            Err(DiscoveryError::Permanent(why)) => {
-                return Err(DiscoveryServiceError::Rejected(why));
+            Err(DiscoveryStepError::Permanent(reason)) => {
+                return Err(DiscoveryServiceError::Rejected(reason));
             }
-            Err(DiscoveryError::Temporary(error)) => {
+            Err(DiscoveryStepError::Temporary(error)) => {
                 warn!(
                     "error" = %error,
                     "backoff" = go::format_duration(backoff),
@@ -91,20 +91,20 @@ struct DiscoverySession {
 }
 
 /// Why a discovery step has failed.
-enum DiscoveryError {
+enum DiscoveryStepError {
     /// Retrying cannot help, so an operator must act.
     Permanent(String),
     /// The step is retried.
     Temporary(String),
 }
 
-impl From<&str> for DiscoveryError {
-    fn from(why: &str) -> Self {
-        Self::Permanent(why.to_owned())
+impl From<&str> for DiscoveryStepError {
+    fn from(reason: &str) -> Self {
+        Self::Permanent(reason.to_owned())
     }
 }
 
-impl From<client::Error> for DiscoveryError {
+impl From<client::Error> for DiscoveryStepError {
     fn from(error: client::Error) -> Self {
         match error {
             client::Error::Refused {
@@ -121,28 +121,28 @@ impl From<client::Error> for DiscoveryError {
 impl DiscoverySession {
     /// Returns the value for `--initial-cluster` once all bootstrap members have registered.
     /// Otherwise registers this member or waits for a change, and returns `None`.
-    async fn try_register(&self) -> Result<Option<String>, DiscoveryError> {
+    async fn try_register(&self) -> Result<Option<String>, DiscoveryStepError> {
         let size = self.cluster_size().await?;
         let keys = || Keys::prefix(format!("{}/members/", self.root));
-        let found =
+        let response =
             self.client.get(Get::new(keys()).sorted(SortBy::Create, Order::Ascending)).await?;
-        let (mut registered, mut own) = (Vec::new(), None);
-        for record in &found.kvs {
+        let (mut registered, mut own_registration) = (Vec::new(), None);
+        for record in &response.kvs {
             let value = String::from_utf8_lossy(&record.value).trim().to_owned();
             if !value.contains('=') {
                 warn!("memberInfo" = value, "invalid peer info returned from discovery service");
             } else if registered.len() < size {
                 if record.key == self.key {
-                    own = Some(value.clone());
+                    own_registration = Some(value.clone());
                 }
                 registered.push(value);
             }
         }
-        if own.is_none() && registered.len() == size {
+        if own_registration.is_none() && registered.len() == size {
             warn!("do not reuse discovery token; generate a new one to bootstrap a cluster");
             return Err("discovery: cluster is full".into());
         }
-        if own.as_deref() != Some(self.value.trim()) {
+        if own_registration.as_deref() != Some(self.value.trim()) {
             self.client.put(Put::new(self.key.clone(), self.value.clone())).await?;
             info!(
                 "memberKey" = self.key,
@@ -159,15 +159,15 @@ impl DiscoverySession {
             "found-peers" = registered.len(),
             "waiting for peers from discovery service"
         );
-        let next = found.header.map_or(0, |header| header.revision).saturating_add(1);
+        let next = response.header.map_or(0, |header| header.revision).saturating_add(1);
         let mut watcher = self.client.watch(Watch::new(keys()).start_revision(next)).await?;
         watcher.next().await.transpose()?;
         Ok(None)
     }
 
-    async fn cluster_size(&self) -> Result<usize, DiscoveryError> {
-        let found = self.client.get(Get::new(format!("{}/_config/size", self.root))).await?;
-        let record = found.kvs.first().ok_or("discovery: size key not found")?;
+    async fn cluster_size(&self) -> Result<usize, DiscoveryStepError> {
+        let response = self.client.get(Get::new(format!("{}/_config/size", self.root))).await?;
+        let record = response.kvs.first().ok_or("discovery: size key not found")?;
         let size = String::from_utf8_lossy(&record.value).parse::<NonZeroUsize>();
         Ok(size.map_err(|_| "discovery: size key is bad")?.get())
     }

@@ -4,7 +4,7 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
 
-use datadir::etcd::former_files;
+use datadir::etcd::archived_etcd_dirs;
 use datadir::{Conversion, Parts};
 use harness::{MemberSetup, until, within};
 use lifecycle::ConversionStatus;
@@ -78,9 +78,9 @@ async fn conversion_waits_until_a_majority_has_started_etcdd() {
 
     let first = start(&setups[0], &cluster, one.clone());
     let waiting = status_text(ConversionStatus::Waiting);
-    let waits =
+    let is_waiting =
         || get_version(&setups[0].peer_url).is_ok_and(|response| response.contains(waiting));
-    block_in_place(|| until("the first member waits", waits));
+    block_in_place(|| until("the first member waits", is_waiting));
 
     // The waiting member is live, so that no supervisor restarts it, and `/readyz` reports why it
     // is not ready.
@@ -93,12 +93,13 @@ async fn conversion_waits_until_a_majority_has_started_etcdd() {
     let bound = BoundSockets::bind(&config.listen_peer_urls, PortSharing::Exclusive).await;
     let mut port = EarlyPeerPort::new(bound.expect("the address is free"), &config);
     port.announce_conversion(ConversionStatus::ToMixed, None).expect("it listens");
-    let is_withdrawn = |response: String| response.contains(" 503 ") && !response.contains(waiting);
-    let withdraws = || get_version(&setups[0].peer_url).is_ok_and(is_withdrawn);
-    block_in_place(|| until("the first member has stopped waiting", withdraws));
+    let is_past_waiting =
+        |response: String| response.contains(" 503 ") && !response.contains(waiting);
+    let has_stopped_waiting = || get_version(&setups[0].peer_url).is_ok_and(is_past_waiting);
+    block_in_place(|| until("the first member has stopped waiting", has_stopped_waiting));
     port.close().await;
-    assert!(former_files(&one).expect("it is readable").is_empty());
+    assert!(archived_etcd_dirs(&one).expect("it is readable").is_empty());
 
     serve_and_stop([first, start(&setups[1], &cluster, two)]).await;
-    assert_eq!(former_files(&one).expect("it is readable").len(), 1);
+    assert_eq!(archived_etcd_dirs(&one).expect("it is readable").len(), 1);
 }

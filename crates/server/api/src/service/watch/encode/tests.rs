@@ -48,7 +48,7 @@ fn response(body: Body) -> PendingResponse {
     Response { id: WatchId(7), revision: Revision(9), body }.into()
 }
 
-fn encoding(response: PendingResponse) -> WatchEncoder {
+fn encoder(response: PendingResponse) -> WatchEncoder {
     let header = ResponseHeader { cluster_id: 1, member_id: 2, revision: 0, raft_term: 3 };
     WatchEncoder::new(response, header)
 }
@@ -66,9 +66,9 @@ fn decode_all_in(
 ) -> Vec<WatchResponse> {
     let [whole, chunked] = [usize::MAX, 1].map(|chunk_bytes| {
         let limits = EncodeLimits { fragment_bytes_max, chunk_bytes };
-        let (mut messages, mut rest) = (Vec::new(), Some(encoding(pending.clone())));
-        while let Some(encoding) = rest {
-            let encoded = encoding.next_chunk(limits, published).expect("memory has no faults");
+        let (mut messages, mut rest) = (Vec::new(), Some(encoder(pending.clone())));
+        while let Some(encoder) = rest {
+            let encoded = encoder.next_chunk(limits, published).expect("memory has no faults");
             let (fields, begins);
             (WatchPiece { fields, begins, .. }, rest) = encoded.expect("nothing is compacted");
             assert!(fields.events.len() <= chunk_bytes);
@@ -104,18 +104,18 @@ fn events(events: Vec<Event>, previous: bool, fragment: bool) -> Body {
 
 #[test]
 fn responses_without_events_are_encoded() {
-    let one = |body| decode_all(body, usize::MAX).remove(0);
-    let created = one(Body::Created);
+    let decode_one = |body| decode_all(body, usize::MAX).remove(0);
+    let created = decode_one(Body::Created);
     let header = created.header.expect("a response should have a header");
     assert_eq!((header.cluster_id, header.member_id, header.revision), (1, 2, 9));
     assert_eq!((header.raft_term, created.watch_id), (3, 7));
     assert!(created.created && !created.canceled);
-    let canceled = one(Body::Canceled);
+    let canceled = decode_one(Body::Canceled);
     assert!(canceled.canceled && !canceled.created && canceled.cancel_reason.is_empty());
-    let compacted = one(Body::Compacted { revision: Revision(4) });
+    let compacted = decode_one(Body::Compacted { revision: Revision(4) });
     assert!(compacted.canceled && compacted.compact_revision == 4);
     assert!(compacted.cancel_reason.is_empty());
-    let progress = one(Body::Progress);
+    let progress = decode_one(Body::Progress);
     assert!(!progress.created && !progress.canceled && progress.events.is_empty());
 }
 
@@ -152,15 +152,15 @@ fn large_responses_are_fragmented_if_the_client_allows_it() {
     assert_eq!(decode_all(events(large(), false, false), 300).len(), 1);
     let fragments = decode_all(events(large(), false, true), 300);
     assert!(fragments.len() > 1);
-    assert_eq!(fragments.iter().map(|one| one.events.len()).sum::<usize>(), 10);
+    assert_eq!(fragments.iter().map(|decoded| decoded.events.len()).sum::<usize>(), 10);
     let (last, others) = fragments.split_last().expect("there should be fragments");
-    assert!(!last.fragment && others.iter().all(|one| one.fragment));
-    assert!(fragments.iter().all(|one| one.watch_id == 7 && one.encoded_len() < 300));
+    assert!(!last.fragment && others.iter().all(|decoded| decoded.fragment));
+    assert!(fragments.iter().all(|decoded| decoded.watch_id == 7 && decoded.encoded_len() < 300));
     // A large event is sent alone, and a single event is not split.
     let fragments = decode_all(events(large(), false, true), 50);
-    assert!(fragments.len() == 10 && fragments.iter().all(|one| one.events.len() == 1));
-    let one = decode_all(events(vec![event(EventKind::Put, &[7; 100])], false, true), 50);
-    assert!(one.len() == 1 && !one[0].fragment);
+    assert!(fragments.len() == 10 && fragments.iter().all(|decoded| decoded.events.len() == 1));
+    let decoded = decode_all(events(vec![event(EventKind::Put, &[7; 100])], false, true), 50);
+    assert!(decoded.len() == 1 && !decoded[0].fragment);
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn a_message_is_not_completed_after_its_previous_values_are_compacted() {
     let limits = EncodeLimits { fragment_bytes_max: usize::MAX, chunk_bytes: 1 };
     let body = events(vec![event(EventKind::Delete, b""); 2], true, false);
     let first =
-        encoding(response(body)).next_chunk(limits, &empty_state()).expect("memory has no faults");
+        encoder(response(body)).next_chunk(limits, &empty_state()).expect("memory has no faults");
     let rest = first.and_then(|(_, rest)| rest).expect("the second event is left");
     let put = Some(PutRequest { key: "k".into(), ..PutRequest::default() });
     let mut commands = vec![Command { put, ..Command::default() }; 8];

@@ -14,7 +14,7 @@ use watch::{
     StreamItem, WatchId,
 };
 
-use super::{EncodeLimits, decode_all_in, encoding, machine};
+use super::{EncodeLimits, decode_all_in, encoder, machine};
 
 const STREAM: StreamId = StreamId(1);
 
@@ -67,13 +67,13 @@ fn deliveries(
     hub.handle(
         Time::ZERO,
         match applied.large_revision {
-            Some(unlisted) => Event::ChangedLarge { summary: unlisted, snapshot: snapshot.clone() },
+            Some(summary) => Event::ChangedLarge { summary, snapshot: snapshot.clone() },
             None => Event::Changed { changes: applied.events },
         },
     );
     let mut responses = Vec::new();
     loop {
-        let has_worked = hub.catch_up();
+        let made_progress = hub.catch_up();
         match hub.poll() {
             Some(Effect::Deliver { item: StreamItem::Response(response), .. })
                 if response.events() > 0 =>
@@ -85,7 +85,7 @@ fn deliveries(
                 let outcome = adapt(request).read(snapshot).expect("memory has no faults");
                 hub.handle(Time::ZERO, Event::ReadDone { token, outcome });
             }
-            None if !has_worked => return (machine, hub, responses),
+            None if !made_progress => return (machine, hub, responses),
             Some(Effect::Deliver { .. }) | None => {}
         }
     }
@@ -125,6 +125,6 @@ fn stored_events_are_encoded_like_those_in_memory_even_after_a_compaction() {
     // Once the hub releases its snapshot, the events are gone, so the stream must end.
     hub.handle_timeout(hub.deadline().expect("the snapshot is kept"));
     let limits = EncodeLimits { fragment_bytes_max: usize::MAX, chunk_bytes: 1 };
-    let chunk = encoding(responses[0].clone()).next_chunk(limits, machine.published());
+    let chunk = encoder(responses[0].clone()).next_chunk(limits, machine.published());
     assert!(chunk.expect("memory has no faults").is_none());
 }

@@ -33,7 +33,7 @@ impl Endpoint {
 /// A load balancer that uses smooth weighted round-robin. On each choice, every eligible endpoint
 /// gains its weight as credit. The endpoint with the most credit is chosen, and the total weight is
 /// subtracted from its credit.
-pub(crate) struct EndpointRotation(Vec<WeightedEndpoint>);
+pub(crate) struct EndpointBalancer(Vec<WeightedEndpoint>);
 
 struct WeightedEndpoint {
     priority: u16,
@@ -42,7 +42,7 @@ struct WeightedEndpoint {
     is_active: bool,
 }
 
-impl EndpointRotation {
+impl EndpointBalancer {
     /// Creates a balancer with all endpoints active. The other methods identify an endpoint by its
     /// index in `endpoints`.
     pub(crate) fn new(endpoints: &[Endpoint]) -> Self {
@@ -95,42 +95,42 @@ impl EndpointRotation {
 mod tests {
     use urls::Urls;
 
-    use super::{Endpoint, EndpointRotation};
+    use super::{Endpoint, EndpointBalancer};
 
-    fn rotation(records: &[(u16, u16)]) -> EndpointRotation {
+    fn balancer(records: &[(u16, u16)]) -> EndpointBalancer {
         let urls = Urls::parse(&["http://a:1"]).unwrap();
         let url = urls.iter().next().unwrap();
         let endpoint =
             |&(priority, weight): &(u16, u16)| Endpoint::new(url.clone(), priority, weight);
-        EndpointRotation::new(&records.iter().map(endpoint).collect::<Vec<_>>())
+        EndpointBalancer::new(&records.iter().map(endpoint).collect::<Vec<_>>())
     }
 
-    fn shares<const N: usize>(rotation: &mut EndpointRotation, connections: usize) -> [usize; N] {
+    fn shares<const N: usize>(balancer: &mut EndpointBalancer, connections: usize) -> [usize; N] {
         let mut shares = [0; N];
-        (0..connections).for_each(|_| shares[rotation.choose().unwrap()] += 1);
+        (0..connections).for_each(|_| shares[balancer.choose().unwrap()] += 1);
         shares
     }
 
     #[test]
     fn endpoints_without_weights_are_chosen_round_robin() {
-        let mut rotation = rotation(&[(0, 0); 3]);
-        assert_eq!([(); 4].map(|()| rotation.choose().unwrap()), [0, 1, 2, 0]);
+        let mut balancer = balancer(&[(0, 0); 3]);
+        assert_eq!([(); 4].map(|()| balancer.choose().unwrap()), [0, 1, 2, 0]);
     }
 
     #[test]
     fn weights_decide_the_shares() {
-        assert_eq!(shares(&mut rotation(&[(0, 3), (0, 1), (0, 0)]), 401), [300, 100, 1]);
+        assert_eq!(shares(&mut balancer(&[(0, 3), (0, 1), (0, 0)]), 401), [300, 100, 1]);
     }
 
     #[test]
     fn a_backup_priority_is_used_while_the_preferred_one_is_inactive() {
-        let mut rotation = rotation(&[(2, 9), (1, 0)]);
-        assert_eq!(shares(&mut rotation, 5), [0, 5]);
-        rotation.deactivate(1);
-        assert_eq!(shares(&mut rotation, 5), [5, 0]);
-        rotation.deactivate(0);
-        assert_eq!((rotation.choose(), rotation.inactive()), (None, vec![0, 1]));
-        rotation.activate(1);
-        assert_eq!(rotation.choose(), Some(1));
+        let mut balancer = balancer(&[(2, 9), (1, 0)]);
+        assert_eq!(shares(&mut balancer, 5), [0, 5]);
+        balancer.deactivate(1);
+        assert_eq!(shares(&mut balancer, 5), [5, 0]);
+        balancer.deactivate(0);
+        assert_eq!((balancer.choose(), balancer.inactive()), (None, vec![0, 1]));
+        balancer.activate(1);
+        assert_eq!(balancer.choose(), Some(1));
     }
 }

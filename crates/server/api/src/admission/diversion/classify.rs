@@ -19,10 +19,10 @@ use state::Command;
 
 /// A request's requirement, and a hash by which retries of the request are recognized.
 #[derive(Clone, Copy)]
-pub(crate) struct RequestDemand {
+pub(crate) struct ClassifiedRequest {
     requirement: ServingRequirement,
     /// A hash of the request, which is the same for all attempts of a call.
-    pub(super) digest: u64,
+    pub(super) hash: u64,
 }
 
 /// The condition that a member must meet to serve a request. The variants are ordered from weakest
@@ -39,17 +39,17 @@ enum ServingRequirement {
     FreeSpace,
 }
 
-impl RequestDemand {
+impl ClassifiedRequest {
     fn new(requirement: ServingRequirement, request: &impl Message) -> Self {
         let mut hasher = DefaultHasher::new();
         hasher.write(&request.encode_to_vec());
-        Self { requirement, digest: hasher.finish() }
+        Self { requirement, hash: hasher.finish() }
     }
 
     /// Returns whether a member with this health should serve the request instead of diverting it.
     /// `failover` describes how the client would retry.
-    pub(super) fn is_met_by(self, health: ServingHealth, failover: Failover) -> bool {
-        let missing = match health {
+    pub(super) fn should_be_served(self, health: ServingHealth, failover: Failover) -> bool {
+        let weakest_unmet = match health {
             ServingHealth::Healthy | ServingHealth::Drained => return true,
             // A slow member still serves requests, so it diverts only clients that are known to
             // have another endpoint. For the others, diversion might only add latency.
@@ -61,53 +61,53 @@ impl RequestDemand {
             ServingHealth::OutOfSpace => ServingRequirement::WritableLog,
             ServingHealth::LowOnSpace => ServingRequirement::FreeSpace,
         };
-        self.requirement < missing
+        self.requirement < weakest_unmet
     }
 }
 
 /// Classifies a linearizable read.
-pub(crate) fn read(request: &impl Message) -> Option<RequestDemand> {
-    Some(RequestDemand::new(ServingRequirement::CurrentState, request))
+pub(crate) fn read(request: &impl Message) -> Option<ClassifiedRequest> {
+    Some(ClassifiedRequest::new(ServingRequirement::CurrentState, request))
 }
 
 /// Classifies a write that needs no additional storage space.
-pub(crate) fn write(request: &impl Message) -> Option<RequestDemand> {
-    Some(RequestDemand::new(ServingRequirement::WritableLog, request))
+pub(crate) fn write(request: &impl Message) -> Option<ClassifiedRequest> {
+    Some(ClassifiedRequest::new(ServingRequirement::WritableLog, request))
 }
 
 /// Classifies a write that needs additional storage space.
-pub(crate) fn space(request: &impl Message) -> Option<RequestDemand> {
-    Some(RequestDemand::new(ServingRequirement::FreeSpace, request))
+pub(crate) fn growing_write(request: &impl Message) -> Option<ClassifiedRequest> {
+    Some(ClassifiedRequest::new(ServingRequirement::FreeSpace, request))
 }
 
 /// Classifies a `LeaseTimeToLive` request. Fetching the TTL needs only the leader, but a request
 /// for the attached keys counts as a linearizable read.
-pub(crate) fn time_to_live(request: &LeaseTimeToLiveRequest) -> Option<RequestDemand> {
+pub(crate) fn time_to_live(request: &LeaseTimeToLiveRequest) -> Option<ClassifiedRequest> {
     if request.keys {
         read(request)
     } else {
-        Some(RequestDemand::new(ServingRequirement::Leader, request))
+        Some(ClassifiedRequest::new(ServingRequirement::Leader, request))
     }
 }
 
 /// Classifies a range request. A serializable range is never diverted.
-pub(crate) fn range(request: &RangeRequest) -> Option<RequestDemand> {
+pub(crate) fn range(request: &RangeRequest) -> Option<ClassifiedRequest> {
     read(request).filter(|_| !request.serializable)
 }
 
 /// Classifies a transaction as a read, a write, or a write that needs additional storage space.
-pub(crate) fn txn(request: &TxnRequest) -> Option<RequestDemand> {
+pub(crate) fn txn(request: &TxnRequest) -> Option<ClassifiedRequest> {
     if state::is_read_only(request) {
         read(request).filter(|_| !state::is_serializable(request))
     } else if state::cost(&Command { txn: Some(request.clone()), ..Command::default() }) > 0 {
-        space(request)
+        growing_write(request)
     } else {
         write(request)
     }
 }
 
 /// Classifies a `MemberList` request, which is diverted only if it is linearizable.
-pub(crate) fn members(request: &MemberListRequest) -> Option<RequestDemand> {
+pub(crate) fn member_list(request: &MemberListRequest) -> Option<ClassifiedRequest> {
     read(request).filter(|_| request.linearizable)
 }
 
@@ -118,8 +118,9 @@ mod tests {
     #[test]
     fn the_go_client_is_diverted_only_for_requests_that_the_member_cannot_serve() {
         let request = LeaseTimeToLiveRequest::default();
-        let demands = [time_to_live(&request), read(&request), write(&request), space(&request)];
-        for (health, served) in [
+        let requests =
+            [time_to_live(&request), read(&request), write(&request), growing_write(&request)];
+        for (health, expected) in [
             (ServingHealth::Drained, [true; 4]),
             (ServingHealth::Slow, [true; 4]),
             (ServingHealth::LowOnSpace, [true, true, true, false]),
@@ -127,8 +128,10 @@ mod tests {
             (ServingHealth::Stalled, [true, false, false, false]),
             (ServingHealth::Partitioned, [false; 4]),
         ] {
-            let found = demands.map(|it| it.unwrap().is_met_by(health, Failover::NextEndpoint));
-            assert_eq!(found, served, "{health:?}");
+            let is_served = requests.map(|classified| {
+                classified.unwrap().should_be_served(health, Failover::NextEndpoint)
+            });
+            assert_eq!(is_served, expected, "{health:?}");
         }
     }
 }

@@ -28,10 +28,10 @@ fn position(term: u64, index: u64) -> Position {
 /// run.
 type LogSummary = (u64, u64, u64, Vec<(u64, u64)>);
 
-fn rebuild(items: &[Vec<ReplayedRecord>], commit: u64) -> Result<LogSummary, String> {
+fn rebuild(records: &[Vec<ReplayedRecord>], commit: u64) -> Result<LogSummary, String> {
     let hard_state = HardState { commit: Index(commit), ..HardState::default() };
     let (contents, marker) =
-        rebuild_log(&items.concat(), hard_state).map_err(|error| error.to_string())?;
+        rebuild_log(&records.concat(), hard_state).map_err(|error| error.to_string())?;
     let runs =
         contents.term_runs().iter().map(|TermRun { first, term }| (first.0, term.0)).collect();
     Ok((marker.position.index.0, contents.first().0, contents.last().index.0, runs))
@@ -39,31 +39,31 @@ fn rebuild(items: &[Vec<ReplayedRecord>], commit: u64) -> Result<LogSummary, Str
 
 #[test]
 fn an_untrimmed_log_starts_at_index_one() {
-    let items = [marker(0, 0), entries(1, 1, 5), entries(2, 4, 9)];
-    assert_eq!(rebuild(&items, 3), Ok((0, 1, 9, vec![(1, 1), (4, 2)])));
+    let records = [marker(0, 0), entries(1, 1, 5), entries(2, 4, 9)];
+    assert_eq!(rebuild(&records, 3), Ok((0, 1, 9, vec![(1, 1), (4, 2)])));
     assert_eq!(rebuild(&[marker(0, 0)], 0), Ok((0, 1, 0, vec![])));
 }
 
 #[test]
 fn entries_before_a_marker_can_be_read() {
-    let items = [marker(0, 0), entries(1, 1, 9), marker(1, 4), marker(1, 7), entries(1, 10, 12)];
-    assert_eq!(rebuild(&items, 9), Ok((7, 1, 12, vec![(1, 1)])));
+    let records = [marker(0, 0), entries(1, 1, 9), marker(1, 4), marker(1, 7), entries(1, 10, 12)];
+    assert_eq!(rebuild(&records, 9), Ok((7, 1, 12, vec![(1, 1)])));
 }
 
 #[test]
 fn a_marker_above_the_commit_index_is_ignored() {
-    let items = [marker(0, 0), entries(1, 1, 9), marker(1, 4), marker(1, 7)];
-    assert_eq!(rebuild(&items, 6), Ok((4, 1, 9, vec![(1, 1)])));
-    let items = [marker(0, 0), entries(1, 1, 9), marker(3, 50)];
-    assert_eq!(rebuild(&items, 6), Ok((0, 1, 9, vec![(1, 1)])));
+    let records = [marker(0, 0), entries(1, 1, 9), marker(1, 4), marker(1, 7)];
+    assert_eq!(rebuild(&records, 6), Ok((4, 1, 9, vec![(1, 1)])));
+    let records = [marker(0, 0), entries(1, 1, 9), marker(3, 50)];
+    assert_eq!(rebuild(&records, 6), Ok((0, 1, 9, vec![(1, 1)])));
 }
 
 #[test]
 fn markers_and_entries_of_removed_segments_may_be_missing() {
-    let items = [entries(1, 20, 24), marker(1, 15), entries(1, 25, 26), marker(1, 25)];
-    assert_eq!(rebuild(&items, 26), Ok((25, 20, 26, vec![(20, 1)])));
-    let items = [entries(1, 20, 24), marker(1, 19)];
-    assert_eq!(rebuild(&items, 19), Ok((19, 20, 24, vec![(20, 1)])));
+    let records = [entries(1, 20, 24), marker(1, 15), entries(1, 25, 26), marker(1, 25)];
+    assert_eq!(rebuild(&records, 26), Ok((25, 20, 26, vec![(20, 1)])));
+    let records = [entries(1, 20, 24), marker(1, 19)];
+    assert_eq!(rebuild(&records, 19), Ok((19, 20, 24, vec![(20, 1)])));
 }
 
 #[test]
@@ -81,9 +81,9 @@ fn a_snapshot_that_etcd_installed_within_a_segment_replaces_the_log() {
 
 #[test]
 fn the_error_for_an_incomplete_log_says_what_is_missing() {
-    let assert_fails_with = |items: &[Vec<ReplayedRecord>], commit, what: &str| {
-        let error = rebuild(items, commit).expect_err("the log is incomplete");
-        assert!(error.contains(what), "{error}");
+    let assert_fails_with = |records: &[Vec<ReplayedRecord>], commit, expected_text: &str| {
+        let error = rebuild(records, commit).expect_err("the log is incomplete");
+        assert!(error.contains(expected_text), "{error}");
     };
     assert_fails_with(&[entries(1, 20, 24)], 22, "no marker");
     assert_fails_with(&[marker(0, 0), entries(1, 20, 24)], 22, "entries 1 to 19 are missing");

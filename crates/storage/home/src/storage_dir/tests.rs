@@ -5,8 +5,8 @@ use tempfile::TempDir;
 
 use super::*;
 
-const KIND: HomeKind =
-    HomeKind { owner: "backend-x", format: 1, marker: "engine", content: "content" };
+const KIND: StorageDirKind =
+    StorageDirKind { owner: "backend-x", format: 1, marker: "engine", content: "content" };
 
 fn unused_path() -> (TempDir, PathBuf) {
     let temp_dir = tempfile::tempdir().expect("a temp directory is created");
@@ -14,17 +14,17 @@ fn unused_path() -> (TempDir, PathBuf) {
     (temp_dir, path)
 }
 
-fn open(path: &Path) -> Home {
-    Home::open(path, KIND).expect("the directory opens")
+fn open(path: &Path) -> StorageDir {
+    StorageDir::open(path, KIND).expect("the directory opens")
 }
 
 /// Creates a storage directory, and advances it through this many content directories.
-fn home_with_contents(contents: u64) -> (TempDir, PathBuf) {
+fn storage_dir_advanced_to(content_number: u64) -> (TempDir, PathBuf) {
     let (temp_dir, path) = unused_path();
-    let mut home = open(&path);
-    for _ in 0..contents {
-        home.create_next().expect("the disk has space");
-        home.advance().expect("the disk has space");
+    let mut storage_dir = open(&path);
+    for _ in 0..content_number {
+        storage_dir.create_next().expect("the disk has space");
+        storage_dir.advance().expect("the disk has space");
     }
     (temp_dir, path)
 }
@@ -34,34 +34,34 @@ fn write_marker(path: &Path, body: &str) {
 }
 
 #[test]
-fn the_marker_names_the_current_content() {
+fn the_marker_points_to_the_current_content_directory() {
     let (_temp_dir, path) = unused_path();
-    assert_eq!(Home::has_content(&path, KIND), Ok(false), "the directory does not exist");
+    assert_eq!(StorageDir::has_content(&path, KIND), Ok(false), "the directory does not exist");
     assert!(!path.exists(), "the check creates nothing");
-    let mut home = open(&path);
-    assert!(home.current().is_none());
-    let next = home.create_next().expect("the disk has space");
+    let mut storage_dir = open(&path);
+    assert!(storage_dir.current().is_none());
+    let next = storage_dir.create_next().expect("the disk has space");
     fs::write(next.path().join("file"), "1").expect("the disk has space");
-    assert_eq!(Home::has_content(&path, KIND), Ok(false), "the marker is not updated yet");
-    home.advance().expect("the disk has space");
-    assert_eq!(Home::has_content(&path, KIND), Ok(true));
-    drop(home);
-    let home = open(&path);
-    let content = home.current().expect("the marker was updated");
+    assert_eq!(StorageDir::has_content(&path, KIND), Ok(false), "the marker is not updated yet");
+    storage_dir.advance().expect("the disk has space");
+    assert_eq!(StorageDir::has_content(&path, KIND), Ok(true));
+    drop(storage_dir);
+    let storage_dir = open(&path);
+    let content = storage_dir.current().expect("the marker was updated");
     assert_eq!(content.path(), path.join("content-1"));
     assert!(content.path().join("file").exists());
 }
 
 #[test]
 fn incomplete_and_obsolete_content_directories_are_removed() {
-    let (_temp_dir, path) = home_with_contents(2);
+    let (_temp_dir, path) = storage_dir_advanced_to(2);
     fs::create_dir_all(path.join("content-1/deep")).expect("the test directory is accessible");
     fs::create_dir_all(path.join("content-3/deep")).expect("the test directory is accessible");
-    let home = open(&path);
+    let storage_dir = open(&path);
     let mut remaining = entry_names(&path).expect("the directory is readable");
     remaining.sort();
     assert_eq!(remaining, ["content-2", "engine", "lock"]);
-    assert!(home.current().is_some_and(|place| place.path().ends_with("content-2")));
+    assert!(storage_dir.current().is_some_and(|dir| dir.path().ends_with("content-2")));
 }
 
 #[test]
@@ -79,13 +79,13 @@ fn an_interrupted_creation_starts_over() {
 
 #[test]
 fn a_foreign_directory_is_rejected_and_not_modified() {
-    let (_temp_dir, path) = home_with_contents(1);
+    let (_temp_dir, path) = storage_dir_advanced_to(1);
     for body in
         ["etcdd backend-x\nformat 2\ncontent 1\n", "etcdd backend-xy\nformat 1\ncontent 1\n", "?"]
     {
         write_marker(&path, body);
         fs::create_dir_all(path.join("content-7")).expect("the test directory is accessible");
-        let fault = Home::open(&path, KIND).expect_err("the directory is foreign");
+        let fault = StorageDir::open(&path, KIND).expect_err("the directory is foreign");
         assert!(matches!(fault, Fault::Foreign { .. }), "{fault}");
         assert!(path.join("content-7").exists(), "nothing in a foreign directory is removed");
     }
@@ -93,17 +93,17 @@ fn a_foreign_directory_is_rejected_and_not_modified() {
     let mut marker = fs::read(path.join("engine")).expect("the marker exists");
     marker[20] ^= 1;
     fs::write(path.join("engine"), marker).expect("the test directory is accessible");
-    let fault = Home::open(&path, KIND).expect_err("the marker is damaged");
+    let fault = StorageDir::open(&path, KIND).expect_err("the marker is damaged");
     assert!(matches!(fault, Fault::Corrupt { .. }), "{fault}");
 }
 
 #[test]
 fn a_directory_in_use_cannot_be_opened_again() {
-    let (_temp_dir, path) = home_with_contents(1);
-    let home = open(&path);
-    let fault = Home::open(&path, KIND).expect_err("the directory is in use");
+    let (_temp_dir, path) = storage_dir_advanced_to(1);
+    let storage_dir = open(&path);
+    let fault = StorageDir::open(&path, KIND).expect_err("the directory is in use");
     assert_eq!(fault, Fault::Locked { directory: path.display().to_string() });
-    drop(home);
+    drop(storage_dir);
     open(&path);
 }
 
@@ -115,6 +115,6 @@ fn missing_parent_directories_are_created() {
     drop(open(&path));
     let file = temp_dir.path().join("file");
     fs::write(&file, "").expect("the test directory is accessible");
-    let fault = Home::open(&file.join("engine"), KIND).expect_err("the parent is a file");
+    let fault = StorageDir::open(&file.join("engine"), KIND).expect_err("the parent is a file");
     assert!(matches!(fault, Fault::Io { .. }), "{fault}");
 }

@@ -52,34 +52,34 @@ impl JournalMemberData {
             }
             Ok((backend, machine::marker(&published)))
         };
-        let replace = |why: &str| -> Result<_, Error> {
+        let replace = |reason: &str| -> Result<_, Error> {
             let path = data.set_engine_aside()?;
             warn!(
-                "error" = why,
+                "error" = reason,
                 "path" = %path.display(),
                 "set the damaged engine aside; loading the state from the journal"
             );
             open()
         };
-        let ((backend, marker), was_replaced) = match data.most_severe_note()? {
-            Some((_, why)) => (replace(&why)?, true),
+        let ((backend, marker), was_replaced) = match data.most_severe_repair_marker()? {
+            Some((_, reason)) => (replace(&reason)?, true),
             None => match open() {
                 Err(Error::Engine(fault @ Fault::Corrupt { .. })) => {
                     (replace(&fault.to_string())?, true)
                 }
-                opened => (opened?, false),
+                result => (result?, false),
             },
         };
         data.clean_up_repair()?;
-        let copy = Self { backend, marker, leader_record, was_replaced };
-        if copy.has_state() && copy.leader_record.cluster().is_none() {
+        let local_data = Self { backend, marker, leader_record, was_replaced };
+        if local_data.has_state() && local_data.leader_record.cluster().is_none() {
             return Err(Error::DataDir(format!(
                 "the witness in {} is missing, so the member cannot verify the journal: remove the \
                  data directory, and the member loads its state from the journal again",
                 data.log.display()
             )));
         }
-        Ok(copy)
+        Ok(local_data)
     }
 
     /// Returns whether [`open`](Self::open) replaced a damaged engine with an empty one.
@@ -109,9 +109,9 @@ impl JournalMemberData {
     ///
     /// Fails if the local data belongs to a different cluster, or on an I/O error.
     pub fn into_stores(self, cluster: ClusterId) -> Result<(Arc<dyn Backend>, Opened), Error> {
-        if let Some(known) = self.cluster().filter(|known| *known != cluster) {
+        if let Some(local) = self.cluster().filter(|local| *local != cluster) {
             return Err(Error::DataDir(format!(
-                "the data directory belongs to cluster {known}, but the cluster in the journal has \
+                "the data directory belongs to cluster {local}, but the cluster in the journal has \
                  the ID {cluster}: check --journal and --journal-cluster; if the cluster was \
                  created again or restored, remove the data directory, after saving its data with \
                  etcdutl snapshot save --data-dir if that is needed"

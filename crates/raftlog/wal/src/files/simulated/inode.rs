@@ -91,7 +91,7 @@ impl DirectoryData {
         self.unsynced.clear();
     }
 
-    pub(super) fn crash(&mut self, random: &mut SectorRng, hidden_failures: &mut HiddenFailures) {
+    pub(super) fn crash(&mut self, random: &mut DiskRng, hidden_failures: &mut HiddenFailures) {
         let mut lost = 0;
         for change in self.unsynced.drain(..) {
             if random.coin_flip() {
@@ -111,8 +111,8 @@ impl DirectoryChange {
         if let Some(name) = &self.removed {
             names.remove(name);
         }
-        if let Some((name, node)) = &self.added {
-            names.insert(name.clone(), *node);
+        if let Some((name, inode)) = &self.added {
+            names.insert(name.clone(), *inode);
         }
     }
 }
@@ -159,11 +159,11 @@ impl FileData {
         if offset >= self.len {
             return false;
         }
-        let (sector, within) = (sector_of(offset), offset_in_sector(offset));
+        let (sector, sector_offset) = (sector_of(offset), offset_in_sector(offset));
         self.durable.entry(sector).or_insert_with(Sector::zeros);
         for layer in self.layers_mut() {
             if let Some(content) = layer.get_mut(&sector) {
-                content.flip_bits(bits, within);
+                content.flip_bits(bits, sector_offset);
             }
         }
         true
@@ -205,30 +205,30 @@ impl FileData {
 
     pub(super) fn read(&self, buffer: &mut [u8], offset: u64) -> usize {
         let end = self.len.min(offset + buffer.len() as u64);
-        let (mut at, mut done) = (offset, 0);
+        let (mut at, mut bytes_read) = (offset, 0);
         while at < end {
-            let within = offset_in_sector(at);
-            let chunk_len = (SECTOR_BYTES - within as u64).min(end - at) as usize;
+            let sector_offset = offset_in_sector(at);
+            let chunk_len = (SECTOR_BYTES - sector_offset as u64).min(end - at) as usize;
             let content = self.sector(sector_of(at));
-            buffer[done..done + chunk_len]
-                .copy_from_slice(&content.actual[within..within + chunk_len]);
-            (at, done) = (at + chunk_len as u64, done + chunk_len);
+            buffer[bytes_read..bytes_read + chunk_len]
+                .copy_from_slice(&content.actual[sector_offset..sector_offset + chunk_len]);
+            (at, bytes_read) = (at + chunk_len as u64, bytes_read + chunk_len);
         }
-        done
+        bytes_read
     }
 
-    pub(super) fn write(&mut self, bytes: &[u8], offset: u64, random: &mut SectorRng) {
+    pub(super) fn write(&mut self, bytes: &[u8], offset: u64, random: &mut DiskRng) {
         let (mut at, mut rest) = (offset, bytes);
         while !rest.is_empty() {
-            let (sector, within) = (at / SECTOR_BYTES, offset_in_sector(at));
-            let chunk_len = (SECTOR_BYTES as usize - within).min(rest.len());
+            let (sector, sector_offset) = (at / SECTOR_BYTES, offset_in_sector(at));
+            let chunk_len = (SECTOR_BYTES as usize - sector_offset).min(rest.len());
             let mut content = self.sector(sector);
-            content.write(&rest[..chunk_len], within);
+            content.write(&rest[..chunk_len], sector_offset);
             self.failed_sync.remove(&sector);
-            let before = self.dirty.insert(sector, content);
+            let old_content = self.dirty.insert(sector, content);
             // The cache may write a sector back at any time before the next sync.
-            if let Some(before) = before.filter(|_| random.below(4) == 0) {
-                self.durable.insert(sector, before);
+            if let Some(old_content) = old_content.filter(|_| random.below(4) == 0) {
+                self.durable.insert(sector, old_content);
             }
             (at, rest) = (at + chunk_len as u64, &rest[chunk_len..]);
         }
@@ -236,10 +236,10 @@ impl FileData {
     }
 
     /// Restores a sector's old content, as if the last write had skipped it.
-    pub(super) fn undo_write(&mut self, sector: u64, before: &Sector) {
+    pub(super) fn undo_write(&mut self, sector: u64, old_content: &Sector) {
         let intended = *self.sector(sector).intended();
         self.failed_sync.remove(&sector);
-        self.dirty.insert(sector, Sector::new(before.actual, intended));
+        self.dirty.insert(sector, Sector::new(old_content.actual, intended));
     }
 
     /// Overwrites a sector with data that was intended for another one.
@@ -255,13 +255,16 @@ impl FileData {
     /// crash may restore its content.
     pub(super) fn set_length(&mut self, len: u64) {
         let layers = [&self.durable, &self.dirty, &self.failed_sync];
-        let cut = len / SECTOR_BYTES;
-        let beyond: BTreeSet<u64> =
-            layers.iter().flat_map(|layer| layer.range(cut..)).map(|(sector, _)| *sector).collect();
-        for sector in beyond.into_iter().filter(|_| len < self.len) {
-            let kept = if sector == cut { offset_in_sector(len) } else { 0 };
+        let last_sector = len / SECTOR_BYTES;
+        let truncated_sectors: BTreeSet<u64> = layers
+            .iter()
+            .flat_map(|layer| layer.range(last_sector..))
+            .map(|(sector, _)| *sector)
+            .collect();
+        for sector in truncated_sectors.into_iter().filter(|_| len < self.len) {
+            let kept_bytes = if sector == last_sector { offset_in_sector(len) } else { 0 };
             let mut content = self.sector(sector);
-            content.write(&ZEROS[kept..], kept);
+            content.write(&ZEROS[kept_bytes..], kept_bytes);
             self.failed_sync.remove(&sector);
             self.dirty.insert(sector, content);
         }
@@ -289,11 +292,11 @@ impl FileData {
 
     /// Makes a random selection of the unsynced sectors durable, as a crash does: sector by sector
     /// or page by page.
-    pub(super) fn persist_random_subset(&mut self, random: &mut SectorRng) {
+    pub(super) fn persist_random_subset(&mut self, random: &mut DiskRng) {
         let sectors_per_unit = if random.coin_flip() { 1 } else { PAGE_SECTORS };
         let mut last = None;
         let keep = |sector: u64| match last {
-            Some((page, kept)) if page == sector / sectors_per_unit => kept,
+            Some((page, is_kept)) if page == sector / sectors_per_unit => is_kept,
             _ => last.insert((sector / sectors_per_unit, random.coin_flip())).1,
         };
         self.persist(keep, || false);
@@ -304,7 +307,7 @@ impl FileData {
 
     /// Simulates a failed sync. The sectors that were not written stop being dirty, so no later
     /// sync writes them. Returns whether there are such sectors.
-    pub(super) fn fail_sync(&mut self, random: &mut SectorRng) -> bool {
+    pub(super) fn fail_sync(&mut self, random: &mut DiskRng) -> bool {
         self.persist_random_subset(random);
         let failed_sync = mem::take(&mut self.dirty);
         let has_dropped = !failed_sync.is_empty();
@@ -312,7 +315,7 @@ impl FileData {
         has_dropped
     }
 
-    pub(super) fn crash(&mut self, random: &mut SectorRng, hidden_failures: &mut HiddenFailures) {
+    pub(super) fn crash(&mut self, random: &mut DiskRng, hidden_failures: &mut HiddenFailures) {
         let (unsynced, durable_len) = (self.dirty.len(), self.durable_len);
         self.persist_random_subset(random);
         hidden_failures.writes_lost += u64::from(unsynced > 0 && self.dirty.len() == unsynced);
@@ -326,8 +329,8 @@ impl FileData {
         self.len = self.durable_len;
         self.durable.retain(|sector, _| sector * SECTOR_BYTES < self.durable_len);
         if let Some(last) = self.durable.get_mut(&(self.len / SECTOR_BYTES)) {
-            let kept = offset_in_sector(self.len);
-            last.write(&ZEROS[kept..], kept);
+            let kept_bytes = offset_in_sector(self.len);
+            last.write(&ZEROS[kept_bytes..], kept_bytes);
         }
     }
 
@@ -356,9 +359,9 @@ fn offset_in_sector(offset: u64) -> usize {
 
 /// SplitMix64: a small generator that yields the same numbers on every platform.
 #[derive(Clone)]
-pub(super) struct SectorRng(pub(super) u64);
+pub(super) struct DiskRng(pub(super) u64);
 
-impl SectorRng {
+impl DiskRng {
     pub(super) fn below(&mut self, limit: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;

@@ -16,7 +16,7 @@ use backend::{Backend, Fault, Stats};
 use budget::Shares;
 use config::{ClusterState, Config, Error, LeaseCheckpoints};
 use consensus::{Limits, ReadPolicy};
-use datadir::etcd::Adoption;
+use datadir::etcd::AdoptionSettings;
 use datadir::{DataDir, JournalConnector, RecoveryFiles};
 use host::{
     Ending, Handle, Inbox, Inline, JournalingConfig, MakeConsensus, MemberComponents,
@@ -50,7 +50,7 @@ pub(crate) struct CheckedConfig {
 
 /// The configuration, data directory, components and TLS settings that a member starts and runs
 /// with.
-pub(crate) struct MemberPlan {
+pub(crate) struct MemberContext {
     pub(crate) config: Config,
     pub(crate) data: DataDir,
     pub(crate) chosen: ChosenParts,
@@ -58,7 +58,7 @@ pub(crate) struct MemberPlan {
     pub(crate) resources: MemberResources,
     pub(crate) audit: Option<AuditWriter>,
     /// The map from wall-clock time to revision.
-    pub(crate) times: Arc<Mutex<TimeMap>>,
+    pub(crate) time_map: Arc<Mutex<TimeMap>>,
     pub(crate) release: &'static str,
 }
 
@@ -149,7 +149,7 @@ pub(crate) struct PeerServices {
     pub(crate) enrollment_routes: Option<Router>,
 }
 
-impl MemberPlan {
+impl MemberContext {
     /// Starts the audit log, checks the TLS files, and generates missing self-signed certificates.
     pub(crate) fn new(
         CheckedConfig { config, chosen, release }: CheckedConfig,
@@ -179,13 +179,13 @@ impl MemberPlan {
             security,
             resources,
             audit,
-            times: Arc::default(),
+            time_map: Arc::default(),
             release,
         })
     }
 
     /// Returns the settings from which the `lifecycle` crate decides how the member starts.
-    pub(crate) fn flags(&self) -> StartFlags {
+    pub(crate) fn start_flags(&self) -> StartFlags {
         let Self { config, chosen, .. } = self;
         StartFlags {
             joins_existing: config.initial_cluster_state == ClusterState::Existing,
@@ -205,12 +205,12 @@ impl MemberPlan {
 
     /// Returns the settings for converting an etcd data directory in place. Returns `None` with a
     /// journal, which does not support that.
-    pub(crate) fn etcd_conversion(&self) -> Option<Adoption> {
-        self.chosen.journal.is_none().then(|| Adoption {
+    pub(crate) fn etcd_conversion(&self) -> Option<AdoptionSettings> {
+        self.chosen.journal.is_none().then(|| AdoptionSettings {
             data_dir: self.config.data_dir.clone(),
             wal_dir: self.config.wal_dir.clone(),
             learners_max: self.config.learners_max,
-            chosen: self.chosen.stores.clone(),
+            stores: self.chosen.stores.clone(),
         })
     }
 
@@ -343,7 +343,7 @@ fn has_custom_catchup_entries(config: &Config) -> bool {
 
 /// Returns the largest Raft log size for which the process has enough file descriptors.
 fn log_bytes_within_fd_limit() -> u64 {
-    RETAINED_BYTES_MAX + listen::log_descriptors() * LOG_BYTES_PER_DESCRIPTOR
+    RETAINED_BYTES_MAX + listen::log_descriptors_reserved() * LOG_BYTES_PER_DESCRIPTOR
 }
 
 /// Returns the interval between engine syncs. With a journal, `--backend-batch-interval` is
@@ -394,7 +394,7 @@ fn defragment(engine: &dyn Backend, freed_bytes_min: u64) -> Result<(), Fault> {
     Ok(())
 }
 
-impl MemberPlan {
+impl MemberContext {
     /// Checks the free disk space, and then opens or creates the engine, and locks it. A member
     /// reserves some space on each disk. If a disk is nearly full, that reserve is released first,
     /// so that the engine and the log can still be opened.
@@ -462,9 +462,9 @@ impl MemberPlan {
         let parts = MemberComponents { log, backend, consensus, transport, inbox, space, runtime };
         let (base, mut resources) = (self.host_config(), self.resources.clone());
         resources.distrusts_peers = ignores_peers;
-        let handle = if let Some(journaling) = self.journaling() {
+        let handle = if let Some(journaling_config) = self.journaling_config() {
             let config = host::Config { trim: JOURNAL_TRIM, ..base };
-            host::start_journaled(parts, config, resources, journaling)
+            host::start_journaled(parts, config, resources, journaling_config)
         } else {
             let is_synced =
                 self.chosen.stores.log.is_durable() && !self.data.log_site().skips_syncs;
@@ -477,13 +477,14 @@ impl MemberPlan {
         Ok((handle.map_err(MemberFailure::Stopped)?, peer_services))
     }
 
-    fn journaling(&self) -> Option<JournalingConfig> {
+    fn journaling_config(&self) -> Option<JournalingConfig> {
         let connector = self.chosen.journal.clone()?;
         let peer_urls = self.config.advertise_peer_urls.to_strings();
-        let mut journaling = JournalingConfig::new(Arc::new(move || connector.open()), peer_urls);
-        journaling.checkpoint_bytes_min =
+        let mut journaling_config =
+            JournalingConfig::new(Arc::new(move || connector.open()), peer_urls);
+        journaling_config.checkpoint_bytes_min =
             self.config.cluster.journal.as_ref()?.checkpoint_bytes_min;
-        Some(journaling)
+        Some(journaling_config)
     }
 
     pub(crate) fn start_transport(
@@ -522,11 +523,11 @@ impl MemberPlan {
 
 /// Runs blocking disk I/O on Tokio's blocking thread pool.
 pub(crate) async fn run_blocking<T: Send + 'static, E: From<Error> + Send + 'static>(
-    plan: &Arc<MemberPlan>,
-    work: impl FnOnce(&MemberPlan) -> Result<T, E> + Send + 'static,
+    ctx: &Arc<MemberContext>,
+    work: impl FnOnce(&MemberContext) -> Result<T, E> + Send + 'static,
 ) -> Result<T, E> {
-    let plan = Arc::clone(plan);
-    let done = spawn_blocking(move || work(&plan)).await;
+    let ctx = Arc::clone(ctx);
+    let done = spawn_blocking(move || work(&ctx)).await;
     done.unwrap_or_else(|error| Err(Error::System(error.to_string()).into()))
 }
 
@@ -636,7 +637,7 @@ mod tests {
     }
 
     #[test]
-    fn the_batch_interval_delays_syncs_within_limits_and_not_with_a_journal() {
+    fn the_batch_interval_is_clamped_and_is_ignored_with_a_journal() {
         let seconds = |flags: &str| {
             let flags = format!("--backend-batch-interval={flags}");
             let config = Config::from_flags(flags.split(' ')).expect("the flags are valid");

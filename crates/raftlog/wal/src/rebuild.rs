@@ -29,11 +29,11 @@ pub(crate) enum InconsistentSegments {
 /// Entries before the marker stay readable as long as they are contiguous with it. If there is a
 /// gap, the log starts after the gap. All entries after the marker must be present.
 pub(crate) fn rebuild_log(
-    items: &[ReplayedRecord],
+    records: &[ReplayedRecord],
     hard_state: HardState,
 ) -> Result<(LogContents, Marker), InconsistentSegments> {
     let is_committed = |marker: &Marker| marker.position.index <= hard_state.commit;
-    let markers = items.iter().filter_map(|item| match item {
+    let markers = records.iter().filter_map(|record| match record {
         ReplayedRecord::Marker(marker) => Some(&**marker),
         ReplayedRecord::Entry(..) => None,
     });
@@ -43,8 +43,8 @@ pub(crate) fn rebuild_log(
         return Err(InconsistentSegments::NoMarker);
     };
     let mut contents = LogContents::empty(Position::default());
-    for item in items {
-        match item {
+    for record in records {
+        match record {
             ReplayedRecord::Entry(position, location) => {
                 let (first, last) = (contents.first(), contents.last().index);
                 if position.index < first || position.index > last.next() {
@@ -71,7 +71,7 @@ pub(crate) fn rebuild_log(
             last: first.previous(),
         });
     }
-    if contents.term(index).is_some_and(|found| found != term) {
+    if contents.term(index).is_some_and(|stored_term| stored_term != term) {
         return Err(InconsistentSegments::TermMismatch { index, term });
     }
     if hard_state.commit > last {

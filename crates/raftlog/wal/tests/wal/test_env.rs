@@ -13,12 +13,12 @@ pub(crate) const IDENTITY: Identity = Identity { node: NodeId(0x11), cluster: Cl
 
 /// A simulated disk on which a test creates and reopens a WAL in `/wal`.
 #[derive(Clone)]
-pub(crate) struct World {
+pub(crate) struct WalTestEnv {
     pub(crate) disk: SimulatedDisk,
     pub(crate) segment_bytes: u64,
 }
 
-impl World {
+impl WalTestEnv {
     pub(crate) fn new(seed: u64, segment_bytes: u64) -> Self {
         Self { disk: SimulatedDisk::new(seed), segment_bytes }
     }
@@ -59,7 +59,7 @@ impl World {
     }
 
     /// Replaces the content of a file.
-    pub(crate) fn replace(&self, path: &Path, bytes: &[u8]) {
+    pub(crate) fn overwrite_file(&self, path: &Path, bytes: &[u8]) {
         let file = self.disk.create(path).expect("creates the file");
         file.write_at(bytes, 0).expect("writes the file");
         file.sync().expect("syncs the file");
@@ -68,21 +68,25 @@ impl World {
 
 /// Appends the entries and the hard state, and syncs the log.
 #[track_caller]
-pub(crate) fn store(log: &mut dyn RaftLog, entries: &[Entry], hard_state: Option<HardState>) {
+pub(crate) fn append_and_sync(
+    log: &mut dyn RaftLog,
+    entries: &[Entry],
+    hard_state: Option<HardState>,
+) {
     log.append(entries, hard_state).expect("appends");
     log.sync().expect("syncs");
 }
 
 /// Appends `count` entries of `length` bytes each. Each entry is synced separately, together with a
 /// hard state.
-pub(crate) fn fill(log: &mut dyn RaftLog, count: u64, length: usize) {
+pub(crate) fn append_entries(log: &mut dyn RaftLog, count: u64, length: usize) {
     for index in 1..=count {
-        store(log, &[entry(1, index, length)], Some(hard_state(1, index - 1)));
+        append_and_sync(log, &[entry(1, index, length)], Some(hard_state(1, index - 1)));
     }
 }
 
 /// Returns the offsets of a segment's frames, followed by the end of the last frame.
-pub(crate) fn frames(segment: &[u8]) -> Vec<usize> {
+pub(crate) fn frame_offsets(segment: &[u8]) -> Vec<usize> {
     let mut offsets = vec![0];
     loop {
         let begin = offsets[offsets.len() - 1];
@@ -112,7 +116,7 @@ pub(crate) fn marker(term: u64, index: u64) -> Marker {
     Marker { position: Position { term: Term(term), index: Index(index) }, conf_state }
 }
 
-pub(crate) fn contents(reader: &dyn LogReader) -> Vec<Entry> {
+pub(crate) fn read_all_entries(reader: &dyn LogReader) -> Vec<Entry> {
     let (first, last) = reader.bounds();
     if first > last {
         return Vec::new();

@@ -8,14 +8,14 @@ use units::{Index, Position, Term, injected_bug};
 
 use crate::contents::LogContents;
 use crate::directory::WalDirectory;
-use crate::history::rebuild_log;
+use crate::rebuild::rebuild_log;
 use crate::record::ParseStop;
 use crate::replay::{self, WalReplay};
 use crate::segment::{Segment, SegmentName};
 use crate::torn::{self, TailState};
 
 /// Locked segments that form a complete, valid log. None of the files has been modified yet.
-pub(crate) struct CheckedLog {
+pub(crate) struct ValidatedLog {
     pub(crate) segments: Vec<Segment>,
     /// For each segment, the offset at which its records end.
     pub(crate) record_ends: Vec<usize>,
@@ -25,20 +25,20 @@ pub(crate) struct CheckedLog {
     pub(crate) marker: Marker,
 }
 
-impl CheckedLog {
+impl ValidatedLog {
     /// Locks, reads and validates the named segments. `names` must not be empty.
     pub(crate) fn read(directory: &WalDirectory, names: &[SegmentName]) -> Result<Self, Fault> {
         let segments = open_and_lock(directory, names)?;
         let (replay, ends, tail) = read(&segments)?;
         let last = segments.last().expect("there is at least one segment");
         let (contents, marker) = rebuild_log(&replay.records, replay.hard_state)
-            .map_err(|what| last.corruption_fault(tail.end, what))?;
+            .map_err(|reason| last.corruption_fault(tail.end, reason))?;
         Ok(Self { segments, record_ends: ends, tail, replay, contents, marker })
     }
 
     /// Returns whether the storage engine can resume from this log: the engine's last applied entry
     /// is either at the snapshot marker, or follows the marker and has the same term in the log.
-    pub(crate) fn covers_engine(&self, engine: &EngineProgress) -> bool {
+    pub(crate) fn is_resumable_by(&self, engine: &EngineProgress) -> bool {
         let applied = Position { term: Term(engine.term), index: Index(engine.applied) };
         self.marker.position == applied
             || self.marker.position.index < applied.index
@@ -65,19 +65,19 @@ fn open_and_lock(directory: &WalDirectory, names: &[SegmentName]) -> Result<Vec<
 /// the state of the last segment's tail.
 fn read(segments: &[Segment]) -> Result<(WalReplay, Vec<usize>, LastSegmentTail), Fault> {
     let (mut replay, mut ends) = (WalReplay::default(), Vec::new());
-    let (last, others) = segments.split_last().expect("there is at least one segment");
-    for segment in others {
+    let (last, earlier_segments) = segments.split_last().expect("there is at least one segment");
+    for segment in earlier_segments {
         let image = segment.read_all()?;
         let replay::SegmentEnd { offset, stop, .. } = replay.read_segment(segment, &image)?;
         ends.push(offset);
         if stop != ParseStop::End {
-            let what = match stop {
-                ParseStop::Invalid(what) => what,
+            let reason = match stop {
+                ParseStop::Invalid(reason) => reason,
                 ParseStop::Truncated | ParseStop::End => {
                     "the record goes beyond the end of the file"
                 }
             };
-            return Err(segment.corruption_fault(offset, what));
+            return Err(segment.corruption_fault(offset, reason));
         }
     }
     let image = last.read_all()?;
@@ -86,7 +86,7 @@ fn read(segments: &[Segment]) -> Result<(WalReplay, Vec<usize>, LastSegmentTail)
     ends.push(end);
     let is_torn = match torn::classify_tail(&image, end, &stop, replay.last_position()) {
         TailState::Clean => false,
-        TailState::Damaged(what) => return Err(last.corruption_fault(end, what)),
+        TailState::Corrupt(reason) => return Err(last.corruption_fault(end, reason)),
         TailState::Torn => true,
     };
     Ok((replay, ends, LastSegmentTail { image, end, synced_end: synced, is_torn }))
@@ -124,20 +124,21 @@ impl LastSegmentTail {
         segment: &Segment,
     ) -> Result<String, Fault> {
         // The preallocated zeros at the end need not be copied.
-        let written = self.image.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
-        let broken = format!("{}.broken", segment.name);
-        let copy = directory.create(&broken)?;
-        let copy = Segment::new(segment.name, directory.path().join(&broken), copy);
-        let copied = copy.try_write_and_sync(&self.image[..written])?;
-        if !copied {
-            directory.remove(&broken)?;
+        let written_bytes =
+            self.image.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
+        let copy_name = format!("{}.broken", segment.name);
+        let copy = directory.create(&copy_name)?;
+        let copy = Segment::new(segment.name, directory.path().join(&copy_name), copy);
+        let is_copied = copy.try_write_and_sync(&self.image[..written_bytes])?;
+        if !is_copied {
+            directory.remove(&copy_name)?;
         }
         directory.sync()?;
         segment.set_length(self.end as u64)?;
         segment.sync()?;
-        let (name, end, lost) = (segment.name, self.end, written.saturating_sub(self.end));
-        let copy = if copied {
-            format!("a copy is in {broken}")
+        let (name, end, lost) = (segment.name, self.end, written_bytes.saturating_sub(self.end));
+        let copy = if is_copied {
+            format!("a copy is in {copy_name}")
         } else {
             "there was no room for a copy".to_string()
         };

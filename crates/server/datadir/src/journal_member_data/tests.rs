@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use units::{ClusterId, Entry, EntryKind, HardState, Index, NodeId, Position, Term, Time};
 
 use super::JournalMemberData;
-use crate::etcd::{JournalRestore, Save, defragment, status};
+use crate::etcd::{JournalRestore, SnapshotSave, defragment, status};
 use crate::{ChosenStores, Conversion, DataDir, DataLocation, Error, Parts, StateCopy, machine};
 
 const CLUSTER: ClusterId = ClusterId(7);
@@ -26,21 +26,21 @@ const APPLIED: Position = Position { term: Term(3), index: Index(1) };
 struct Fixture {
     temp_dir: TempDir,
     root: PathBuf,
-    chosen: ChosenStores,
+    stores: ChosenStores,
 }
 
 impl Fixture {
     fn empty() -> Self {
         let temp_dir = TempDir::new().unwrap();
-        let chosen = Parts::compiled_in().choose_for_journal(None).unwrap();
-        Self { root: temp_dir.path().join("data"), temp_dir, chosen }
+        let stores = Parts::compiled_in().choose_for_journal(None).unwrap();
+        Self { root: temp_dir.path().join("data"), temp_dir, stores }
     }
 
     /// Creates the directory of a stopped member that has seen a leader and applied a put.
     fn with_data() -> Self {
         let fixture = Self::empty();
-        let (backend, mut opened) = fixture.begin(CLUSTER).unwrap();
-        opened.log.append(&[], Some(HARD_STATE)).unwrap();
+        let (backend, mut opened_log) = fixture.open_stores(CLUSTER).unwrap();
+        opened_log.log.append(&[], Some(HARD_STATE)).unwrap();
         let mut command = Command::default();
         command.put.get_or_insert_default().key = "a".into();
         let (Position { term, index }, data) = (APPLIED, state::encode(&command));
@@ -55,29 +55,29 @@ impl Fixture {
     }
 
     fn data(&self) -> Result<DataDir, Error> {
-        self.data_for(&self.chosen)
+        self.data_for(&self.stores)
     }
 
-    fn data_for(&self, chosen: &ChosenStores) -> Result<DataDir, Error> {
-        let data = DataDir::at(&self.location(), chosen);
-        data.inspect(chosen).map(|_| data)
+    fn data_for(&self, stores: &ChosenStores) -> Result<DataDir, Error> {
+        let data = DataDir::at(&self.location(), stores);
+        data.inspect(stores).map(|_| data)
     }
 
     fn open(&self) -> Result<JournalMemberData, Error> {
         let data = self.data()?;
-        data.create(&self.chosen)?;
-        JournalMemberData::open(&data, || self.chosen.engine.open_for_tools(&data.engine))
+        data.create(&self.stores)?;
+        JournalMemberData::open(&data, || self.stores.engine.open_for_tools(&data.engine))
     }
 
     /// Opens the engine and the log, as a member of `cluster` does at startup.
-    fn begin(&self, cluster: ClusterId) -> Result<(Arc<dyn Backend>, Opened), Error> {
+    fn open_stores(&self, cluster: ClusterId) -> Result<(Arc<dyn Backend>, Opened), Error> {
         self.open()?.into_stores(cluster)
     }
 
     /// Saves a snapshot, and returns the settings to restore it into a journal.
     fn save_snapshot(&self) -> JournalRestore {
         let file = self.temp_dir.path().join("snapshot");
-        let save = Save { data_dir: self.root.clone(), wal_dir: None, file: file.clone() };
+        let save = SnapshotSave { data_dir: self.root.clone(), wal_dir: None, file: file.clone() };
         let report = save.run(&Parts::compiled_in(), &mut |_| {}).unwrap();
         assert_eq!((report.revision, report.outdated_log), (2, None));
         let scratch = self.temp_dir.path().join("scratch");
@@ -94,22 +94,22 @@ fn assert_fails_with<T>(result: Result<T, Error>, expected: &str) {
 #[test]
 fn each_start_gets_a_new_id_and_keeps_the_applied_index_and_leader() {
     let fixture = Fixture::with_data();
-    let first = fixture.begin(CLUSTER).unwrap().1.identity;
-    let (_backend, opened) = fixture.begin(CLUSTER).unwrap();
-    assert_ne!(opened.identity.node, first.node);
-    assert_eq!(opened.hard_state, HardState { commit: APPLIED.index, ..HARD_STATE });
-    assert_eq!((opened.marker.position, opened.last), (APPLIED, APPLIED));
-    assert_eq!(opened.log.reader().bounds(), (Index(2), Index(1)));
+    let first = fixture.open_stores(CLUSTER).unwrap().1.identity;
+    let (_backend, opened_log) = fixture.open_stores(CLUSTER).unwrap();
+    assert_ne!(opened_log.identity.node, first.node);
+    assert_eq!(opened_log.hard_state, HardState { commit: APPLIED.index, ..HARD_STATE });
+    assert_eq!((opened_log.marker.position, opened_log.last), (APPLIED, APPLIED));
+    assert_eq!(opened_log.log.reader().bounds(), (Index(2), Index(1)));
     assert_fails_with(fixture.open(), "in use by another process");
 }
 
 #[test]
-fn only_a_copy_with_data_is_bound_to_its_cluster() {
+fn a_directory_is_bound_to_its_cluster_only_once_it_has_data() {
     let fixture = Fixture::empty();
-    drop(fixture.begin(CLUSTER).unwrap());
+    drop(fixture.open_stores(CLUSTER).unwrap());
     assert_eq!(fixture.open().unwrap().cluster(), None);
-    drop(fixture.begin(ClusterId(8)).unwrap());
-    assert_fails_with(Fixture::with_data().begin(ClusterId(8)), "belongs to cluster 7");
+    drop(fixture.open_stores(ClusterId(8)).unwrap());
+    assert_fails_with(Fixture::with_data().open_stores(ClusterId(8)), "belongs to cluster 7");
 }
 
 #[test]
@@ -119,37 +119,38 @@ fn a_damaged_engine_is_set_aside_and_the_leader_record_is_kept() {
         let data = fixture.data().unwrap();
         let former = data.member.join("repair/former");
         if is_marked {
-            data.write_repair_note(lifecycle::RepairNote::Damaged, "a read has failed").unwrap();
+            data.write_repair_marker(lifecycle::RepairMarker::Damaged, "a read has failed")
+                .unwrap();
         }
         let copy = JournalMemberData::open(&data, || {
             if !former.exists() {
                 return Err(Fault::Corrupt { file: "a".to_owned(), what: "b".to_owned() });
             }
-            fixture.chosen.engine.open_for_tools(&data.engine)
+            fixture.stores.engine.open_for_tools(&data.engine)
         });
         let copy = copy.unwrap();
         assert_eq!((copy.has_state(), copy.cluster()), (false, Some(CLUSTER)));
         assert_eq!(copy.into_stores(CLUSTER).unwrap().1.hard_state, HARD_STATE);
-        assert_eq!(data.inspect(&fixture.chosen).unwrap().note, None);
+        assert_eq!(data.inspect(&fixture.stores).unwrap().repair_marker, None);
     }
 }
 
 #[test]
-fn an_engine_is_set_aside_only_if_a_corrupt_alarm_names_its_member() {
-    for is_named in [false, true] {
+fn an_engine_is_set_aside_only_for_its_own_members_corrupt_alarm() {
+    for is_own_alarm in [false, true] {
         let fixture = Fixture::with_data();
-        let (backend, opened) = fixture.begin(CLUSTER).unwrap();
-        let member_id = if is_named { opened.identity.node.0 } else { 0 };
+        let (backend, opened_log) = fixture.open_stores(CLUSTER).unwrap();
+        let member_id = if is_own_alarm { opened_log.identity.node.0 } else { 0 };
         let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Corrupt.into());
         let alarm = Some(AlarmRequest { action, member_id, alarm });
         let data = state::encode(&Command { alarm, ..Command::default() });
         let entry = Entry { kind: EntryKind::Normal, term: APPLIED.term, index: Index(2), data };
         machine::open(&backend, 0).unwrap().apply(Time::default(), &[entry]).unwrap();
         backend.sync().unwrap();
-        drop((backend, opened));
+        drop((backend, opened_log));
         let copy = fixture.open().unwrap();
-        assert_eq!((copy.has_state(), copy.was_replaced()), (!is_named, is_named));
-        assert_eq!(fixture.root.join("member/repair/former").exists(), is_named);
+        assert_eq!((copy.has_state(), copy.was_replaced()), (!is_own_alarm, is_own_alarm));
+        assert_eq!(fixture.root.join("member/repair/former").exists(), is_own_alarm);
     }
 }
 
@@ -201,10 +202,10 @@ fn tools_read_the_directory_but_do_not_convert_it() {
 }
 
 #[test]
-fn a_restore_creates_a_cluster_without_members_once() {
+fn a_restore_creates_a_memberless_cluster_and_a_second_restore_fails() {
     let (fixture, mut journal) = (Fixture::with_data(), Memory::default());
     let restore = JournalRestore { bump: 10, ..fixture.save_snapshot() };
-    let restored = restore.run(&fixture.chosen, &mut journal, &mut |_| {}).unwrap();
+    let restored = restore.run(&fixture.stores, &mut journal, &mut |_| {}).unwrap();
     let head = journal.head().unwrap().unwrap();
     assert_eq!((head.cluster, restored.revision), (restored.cluster, 12));
     let checkpoint = head.checkpoint.unwrap();
@@ -213,7 +214,7 @@ fn a_restore_creates_a_cluster_without_members_once() {
     assert_eq!(fs::read_dir(&restore.scratch).unwrap().count(), 0);
     // The existing cluster is reported before the missing file.
     fs::remove_file(&restore.snapshot).unwrap();
-    assert_fails_with(restore.run(&fixture.chosen, &mut journal, &mut |_| {}), "already has");
+    assert_fails_with(restore.run(&fixture.stores, &mut journal, &mut |_| {}), "already has");
 }
 
 #[test]
@@ -223,7 +224,7 @@ fn a_damaged_snapshot_creates_no_cluster_and_leaves_no_files() {
     let mut bytes = fs::read(&restore.snapshot).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     fs::write(&restore.snapshot, bytes).unwrap();
-    assert!(restore.run(&fixture.chosen, &mut journal, &mut |_| {}).is_err());
+    assert!(restore.run(&fixture.stores, &mut journal, &mut |_| {}).is_err());
     assert_eq!(journal.head(), Ok(None));
     assert_eq!(fs::read_dir(&restore.scratch).unwrap().count(), 0);
 }

@@ -63,12 +63,12 @@ impl StateCopy {
             database.reader.check()?;
         }
         let buckets = database.file();
-        let number = |key: &[u8]| {
+        let read_u64 = |key: &[u8]| {
             let parse = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_be_bytes);
             buckets.read_value(META, key, parse).map(Option::unwrap_or_default)
         };
         let applied =
-            Position { term: Term(number(TERM)?), index: Index(number(CONSISTENT_INDEX)?) };
+            Position { term: Term(read_u64(TERM)?), index: Index(read_u64(CONSISTENT_INDEX)?) };
         let members = buckets.members()?;
         let backend = database.load(
             &default_durable_stores(parts)?,
@@ -142,19 +142,19 @@ impl StateCopy {
             return Err(Error::DataDir(format!("{} is not a directory", root.display())));
         }
         let (machine, identity) = if is_used_by_etcd(root)? {
-            let chosen = default_durable_stores(parts)?;
+            let stores = default_durable_stores(parts)?;
             let source = lock_etcd_files(
                 root,
                 wal_dir.map_or_else(|| default_wal_dir(root), Path::to_owned),
             )?;
             let target = TargetDir::create(scratch, &[&root.join("member"), source.log()])?;
-            EtcdImport::load(root, &source, (&chosen, LEARNERS_MAX), &target, &mut |_| {})?
+            EtcdImport::load(root, &source, (&stores, LEARNERS_MAX), &target, &mut |_| {})?
                 .replay_log()?
         } else {
-            let stopped = StoppedMember::find(parts, root, wal_dir)?;
-            let source = stopped.lock()?;
-            let target = TargetDir::create(scratch, &[&stopped.root.join("member"), source.log()])?;
-            replay_complete_log(&stopped, &source, &target)?
+            let member = StoppedMember::find(parts, root, wal_dir)?;
+            let source = member.lock()?;
+            let target = TargetDir::create(scratch, &[&member.root.join("member"), source.log()])?;
+            replay_complete_log(&member, &source, &target)?
         };
         if machine.published().applied.index == Index(0) {
             return Err(Error::DataDir(format!("{} holds no data", root.display())));
@@ -166,12 +166,12 @@ impl StateCopy {
 /// Like [`StoppedMember::replay_log`], but rejects a stale log, because a reader of the state would
 /// not notice that the latest writes are missing.
 fn replay_complete_log(
-    stopped: &StoppedMember,
+    member: &StoppedMember,
     source: &LockedSource,
     target: &TargetDir,
 ) -> Result<(Machine, Identity), Error> {
     let ReplayedState { machine, identity, is_log_stale } =
-        stopped.replay_log(source, LEARNERS_MAX, target, &mut |_| {})?;
+        member.replay_log(source, LEARNERS_MAX, target, &mut |_| {})?;
     if is_log_stale {
         return Err(Error::DataDir(format!(
             "the raft log in {} does not contain entry {}, the last one that the engine has \
@@ -186,9 +186,9 @@ fn replay_complete_log(
 
 /// Chooses the default components. They must be durable, because the state may not fit in memory.
 fn default_durable_stores(parts: &Parts) -> Result<ChosenStores, Error> {
-    let chosen = parts.choose(None, None)?;
-    check_durable(&chosen)?;
-    Ok(chosen)
+    let stores = parts.choose(None, None)?;
+    check_durable(&stores)?;
+    Ok(stores)
 }
 
 /// Takes a shared lock, which fails if etcd has the database open, and stops etcd from opening it.

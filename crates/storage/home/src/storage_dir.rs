@@ -19,7 +19,7 @@ const LOCK_FILE: &str = "lock";
 
 /// Identifies the component that owns a storage directory, and the file names that it uses there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HomeKind {
+pub struct StorageDirKind {
     /// The name of the owning component, as written in the marker's first line.
     pub owner: &'static str,
     /// The format version that this build writes and reads.
@@ -40,17 +40,17 @@ pub struct HomeKind {
 /// - The marker is replaced by a rename, and only ever points to a complete, durable content
 ///   directory. The number 0 means that there is no content directory yet.
 #[derive(Debug)]
-pub struct Home {
-    kind: HomeKind,
+pub struct StorageDir {
+    kind: StorageDirKind,
     path: PathBuf,
     /// The number of the current content directory, or 0 if there is none.
     current: u64,
     /// The number that [`create_candidate`](Self::create_candidate) last returned.
-    candidate: u64,
+    last_candidate: u64,
     _lock: LockableFile,
 }
 
-impl Home {
+impl StorageDir {
     /// Returns whether `path` is a storage directory of this kind with a current content directory.
     /// Modifies nothing.
     ///
@@ -58,7 +58,7 @@ impl Home {
     ///
     /// Returns [`Fault::Foreign`] if the directory does not belong to this component,
     /// [`Fault::Corrupt`] if its marker is damaged, and [`Fault::Io`] on an I/O error.
-    pub fn has_content(path: &Path, kind: HomeKind) -> Result<bool, Fault> {
+    pub fn has_content(path: &Path, kind: StorageDirKind) -> Result<bool, Fault> {
         let exists = path.try_exists().map_err(|error| Fault::io("looking for", path, &error))?;
         Ok(exists && kind.read_marker(path)?.is_some_and(|content| content > 0))
     }
@@ -71,7 +71,7 @@ impl Home {
     /// Returns [`Fault::Foreign`] if the directory does not belong to this component,
     /// [`Fault::Locked`] if it is in use, [`Fault::Corrupt`] if its marker is damaged, and
     /// [`Fault::Full`] or [`Fault::Io`] on a disk error.
-    pub fn open(path: &Path, kind: HomeKind) -> Result<Self, Fault> {
+    pub fn open(path: &Path, kind: StorageDirKind) -> Result<Self, Fault> {
         fs::create_dir_all(path).map_err(|error| Fault::io("creating", path, &error))?;
         // Check the owner before anything is changed. The marker is read again under the lock,
         // because another process may be creating it.
@@ -84,25 +84,25 @@ impl Home {
             TryLockError::WouldBlock => Fault::Locked { directory: path.display().to_string() },
             TryLockError::Error(error) => Fault::io("locking", &lock_path, &error),
         })?;
-        let content = kind.read_marker(path)?;
-        let this = Self {
+        let current_number = kind.read_marker(path)?;
+        let storage_dir = Self {
             kind,
             path: path.into(),
-            current: content.unwrap_or(0),
-            candidate: 0,
+            current: current_number.unwrap_or(0),
+            last_candidate: 0,
             _lock: lock,
         };
-        if content.is_none() {
+        if current_number.is_none() {
             // Sync the path first, so that the existence of a marker implies a durable path.
             sync_ancestors(path).map_err(|error| Fault::io("syncing the path of", path, &error))?;
-            this.write_marker(0)?;
+            storage_dir.write_marker(0)?;
         } else {
             // The previous process may have exited before its marker was durable. Without this
             // sync, a power failure could revert the marker to the previous content directory.
             sync_directory(path)?;
         }
-        this.remove_leftovers()?;
-        Ok(this)
+        storage_dir.remove_leftovers()?;
+        Ok(storage_dir)
     }
 
     /// Returns the current content directory, if there is one.
@@ -127,8 +127,8 @@ impl Home {
     ///
     /// Returns [`Fault::Full`] or [`Fault::Io`] on a disk error.
     pub fn create_candidate(&mut self) -> Result<(u64, ContentDir), Fault> {
-        self.candidate = self.candidate.max(self.current) + 1;
-        Ok((self.candidate, self.create_content_dir(self.candidate)?))
+        self.last_candidate = self.last_candidate.max(self.current) + 1;
+        Ok((self.last_candidate, self.create_content_dir(self.last_candidate)?))
     }
 
     fn create_content_dir(&self, number: u64) -> Result<ContentDir, Fault> {
@@ -171,26 +171,27 @@ impl Home {
         self.path.join(format!("{}-{number}", self.kind.content))
     }
 
-    fn write_marker(&self, content: u64) -> Result<(), Fault> {
-        let (next, path) =
+    fn write_marker(&self, content_number: u64) -> Result<(), Fault> {
+        let (temporary_path, path) =
             (self.path.join(self.kind.temporary_marker()), self.path.join(self.kind.marker));
         // Without a sync before the rename, a power failure could leave an empty marker.
-        let written = File::create(&next).and_then(|mut file| {
-            file.write_all(self.kind.marker_text(content).as_bytes())?;
+        let written = File::create(&temporary_path).and_then(|mut file| {
+            file.write_all(self.kind.marker_text(content_number).as_bytes())?;
             file.sync_all()
         });
-        written.map_err(|error| Fault::io("writing", &next, &error))?;
-        fs::rename(&next, &path).map_err(|error| Fault::io("renaming", &next, &error))?;
+        written.map_err(|error| Fault::io("writing", &temporary_path, &error))?;
+        fs::rename(&temporary_path, &path)
+            .map_err(|error| Fault::io("renaming", &temporary_path, &error))?;
         sync_directory(&self.path)
     }
 
     /// Removes all content directories except the current one. They are incomplete or obsolete.
     fn remove_leftovers(&self) -> Result<(), Fault> {
         let prefix = format!("{}-", self.kind.content);
-        let content = self.content_path(self.current);
+        let current_path = self.content_path(self.current);
         for name in entry_names(&self.path)? {
             let path = self.path.join(&name);
-            if name.starts_with(&prefix) && path != content {
+            if name.starts_with(&prefix) && path != current_path {
                 fs::remove_dir_all(&path).map_err(|error| Fault::io("removing", &path, &error))?;
             }
         }
@@ -198,7 +199,7 @@ impl Home {
     }
 }
 
-impl HomeKind {
+impl StorageDirKind {
     /// Returns the marker's temporary name while it is being written.
     fn temporary_marker(&self) -> String {
         format!("{}.next", self.marker)
@@ -210,16 +211,18 @@ impl HomeKind {
     }
 
     /// Returns the text of a marker that points to the content directory with this number.
-    fn marker_text(&self, content: u64) -> String {
+    fn marker_text(&self, content_number: u64) -> String {
         let Self { format, content: name, .. } = self;
-        with_checksum(&format!("{}format {format}\n{name} {content}\n", self.magic()))
+        with_checksum(&format!("{}format {format}\n{name} {content_number}\n", self.magic()))
     }
 
     /// Returns the number of the current content directory, or `None` if there is no marker and the
     /// directory contains no unrelated files.
     fn read_marker(&self, directory: &Path) -> Result<Option<u64>, Fault> {
-        let foreign =
-            |what: String| Fault::Foreign { directory: directory.display().to_string(), what };
+        let foreign = |problem: String| Fault::Foreign {
+            directory: directory.display().to_string(),
+            what: problem,
+        };
         let path = directory.join(self.marker);
         let bytes = match fs::read(&path) {
             Ok(bytes) => bytes,
@@ -227,9 +230,10 @@ impl HomeKind {
                 // A crash during the first open can leave the lock file and the temporary marker
                 // behind.
                 let mut entry_names = entry_names(directory)?.into_iter();
-                let other =
+                let unrelated_file =
                     entry_names.find(|name| name != LOCK_FILE && *name != self.temporary_marker());
-                return other.map_or(Ok(None), |name| Err(foreign(format!("it contains {name}"))));
+                return unrelated_file
+                    .map_or(Ok(None), |name| Err(foreign(format!("it contains {name}"))));
             }
             Err(error) => return Err(Fault::io("reading", &path, &error)),
         };
@@ -262,12 +266,12 @@ fn with_checksum(body: &str) -> String {
 }
 
 fn entry_names(directory: &Path) -> Result<Vec<String>, Fault> {
-    let failed = |error| Fault::io("reading", directory, &error);
-    let entries = fs::read_dir(directory).map_err(failed)?;
+    let to_fault = |error| Fault::io("reading", directory, &error);
+    let entries = fs::read_dir(directory).map_err(to_fault)?;
     entries
         .map(|entry| entry.map(|entry| entry.file_name().to_string_lossy().into_owned()))
         .collect::<Result<_, _>>()
-        .map_err(failed)
+        .map_err(to_fault)
 }
 
 #[cfg(test)]
