@@ -307,6 +307,8 @@ impl<C: ContentStore> Backend for Engine<C> {
         // Wait before taking the lock, because the copy needs the lock to finish.
         shared.backlog.wait_for_copy();
         let _writer = shared.storage_dir.lock();
+        // The previous holder of the lock may have failed while this write was waiting.
+        shared.check_not_failed()?;
         let buffered = shared.backlog.is_copy_running().then(|| batch.clone());
         shared.content().write(batch).map_err(|fault| shared.fail_permanently(fault))?;
         if let Some(batch) = buffered {

@@ -1,4 +1,4 @@
-//! Tests how the engine handles a sync that fails during a defragmentation.
+//! Tests how the engine handles faults during a defragmentation.
 
 use std::sync::atomic::AtomicU32;
 
@@ -112,4 +112,21 @@ fn an_io_error_in_the_last_sync_of_a_copy_stops_the_engine() {
     assert_eq!(engine.defragment(), Err(Fault::from(io())));
     assert_eq!(engine.write(batch("after")), Err(Fault::from(io())));
     assert!(has_key(&engine, "before"), "reads still work");
+}
+
+#[test]
+fn a_write_that_waits_for_the_lock_fails_if_the_holder_fails() {
+    let io = || crate::Fault::Io { doing: "renaming".to_string(), error: "broken".to_string() };
+    let (_directory, engine, _faults) = engine_with_failing_copies(io());
+    std::thread::scope(|scope| {
+        let writer_lock = engine.shared.storage_dir.lock();
+        let write = scope.spawn(|| engine.write(batch("after")));
+        // The result must be the same wherever the write is, but the interesting case is that it
+        // has reached the lock.
+        (0..10_000).for_each(|_| std::thread::yield_now());
+        let fault = engine.shared.fail_permanently(io());
+        drop(writer_lock);
+        assert_eq!(write.join().expect("the write does not panic"), Err(fault));
+    });
+    assert!(!has_key(&engine, "after"));
 }
