@@ -132,8 +132,8 @@ pub(crate) const AUTOPILOT_DEFAULTS: [(&str, &str); 2] =
     [("auto-repair", "true"), ("max-learners", "64")];
 
 /// etcd's error message for a flag that is set together with its environment variable.
-pub const SHADOWED_ENV_VAR_MESSAGE: &str = "conflicting environment variable is shadowed by corresponding \
-     command-line flag (either unset environment variable or disable flag))";
+pub const SHADOWED_ENV_VAR_MESSAGE: &str = "conflicting environment variable is shadowed by \
+     corresponding command-line flag (either unset environment variable or disable flag))";
 
 /// Parses the arguments (without the binary's name) and the environment variables.
 pub fn parse(
@@ -357,8 +357,8 @@ impl RawSettings {
             };
             match self.set(flag, &value, SettingSource::EnvVar) {
                 Ok(()) => {
-                    let value =
-                        if SECRET_FLAGS.contains(&flag.name) { REDACTED.to_owned() } else { value };
+                    let is_secret = SECRET_FLAGS.contains(&flag.name);
+                    let value = redact_url_credentials(if is_secret { REDACTED } else { &value });
                     self.notices.push(StartupNotice::UsedVariable { name, value });
                 }
                 Err(error) => {
@@ -440,7 +440,8 @@ impl RawSettings {
             let urls = bootstrap_urls.and_then(|bootstrap_urls| {
                 urls_like_bootstrap_members(&listen_urls, &bootstrap_urls, &host_name())
             });
-            let urls = urls.or_else(|| reachable_urls(&listen_urls, local_addresses)).ok_or_else(|| {
+            let urls = urls.or_else(|| reachable_urls(&listen_urls, local_addresses));
+            let urls = urls.ok_or_else(|| {
                 FlagParseError::Invalid(format!(
                     "--{advertise} must name an address, because the host name of this machine has \
                      none that others can reach"

@@ -335,9 +335,10 @@ fn passwords_in_unknown_environment_variables_are_redacted() {
 #[test]
 fn the_journal_url_is_redacted_in_notices_and_errors() {
     let url = "postgres://user:secret@localhost/database";
-    let variables = ["ETCD_JOURNAL", "ETCD_JOURNAL_URL", "ETCD_DATABASE"].map(|name| (name, url));
+    let variables = ["ETCD_JOURNAL", "ETCD_JOURNAL_CLUSTER", "ETCD_JOURNAL_URL", "ETCD_DATABASE"]
+        .map(|name| (name, url));
     let settings = try_settings(&[], &variables).expect("valid flags");
-    assert_eq!((settings.text("journal"), settings.notices.len()), (url, 3));
+    assert_eq!((settings.text("journal"), settings.notices.len()), (url, 4));
     assert!(!format!("{:?}", settings.notices).contains("secret"), "{:?}", settings.notices);
     for argument in [url.to_owned(), format!("---journal={url}"), format!("--jornal={url}")] {
         let text = parse_error(&[&argument], &[]).to_string();
