@@ -247,8 +247,8 @@ fn apply_env_vars(
             continue;
         };
         if flags.is_set(flag.name) {
-            let message = "conflicting environment variable is shadowed by corresponding command-line \
-                       flag (either unset environment variable or disable flag))";
+            let message = "conflicting environment variable is shadowed by corresponding \
+                       command-line flag (either unset environment variable or disable flag))";
             diagnostics.push(env_log_line("fatal", message, &name));
             return Err(CliFailure::log_lines(ExitKind::Error, diagnostics.join("\n")));
         }

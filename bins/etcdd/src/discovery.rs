@@ -40,7 +40,10 @@ pub(crate) async fn discover(
         // fine.
         lookups => lookups.into_iter().flatten().flatten().collect(),
     };
-    info!("srv-server" = domain_name, "endpoints" = ?urls_of(&records), "discovered cluster from SRV");
+    info!(
+        "srv-server" = domain_name, "endpoints" = ?urls_of(&records),
+        "discovered cluster from SRV"
+    );
     if flags.bool(INSECURE.name) {
         return Ok(records);
     }
@@ -59,7 +62,10 @@ async fn retain_valid(
     connector: &Connector,
 ) -> Vec<WeightedUrl> {
     let endpoints = urls_of(&records);
-    info!("srv-server" = domain_name, "endpoints" = ?endpoints, "validating discovered SRV endpoints");
+    info!(
+        "srv-server" = domain_name, "endpoints" = ?endpoints,
+        "validating discovered SRV endpoints"
+    );
     let (mut valid, mut errors) = (Vec::new(), Vec::new());
     for record in records {
         match validate(&record.url, connector).await {

@@ -111,7 +111,8 @@ pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
     }
     if let Some(recipient) = saved.leaked_recipient {
         eprintln!(
-            "Warning: the private key of {recipient} has leaked, so this backup lacks the CAs, and its \
+            "Warning: the private key of {recipient} has leaked, so this backup lacks the CAs, and \
+             its \
              data is exposed; use a new key in --encrypt-to"
         );
     }

@@ -120,7 +120,8 @@ impl PriorAccess {
     pub(super) fn user_report(&self, user: &str) -> String {
         if self.command_level < USER_REVOCATION_LEVEL {
             return "Warning: \
-                    until `etcdctl upgrade finish`, this revokes no certificate, and they stay valid for a new user with this name; run `etcdctl cert revoke` for the user"
+                    until `etcdctl upgrade finish`, this revokes no certificate, and they stay \
+                    valid for a new user with this name; run `etcdctl cert revoke` for the user"
                 .to_owned();
         }
         let certificates = self.registry.certificates.iter().filter(|cert| cert.user == user);

@@ -67,8 +67,9 @@ const VOTERS: Flag = Flag::new("voters", FlagType::Int, "target number of voters
 const WAIT: Flag = Flag::new("wait", FlagType::Duration, "how long to wait for the members");
 
 /// The advice to print if the first hook cannot set the target members.
-const SKIP_HOOKS_HINT: &str = "If \
-    the members reject this hook, or cannot start without this change, keep the member count and skip the hooks once: with --no-hooks, or in Argo CD with hook.enabled=false.";
+const SKIP_HOOKS_HINT: &str = "If the members reject this hook, or cannot start without this \
+    change, keep the member count and skip the hooks once: with --no-hooks, or in Argo CD with \
+    hook.enabled=false.";
 
 /// The annotation that marks a pause as set by a hook, and not by an operator. Its value is the
 /// upgrade's `--run` ID. A hook from an interrupted upgrade may still be running, and must not act

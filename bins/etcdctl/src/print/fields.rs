@@ -35,9 +35,7 @@ pub(super) fn render(printable: Printable<'_>, hex: bool) -> Option<Rendered> {
             fields.field("TTL", response.ttl);
         }
         Printable::Hashes(hashes) => hashes.iter().for_each(|(url, hash)| fields.hash(url, hash)),
-        Printable::EndpointHealth(healths) => {
-            healths.iter().for_each(|health| fields.health(health))
-        }
+        Printable::EndpointHealth(all) => all.iter().for_each(|health| fields.health(health)),
         Printable::KeepAlive(response) => {
             fields.header(response.header.as_ref());
             fields.lease_id("ID", response.id);

@@ -229,7 +229,8 @@ impl<'a> SetupContext<'a> {
             let advice = match self.config_path().exists() || self.has_data() {
                 true => {
                     "for \
-                     a second member, choose another --dir; to change the address, run `etcdd move`, or `etcdd join` with a token and the same name and port"
+                     a second member, choose another --dir; to change the address, run `etcdd \
+                     move`, or `etcdd join` with a token and the same name and port"
                 }
                 false => "its setup is unfinished, so move it away; `join` then needs --replace",
             };

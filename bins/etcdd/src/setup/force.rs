@@ -32,9 +32,8 @@ pub(super) fn is_requested(ctx: &SetupContext<'_>) -> bool {
 
 pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     let (directory, credential) = (&ctx.directory, ctx.credential(None)?);
-    if lineage::is_force_repeated(&ctx.data_dir, directory.file(FORCE_USED_MARKER).exists())
-        .map_err(|error| error.to_string())?
-    {
+    let was_used = directory.file(FORCE_USED_MARKER).exists();
+    if lineage::is_force_repeated(&ctx.data_dir, was_used).map_err(|error| error.to_string())? {
         eprintln!(
             "Warning: ignoring --{FLAG}, because the previous command had it too; to force again, \
              delete {}",
@@ -82,10 +81,9 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     // List the other members as replaced, which allows their machines to rejoin.
     let updated = pilot.update_registry(|registry, _| {
         for machine in registry.machines.iter().filter(|entry| !entry.is_revoked) {
-            if ![0, own_id].contains(&machine.member)
-                && !registry.replaced.contains(&machine.member)
-            {
-                registry.replaced.push(machine.member);
+            let id = machine.member;
+            if ![0, own_id].contains(&id) && !registry.replaced.contains(&id) {
+                registry.replaced.push(id);
             }
         }
         Ok(())

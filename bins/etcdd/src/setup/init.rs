@@ -103,10 +103,8 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     let is_resumed = has_marker(MachineDir::UNFINISHED) && !lineage::has_served(&ctx.data_dir);
     // A restore drill (a test restore) saves its own backups to a different target. Record that in
     // the marker file, so that a later, real restore does not mistake the drill's data for its own.
-    let is_drill = ctx
-        .extra_flags
-        .get("backup-target")
-        .is_some_and(|new_target| *new_target != restore_target);
+    let new_target = ctx.extra_flags.get("backup-target");
+    let is_drill = new_target.is_some_and(|new_target| *new_target != restore_target);
     let done_marker = if is_drill { format!("{marker}\ndrill") } else { marker.clone() };
     let is_restored = pki::read(&directory.file(RESTORED_MARKER))
         .is_ok_and(|it| it == marker || it == done_marker);
@@ -286,9 +284,7 @@ async fn choose_cas(
     let custom_ca = ctx.flags.is_set("authority-cert").then(|| ca_from_flags(ctx)).transpose()?;
     let mut keyring = match secrets.map(autopilot::BackupSecrets::keyring) {
         Some(backup_keyring)
-            if own_ca_state.as_ref().is_none_or(|own_ca_state| {
-                !own_ca_state.is_successor_of(&backup_keyring.state)
-            }) =>
+            if !own_ca_state.iter().any(|own| own.is_successor_of(&backup_keyring.state)) =>
         {
             backup_keyring
         }
@@ -322,14 +318,12 @@ async fn choose_cas(
         keyring = keyring.with_client_ca(ca)?;
     }
     let mut fingerprints = keyring.state.fingerprints();
-    // Also probe the peers in the newest backup, because machines may have joined after the restore
-    // point.
+    // Also probe the newest backup's peers, which may have joined after the restore point.
     let newest_peers = source.iter().flat_map(|it| it.newest.peer_urls());
     let peers = secrets.iter().flat_map(|it| &it.peers).chain(newest_peers);
     let mut peers = Vec::from_iter(peers.filter_map(|url| url.parse().ok()));
-    if let Some(own_ca_state) = own_ca_state
-        .filter(|_| ctx.config_path().exists() || !directory.file(MachineDir::UNFINISHED).exists())
-    {
+    let is_set_up = ctx.config_path().exists() || !directory.file(MachineDir::UNFINISHED).exists();
+    if let Some(own_ca_state) = own_ca_state.filter(|_| is_set_up) {
         if secrets.is_some() && !fingerprints.contains(&own_ca_state.fingerprint()?) {
             return Err(format!(
                 "{} belongs to another cluster than the backup",

@@ -193,8 +193,8 @@ async fn find_member(
         enrolment::find_cluster(&token.peers, slice::from_ref(&token.ca_fingerprint)).await
     };
     let (peer, info) = retry_until(deadline, attempt).await.map_err(join_error)?;
-    let message = "cannot join: the token is from before a CA rotation; `etcdctl token create` prints \
-               a new one";
+    let message = "cannot join: the token is from before a CA rotation; `etcdctl token create` \
+               prints a new one";
     info.is_pinned_by(&token.ca_fingerprint).then_some((peer, info)).ok_or(message.to_owned())
 }
 

@@ -73,7 +73,8 @@ pub(super) async fn move_to(
             async || enrolment::request_move(directory, &ctx.data_dir, &peers, &moved, step).await;
         retry_until(deadline, attempt).await.map_err(|error| match error {
             EnrolmentError::Unavailable(reason) => format!(
-                "cannot move: {reason}; if the others have no quorum without this voter, use `etcdd \
+                "cannot move: {reason}; if the others have no quorum without this voter, use \
+                 `etcdd \
                  move` and add --force; if they have moved, use `etcdd join` with a token \
                  and --address"
             ),

@@ -50,7 +50,7 @@ impl_read_only! {
     ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
         let (header, id) = (self.header(), LeaseId(request.id));
         let found = self.machine().time_to_live(Time::default(), id);
-        let (ttl, granted_ttl) = found.map_or((NO_TTL, 0), |ttl_info| (ttl_info.remaining_s, ttl_info.ttl_s));
+        let (ttl, granted_ttl) = found.map_or((NO_TTL, 0), |it| (it.remaining_s, it.ttl_s));
         let keys = if request.keys {
             self.read(move |state| read::lease_keys(state, id).map(Ok)).await?
         } else {

@@ -58,10 +58,13 @@ macro_rules! unary_hot {
         $dispatcher:ident, $method:ident, $caller:ident, $request:ident, $stats:ident,
         $service:ident, $call:ident
     ) => {
-        unary!($dispatcher, $method, $caller, $request, $stats, $service, $call, never, response => {
-            let bytes = response.encoded_len();
-            encode_response(bytes, move || unary::response(&response), &$caller.connection).await
-        })
+        unary!(
+            $dispatcher, $method, $caller, $request, $stats, $service, $call, never,
+            response => {
+                let (bytes, connection) = (response.encoded_len(), &$caller.connection);
+                encode_response(bytes, move || unary::response(&response), connection).await
+            }
+        )
     };
 }
 
@@ -71,9 +74,10 @@ macro_rules! range {
         $dispatcher:ident, $method:ident, $caller:ident, $request:ident, $stats:ident,
         $service:ident, $call:ident
     ) => {
-        unary!($dispatcher, $method, $caller, $request, $stats, $service, $call, has_end, response => {
-            unary::spliced_range(response)
-        })
+        unary!(
+            $dispatcher, $method, $caller, $request, $stats, $service, $call, has_end,
+            response => unary::spliced_range(response)
+        )
     };
 }
 

@@ -196,7 +196,9 @@ impl InFlightRenewals {
                     None => return Ok(()),
                 },
                 next = responses.next() => match next.unwrap_or_else(|| Err(stream_ended())) {
-                    Ok(response) if self.requests.front().is_some_and(|(id, _)| *id == response.id) => {
+                    Ok(response)
+                        if self.requests.front().is_some_and(|(id, _)| *id == response.id) =>
+                    {
                         self.complete_oldest(&Ok(response));
                         forwarded -= 1;
                     }

@@ -6,8 +6,8 @@
 //! compactor's lag is the number of *runs*; a run is a sorted sequence of files that do not
 //! overlap.
 //!
-//! [`StorageDir`] is the engine's locked directory. It has a numbered subdirectory for each tree, and a
-//! marker file that points to the current one. A [`Fault`] is a disk or data failure.
+//! [`StorageDir`] is the engine's locked directory. It has a numbered subdirectory for each tree,
+//! and a marker file that points to the current one. A [`Fault`] is a disk or data failure.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -63,7 +63,8 @@ pub(crate) struct LsmTree {
     /// Earlier states that views may still pin. Freeing a memtable or a file is too slow for the
     /// read path, so this list holds the last reference, and one of the engine's threads drops it.
     old_states: Mutex<Vec<Arc<TreeState>>>,
-    /// Read-locked while old states are freed, so that `free_old_states_and_wait` can wait for that to finish.
+    /// Read-locked while old states are freed, so that `free_old_states_and_wait` can wait for that
+    /// to finish.
     free_lock: RwLock<()>,
     /// The newest view, which is reused until the next batch. Locked while a view is created.
     newest_view: Mutex<Weak<LsmView>>,

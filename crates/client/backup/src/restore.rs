@@ -181,7 +181,8 @@ pub(crate) async fn merge_chain(
 fn later_settings_warning(Manifest { number, time, .. }: &Manifest) -> String {
     format!(
         "the \
-         cluster's history has no backup from before that time, so users, roles, limits, v2 data and cluster settings are restored as in backup {number} of {time:.3}"
+         cluster's history has no backup from before that time, so users, roles, limits, v2 data \
+         and cluster settings are restored as in backup {number} of {time:.3}"
     )
 }
 

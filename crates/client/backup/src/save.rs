@@ -286,7 +286,8 @@ impl BackupPlanner<'_> {
         let (stored_cluster_id, current_cluster_id) =
             (self.previous.cluster_id(), &self.source.state.cluster_id);
         let refusal = Error::refusal(format!(
-            "{} has backups of cluster {stored_cluster_id:?}, and the data of cluster {current_cluster_id:?} at the \
+            "{} has backups of cluster {stored_cluster_id:?}, and the data of cluster \
+             {current_cluster_id:?} at the \
              endpoint does not continue them ({cause}){}",
             self.store.describe(""),
             match self.options.scheduled {

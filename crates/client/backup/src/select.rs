@@ -335,8 +335,8 @@ impl Catalog<'_> {
         })
     }
 
-    /// Returns the intact manifests up to number `last_number`, and the numbers and errors of the damaged
-    /// ones.
+    /// Returns the intact manifests up to number `last_number`, and the numbers and errors of the
+    /// damaged ones.
     async fn manifests_up_to(
         &self,
         last_number: Option<u64>,

@@ -18,8 +18,8 @@ use crate::error::Error;
 
 /// The error message for a server without limits. The server's own message only says that the call
 /// is unknown.
-const LIMITS_UNSUPPORTED_MESSAGE: &str = "quotas and limits are not supported by this member: it runs etcd or \
-    an older version of etcdd";
+const LIMITS_UNSUPPORTED_MESSAGE: &str = "quotas and limits are not supported by this member: it \
+    runs etcd or an older version of etcdd";
 
 /// Returns whether the server does not implement the RPC, in which case the call had no effect.
 pub(crate) fn is_unimplemented(error: &Error) -> bool {

@@ -35,8 +35,8 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    /// Spawns the renewal task. `first_response` is the response to the first renewal, which was sent at
-    /// `requested_at`.
+    /// Spawns the renewal task. `first_response` is the response to the first renewal, which was
+    /// sent at `requested_at`.
     pub(crate) fn spawn(
         client: Client,
         requested_at: Instant,

@@ -298,7 +298,10 @@ impl JournalConsensus {
 
     /// Installs a checkpoint if it is the requested one.
     fn receive_checkpoint(&mut self, marker: Marker) {
-        let is_requested = matches!(self.checkpoint_fetch, Some(CheckpointFetch::Requested(position)) if position == marker.position);
+        let is_requested = matches!(
+            self.checkpoint_fetch,
+            Some(CheckpointFetch::Requested(position)) if position == marker.position
+        );
         let is_needed = marker.position.index > self.local.last().index;
         if is_requested && is_needed && !self.local.is_installing() {
             self.local.install(marker, &mut self.outbox);

@@ -100,7 +100,8 @@ pub enum Effect {
     CreateLog(Identity),
     /// Durably write the missing bootstrap entries, which add these members, to the log.
     Bootstrap(Vec<Member>),
-    /// Durably write a repair marker that says that this member has run before, but has lost its log.
+    /// Durably write a repair marker that says that this member has run before, but has lost its
+    /// log.
     WriteWipedNote(NodeId),
 
     /// Read the member and cluster IDs from the log, close it again, and report
@@ -321,8 +322,8 @@ pub enum StartRefusal {
     /// An earlier run has left a [`Forked`](RepairMarker::Forked) repair marker with this text: the
     /// member has acted as a leader separately from its cluster.
     Forked(String),
-    /// An earlier run has left an [`Outdated`](RepairMarker::Outdated) repair marker with this text:
-    /// the log has lost acknowledged entries or votes.
+    /// An earlier run has left an [`Outdated`](RepairMarker::Outdated) repair marker with this
+    /// text: the log has lost acknowledged entries or votes.
     Outdated(String),
     /// There is a Raft log, but no engine.
     EngineMissing,

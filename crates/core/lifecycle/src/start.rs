@@ -83,8 +83,8 @@ const JOURNAL_RETRY_DELAY: Duration = Duration::from_millis(500);
 const ATTEMPTS_PER_LOG_LINE: u64 = 20;
 
 /// The advice that is logged if the state reloaded from the journal is corrupt, too.
-const RELOAD_CORRUPT_ADVICE: &str = "the state that was loaded from the journal is damaged, too; check \
-     this member's disk; if other members fail in the same way, the journal has the damage: \
+const RELOAD_CORRUPT_ADVICE: &str = "the state that was loaded from the journal is damaged, too; \
+     check this member's disk; if other members fail in the same way, the journal has the damage: \
      restore a snapshot under a new name with etcdutl snapshot restore --journal --journal-cluster";
 
 /// The effects that follow from an event, or the reason why the member refuses to start.

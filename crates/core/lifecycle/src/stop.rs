@@ -25,7 +25,8 @@ pub enum StopReason {
     /// The member's data directory was wiped: it has the log of a new bootstrap member, but a peer
     /// knows that it has run before.
     #[error(
-        "member {own} has already been bootstrapped, as member {witness} knows: {OUTDATED_LOG_SUFFIX}"
+        "member {own} has already been bootstrapped, as member {witness} knows: \
+         {OUTDATED_LOG_SUFFIX}"
     )]
     Emptied {
         /// This member.

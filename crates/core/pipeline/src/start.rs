@@ -74,7 +74,8 @@ pub fn find_history_conflict(log: &Opened, copy: &Marker) -> Option<String> {
     let Position { index, term } = copy.position;
     (index <= commit || term < commit_term).then(|| {
         format!(
-            "this log has committed index {commit} of term {commit_term}, the cluster index {index} \
+            "this log has committed index {commit} of term {commit_term}, the cluster index \
+             {index} \
              of term {term}"
         )
     })

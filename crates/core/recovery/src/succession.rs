@@ -10,7 +10,7 @@
 //! commits a random ID, the backup's *identity*, to its replicated [`BackupLedger`]. Identities
 //! distinguish a cluster from its clones, which have the same timeline.
 //!
-//! | the cluster's timeline is | its data continues the backup | its data cannot be compared | its data differs |
+//! | cluster's timeline | data continues the backup | data is not comparable | data differs |
 //! |---|---|---|---|
 //! | the same, and the cluster saved the backup | same chain | new chain | hold |
 //! | the same, but another writer saved it | hold | hold | hold |

@@ -1,4 +1,5 @@
-//! [`UpkeepFacts`]: a member's current view of itself and its cluster, shared by all background maintenance jobs. Only events change it.
+//! [`UpkeepFacts`]: a member's current view of itself and its cluster, shared by all background
+//! maintenance jobs. Only events change it.
 //!
 //! A *mixed cluster* is one that etcd members may belong to. The *autopilot* is automatic
 //! membership management.

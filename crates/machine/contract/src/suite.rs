@@ -201,7 +201,8 @@ impl<S: Subject> ReferenceRun<S> {
                 let applied = member.machine.applied();
                 assert!(
                     applied >= durable,
-                    "index {durable} was reported as durable, but only index {applied} survived the crash"
+                    "index {durable} was reported as durable, but only index {applied} survived \
+                     the crash"
                 );
                 self.verify_remaining(&mut member, self.log.len(), "a crash");
                 survivors += 1;

@@ -73,8 +73,8 @@ impl WalReplay {
                 // Earlier segments may have been removed, so the first remaining one may begin with
                 // any checksum.
                 if self.checksum != 0 && self.checksum != frame.checksum {
-                    let reason = "the checksum does not continue the previous segment: that segment \
-                                lost records, or this one belongs to another log";
+                    let reason = "the checksum does not continue the previous segment: that \
+                                segment lost records, or this one belongs to another log";
                     return Err(segment.corruption_fault(offset, reason));
                 }
                 self.checksum = frame.checksum;

@@ -168,7 +168,9 @@ impl SettingsChange<'_> {
         let recipients = self.removed_items(RECIPIENTS_FLAG).filter(|_| !after.is_empty())?;
         Some(format!(
             "new \
-             backups are not encrypted to {recipients}; keep that key to read the older backups, which contain the CA keys; if the key has leaked, run `etcdctl ca start --leaked-backup-key`"
+             backups are not encrypted to {recipients}; keep that key to read the older backups, \
+             which contain the CA keys; if the key has leaked, run `etcdctl ca start \
+             --leaked-backup-key`"
         ))
     }
 
@@ -246,7 +248,7 @@ mod tests {
             let consequences = SettingsChange { before: &before, after: &after }.consequences();
             let is_severe = expected.contains("encrypted");
             assert!(
-                matches!(&consequences[..], [consequence] if consequence.0.contains(expected) && consequence.1 == is_severe),
+                matches!(&consequences[..], [it] if it.0.contains(expected) && it.1 == is_severe),
                 "{consequences:?}"
             );
             let reverse = SettingsChange { before: &after, after: &before }.consequences();

@@ -59,12 +59,14 @@ impl ReportedLeaks {
         } else if recipients.is_empty() {
             reject(
                 "the \
-                 new backup key replaces no key that is in use; pass the former backup key with --leaked-backup-key",
+                 new backup key replaces no key that is in use; pass the former backup key with \
+                 --leaked-backup-key",
             )
         } else if !new_keys.is_empty() && next_keys == current_keys {
             reject(
                 "the \
-                 scheduled backups already use the new key, and not the leaked key; check that the two keys are not swapped, and then omit --new-backup-key",
+                 scheduled backups already use the new key, and not the leaked key; check that the \
+                 two keys are not swapped, and then omit --new-backup-key",
             )
         } else {
             Ok(Self {
@@ -98,11 +100,14 @@ impl ReportedLeaks {
                 match pilot.supports_rotation_lockout() {
                     true => {
                         "Backups \
-                         do not encrypt the CAs to a leaked key. Switch your own backup jobs to a new key and to an etcdctl newer than 0.1.4, or they save without the CAs."
+                         do not encrypt the CAs to a leaked key. Switch your own backup jobs to a \
+                         new key and to an etcdctl newer than 0.1.4, or they save without the CAs."
                     }
                     false => {
                         "Warning: \
-                         a manual backup can still encrypt the new CAs to the leaked key, so switch your own backup jobs to a new key now. The cluster records a leaked key only if you report it after `etcdctl upgrade finish`."
+                         a manual backup can still encrypt the new CAs to the leaked key, so \
+                         switch your own backup jobs to a new key now. The cluster records a \
+                         leaked key only if you report it after `etcdctl upgrade finish`."
                     }
                 }
                 .to_owned(),
@@ -142,7 +147,8 @@ fn lost_machines(pilot: &Pilot, names: &[String]) -> Result<Vec<Machine>, Status
             };
             let lines = String::from_iter(matching.iter().map(describe));
             format!(
-                "several machines have had the name {name:?}; pass the ID of the lost machine:{lines}"
+                "several machines have had the name {name:?}; pass the ID of the lost \
+                 machine:{lines}"
             )
         } else if matching
             .iter()

@@ -28,8 +28,8 @@ const SERIAL_LENGTHS: RangeInclusive<usize> = 14..=40;
 /// How many serial numbers a warning lists. `etcdctl cert list` shows the others.
 const WARNING_SERIALS_MAX: usize = 5;
 
-const UNLISTED_NEEDS_UPGRADE: &str = "until `etcdctl upgrade finish`, only the certificates in `etcdctl \
-    cert list` and those with an open connection can be revoked";
+const UNLISTED_NEEDS_UPGRADE: &str = "until `etcdctl upgrade finish`, only the certificates in \
+    `etcdctl cert list` and those with an open connection can be revoked";
 
 /// The argument of a revocation. It is matched both as a user name and as a serial number, because
 /// a short argument can be either.
@@ -86,8 +86,8 @@ pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<RevocationReport
         warnings.push(format!("{UNLISTED_NEEDS_UPGRADE}; repeat this command afterwards"));
     }
     if machine.is_some() && !pilot.supports_rotation_lockout() {
-        let reason = "members \
-             still connect to a peer with a revoked peer.pem, and a 0.1.4 machine does not replace that file";
+        let reason = "members still connect to a peer with a revoked peer.pem, and a 0.1.4 machine \
+             does not replace that file";
         warnings.push(format!("until `etcdctl upgrade finish`, {reason}"));
     }
     // A member applies all revocations before it builds its report, so an up-to-date report
@@ -105,7 +105,8 @@ pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<RevocationReport
     if let Some(Machine { name, .. }) = machine {
         no_match_message += &format!(
             "; \
-                 the number seems to belong to the machine {name:?}, but that machine reports no such certificate"
+                 the number seems to belong to the machine {name:?}, but that machine reports no \
+                 such certificate"
         );
     }
     Ok(message!(RevocationReport {
@@ -202,11 +203,10 @@ impl<'a> RevocationSelector<'a> {
                  has lost its record; check for a typo, and {hint}",
                 self.serial
             ),
-            (true, false) => {
-                "no \
-                 certificate has this user in `etcdctl cert list`; unlisted ones are revoked if they have this common name; to pass a short serial number, write serial=DIGITS"
-                    .to_owned()
-            }
+            (true, false) => "no \
+                 certificate has this user in `etcdctl cert list`; unlisted ones are revoked if \
+                 they have this common name; to pass a short serial number, write serial=DIGITS"
+                .to_owned(),
             _ if pilot.machine_dir().is_ok() => {
                 format!("no certificate has this user or number; {UNLISTED_NEEDS_UPGRADE}")
             }

@@ -105,10 +105,10 @@ pub(crate) async fn rotate(
 }
 
 fn remaining_access_warnings(pilot: &Pilot, state: &CaState) -> Vec<String> {
-    let not_upgraded_warning = "until \
-        `etcdctl upgrade finish`, a copy of a machine's files can still obtain the new keys, unless you remove that machine";
-    let removal_warning = "a machine was removed during this rotation, and may have the new keys; unless \
-        you trust it, rotate again";
+    let not_upgraded_warning = "until `etcdctl upgrade finish`, a copy of a machine's files can \
+        still obtain the new keys, unless you remove that machine";
+    let removal_warning = "a machine was removed during this rotation, and may have the new keys; \
+        unless you trust it, rotate again";
     let warnings = [
         (!pilot.supports_rotation_lockout(), not_upgraded_warning),
         (state.has_lost_machine, removal_warning),

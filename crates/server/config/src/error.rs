@@ -10,10 +10,10 @@ use state::Halt;
 use crate::invalid::BadConfig;
 
 /// Advice for the operator of a member whose Raft log has lost acknowledged entries.
-pub const OUTDATED_LOG_REMEDY: &str = "it may have forgotten its votes, so start it with its newest \
-     data directory or with --auto-repair, or remove it from the cluster and add it again with an \
-     empty data directory; if it was just restored from a snapshot, stop all members of the old \
-     cluster instead, and start it again";
+pub const OUTDATED_LOG_REMEDY: &str = "it may have forgotten its votes, so start it with its \
+     newest data directory or with --auto-repair, or remove it from the cluster and add it again \
+     with an empty data directory; if it was just restored from a snapshot, stop all members of \
+     the old cluster instead, and start it again";
 
 /// Advice for the operator when the journal (the log in PostgreSQL) has lost acknowledged entries.
 pub const JOURNAL_LOSS_REMEDY: &str = "stop all members of this cluster; to keep their data, run \

@@ -346,18 +346,21 @@ fn reconcile(
     installing_index: Option<Index>,
 ) -> Result<consensus::Start, StopReason> {
     let applied = engine_metadata.position.index;
-    pipeline::reconcile(opened, engine_metadata, installing_index)?.map_err(|mismatch| match mismatch {
-        StartMismatch::LogAhead => {
-            let log_start = opened.marker.position.index;
-            StopReason::LogAndEngineMismatch(format!(
-                "the engine has applied entries up to {applied}, but the log begins after {log_start}"
-            ))
-        }
-        StartMismatch::EngineAhead => {
-            let log_end = opened.last.index;
-            StopReason::LogAndEngineMismatch(format!(
-                "the engine has applied entries up to {applied}, but the log ends at {log_end}"
-            ))
+    pipeline::reconcile(opened, engine_metadata, installing_index)?.map_err(|mismatch| {
+        match mismatch {
+            StartMismatch::LogAhead => {
+                let log_start = opened.marker.position.index;
+                StopReason::LogAndEngineMismatch(format!(
+                    "the engine has applied entries up to {applied}, but the log begins after \
+                 {log_start}"
+                ))
+            }
+            StartMismatch::EngineAhead => {
+                let log_end = opened.last.index;
+                StopReason::LogAndEngineMismatch(format!(
+                    "the engine has applied entries up to {applied}, but the log ends at {log_end}"
+                ))
+            }
         }
     })
 }

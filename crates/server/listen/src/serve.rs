@@ -417,7 +417,7 @@ impl AcceptLoop {
             let holder = self.reclaimer.as_ref().map(Reclaimer::holder);
             let tracker = holder.clone().map(|holder| UnreadTracker::new(holder, window_bytes));
             let executor = StreamExecutor::new(load).with_unread_tracker(tracker);
-            let builder = builder(&options, executor.clone());
+            let (builder, service) = (builder(&options, executor.clone()), service.clone());
             let _guards = (worker, permit, graceful.watcher());
             let connection = ConnectionTask {
                 builder,
@@ -431,13 +431,11 @@ impl AcceptLoop {
             let task = match options.handshaker.clone() {
                 None => {
                     let client = ClientInfo { address: from, ..ClientInfo::default() };
-                    connections
-                        .spawn_on(connection.serve(stream, client, service.clone()), &runtime)
+                    connections.spawn_on(connection.serve(stream, client, service), &runtime)
                 }
                 Some(handshaker) => {
                     let tls_params = TlsParams { handshaker, tls_mode: self.tls_mode, from };
-                    let serving =
-                        connection.handshake_and_serve(stream, tls_params, service.clone());
+                    let serving = connection.handshake_and_serve(stream, tls_params, service);
                     connections.spawn_on(serving, &runtime)
                 }
             };

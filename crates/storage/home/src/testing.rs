@@ -77,8 +77,8 @@ macro_rules! full_disks {
     };
 }
 
-/// Defines a test that simulates a power cut at the engine's syncs. If `may_fail_to_open` is true, the
-/// engine may afterwards report corruption instead of opening. The calling crate must depend on
+/// Defines a test that simulates a power cut at the engine's syncs. If `may_fail_to_open` is true,
+/// the engine may afterwards report corruption instead of opening. The calling crate must depend on
 /// `powercut`.
 #[macro_export]
 macro_rules! power_cuts {

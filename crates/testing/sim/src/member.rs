@@ -71,7 +71,8 @@ pub(crate) struct Member {
     /// The first member that used its disks. That is another member only with a journal, where each
     /// restart gets a new ID.
     pub(crate) disk_owner: NodeId,
-    /// Whether its data directory was wiped without a repair marker, and has not been repaired since.
+    /// Whether its data directory was wiped without a repair marker, and has not been repaired
+    /// since.
     pub(crate) is_wiped: bool,
     /// Its last pause, if that was long enough for an election.
     pub(crate) long_pause: Option<std::ops::Range<Time>>,

@@ -81,8 +81,12 @@ impl KeyOwner {
             () = &mut stop => return Ok(()),
         };
         let outcome = tokio::select! {
-            result = session.keep_alive(lease_id) => result.map(drop),
-            result = session.own_keys(lease_id, revision, &mut self.acquire_queue) => result.map(drop),
+            result = session.keep_alive(lease_id) => {
+                result.map(drop)
+            }
+            result = session.own_keys(lease_id, revision, &mut self.acquire_queue) => {
+                result.map(drop)
+            }
             () = &mut stop => Ok(()),
         };
         session.owned.clear();

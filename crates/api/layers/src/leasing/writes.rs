@@ -56,8 +56,8 @@ impl GuardedWrites {
         while Instant::now() < deadline {
             let response =
                 match self.upstream.kv.txn(caller, guarded_txn(&request, &guard_ranges)).await {
-                    // Each guard range counts towards the transaction's operation limit. A single range
-                    // that covers all leasing keys may still fit.
+                    // Each guard range counts towards the transaction's operation limit. A single
+                    // range that covers all leasing keys may still fit.
                     Err(status)
                         if guard_ranges.len() > 1
                             && Reason::of(status.message()) == Reason::TooManyOperations =>
@@ -133,8 +133,8 @@ impl GuardedWrites {
     }
 }
 
-/// Builds a transaction that executes `request` if no key exists in `guard_ranges`, and otherwise reads
-/// some of the keys that do.
+/// Builds a transaction that executes `request` if no key exists in `guard_ranges`, and otherwise
+/// reads some of the keys that do.
 fn guarded_txn(request: &Request, guard_ranges: &[KeyRange]) -> pb::TxnRequest {
     let has_no_keys = |range: &KeyRange| equals(range.clone(), TargetUnion::CreateRevision(0));
     let read = |range: &KeyRange| {

@@ -176,7 +176,8 @@ fn check_view(engine: &dyn Backend, latest: u32, written: &AtomicU32) -> u32 {
     assert!(
         found >= at_least.max(latest),
         "the \
-                 view ends at batch {found}, but {at_least} were written and an earlier view had {latest}"
+                 view ends at batch {found}, but {at_least} were written and an earlier view had \
+                 {latest}"
     );
     let scanned = scan_records(&*view, RIGHT, ALL, Direction::Descending);
     let scanned = scanned.into_iter().next().map(|(_, value)| Bytes::from(value));

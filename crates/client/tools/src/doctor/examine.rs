@@ -63,12 +63,12 @@ async fn collect_and_evaluate(
 ) -> Result<DoctorReport, Error> {
     let start = Instant::now();
     let first_sample = match sample_cluster(access).await {
-        Ok(first_sample) => first_sample,
+        Ok(sample) => sample,
         // An error from a leaderless learner is no evidence that the quorum is lost.
         Err(error) if error.reason() == Reason::NotSupportedForLearner => return Err(error),
         Err(error) => {
-            let access =
-                access.clone().with_timeout(shortened_wait(access.timeout, start.elapsed()));
+            let timeout = shortened_wait(access.timeout, start.elapsed());
+            let access = access.clone().with_timeout(timeout);
             return diagnose_without_members(&access, &error).await.ok_or(error);
         }
     };
@@ -78,9 +78,8 @@ async fn collect_and_evaluate(
     let reader = best_serving_member(&first_sample)
         .map_or_else(|| access.client(), |(_, client)| client.clone());
     // Without enough voters, the calls that need a quorum are expected to time out as well.
-    let has_enough_voters = first_sample.quorum.available >= first_sample.quorum.needed;
-    let call_timeout =
-        if has_enough_voters { access.timeout } else { shortened_wait(access.timeout, waited) };
+    let has_voters = first_sample.quorum.available >= first_sample.quorum.needed;
+    let timeout = if has_voters { access.timeout } else { shortened_wait(access.timeout, waited) };
     // Take the second sample before hashing and sizing, so that it excludes their load.
     let second_sample = async {
         sleep(interval).await;
@@ -95,17 +94,15 @@ async fn collect_and_evaluate(
     };
     let client_rates = keyspace::client_rates(access, &first_sample, interval);
     let calls = join5(
-        try_linearizable_read(&reader, call_timeout),
-        fetch_auth_enabled(&first_sample, call_timeout),
-        fetch_joinable_etcd_version(&first_sample, call_timeout),
+        try_linearizable_read(&reader, timeout),
+        fetch_auth_enabled(&first_sample, timeout),
+        fetch_joinable_etcd_version(&first_sample, timeout),
         fetch_pending_features(&first_sample),
         fetch_drained_members(&first_sample, &reader),
     );
-    let http_requests = join3(
-        fetch_flags(access, &first_sample),
-        fetch_certificates(access, &first_sample),
-        timelines::observed_conflicts(access, &first_sample),
-    );
+    let conflicts = timelines::observed_conflicts(access, &first_sample);
+    let certificates = fetch_certificates(access, &first_sample);
+    let http_requests = join3(fetch_flags(access, &first_sample), certificates, conflicts);
     let (
         (latest, hashes, prefixes),
         client_rates,

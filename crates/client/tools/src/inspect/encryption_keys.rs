@@ -55,12 +55,15 @@ impl EncryptionKeys {
                 (Ok(true), _) => None,
                 (Ok(false), Some(name)) => Some(format!(
                     "{values} \
-                     are encrypted with the key {}, which no current object under that prefix uses; unless the API server's EncryptionConfiguration has that key, {consequence}",
+                     are encrypted with the key {}, which no current object under that prefix \
+                     uses; unless the API server's EncryptionConfiguration has that key, \
+                     {consequence}",
                     escape(name)
                 )),
                 (Ok(false), None) => Some(format!(
                     "{values} \
-                     are not encrypted, but all current objects under that prefix are; unless the API server's EncryptionConfiguration has the identity provider, {consequence}"
+                     are not encrypted, but all current objects under that prefix are; unless the \
+                     API server's EncryptionConfiguration has the identity provider, {consequence}"
                 )),
                 (Err(error), _) => {
                     Some(format!("cannot check the encryption of {values}: {error}"))

@@ -3,8 +3,8 @@
 //!
 //! In each *discovery round*, the member queries the other machines, and then decides whether to
 //! bootstrap, join or restore a cluster. The rules are in [`discovery`](crate::discovery). A
-//! [`RepairMarker`] is a marker file that an earlier run has left. To *set aside* the member's files
-//! is to move them out of the way, so that it starts empty.
+//! [`RepairMarker`] is a marker file that an earlier run has left. To *set aside* the member's
+//! files is to move them out of the way, so that it starts empty.
 
 use alloc::string::String;
 use alloc::vec;
@@ -30,8 +30,9 @@ const POLLS_PER_REMOVAL_CHECK: u32 = 20;
 
 /// The wait reason, which is displayed after "waiting for". The "founders" are the bootstrap
 /// members.
-const BACKUPS_EXIST_REASON: &str = "an operator: all founders are empty, but --backup-target has backups; \
-     set --autopilot-restore to continue from them, or choose another target for a new cluster";
+const BACKUPS_EXIST_REASON: &str = "an operator: all founders are empty, but --backup-target has \
+     backups; set --autopilot-restore to continue from them, or choose another target for a new \
+     cluster";
 
 impl Lifecycle {
     /// Returns whether discovery must run before the data is opened. The cluster may have replaced
@@ -113,7 +114,10 @@ impl Lifecycle {
             }
             JoinDecision::SetAside => self.set_aside(SetAsideReason::Replaced),
             JoinDecision::JoinWithListedId(membership, own_id) => {
-                info!("cluster-id" = %membership.cluster, "local-member-id" = %own_id, "joining a cluster");
+                info!(
+                    "cluster-id" = %membership.cluster, "local-member-id" = %own_id,
+                    "joining a cluster"
+                );
                 self.flags.joins_existing = true;
                 return self.on_members_matched(membership, Some(own_id), None);
             }

@@ -106,7 +106,10 @@ pub fn write_store(members: &Members, version: Option<Version>, v2: &V2Content) 
     for member in members.current.values() {
         let raft_attributes = json!({"peerURLs": member.peer_urls, "isLearner": member.is_learner});
         let attributes = json!({"name": member.name, "clientURLs": member.client_urls});
-        tree["0"]["members"][format!("{:x}", member.id)] = json!({"raftAttributes": raft_attributes.to_string(), "attributes": attributes.to_string()});
+        tree["0"]["members"][format!("{:x}", member.id)] = json!({
+            "raftAttributes": raft_attributes.to_string(),
+            "attributes": attributes.to_string(),
+        });
     }
     for id in &members.removed {
         tree["0"]["removed_members"][format!("{:x}", id.0)] = "".into();

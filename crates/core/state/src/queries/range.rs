@@ -109,8 +109,9 @@ pub(crate) fn range_first_fragment(
         .expect("a read without a sort memory limit always returns a result")))
 }
 
-/// Like [`range_first_fragment`], for one chunk of a stream in key order. It counts only its own records,
-/// because counting the remaining keys for every chunk takes quadratic time at an old revision.
+/// Like [`range_first_fragment`], for one chunk of a stream in key order. It counts only its own
+/// records, because counting the remaining keys for every chunk takes quadratic time at an old
+/// revision.
 pub(crate) fn stream_chunk(
     reader: &Reader<'_>,
     request: &RangeRequest,

@@ -19,7 +19,8 @@ pub(super) struct PendingAlarms {
     before: LeaderPosition,
     /// The hash and revisions that each compared member reported.
     pub(super) fingerprints: Fingerprints,
-    /// The corrupt members, or [`UNKNOWN_MEMBER`] if the hashes do not show which member is corrupt.
+    /// The corrupt members, or [`UNKNOWN_MEMBER`] if the hashes do not show which member is
+    /// corrupt.
     pub(super) corrupt: Vec<NodeId>,
     /// The corrupt members for which the alarm is active.
     pub(super) alarmed: Vec<NodeId>,

@@ -185,8 +185,8 @@ pub(super) fn evaluate(
 }
 
 /// Returns the members whose fingerprint differs from that of a majority of the voters, or
-/// [`UNKNOWN_MEMBER`] if the fingerprints differ and none has a majority. Learners do not count toward the
-/// majority, because a corrupt leader may have sent its data to any number of them.
+/// [`UNKNOWN_MEMBER`] if the fingerprints differ and none has a majority. Learners do not count
+/// toward the majority, because a corrupt leader may have sent its data to any number of them.
 pub(super) fn find_outliers(fingerprints: &Fingerprints, members: &Members) -> Vec<NodeId> {
     let has_majority = |candidate: &&Fingerprint| {
         members.is_majority(|id| fingerprints.get(&id) == Some(*candidate))

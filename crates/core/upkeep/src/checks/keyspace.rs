@@ -1,9 +1,9 @@
 //! The leader's periodic corruption check: compares the keyspace hashes of all members at the
 //! leader's latest revision, and raises the CORRUPT alarm on a mismatch.
 //!
-//! If the hashes do not show which member is corrupt, the alarm is raised for [`UNKNOWN_MEMBER`] (member
-//! ID 0), and the comparison is retried. etcd members do not implement `PeerRequest::CheckHash`, so
-//! they are sent `HashKV` instead.
+//! If the hashes do not show which member is corrupt, the alarm is raised for [`UNKNOWN_MEMBER`]
+//! (member ID 0), and the comparison is retried. etcd members do not implement
+//! `PeerRequest::CheckHash`, so they are sent `HashKV` instead.
 //!
 //! Nothing here blocks. A function that has to wait returns `None`, and is called again after the
 //! next event, so `?` on an `Option` works like `.await`.
@@ -68,8 +68,8 @@ struct InitialComparison {
 /// The comparisons that follow an alarm for [`UNKNOWN_MEMBER`], to identify the corrupt member.
 ///
 /// That alarm has stopped all writes, so all intact members report the same hash. A repair clears
-/// only the repaired member's own alarm, so the search must clear the alarm for [`UNKNOWN_MEMBER`]. It
-/// does so once each corrupt suspect has its own alarm, or has been repaired.
+/// only the repaired member's own alarm, so the search must clear the alarm for [`UNKNOWN_MEMBER`].
+/// It does so once each corrupt suspect has its own alarm, or has been repaired.
 struct CorruptMemberSearch {
     /// The members whose hashes the initial comparison covered.
     suspects: Vec<NodeId>,
@@ -143,9 +143,9 @@ impl KeyspaceChecks {
         Some(())
     }
 
-    /// Acts on the initial comparison of a check: clears the alarm for [`UNKNOWN_MEMBER`], or starts the
-    /// search for the corrupt member, if either is needed. Returns the members that the check has
-    /// verified.
+    /// Acts on the initial comparison of a check: clears the alarm for [`UNKNOWN_MEMBER`], or
+    /// starts the search for the corrupt member, if either is needed. Returns the members that the
+    /// check has verified.
     fn conclude(
         &mut self,
         io: &mut TaskIo,
@@ -169,8 +169,8 @@ impl KeyspaceChecks {
 }
 
 impl CorruptMemberSearch {
-    /// Returns whether the alarm for [`UNKNOWN_MEMBER`] can be cleared, because a repair has removed the
-    /// mismatch, or the corrupt members have their own alarms.
+    /// Returns whether the alarm for [`UNKNOWN_MEMBER`] can be cleared, because a repair has
+    /// removed the mismatch, or the corrupt members have their own alarms.
     fn is_resolved_by(&self, findings: &ComparisonFindings, facts: &UpkeepFacts) -> bool {
         let is_repaired = facts.replacements != self.replacements;
         is_repaired && findings.all_match(&self.suspects)

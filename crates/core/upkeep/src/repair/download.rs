@@ -46,7 +46,10 @@ impl CopyDownload {
         majority: &[NodeId],
     ) -> Self {
         let sender = attempt.choose_member(majority);
-        info!("remote-peer-id" = %sender, "content" = %majority_digest, "fetching a copy for a repair");
+        info!(
+            "remote-peer-id" = %sender, "content" = %majority_digest,
+            "fetching a copy for a repair"
+        );
         let receive_task =
             io.run(Task::ReceiveCopy { from: sender, header: copy_header(attempt.id) });
         let step = Some(attempt.send(io, sender, RepairAction::Send));

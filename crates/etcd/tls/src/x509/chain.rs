@@ -287,8 +287,8 @@ impl Certificate {
                 Err(InvalidCertificate::other(message))
             }
             None if !self.key.can_sign() => {
-                let message = "the public key is of an unsupported kind: it must be RSA, Ed25519, or \
-                           on the curve P-256, P-384 or P-521";
+                let message = "the public key is of an unsupported kind: it must be RSA, Ed25519, \
+                           or on the curve P-256, P-384 or P-521";
                 Err(InvalidCertificate::other(message))
             }
             _ => Ok(()),

@@ -157,7 +157,7 @@ impl StreamEndSignal {
             true = async { stopping.wait_for(|stopping| *stopping).await.is_ok() } => {
                 error::stopped()
             }
-            true = async { out_of_service.wait_for(|is_out_of_service| *is_out_of_service).await.is_ok() } => {
+            true = async { out_of_service.wait_for(|is_out| *is_out).await.is_ok() } => {
                 error::out_of_service()
             }
             Some(()) = lost => error::no_leader(),

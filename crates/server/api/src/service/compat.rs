@@ -68,7 +68,10 @@ impl DowngradeDispatcher {
         let (header, version) = match action {
             MigrationAction::Status => {
                 let status = migrate.migrate_status(caller, StatusRequest::default()).await?;
-                let to_json = |member: &migratepb::MemberProgram| json!({ "id": member.id, "program": member.name() });
+                let to_json = |member: &migratepb::MemberProgram| {
+                    let (id, program) = (member.id, member.name());
+                    json!({ "id": id, "program": program })
+                };
                 let members: Vec<Value> = status.members.iter().map(to_json).collect();
                 // In the JSON, `open` is the etcd version that may join the cluster, and `program`
                 // is the server binary (etcd or etcdd) that a member runs.

@@ -59,19 +59,17 @@ impl HealthService {
         };
         let state =
             (self.shared.terminator.signal_for(caller), self.shared.diversion.subscribe(), None);
-        let changes = stream::try_unfold(
-            state,
-            move |(mut end_signal, mut health, last_sent)| async move {
+        let changes =
+            stream::try_unfold(state, move |(mut end_signal, mut health, last_sent)| async move {
                 let status = tokio::select! {
                     biased;
-                    Ok(changed) = health.wait_for(|current| Some(status_of(*current)) != last_sent) => {
+                    Ok(changed) = health.wait_for(|now| Some(status_of(*now)) != last_sent) => {
                         status_of(*changed)
                     }
                     status = end_signal.wait() => return Err(status),
                 };
                 Ok(Some((health_response(status), (end_signal, health, Some(status)))))
-            },
-        );
+            });
         Ok(changes.boxed())
     }
 }

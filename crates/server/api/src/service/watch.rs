@@ -288,7 +288,9 @@ impl WatchSession {
             let permitted = tokio::select! {
                 biased;
                 permitted = authorize_watcher(&self.shared, &self.caller, request) => permitted,
-                status = self.close_signal.next(FutureExt::poll_unpin) => return self.begin_close(status),
+                status = self.close_signal.next(FutureExt::poll_unpin) => {
+                    return self.begin_close(status);
+                }
             };
             let admitted = permitted.and_then(|identity| self.admit(&identity, request));
             if let Some(mut record) =

@@ -198,8 +198,8 @@ impl ApiContext {
                     .roles_of(user, user)
                     .is_ok_and(|roles| roles.iter().any(|role| role == auth::ROOT))
         };
-        let message = "etcdd: permission denied: this needs the certificate of a user with the role \
-                   root, even while authentication is disabled";
+        let message = "etcdd: permission denied: this needs the certificate of a user with the \
+                   role root, even while authentication is disabled";
         caller
             .certified_user()
             .is_some_and(is_root)

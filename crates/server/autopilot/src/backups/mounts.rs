@@ -33,7 +33,7 @@ pub(super) fn check_mounted(directory: &Path) -> Result<(), BackupTaskError> {
         mount_point.parent().is_some()
             && contains_directory(mount_point)
             // If a disk is mounted further down the path, the directory is on that disk.
-            && !mounted.iter().any(|deeper| deeper.starts_with(mount_point) && contains_directory(deeper))
+            && !mounted.iter().any(|disk| disk.starts_with(mount_point) && contains_directory(disk))
             && !mount_point.canonicalize().is_ok_and(|mount_point| mounted.contains(&mount_point))
     };
     match configured.iter().find(is_missing) {

@@ -247,7 +247,8 @@ impl MixedImport<'_> {
             ),
             (None, Some(outdated_peer)) if has_auth => format!(
                 "authentication is enabled, and a member does not check all permissions in \
-                 transactions ({outdated_peer}); upgrade etcd to its newest patch first, or accept the \
+                 transactions ({outdated_peer}); upgrade etcd to its newest patch first, or accept \
+                 the \
                  risk with --unsafe-allow-outdated-etcd"
             ),
             (None, _) => return Ok(()),

@@ -45,8 +45,7 @@ pub(crate) fn snapshot_for_etcd(
 ) -> Result<(Bytes, Box<dyn Source>), UnreadableSnapshot> {
     let (message, _) = frame::decode(from, to, header).map_err(unreadable)?;
     // The marker is Raft's snapshot metadata: the last applied entry and the membership.
-    if !matches!(&message.body, Body::Snapshot { marker: header_marker } if *header_marker == marker(&state))
-    {
+    if !matches!(&message.body, Body::Snapshot { marker: sent } if *sent == marker(&state)) {
         return Err(unreadable("its header belongs to another state"));
     }
     // A frame is a version byte followed by etcd's `raftpb.Message`.

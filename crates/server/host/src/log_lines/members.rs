@@ -93,7 +93,8 @@ pub(crate) fn log_unsafe_change(node: NodeId, change: &MemberChange, error: Erro
         ),
         Error::Unhealthy => (
             format!(
-                "local member has not been connected to {required_peers} peers, reconfigure breaks active \
+                "local member has not been connected to {required_peers} peers, reconfigure breaks \
+                 active \
                  quorum"
             ),
             "etcdserver: unhealthy cluster",

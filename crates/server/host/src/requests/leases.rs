@@ -240,7 +240,8 @@ impl LeaseRequests {
                 RenewalOutcome::NotPrimary => return Err(Error::LeaderChanged),
                 RenewalOutcome::Expired | RenewalOutcome::NeedsCheckpoint => {
                     unreachable!(
-                        "the state machine must defer its response to a keep-alive that is {renewal:?}"
+                        "the state machine must defer its response to a keep-alive that is \
+                         {renewal:?}"
                     )
                 }
             }

@@ -60,7 +60,9 @@ impl<R: Fn(ServingHealth)> HealthProber<'_, R> {
                 tokio::select! {
                     biased;
                     () = probe => {}
-                    () = self.assess_while_late(failing_since, grace_period, &mut health_while_late) => {}
+                    () = self.assess_while_late(
+                        failing_since, grace_period, &mut health_while_late,
+                    ) => {}
                 }
             }
             grace_period.record(started.elapsed(), self.requests.config.request_timeout);

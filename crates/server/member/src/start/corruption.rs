@@ -52,7 +52,10 @@ pub(crate) async fn check(handle: &Handle) -> Result<(), Error> {
         // Keep running if the majority agrees, because the peer that differs may need this member
         // for its repair.
         if members.is_majority(|id| agreeing.contains(&id)) {
-            warn!("local-member-id" = %local_id, "a peer differs; the majority has this member's hash");
+            warn!(
+                "local-member-id" = %local_id,
+                "a peer differs; the majority has this member's hash"
+            );
             return Ok(());
         }
         return Err(Error::Inconsistent(format!("{local_id} found data inconsistency with peers")));

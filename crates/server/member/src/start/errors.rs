@@ -28,7 +28,8 @@ pub(super) fn from_refusal(refusal: StartRefusal, ctx: &MemberContext) -> Error 
             Error::DataDir(format!("{reason}; {leftover}"))
         }
         StartRefusal::Outdated(reason) => {
-            let leftover = leftover_marker_hint(&ctx.data.repair_marker_path(RepairMarker::Outdated));
+            let marker_path = ctx.data.repair_marker_path(RepairMarker::Outdated);
+let leftover = leftover_marker_hint(&marker_path);
             Error::DataDir(format!("{reason}; {OUTDATED_LOG_REMEDY}; {leftover}; {salvage}"))
         }
         StartRefusal::Wiped(id) => {

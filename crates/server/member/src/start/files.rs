@@ -189,8 +189,8 @@ fn inspect(ctx: &MemberContext) -> Result<DataDirKind, Error> {
         }
     }
     let contents = ctx.data.inspect(&ctx.chosen.stores)?;
-    // This repair marker applies to only one start, because the operator may put the current log back
-    // afterwards.
+    // This repair marker applies to only one start, because the operator may put the current log
+    // back afterwards.
     if let Some((note @ RepairMarker::BelowHighWaterMark, _)) = contents.repair_marker {
         ctx.data.clear_repair_marker(note)?;
     }

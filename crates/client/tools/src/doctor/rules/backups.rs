@@ -60,19 +60,22 @@ fn problem_finding(reason: BackupProblemKind, details: Option<&BackupProblem>) -
             Check::BackupRefused,
             "the backup target refuses this cluster",
             "use \
-             a separate target for a restore drill or a cluster copy; run the command below only if this cluster replaces the backed-up cluster, whose backups will then expire",
+             a separate target for a restore drill or a cluster copy; run the command below only \
+             if this cluster replaces the backed-up cluster, whose backups will then expire",
         ),
         BackupProblemKind::SecondWriter => (
             Check::BackupSecondWriter,
             "two clusters write to the backup target",
             "stop \
-             the other cluster, or configure a separate target for it; then run the command below against the cluster that you keep",
+             the other cluster, or configure a separate target for it; then run the command below \
+             against the cluster that you keep",
         ),
         BackupProblemKind::Hold => (
             Check::BackupRetention,
             "the backups of an earlier history are kept from expiring",
             "let \
-             these backups expire if no copy of this cluster writes to the target, and you need none of the lost writes",
+             these backups expire if no copy of this cluster writes to the target, and you need \
+             none of the lost writes",
         ),
         BackupProblemKind::PruneFailed => (
             Check::BackupRetention,
@@ -82,9 +85,13 @@ fn problem_finding(reason: BackupProblemKind, details: Option<&BackupProblem>) -
     };
     let escape_line = |line: &String| escape(line.as_bytes()).replace("\\\"", "\"");
     let evidence = details.map(|problem| problem.evidence.iter().map(escape_line).collect());
-    let evidence: Vec<String> =
-        evidence.unwrap_or_else(|| vec!["a \
-                 member's metrics report this problem; run doctor as the root user to see the details".into()]);
+    let evidence: Vec<String> = evidence.unwrap_or_else(|| {
+        vec![
+            "a member's metrics report this problem; run doctor as the \
+                 root user to see the details"
+                .into(),
+        ]
+    });
     let arguments =
         details.map(|problem| &problem.arguments[..]).filter(|problem| !problem.is_empty());
     let command = arguments.map_or_else(|| "etcdctl autopilot events".to_owned(), etcdctl_command);
@@ -116,8 +123,8 @@ fn check_schedule(schedule: BackupSchedule, report: &mut DoctorReport) {
         }
     };
     let failures = format!("the members report {}", pluralize(schedule.failures, "failed attempt"));
-    let advice = "check \
-                  that each voter has --backup-target and can write to the target; the command below shows the errors";
+    let advice = "check that each voter has --backup-target and can write to the target; the \
+                  command below shows the errors";
     report.findings.push(
         finding.with_evidence([state, failures]).with_advice(advice, "etcdctl autopilot events"),
     );
@@ -141,8 +148,9 @@ fn check_backups_readable(latest: &ClusterSample, schedule: BackupSchedule) -> O
     let evidence = members
         .iter()
         .map(|failing_member| format!("{} fails to read the newest one", failing_member.label()));
-    let advice = "all \
-        members must share one target: check that it is mounted on each machine, including the one that saves backups, and that the members run with the same user ID on all machines";
+    let advice = "all members must share one target: check that it is mounted on each machine, \
+        including the one that saves backups, and that the members run with the same user ID on \
+        all machines";
     let finding = Finding::new(Check::BackupMissing, Severity::Warning, "members lack the backups");
     Some(
         finding
@@ -207,8 +215,9 @@ fn check_target(
                 format!("the newest one in {target} is {relation} cluster {}", latest.cluster_id);
             let summary = "there is no backup of this cluster";
             let finding = Finding::new(Check::BackupMissing, Severity::Critical, summary);
-            let advice = "configure \
-                          a separate target for this cluster; run the command below only if this cluster replaces the backed-up cluster, whose backups will then expire";
+            let advice = "configure a separate target for this cluster; run the command below only \
+                          if this cluster replaces the backed-up cluster, whose backups will then \
+                          expire";
             let finding = finding
                 .with_evidence([line])
                 .with_advice(advice, save_command(&["--new-cluster".into()]));

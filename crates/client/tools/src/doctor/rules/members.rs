@@ -143,7 +143,8 @@ fn check_even_voters(latest: &ClusterSample) -> Option<Finding> {
     let QuorumStatus { voters, needed, .. } = latest.quorum;
     let previous_odd = voters.checked_sub(1).filter(|previous_odd| previous_odd % 2 == 1)?;
     let evidence = format!(
-        "{voters} voters need {needed} for a quorum, and tolerate no more failures than {previous_odd}"
+        "{voters} voters need {needed} for a quorum, and tolerate no more failures than \
+         {previous_odd}"
     );
     let finding =
         Finding::new(Check::EvenVoters, Severity::Warning, "the number of voters is even");
@@ -169,12 +170,13 @@ fn check_force_flag(evidence: &Evidence) -> Option<Finding> {
     let lines = members.iter().map(|member| {
         format!(
             "if \
-             {} restarts while the other voters are down, it removes them from the cluster, and any writes that it has not received are lost",
+             {} restarts while the other voters are down, it removes them from the cluster, and \
+             any writes that it has not received are lost",
             member.label()
         )
     });
-    let advice = "remove \
-                  the flag from the member's configuration; this finding clears once the member has restarted without it";
+    let advice = "remove the flag from the member's configuration; this finding clears once the \
+                  member has restarted without it";
     let finding =
         Finding::new(Check::ForceFlagSet, Severity::Warning, "--force-new-cluster is still set");
     let finding = finding.with_members(members.iter().copied()).with_evidence(lines);
@@ -206,8 +208,8 @@ fn report_down(
         .with_members([member])
         .with_evidence([format!("{}: {reason}", member.client_urls.join(","))]);
     if reason.contains(STARTING_PREFIX) {
-        let advice = "check \
-            the member's log for a cause, such as too little disk space; the member needs no restart, because it serves clients once the wait is over";
+        let advice = "check the member's log for a cause, such as too little disk space; the \
+            member needs no restart, because it serves clients once the wait is over";
         return report
             .findings
             .push(finding.with_advice(advice, status_command(&member.client_urls)));

@@ -223,8 +223,8 @@ fn check_audit_log(latest: &ClusterSample) -> Option<Finding> {
         format!("{} has dropped {count} records since its start", member.label())
     };
     let evidence = Vec::from_iter(members.iter().zip(counts).map(line));
-    let advice = "an \
-                  audit log output is full, failing or too slow, or a user has too many refused calls; see the member's log";
+    let advice = "an audit log output is full, failing or too slow, or a user has too many refused \
+                  calls; see the member's log";
     let finding = Finding::new(Check::AuditDropped, Severity::Warning, "the audit log has gaps");
     let command = "journalctl -u etcdd --grep 'dropped audit records'";
     Some(finding.with_evidence(evidence).with_members(members).with_advice(advice, command))
@@ -255,7 +255,8 @@ fn check_peer_tls(latest: &ClusterSample) -> Option<Finding> {
         false => format!("run `etcdctl member update {} --peer-urls={url}`, and ", member.id),
     };
     let advice = format!(
-        "first restart each member with the command below, one at a time; then {update_step}restart \
+        "first restart each member with the command below, one at a time; then \
+         {update_step}restart \
          that member as `{restart_with_https}`; run doctor again for the next member"
     );
     let summary = "members connect to each other without TLS";

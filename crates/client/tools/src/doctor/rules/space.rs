@@ -58,7 +58,8 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut D
     let compaction = compact_command(latest, suggested_compaction_revision(latest));
     let advice = format!(
         "raise \
-         the quota, one member at a time; or delete keys; or discard old history for good with `{compaction}`, which pauses each member that runs etcd"
+         the quota, one member at a time; or delete keys; or discard old history for good with \
+         `{compaction}`, which pauses each member that runs etcd"
     );
     report_headroom(
         evidence,
@@ -86,7 +87,8 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut D
     };
     let advice = format!(
         "enlarge \
-         the disk, or remove other files from it; unless it is completely full, you can also discard old history for good with `{compaction}`"
+         the disk, or remove other files from it; unless it is completely full, you can also \
+         discard old history for good with `{compaction}`"
     );
     report_headroom(
         evidence,

@@ -164,8 +164,8 @@ fn check_round_trips(
     })
 }
 
-/// Reports clock skew. Each member's clock offset (`clock_offset_ms`) is known only within bounds, so this
-/// uses the smallest skew that the bounds allow.
+/// Reports clock skew. Each member's clock offset (`clock_offset_ms`) is known only within bounds,
+/// so this uses the smallest skew that the bounds allow.
 fn check_clock_skew(latest: &ClusterSample, thresholds: &Thresholds) -> Option<Finding> {
     let offsets = || {
         latest

@@ -424,8 +424,10 @@ impl RollbackPlan {
                 .await?;
         let timelines =
             [timeline, &fetch_timeline(client).await?].map(|text| text.parse::<Timeline>());
-        let is_same_cluster = matches!(timelines, [Ok(planned), Ok(live)] if !planned.compare(&live).differs())
-            && view.cluster_id == *cluster_id
+        let is_same_cluster = matches!(
+            timelines,
+            [Ok(planned), Ok(live)] if !planned.compare(&live).differs()
+        ) && view.cluster_id == *cluster_id
             && view.revision() >= *revision;
         if is_same_cluster { Ok(view) } else { Err(RollbackError::OtherCluster) }
     }

@@ -101,11 +101,11 @@ async fn a_member_finds_itself_in_an_existing_cluster() {
     // The error message of etcd 3.7.
     let expected = format!(
         "error validating peerURLs {{ClusterID:c1 Members:[&{{ID:9 \
-         RaftAttributes:{{PeerURLs:[{url}] IsLearner:false}} \
-         Attributes:{{Name: ClientURLs:[http://127.0.0.1:3]}}}} &{{ID:7 \
-         RaftAttributes:{{PeerURLs:[{LOCAL_URL}] IsLearner:false}} \
-         Attributes:{{Name: ClientURLs:[]}}}}] RemovedMemberIDs:[]}}: PeerURLs: no match found for \
-         existing member (7, [{LOCAL_URL}]), last resolver error (resolved urls: \"{LOCAL_URL}\" != "
+         RaftAttributes:{{PeerURLs:[{url}] IsLearner:false}} Attributes:{{Name: \
+         ClientURLs:[http://127.0.0.1:3]}}}} &{{ID:7 RaftAttributes:{{PeerURLs:[{LOCAL_URL}] \
+         IsLearner:false}} Attributes:{{Name: ClientURLs:[]}}}}] RemovedMemberIDs:[]}}: PeerURLs: \
+         no match found for existing member (7, [{LOCAL_URL}]), last resolver error (resolved \
+         urls: \"{LOCAL_URL}\" != "
     );
     assert!(local_id.is_none() && error.starts_with(&expected), "{error}\n{expected}");
 }
