@@ -20,7 +20,7 @@ macro_rules! injected_bug {
 }
 
 /// The released name of [`injected_bug!`](crate::injected_bug!).
-#[doc(hidden)]
+#[deprecated(since = "0.1.5", note = "use `injected_bug!`")]
 #[macro_export]
 macro_rules! planted {
     ($bug:ident) => {

@@ -271,7 +271,7 @@ mod tests {
             stack
                 .addresses()
                 .flat_map(resolve_address)
-                .any(|location| location.function.ends_with("::hoard"))
+                .any(|location| location.function.ends_with("::allocate_blocks"))
         });
         [1, 3].map(|column| rows.iter().map(|(_, values)| values[column]).sum::<i64>() >> 20)
     }

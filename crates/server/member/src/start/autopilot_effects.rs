@@ -26,6 +26,9 @@ pub(super) async fn execute(
 ) -> Result<Event, Error> {
     let (config, connector) = (&ctx.config, ctx.dialer().connector);
     let mut publish = |presence| port.publish_presence(presence, ctx.security.peers.as_ref());
+    // The description completes a sentence about this machine in a waiting peer's log. It says why
+    // that peer must not bootstrap a cluster: this machine has data (`member.replaced` is a
+    // directory of data that was set aside), or is already bootstrapping or restoring one.
     let occupied = |description: &str| MachinePresence::Occupied(description.to_owned());
     Ok(match effect {
         Effect::RunDiscoveryRound(dir_state) => {
