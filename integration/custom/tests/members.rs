@@ -5,7 +5,7 @@ use std::process::Command;
 
 use custom::wire::Prefix;
 use custom::wire::count_client::CountClient;
-use harness::{MemberSetup, PATIENCE, soon};
+use harness::{MemberSetup, WAIT_MAX, soon};
 use proto::etcdserverpb::PutRequest;
 use proto::etcdserverpb::kv_client::KvClient;
 use server::{Config, Member};
@@ -52,8 +52,8 @@ async fn the_program_serves_with_these_parts_and_no_others() {
         drop(program);
     }
     let refused = setup.spawn(Command::new(PROGRAM).arg("--backend=lsm"));
-    refused.wait_for_line("(this build has journal)", PATIENCE).expect("the reason is logged");
-    assert_eq!(refused.end(), Some(1));
+    refused.wait_for_line("(this build has journal)", WAIT_MAX).expect("the reason is logged");
+    assert_eq!(refused.wait_for_exit(), Some(1));
 }
 
 async fn start(setups: &[MemberSetup], cluster: &str) -> Vec<Member> {
@@ -73,7 +73,7 @@ async fn start(setups: &[MemberSetup], cluster: &str) -> Vec<Member> {
 async fn a_cluster_of_these_parts_keeps_its_data_across_a_restart() {
     let _turn = TURN.lock().await;
     let setups = ["a", "b", "c"].map(MemberSetup::new);
-    let cluster = setups.each_ref().map(MemberSetup::listing).join(",");
+    let cluster = setups.each_ref().map(MemberSetup::initial_cluster_entry).join(",");
     let members = start(&setups, &cluster).await;
     let mut client = KvClient::new(connect(&setups[0]).await);
     for number in 0..50 {

@@ -323,7 +323,7 @@ async fn get(
     request(url, path, None, dialer).await
 }
 
-/// Connects to a member, and sends one request with [`exchange`].
+/// Connects to a member, and sends one request with [`send_request`].
 async fn request(
     url: &Url,
     path: &str,

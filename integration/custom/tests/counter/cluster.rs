@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Buf;
 use custom::{Counter, JournalEngine};
-use harness::{PATIENCE, eventually, free_address};
+use harness::{WAIT_MAX, eventually, free_address};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
 use raft::Raft;
 use raftlog::Identity;
-use raftlog_wal::files::{Syncs, System};
+use raftlog_wal::files::{FsyncMode, OsFiles};
 use raftlog_wal::{SEGMENT_BYTES, Wal};
 use replica::{Config, Replica};
 use tempfile::TempDir;
@@ -55,7 +55,7 @@ impl Member {
         let engine = JournalEngine::open(&folder.join("counter")).expect("the engine opens");
         let counter = Counter::open(Arc::new(engine), Arc::clone(&sum)).expect("no faults");
 
-        let (files, wal) = (Arc::new(System { syncs: Syncs::Real }), folder.join("wal"));
+        let (files, wal) = (Arc::new(OsFiles { syncs: FsyncMode::Real }), folder.join("wal"));
         let log = if wal.exists() {
             Wal::open(files, &wal, SEGMENT_BYTES)
         } else {
@@ -85,7 +85,7 @@ impl Member {
 
     /// Reads the sum linearizably.
     fn read(&self) -> i64 {
-        eventually(PATIENCE, "a read", || self.runtime.block_on(self.replica.linearize()));
+        eventually(WAIT_MAX, "a read", || self.runtime.block_on(self.replica.linearize()));
         self.sum.load(Ordering::Acquire)
     }
 
@@ -93,7 +93,7 @@ impl Member {
     /// during an election may still take effect, so `attempts` counts all of them as an upper
     /// bound.
     fn add_one(&self, former: i64, attempts: &mut i64) -> i64 {
-        let mut answer = eventually(PATIENCE, "an addition", || {
+        let mut answer = eventually(WAIT_MAX, "an addition", || {
             *attempts += 1;
             self.runtime.block_on(self.replica.propose(&1_i64.to_be_bytes()))
         });
@@ -131,7 +131,7 @@ fn three_counters_agree_after_a_lost_leader_a_snapshot_and_a_restart() {
     }
 
     // Two members continue without the leader, and trim the entries that it lacks.
-    let leader = eventually(PATIENCE, "a leader", || members[0].replica.leader().ok_or("none"));
+    let leader = eventually(WAIT_MAX, "a leader", || members[0].replica.leader().ok_or("none"));
     let place = sites.iter().position(|site| site.id == leader).expect("the leader is a member");
     drop(members.remove(place));
     assert!(members.iter().all(|reader| reader.read() >= sum));

@@ -45,7 +45,7 @@ pub struct DataExtent {
     pub unapplied_writes: u64,
     /// The term of the last log entry.
     pub last_term: Term,
-    /// The term of the entry at [`FenceReason::index_to_measure`], if the log has that entry.
+    /// The term of the entry at `FenceReason::index_to_measure`, if the log has that entry.
     pub term_at_index: Option<Term>,
 }
 
