@@ -56,7 +56,9 @@ fn the_suggested_steps_migrate_a_tls_cluster_with_a_member_down() {
     let next = || {
         let status = etcdctl.output(&["migrate", "status", "-w", "json"], "");
         let status: Value = serde_json::from_slice(&status.stdout).unwrap_or_default();
-        status["next"].as_str().unwrap_or_default().to_owned()
+        // The step of a rollback follows that of the migration.
+        let next = status["next"].as_str().unwrap_or_default();
+        next.split_once("; to ").map_or(next, |(forward, _)| forward).to_owned()
     };
     let mut steps = 0;
     eventually(WAIT_MAX, "the last step", || {

@@ -228,8 +228,7 @@ impl<'a> SetupContext<'a> {
             let (path, name) = (self.directory.0.display(), &stored.name);
             let advice = match self.config_path().exists() || self.has_data() {
                 true => {
-                    "for \
-                     a second member, choose another --dir; to change the address, run `etcdd \
+                    "for a second member, choose another --dir; to change the address, run `etcdd \
                      move`, or `etcdd join` with a token and the same name and port"
                 }
                 false => "its setup is unfinished, so move it away; `join` then needs --replace",

@@ -180,9 +180,8 @@ pub(crate) async fn merge_chain(
 /// Returns the warning for a restore to a time before the first backup of the cluster's history.
 fn later_settings_warning(Manifest { number, time, .. }: &Manifest) -> String {
     format!(
-        "the \
-         cluster's history has no backup from before that time, so users, roles, limits, v2 data \
-         and cluster settings are restored as in backup {number} of {time:.3}"
+        "the cluster's history has no backup from before that time, so users, roles, limits, v2 \
+         data and cluster settings are restored as in backup {number} of {time:.3}"
     )
 }
 

@@ -167,9 +167,8 @@ impl SettingsChange<'_> {
         let [_, after] = self.values(RECIPIENTS_FLAG);
         let recipients = self.removed_items(RECIPIENTS_FLAG).filter(|_| !after.is_empty())?;
         Some(format!(
-            "new \
-             backups are not encrypted to {recipients}; keep that key to read the older backups, \
-             which contain the CA keys; if the key has leaked, run `etcdctl ca start \
+            "new backups are not encrypted to {recipients}; keep that key to read the older \
+             backups, which contain the CA keys; if the key has leaked, run `etcdctl ca start \
              --leaked-backup-key`"
         ))
     }

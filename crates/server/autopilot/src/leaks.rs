@@ -58,15 +58,13 @@ impl ReportedLeaks {
             reject("the scheduled backups need another key; add --new-backup-key")
         } else if recipients.is_empty() {
             reject(
-                "the \
-                 new backup key replaces no key that is in use; pass the former backup key with \
-                 --leaked-backup-key",
+                "the new backup key replaces no key that is in use; pass the former backup key \
+                 with --leaked-backup-key",
             )
         } else if !new_keys.is_empty() && next_keys == current_keys {
             reject(
-                "the \
-                 scheduled backups already use the new key, and not the leaked key; check that the \
-                 two keys are not swapped, and then omit --new-backup-key",
+                "the scheduled backups already use the new key, and not the leaked key; check that \
+                 the two keys are not swapped, and then omit --new-backup-key",
             )
         } else {
             Ok(Self {
@@ -99,9 +97,9 @@ impl ReportedLeaks {
             notes.push(
                 match pilot.supports_rotation_lockout() {
                     true => {
-                        "Backups \
-                         do not encrypt the CAs to a leaked key. Switch your own backup jobs to a \
-                         new key and to an etcdctl newer than 0.1.4, or they save without the CAs."
+                        "Backups do not encrypt the CAs to a leaked key. Switch your own backup \
+                         jobs to a new key and to an etcdctl newer than 0.1.4, or they save \
+                         without the CAs."
                     }
                     false => {
                         "Warning: \

@@ -203,9 +203,9 @@ impl<'a> RevocationSelector<'a> {
                  has lost its record; check for a typo, and {hint}",
                 self.serial
             ),
-            (true, false) => "no \
-                 certificate has this user in `etcdctl cert list`; unlisted ones are revoked if \
-                 they have this common name; to pass a short serial number, write serial=DIGITS"
+            (true, false) => "no certificate has this user in `etcdctl cert list`; unlisted ones \
+                 are revoked if they have this common name; to pass a short serial number, write \
+                 serial=DIGITS"
                 .to_owned(),
             _ if pilot.machine_dir().is_ok() => {
                 format!("no certificate has this user or number; {UNLISTED_NEEDS_UPGRADE}")

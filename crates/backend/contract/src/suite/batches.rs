@@ -175,8 +175,7 @@ fn check_view(engine: &dyn Backend, latest: u32, written: &AtomicU32) -> u32 {
     let found = read_u32(&*view, LEFT, b"first");
     assert!(
         found >= at_least.max(latest),
-        "the \
-                 view ends at batch {found}, but {at_least} were written and an earlier view had \
+        "the view ends at batch {found}, but {at_least} were written and an earlier view had \
                  {latest}"
     );
     let scanned = scan_records(&*view, RIGHT, ALL, Direction::Descending);

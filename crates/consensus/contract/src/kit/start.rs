@@ -21,8 +21,7 @@ pub fn first_state(config: &Config, start: &Start) -> HardState {
     let commit = start.hard_state.commit.max(start.applied);
     assert!(
         head.index <= start.applied && commit <= last.index,
-        "the \
-         log from {head:?} to {last:?} must cover commit index {commit} and applied index {}",
+        "the log from {head:?} to {last:?} must cover commit index {commit} and applied index {}",
         start.applied
     );
     assert!(

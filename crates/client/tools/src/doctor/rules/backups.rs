@@ -59,23 +59,20 @@ fn problem_finding(reason: BackupProblemKind, details: Option<&BackupProblem>) -
         BackupProblemKind::Refused => (
             Check::BackupRefused,
             "the backup target refuses this cluster",
-            "use \
-             a separate target for a restore drill or a cluster copy; run the command below only \
-             if this cluster replaces the backed-up cluster, whose backups will then expire",
+            "use a separate target for a restore drill or a cluster copy; run the command below \
+             only if this cluster replaces the backed-up cluster, whose backups will then expire",
         ),
         BackupProblemKind::SecondWriter => (
             Check::BackupSecondWriter,
             "two clusters write to the backup target",
-            "stop \
-             the other cluster, or configure a separate target for it; then run the command below \
-             against the cluster that you keep",
+            "stop the other cluster, or configure a separate target for it; then run the command \
+             below against the cluster that you keep",
         ),
         BackupProblemKind::Hold => (
             Check::BackupRetention,
             "the backups of an earlier history are kept from expiring",
-            "let \
-             these backups expire if no copy of this cluster writes to the target, and you need \
-             none of the lost writes",
+            "let these backups expire if no copy of this cluster writes to the target, and you \
+             need none of the lost writes",
         ),
         BackupProblemKind::PruneFailed => (
             Check::BackupRetention,
@@ -123,8 +120,8 @@ fn check_schedule(schedule: BackupSchedule, report: &mut DoctorReport) {
         }
     };
     let failures = format!("the members report {}", pluralize(schedule.failures, "failed attempt"));
-    let advice = "check that each voter has --backup-target and can write to the target; the \
-                  command below shows the errors";
+    let advice = "check that each voter has --backup-target, and can write there; the events have \
+                  the errors";
     report.findings.push(
         finding.with_evidence([state, failures]).with_advice(advice, "etcdctl autopilot events"),
     );

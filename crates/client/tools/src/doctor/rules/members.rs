@@ -169,8 +169,7 @@ fn check_force_flag(evidence: &Evidence) -> Option<Finding> {
     let members = Vec::from_iter(evidence.latest.members.iter().filter(is_set));
     let lines = members.iter().map(|member| {
         format!(
-            "if \
-             {} restarts while the other voters are down, it removes them from the cluster, and \
+            "if {} restarts while the other voters are down, it removes them from the cluster, and \
              any writes that it has not received are lost",
             member.label()
         )

@@ -57,9 +57,8 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut D
     let finding = Finding::new(Check::QuotaFilling, Severity::Warning, "the quota is running out");
     let compaction = compact_command(latest, suggested_compaction_revision(latest));
     let advice = format!(
-        "raise \
-         the quota, one member at a time; or delete keys; or discard old history for good with \
-         `{compaction}`, which pauses each member that runs etcd"
+        "raise the quota, one member at a time; or delete keys; or discard old history for good \
+         with `{compaction}`, which pauses each member of etcd"
     );
     report_headroom(
         evidence,
@@ -86,9 +85,8 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut D
         Finding::new(Check::DiskFilling, Severity::Warning, "a disk is running out")
     };
     let advice = format!(
-        "enlarge \
-         the disk, or remove other files from it; unless it is completely full, you can also \
-         discard old history for good with `{compaction}`"
+        "enlarge the disk, or remove other files from it; unless it is completely full, you can \
+         also discard old history for good with `{compaction}`"
     );
     report_headroom(
         evidence,
