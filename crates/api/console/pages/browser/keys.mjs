@@ -132,6 +132,8 @@ export const editing = {
   async "the deletion of a prefix says the number of keys"(session) {
     await put(Array.from({ length: 30 }, (_, number) => [`/doomed/${number}`, ""]));
     await put({ "/doomed0": "kept" });
+    const [, lease] = (await etcdctl(["lease", "grant", "3600"])).split(" ");
+    await etcdctl(["put", "/doomed/0", "leased", `--lease=${lease}`]);
     const page = await session.open("keys?prefix=/doomed/");
     const dialog = page.getByRole("dialog");
     await click(page, "Delete prefix");
@@ -150,8 +152,10 @@ export const editing = {
     assert.equal(await get("/doomed0"), "kept");
 
     const undo = await page.locator("code", { hasText: " rollback " }).innerText();
+    await put({ "/doomed/1": "later", "/doomed/later": "" });
     await etcdctl([...undo.slice(undo.indexOf("rollback ")).split(" "), "--yes"]);
-    assert.equal(await count("/doomed/"), 31);
+    assert.equal(await count("/doomed/"), 32);
+    assert.deepEqual([await get("/doomed/0"), await get("/doomed/1")], ["leased", "later"]);
   },
 
   async "the keyboard is enough to find and edit a key"(session) {

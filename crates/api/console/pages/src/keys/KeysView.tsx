@@ -6,6 +6,7 @@ import { replace } from "../router";
 import { useInfo } from "../session";
 import { Button } from "../ui";
 import { KeyPanel } from "./KeyPanel";
+import type { Deletion } from "./kv";
 import { Outline } from "./outline";
 import { PrefixPanel } from "./PrefixPanel";
 import { usePlace } from "./place";
@@ -30,6 +31,9 @@ export function KeysView() {
     [outline, key, prefix],
   );
 
+  // Kept here by prefix, so that the undo command is still shown after a look at another key.
+  const [deletions, setDeletions] = useState(new Map<string, Deletion>());
+  const onDeleted = (deletion: Deletion) => setDeletions(new Map(deletions).set(prefix, deletion));
   const onWritten = () => outline.refresh();
   const onEvents = (events: WatchEvent[]) => {
     const reshaping = events.filter(({ type, kv }) => type === "DELETE" || kv.version === "1");
@@ -55,7 +59,14 @@ export function KeysView() {
         {key ? (
           <KeyPanel key={key} name={key} onWritten={onWritten} onEvents={onEvents} />
         ) : (
-          <PrefixPanel key={prefix} name={prefix} onWritten={onWritten} onEvents={onEvents} />
+          <PrefixPanel
+            key={prefix}
+            name={prefix}
+            deletion={deletions.get(prefix)}
+            onDeleted={onDeleted}
+            onWritten={onWritten}
+            onEvents={onEvents}
+          />
         )}
       </div>
     </div>

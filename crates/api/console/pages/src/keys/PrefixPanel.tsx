@@ -24,11 +24,16 @@ export interface SelectionProps {
   onEvents: (events: WatchEvent[]) => void;
 }
 
-export function PrefixPanel({ name, onWritten, onEvents }: SelectionProps) {
+interface PrefixPanelProps extends SelectionProps {
+  /** The user's last deletion of this prefix. */
+  deletion: Deletion | undefined;
+  onDeleted: (deletion: Deletion) => void;
+}
+
+export function PrefixPanel({ name, deletion, onDeleted, onWritten, onEvents }: PrefixPanelProps) {
   const info = useInfo();
   const place = usePlace();
   const [dialog, setDialog] = useState<"create" | "delete">();
-  const [deleted, setDeleted] = useState<{ name: string; deletion: Deletion }>();
   const prefix = fromDisplay(name);
   const request = { entries: [{ name: toBase64(prefix), is_prefix: true }], within: info.readable };
   const sizes = useLoad((signal) => call("sizes", request, signal), [name, info.readable]);
@@ -47,8 +52,8 @@ export function PrefixPanel({ name, onWritten, onEvents }: SelectionProps) {
     written();
     location.assign(place.select({ key: display(key) }));
   };
-  const onDeleted = (deletion: Deletion) => {
-    setDeleted({ name, deletion });
+  const deleted = (result: Deletion) => {
+    onDeleted(result);
     written();
   };
   const all = isReadable ? "All keys" : "Your keys";
@@ -75,7 +80,7 @@ export function PrefixPanel({ name, onWritten, onEvents }: SelectionProps) {
             )}
           </Loaded>
           <Command args={["tree", ...operands(prefix)]} />
-          {deleted?.name === name && <UndoDeletion prefix={prefix} deletion={deleted.deletion} />}
+          {deletion && <UndoDeletion prefix={prefix} deletion={deletion} />}
         </div>
       </Panel>
       {isReadable && info.mode !== "snapshot" && <DeletedKeys prefix={prefix} />}
@@ -83,9 +88,7 @@ export function PrefixPanel({ name, onWritten, onEvents }: SelectionProps) {
       {dialog === "create" && (
         <Editor name={firstWritable ?? prefix} base={null} onWritten={created} onClose={close} />
       )}
-      {dialog === "delete" && (
-        <DeletePrefix prefix={prefix} onDeleted={onDeleted} onClose={close} />
-      )}
+      {dialog === "delete" && <DeletePrefix prefix={prefix} onDeleted={deleted} onClose={close} />}
     </>
   );
 }

@@ -125,14 +125,14 @@ export function DeletePrefix({ prefix, onDeleted, onClose }: DeletePrefixProps) 
 export function UndoDeletion({ prefix, deletion }: { prefix: Uint8Array; deletion: Deletion }) {
   // A deletion of no keys creates no revision, so there is nothing to undo.
   if (!deletion.deleted) return null;
-  const before = BigInt(deletion.header.revision) - 1n;
+  const flags = [`--undo-rev=${deletion.header.revision}`, "--include-leased"];
   return (
     <>
       <Notice>
-        Deleted {plural(deletion.deleted, "key")}. Until the next compaction, this command returns
-        the prefix to its state before the deletion:
+        Deleted {plural(deletion.deleted, "key")}. Until the next compaction, this command restores
+        them, except for keys that were written again, or whose lease has ended:
       </Notice>
-      <Command args={["rollback", `--rev=${before}`, ...operands(prefix)]} />
+      <Command args={["rollback", ...flags, ...operands(prefix)]} />
     </>
   );
 }
