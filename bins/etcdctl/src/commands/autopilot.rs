@@ -231,6 +231,8 @@ fn next_step(registry: &Registry, members: &[MemberStatus]) -> &'static str {
     } else if count_voters(members) < registry.voters as usize {
         if has_replica {
             "a replica becomes a voter when it has caught up"
+        } else if any_member(|member| !member.is_voter) {
+            "add a machine, or start the silent replica"
         } else {
             "add a machine"
         }
@@ -239,7 +241,23 @@ fn next_step(registry: &Registry, members: &[MemberStatus]) -> &'static str {
     }
 }
 
-pub(super) fn set(call: &CommandCall) -> Result<(), CliFailure> {
+fn set(call: &CommandCall) -> Result<(), CliFailure> {
+    configure(call, |registry, members| {
+        has_surplus_members(registry, members) || has_pending_promotion(registry, members)
+    })
+}
+
+/// Like `autopilot set`, but `--wait` only waits for removals. The Helm hook uses this, because a
+/// replica that cannot catch up must not block the upgrade that would fix it.
+pub(super) fn set_and_await_removals(call: &CommandCall) -> Result<(), CliFailure> {
+    configure(call, has_surplus_members)
+}
+
+/// Sets the autopilot's target. With `--wait`, then waits until `is_pending` returns false.
+fn configure(
+    call: &CommandCall,
+    is_pending: fn(&Registry, &[MemberStatus]) -> bool,
+) -> Result<(), CliFailure> {
     call.exact_arguments::<0>("autopilot set accepts no arguments")?;
     let (flags, voters) = (&call.flags, u32::try_from(call.flags.int("voters")).unwrap_or(0));
     if voters == 0 && (flags.is_set("voters") || !flags.is_set("members")) {
@@ -260,8 +278,7 @@ pub(super) fn set(call: &CommandCall) -> Result<(), CliFailure> {
         // Errors are retried too, because the endpoint may be a member that is being removed.
         let failure = match fetch_cluster(call) {
             Ok((registry, members))
-                if has_surplus_members(&registry, &members)
-                    || has_pending_promotion(&registry, &members)
+                if is_pending(&registry, &members)
                     || !members.iter().any(|member| member.is_leader) =>
             {
                 CliFailure::new(
@@ -319,12 +336,12 @@ fn count_voters(members: &[MemberStatus]) -> usize {
     members.iter().filter(|member| member.is_voter).count()
 }
 
-/// Returns whether the cluster has too few voters, and a running replica can be promoted.
+/// Returns whether the cluster has too few voters, and a replica that may be promoted. A replica
+/// that does not respond counts too, because it may still be starting.
 fn has_pending_promotion(registry: &Registry, members: &[MemberStatus]) -> bool {
     let is_candidate = |member: &MemberStatus| {
         !member.is_voter
-            && member.answers
-            && member.has_autopilot
+            && (member.has_autopilot || !member.answers)
             && !registry.drained.contains(&member.id)
     };
     count_voters(members) < registry.voters as usize && members.iter().any(is_candidate)
@@ -334,4 +351,24 @@ fn has_pending_promotion(registry: &Registry, members: &[MemberStatus]) -> bool 
 fn has_surplus_members(registry: &Registry, members: &[MemberStatus]) -> bool {
     count_voters(members) > registry.voters as usize
         || members.iter().any(|member| !member.name.is_empty() && !registry.wants(&member.name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_that_is_still_starting_is_awaited() {
+        let registry = message!(Registry { voters: 3 });
+        let mut members = vec![message!(MemberStatus {
+            is_voter: true,
+            is_leader: true,
+            answers: true,
+            has_autopilot: true
+        })];
+        assert!(!has_pending_promotion(&registry, &members));
+        members.push(message!(MemberStatus { id: 2 }));
+        assert!(has_pending_promotion(&registry, &members));
+        assert_eq!(next_step(&registry, &members), "add a machine, or start the silent replica");
+    }
 }

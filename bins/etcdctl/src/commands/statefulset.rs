@@ -134,7 +134,7 @@ fn pause(call: &CommandCall) -> Result<(), CliFailure> {
         let hint = format!(
             "Without a quorum, keep the voters and replicas at {current_size}. {SKIP_HOOKS_HINT}"
         );
-        autopilot::set(call).inspect_err(|_| eprintln!("{hint}"))?;
+        autopilot::set_and_await_removals(call).inspect_err(|_| eprintln!("{hint}"))?;
     }
     // `kubectl apply` ignores the order of hooks, and starts both after it has changed the
     // template. The second hook may already have finished, and then nothing would end a pause.
@@ -185,7 +185,7 @@ fn check_orphaned_pods(call: &CommandCall, api: &KubernetesApi<'_>) -> Result<()
         has_pods = true;
     }
     if has_pods {
-        autopilot::set(call).inspect_err(|_| eprintln!("{SKIP_HOOKS_HINT}"))
+        autopilot::set_and_await_removals(call).inspect_err(|_| eprintln!("{SKIP_HOOKS_HINT}"))
     } else {
         Ok(())
     }
@@ -286,7 +286,9 @@ fn resize(call: &CommandCall) -> Result<(), CliFailure> {
         ));
     }
     match env::var_os(format!("{}_SERVICE_HOST", service.to_uppercase().replace('-', "_"))) {
-        Some(_) => autopilot::set(call).inspect_err(|_| eprintln!("{SKIP_HOOKS_HINT}")),
+        Some(_) => {
+            autopilot::set_and_await_removals(call).inspect_err(|_| eprintln!("{SKIP_HOOKS_HINT}"))
+        }
         None => {
             write_stdout(b"The Service does not exist yet, so there is no cluster to resize.\n")
         }
@@ -339,7 +341,7 @@ fn advance(call: &CommandCall, api: &KubernetesApi<'_>) -> Result<Option<String>
         let first_ready = pods.iter().find(|pod| pod.is_ready);
         if partition.is_none() {
             // The first hook may have skipped setting the target members, for lack of a quorum.
-            autopilot::set(call)?;
+            autopilot::set_and_await_removals(call)?;
         } else if let Some(failure) =
             first_ready.and_then(|pod| fetch_members_from(call, pod).err())
         {
