@@ -88,7 +88,18 @@ fn an_etcdd_cluster_can_reopen_and_finish_a_migration() {
     });
     assert_eq!(opened, b"the cluster is open for etcd 3.5\n");
     assert_status_contains("cluster: open for etcd 3.5\n");
-    assert_status_contains(" migrate finish`; until then");
+    assert_status_contains(" migrate finish`; to go back to etcd instead");
     assert_eq!(member.stdout_of(&["migrate", "finish"]), "the cluster is closed\n");
     assert_status_contains("cluster: closed\n");
+}
+
+#[test]
+fn a_snapshot_with_a_prefix_quota_passes_the_check() {
+    let member = Member::start_etcdd();
+    eventually(WAIT_MAX, "the level that has quotas", || {
+        let outcome = member.run_etcdctl(&["quota", "set", "/a/", "--keys=5"]);
+        if outcome.code == Some(0) { Ok(()) } else { Err(outcome.err) }
+    });
+    let checked = member.stdout_of(&["migrate", "check"]);
+    assert!(checked.ends_with("ready to migrate\n"), "{checked}");
 }

@@ -474,3 +474,21 @@ pub fn compare(published: &Published, file: &DatabaseFile<'_>) -> Result<u64, Fa
     }
     Ok(count)
 }
+
+/// Like [`compare`], for a state that was loaded for a mixed cluster.
+///
+/// etcd keeps etcdd's own buckets if it was restored from an etcdd snapshot. It ignores them, so a
+/// member of a mixed cluster does not load them either, and they are not compared.
+///
+/// # Errors
+///
+/// Same as [`compare`].
+pub fn compare_mixed(published: &Published, file: &DatabaseFile<'_>) -> Result<u64, Fault> {
+    let bucket = Box::new(|name: &str| -> Result<BucketRecords<'_>, Fault> {
+        match name {
+            LIMITS | REGISTRY | V2 => Ok(Box::new(core::iter::empty())),
+            _ => (file.bucket)(name),
+        }
+    });
+    compare(published, &DatabaseFile { name: file.name.clone(), bucket })
+}

@@ -173,10 +173,9 @@ impl BoltDatabase {
     pub(super) fn compare(
         &self,
         published: &Published,
-        versions: Option<u64>,
         on_progress: ProgressFn<'_>,
     ) -> Result<u64, Error> {
-        self.read_with_progress((Step::Check, versions), on_progress, |file| {
+        self.read_with_progress((Step::Check, None), on_progress, |file| {
             database::compare(published, file)
         })
     }
@@ -189,7 +188,7 @@ impl BoltDatabase {
         target: &TargetDir,
         on_progress: ProgressFn<'_>,
     ) -> Result<Arc<dyn Backend>, Error> {
-        self.load_with(stores, target, on_progress, &database::load)
+        self.load_with(stores, target, on_progress, &database::load, database::compare)
     }
 
     /// Like [`load`](Self::load), for a member of a mixed cluster of etcd and etcdd.
@@ -200,9 +199,10 @@ impl BoltDatabase {
         target: &TargetDir,
         on_progress: ProgressFn<'_>,
     ) -> Result<Arc<dyn Backend>, Error> {
-        self.load_with(stores, target, on_progress, &|file, scratch, into| {
+        let fill: LoadFn<'_> = &|file, scratch, into| {
             database::stream_from_etcd(file, scratch, state, &mut |records| into.replace(records))
-        })
+        };
+        self.load_with(stores, target, on_progress, fill, database::compare_mixed)
     }
 
     fn load_with(
@@ -211,6 +211,7 @@ impl BoltDatabase {
         target: &TargetDir,
         on_progress: ProgressFn<'_>,
         fill: LoadFn<'_>,
+        compare: fn(&Published, &database::DatabaseFile<'_>) -> Result<u64, Fault>,
     ) -> Result<Arc<dyn Backend>, Error> {
         let engine = target.member.join(&stores.names.engine);
         let scratch = target.scratch.join("engine");
@@ -236,7 +237,9 @@ impl BoltDatabase {
         // the input file is invalid. Include its path.
         let published = machine::published(&backend)
             .map_err(|error| Error::DataDir(format!("{}: {error}", self.path.display())))?;
-        self.compare(&published, Some(versions), on_progress)?;
+        self.read_with_progress((Step::Check, Some(versions)), on_progress, |file| {
+            compare(&published, file)
+        })?;
         Ok(backend)
     }
 }
@@ -259,7 +262,7 @@ pub(super) fn dump(
     on_progress: ProgressFn<'_>,
 ) -> Result<u64, Error> {
     let records = write_items(path, on_progress, |visit| database::dump(published, visit))?;
-    BoltDatabase::open(path)?.compare(published, None, on_progress)?;
+    BoltDatabase::open(path)?.compare(published, on_progress)?;
     Ok(records)
 }
 
@@ -276,7 +279,7 @@ pub(super) fn dump_mixed(
     // comparison.
     let written =
         BoltDatabase { v2_override: Some(v2_records(published)?), ..BoltDatabase::open(path)? };
-    written.compare(published, None, on_progress)?;
+    written.compare(published, on_progress)?;
     Ok(records)
 }
 
