@@ -11,9 +11,8 @@ use std::path::Path;
 #[cfg(feature = "sim-disk")]
 pub use simulated::{DiskCallKind, HiddenFailures, SimulatedDisk};
 pub use system::{FsyncMode, OsFiles};
-// The former names, which the custom server of release 0.1.4 uses.
 #[doc(hidden)]
-pub use system::{FsyncMode as Syncs, OsFiles as System};
+pub use system::{Syncs, System};
 
 /// The file system operations that the WAL needs.
 pub trait Files: Send + Sync {

@@ -28,6 +28,12 @@ pub enum FsyncMode {
     Skipped,
 }
 
+/// The former name of [`OsFiles`], which the custom server of release 0.1.4 uses.
+pub type System = OsFiles;
+
+/// The former name of [`FsyncMode`].
+pub type Syncs = FsyncMode;
+
 struct OsFile {
     file: LockableFile,
     syncs: FsyncMode,

@@ -135,16 +135,15 @@ impl EtcdSnapshotReceiver {
             // If reading the database file fails, the spool returns only the error's text. Save the
             // original error here, to decide below whether a retry could succeed.
             let mut failure = None;
-            let loaded = (!is_v2_data_missing).then(|| create_engine("engine")).transpose()?.map(
-                |create_engine| {
-                    stream_from_etcd(&file, &*create_engine, &state, &mut |records| {
+            let loaded =
+                (!is_v2_data_missing).then(|| create_engine("engine")).transpose()?.map(|engine| {
+                    stream_from_etcd(&file, &*engine, &state, &mut |records| {
                         let mut records = FaultRecordingSource { records, failure: &mut failure };
                         conversion
                             .store_records(&mut records, &spare_bytes)
                             .map_err(conversion_fault)
                     })
-                },
-            );
+                });
             // `reason` says why the snapshot's data can never be used, and is `None` if it was
             // converted. A transient error is returned instead.
             let reason = match loaded.map(|loaded| loaded.map_err(|fault| failure.unwrap_or(fault)))
