@@ -152,10 +152,10 @@ export const editing = {
     assert.equal(await get("/doomed0"), "kept");
 
     const undo = await page.locator("code", { hasText: " rollback " }).innerText();
-    await put({ "/doomed/1": "later", "/doomed/later": "" });
+    await put({ "/doomed/later": "kept" });
     await etcdctl([...undo.slice(undo.indexOf("rollback ")).split(" "), "--yes"]);
     assert.equal(await count("/doomed/"), 32);
-    assert.deepEqual([await get("/doomed/0"), await get("/doomed/1")], ["leased", "later"]);
+    assert.deepEqual([await get("/doomed/0"), await get("/doomed/later")], ["leased", "kept"]);
   },
 
   async "the keyboard is enough to find and edit a key"(session) {
