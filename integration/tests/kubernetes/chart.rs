@@ -51,7 +51,7 @@ fn a_release_keeps_its_data_through_scaling_upgrades_and_lost_volumes() {
     scale(&mut cluster);
     restart(&mut cluster);
 
-    cluster.run("kubectl delete pvc/data-etcd-0 pod/etcd-0");
+    delete(&cluster, "pvc/data-etcd-0 pod/etcd-0");
     cluster.check(3);
     lose_two_volumes(&cluster);
     restore(&cluster);
@@ -313,15 +313,29 @@ fn scale(cluster: &mut ChartCluster) {
 fn restart(cluster: &mut ChartCluster) {
     let members = cluster.members();
     cluster.write_during(&upgrade("flags.auto-compaction-retention=2h"));
-    cluster.run(&format!("kubectl delete pods {MEMBERS}"));
+    delete(cluster, &format!("pods {MEMBERS}"));
     cluster.check(3);
     assert_eq!(cluster.members(), members, "a stopping pod keeps its member");
     let budget = "kubectl get pdb etcd --output=jsonpath=({.status.disruptionsAllowed})";
     wait_for("(1)", || cluster.attempt(budget));
 }
 
+/// Deletes several pods or volume claims, and waits until they are gone. kubectl 1.34 cannot do the
+/// waiting: it hangs if the StatefulSet recreates one object while it waits for another.
+fn delete(cluster: &ChartCluster, objects: &str) {
+    let list_uids = |objects| format!("kubectl get {objects} --output=jsonpath={{..metadata.uid}}");
+    let deleted = cluster.run(&list_uids(objects));
+    assert!(!deleted.trim().is_empty(), "nothing matches {objects}");
+    cluster.run(&format!("kubectl delete {objects} --wait=false"));
+    wait_for("gone", || {
+        let existing = cluster.attempt(&list_uids("pods,pvc"))?;
+        let remaining = deleted.split_whitespace().find(|uid| existing.contains(uid));
+        Ok(remaining.unwrap_or("gone").to_owned())
+    });
+}
+
 fn lose_two_volumes(cluster: &ChartCluster) {
-    cluster.run("kubectl delete pvc/data-etcd-0 pvc/data-etcd-2 pod/etcd-0 pod/etcd-2");
+    delete(cluster, "pvc/data-etcd-0 pvc/data-etcd-2 pod/etcd-0 pod/etcd-2");
     cluster.run("kubectl wait pod/etcd-1 --for=condition=Ready=false --timeout=3m");
     cluster.run(&upgrade("recoverFrom=etcd-1"));
     cluster.check(3);
