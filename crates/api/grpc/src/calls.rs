@@ -281,7 +281,9 @@ impl Dispatcher {
         F: Future<Output = Result<Messages<A>, Status>> + Send + 'static,
     {
         let mut grpc = self.tonic_server(method, caller);
-        let request = request.map(|body| MeteredRequestBody::new(body, &caller.connection));
+        let bytes_max = self.options.message_bytes_max;
+        let request =
+            request.map(|body| MeteredRequestBody::new(body, &caller.connection, bytes_max));
         let open_stream = OneShotService(
             method,
             Some(move |requests: Streaming<M>| open_stream(with_etcd_errors(requests))),
@@ -298,9 +300,9 @@ impl Dispatcher {
     ) -> Result<Messages<WatchRequest>, Status> {
         let codec = ProstCodec::<spliced::WatchResponse, WatchRequest>::default();
         let decoder = CountingCodec::new(codec, self.stream_counters(method, caller)).decoder();
-        let body = MeteredRequestBody::new(request.into_body(), &caller.connection);
-        let bytes_max = Some(self.options.message_bytes_max);
-        Ok(with_etcd_errors(Streaming::new_request(decoder, body, None, bytes_max)))
+        let bytes_max = self.options.message_bytes_max;
+        let body = MeteredRequestBody::new(request.into_body(), &caller.connection, bytes_max);
+        Ok(with_etcd_errors(Streaming::new_request(decoder, body, None, Some(bytes_max))))
     }
 
     /// Builds the HTTP response that streams `chunks` to a watch client. Each [`WatchPiece`] is one

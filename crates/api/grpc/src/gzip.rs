@@ -30,7 +30,8 @@ pub(crate) fn decompress_request(
     bytes_max: usize,
 ) -> IncomingRequest {
     request.headers_mut().remove(ENCODING);
-    let compressed = MeteredRequestBody::new(std::mem::take(request.body_mut()), connection);
+    let compressed =
+        MeteredRequestBody::new(std::mem::take(request.body_mut()), connection, bytes_max);
     let decompressor = RequestDecompressor {
         compressed: Body::new(compressed).into_data_stream(),
         buffer: BytesMut::new(),

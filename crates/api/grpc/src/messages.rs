@@ -28,6 +28,8 @@ pub const COUNTED_BYTES_MIN: usize = 4 << 10;
 pub(crate) struct MeteredRequestBody {
     body: Body,
     connection: Arc<Connection>,
+    /// The size limit for a message, which the reader of this body enforces.
+    bytes_max: usize,
     tracker: MessageTracker,
 }
 
@@ -45,8 +47,13 @@ struct MessageTracker {
 }
 
 impl MeteredRequestBody {
-    pub(crate) fn new(body: Body, connection: &Arc<Connection>) -> Self {
-        Self { body, connection: Arc::clone(connection), tracker: MessageTracker::default() }
+    pub(crate) fn new(body: Body, connection: &Arc<Connection>, bytes_max: usize) -> Self {
+        Self {
+            body,
+            connection: Arc::clone(connection),
+            bytes_max,
+            tracker: MessageTracker::default(),
+        }
     }
 }
 
@@ -58,11 +65,11 @@ impl HttpBody for MeteredRequestBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let Self { body, connection, tracker } = &mut *self;
+        let Self { body, connection, bytes_max, tracker } = &mut *self;
         let frame = ready!(Pin::new(body).poll_frame(context));
         if let Some(Ok(frame)) = &frame
             && let Some(data) = frame.data_ref()
-            && let Err(status) = tracker.advance(data, connection)
+            && let Err(status) = tracker.advance(data, connection, *bytes_max)
         {
             return Poll::Ready(Some(Err(axum::Error::new(status))));
         }
@@ -77,7 +84,12 @@ impl HttpBody for MeteredRequestBody {
 impl MessageTracker {
     /// Advances over the next bytes of the stream. If they end inside a large message, reserves
     /// memory for the remainder.
-    fn advance(&mut self, mut data: &[u8], connection: &Arc<Connection>) -> Result<(), Status> {
+    fn advance(
+        &mut self,
+        mut data: &[u8],
+        connection: &Arc<Connection>,
+        bytes_max: usize,
+    ) -> Result<(), Status> {
         while !data.is_empty() {
             let prefix_rest = &mut self.prefix[self.prefix_received..];
             if !prefix_rest.is_empty() {
@@ -96,7 +108,11 @@ impl MessageTracker {
                 *self = Self::default();
             }
         }
-        if self.remaining >= COUNTED_BYTES_MIN && self.reservation.is_none() {
+        // A message above the limit is never buffered. Its reader rejects it with etcd's error,
+        // which a failed reservation would replace with one that invites a retry.
+        let [_, length @ ..] = self.prefix;
+        let is_allowed = u32::from_be_bytes(length) as usize <= bytes_max;
+        if is_allowed && self.remaining >= COUNTED_BYTES_MIN && self.reservation.is_none() {
             self.reservation = Some(Taken::new(connection, self.remaining)?);
         }
         Ok(())
@@ -106,6 +122,8 @@ impl MessageTracker {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const BYTES_MAX: usize = 2 << 20;
 
     fn prefix(length: u32) -> Vec<u8> {
         [&[0][..], &length.to_be_bytes()].concat()
@@ -118,7 +136,9 @@ mod tests {
         for size in [1, 4, 7, 4_096, stream.len()] {
             let (mut tracker, mut reserved) = (MessageTracker::default(), false);
             for frame in stream.chunks(size) {
-                tracker.advance(frame, &connection).expect("the budget must have capacity");
+                tracker
+                    .advance(frame, &connection, BYTES_MAX)
+                    .expect("the budget must have capacity");
                 reserved |= tracker.reservation.is_some();
             }
             assert_eq!(reserved, size < stream.len(), "frames of {size} bytes");
@@ -131,7 +151,7 @@ mod tests {
         let connection = Arc::default();
         let start_message = || {
             let mut tracker = MessageTracker::default();
-            tracker.advance(&prefix(2 << 20), &connection).map(|()| tracker)
+            tracker.advance(&prefix(2 << 20), &connection, BYTES_MAX).map(|()| tracker)
         };
         let mut streams: Vec<MessageTracker> = Vec::new();
         let error = loop {
@@ -142,8 +162,17 @@ mod tests {
         };
         assert_eq!((streams.len(), error.message()), (16, "etcdserver: too many requests"));
         let mut small = MessageTracker::default();
-        small.advance(&prefix(100), &connection).expect("a small message needs no reservation");
+        small
+            .advance(&prefix(100), &connection, BYTES_MAX)
+            .expect("a small message needs no reservation");
         streams.pop();
         assert!(start_message().is_ok());
+    }
+
+    #[test]
+    fn a_message_above_the_size_limit_is_left_to_the_reader() {
+        let mut tracker = MessageTracker::default();
+        assert!(tracker.advance(&prefix(u32::MAX), &Arc::default(), BYTES_MAX).is_ok());
+        assert!(tracker.reservation.is_none());
     }
 }
