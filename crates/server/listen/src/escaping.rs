@@ -63,6 +63,7 @@ impl<S> TargetEscaper<S> {
                     count
                 }
                 Http1ParseState::RequestLine if b"\"#<>`".contains(&byte) || !byte.is_ascii() => {
+                    self.parse_head_byte(byte);
                     self.output.put(format!("%{byte:02X}").as_bytes());
                     bytes = rest;
                     continue;
@@ -162,5 +163,12 @@ mod tests {
                 assert_eq!(reader.output, [&escaped, &escaped, last].concat(), "{size}");
             }
         }
+    }
+
+    #[test]
+    fn an_escaped_byte_counts_as_a_part_of_its_line() {
+        let mut reader = TargetEscaper::new(());
+        reader.feed(b"P<RI / HTTP/1.1\n\nGET /< HTTP/1.1\n");
+        assert_eq!(reader.output, "P%3CRI / HTTP/1.1\n\nGET /%3C HTTP/1.1\n");
     }
 }
