@@ -23,9 +23,12 @@ const MAGIC: &[u8] = b"etcdctl rollback plan 1\n";
 /// spills to a temporary file.
 const MEMORY_BYTES_MAX: usize = 16 << 20;
 
+/// The most memory that a frame gets before its bytes have been read. Few values are larger.
+const PREALLOCATED_BYTES_MAX: u64 = 1 << 20;
+
 /// Where a plan is stored.
 #[derive(Debug)]
-pub(super) enum PlanFile {
+pub(crate) enum PlanFile {
     Temporary(SpooledTempFile),
     Saved(File),
 }
@@ -132,7 +135,7 @@ impl PlanReader<'_> {
     /// Reads up to `length` bytes. It stops at the end of the file, so a corrupt length cannot
     /// cause a huge allocation.
     fn read_bytes(&mut self, length: u64) -> io::Result<Vec<u8>> {
-        let mut bytes = Vec::with_capacity(length.min(MEMORY_BYTES_MAX as u64) as usize);
+        let mut bytes = Vec::with_capacity(length.min(PREALLOCATED_BYTES_MAX) as usize);
         self.input.by_ref().take(length).read_to_end(&mut bytes)?;
         Ok(bytes)
     }
