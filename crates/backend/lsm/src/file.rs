@@ -15,6 +15,7 @@ use home::{ContentDir, allocated_bytes, is_damage};
 use lsm_tree::{Cache, Checksum, DescriptorTable, Table, TableId, TreeId};
 use parking_lot::Mutex;
 
+use crate::archive::check_section_count;
 use crate::fault::{self, catch_panic};
 use crate::manifest::ManifestEntry;
 use crate::placeholders::{EmptyPlaceholders, unlink_and_free};
@@ -23,6 +24,10 @@ use crate::runs::{FileStats, FileSummary};
 /// The number of file descriptors that stay open for point lookups. Other files are reopened on
 /// each block cache miss.
 const OPEN_FILES_MAX: usize = 256;
+
+/// The highest offset for the sequence numbers of a file. No tree gets near it, and the numbers of
+/// later writes cannot overflow.
+const BASE_SEQNO_MAX: u64 = 1 << 62;
 
 /// Allocates tree IDs, which keep the blocks of different trees apart in a shared cache.
 static NEXT_TREE_ID: AtomicU64 = AtomicU64::new(0);
@@ -137,9 +142,13 @@ impl FileGuard {
     /// records.
     pub(crate) fn open(mut self, checksum: Checksum, base_seqno: u64) -> Result<SstFile, Fault> {
         let (path, TreeDir { tree_id, cache, descriptors, .. }) = (self.path(), &*self.dir);
+        if base_seqno > BASE_SEQNO_MAX {
+            return Err(fault::corrupt(&path, "its sequence numbers are too high"));
+        }
         let (cache, descriptors) = (Arc::clone(cache), Some(Arc::clone(descriptors)));
         // Do not pin the filter or the index in memory. The block cache holds their hot partitions.
         let recover = || {
+            check_section_count(fs::File::open(&path)?)?;
             Table::recover(
                 path.clone(),
                 checksum,
@@ -162,7 +171,7 @@ impl FileGuard {
             }
             // The ID that is stored in the file does not match the file's name.
             Ok(Ok(table)) => Err(fault::corrupt(&path, format!("it is the file {}", table.id()))),
-            // `lsm-tree` seeks backwards from the end to read the trailer. That fails with
+            // The trailer is read with a seek backwards from the end. That fails with
             // `InvalidInput` if the file is shorter than a trailer.
             Ok(Err(lsm_tree::Error::Io(error))) if error.kind() == ErrorKind::InvalidInput => {
                 Err(fault::corrupt(&path, "it is too short"))

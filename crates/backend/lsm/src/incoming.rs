@@ -88,7 +88,10 @@ impl IncomingImage {
         // An SST file embeds its ID, so it must keep the ID that it had on the sender.
         let guard = self.dir.new_file_with_id(id);
         let handle = fs::File::create_new(guard.path());
-        let handle = handle.map_err(|error| fault::io("creating", &guard.path(), &error))?;
+        let handle = handle.map_err(|error| match error.kind() {
+            io::ErrorKind::AlreadyExists => corrupt_image("two of its files have the same ID"),
+            _ => fault::io("creating", &guard.path(), &error),
+        })?;
         let (length, checksum) = (chunk.get_u64_le(), Box::default());
         self.current_file =
             Some(IncomingFile { handle, guard, entry, length, written: 0, checksum });

@@ -92,6 +92,7 @@
 //!
 //! [`LsmBackend`], then `tree.rs` and `runs.rs`.
 
+mod archive;
 mod bounds;
 mod bulk_load;
 mod changes;

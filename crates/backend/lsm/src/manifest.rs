@@ -25,6 +25,7 @@ use home::sync_directory;
 use lsm_tree::{Checksum, SeqNo, TableId};
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 
+use crate::archive::check_section_count;
 use crate::fault::{self, corrupt};
 use crate::file::SstFile;
 use crate::placeholders::EmptyPlaceholders;
@@ -213,7 +214,8 @@ fn encode(runs: &[Vec<SstFile>], flush_id: Option<u64>) -> Result<Vec<u8>, sfa::
 }
 
 /// Parses a manifest into its entries and its flush ID. Returns `None` if the format is unknown.
-fn decode(encoded: &[u8]) -> Option<(Vec<ManifestEntry>, Option<u64>)> {
+pub(crate) fn decode(encoded: &[u8]) -> Option<(Vec<ManifestEntry>, Option<u64>)> {
+    check_section_count(Cursor::new(encoded)).ok()?;
     let archive = sfa::Reader::from_reader(&mut Cursor::new(encoded)).ok()?;
     let section = |name: &str| {
         let entry = archive.toc().section(name.as_bytes())?;
